@@ -239,7 +239,7 @@ pub enum Choice {
     NextPreferred,
     /// The group was there before.
     Home,
-    /// The next node number after the former owner.
+    /// The next node number after the former owner. Only release 0.1.0 chooses so.
     NextNumber,
     /// The list does not help: at random among those with the least load.
     Random,

@@ -14,6 +14,7 @@
 //!   - has no room for the group's load                  unless none that is left has
 //!   - has none even without groups of lower priority    likewise
 //!   - has none because of groups of higher priority     likewise
+//!   - the group failed there before it failed here      likewise; only without a list
 //! then the preferred list; where it does not help: the former owner's site, the least load, at random
 //! ```
 //! A rule with 'unless' gives way before the group stays without a node: an outage is worse. A group that
@@ -22,6 +23,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use wolfpack_types::disks::{MISSING_VALUE, readiness_key};
+use wolfpack_types::event::Cause;
 use wolfpack_types::objects::{Group, Wanted};
 use wolfpack_types::policy::{Choice, Decision, Rejection};
 use wolfpack_types::tree::TreeValue;
@@ -36,7 +38,7 @@ pub(crate) enum Need {
     Best { home: Option<NodeId>, not: Option<NodeId> },
     /// Its node is lost, or gives its groups away: the next on the list.
     Loss { from: NodeId },
-    /// A resource failed there: the next on the list; without one, the next node number.
+    /// A resource failed there: the next on the list; without one, a node where it has not failed just before.
     Failure { from: NodeId },
     /// A resource could not run there at all since the group came: likewise, and no node that was tried.
     Unfit { from: NodeId },
@@ -291,6 +293,7 @@ impl<'a> Nodes<'a> {
         thin(&mut left, &mut rejected, |n| self.must_stand_by(group, n));
         let least = left.iter().map(|&n| self.dearest(group, n).map(|g| g.policy.priority)).min();
         thin(&mut left, &mut rejected, |n| self.dearer(group, n, least.flatten()));
+        thin(&mut left, &mut rejected, |n| failed_before(group, need, n));
         let Some((to, because)) = self.pick(group, need, &left, random) else {
             return Err(rejected.into_iter().collect());
         };
@@ -322,10 +325,6 @@ impl<'a> Nodes<'a> {
         };
         let near = match need {
             Need::Best { home, .. } => home.filter(|n| left.contains(n)).map(|n| (n, Choice::Home)),
-            Need::Failure { from } | Need::Unfit { from } if list.is_empty() => {
-                let next = left.range(from..).next().or_else(|| left.first());
-                next.map(|&n| (n, Choice::NextNumber))
-            }
             Need::Loss { .. } | Need::Failure { .. } | Need::Unfit { .. } => None,
         };
         on_list.or(near).or_else(|| Some((self.draw(need.from(), left, random)?, Choice::Random)))
@@ -390,6 +389,16 @@ fn lacking<'a>(
 fn tried(group: &Group, node: NodeId) -> Option<Rejection> {
     let of_node = group.decision.rejected.iter().filter(|(n, _)| *n == node);
     of_node.map(|(_, why)| why).find(|why| matches!(why, Rejection::Unfit { .. })).cloned()
+}
+
+/// The node that a failed group has left carries least, so a draw would send it back there after its next failure. Each
+/// decision hands these nodes on to the next one, until the group has been everywhere.
+fn failed_before(group: &Group, need: Need, node: NodeId) -> Option<Rejection> {
+    let again = matches!(need, Need::Failure { .. } | Need::Unfit { .. })
+        && matches!(group.because, Cause::ResourceFailed { .. })
+        && group.policy.preferred.is_empty();
+    (again && group.decision.rejected.contains(&(node, Rejection::FormerOwner)))
+        .then_some(Rejection::FormerOwner)
 }
 
 /// Takes out what a rule speaks against, unless nothing would be left.
