@@ -55,6 +55,9 @@ pub(crate) struct GroupSet {
     /// time such as 22-6
     #[arg(long, value_name = "WHEN")]
     failback: Option<String>,
+    /// Returns within the failover period, after which it stays: 1 to 50
+    #[arg(long, value_name = "NUMBER")]
+    failback_limit: Option<String>,
     /// Classes: groups that share one are kept on different nodes; '' for none
     #[arg(long, value_name = "CLASS,...")]
     anti_affinity: Option<String>,
@@ -174,6 +177,7 @@ pub(crate) fn group(
         ("failover_threshold", &flags.failover_threshold),
         ("failover_period_hours", &flags.failover_period_hours),
         ("failback", &flags.failback),
+        ("failback_limit", &flags.failback_limit),
         ("anti_affinity", &flags.anti_affinity),
         ("after", &flags.after),
         ("start_wait_s", &flags.start_wait_s),

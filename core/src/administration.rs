@@ -6,6 +6,7 @@
 
 mod membership;
 mod noted;
+mod policies;
 #[cfg(test)]
 mod property_tests;
 #[cfg(test)]
@@ -65,7 +66,8 @@ pub(crate) fn translate(
         }
         Request::GroupSet { group, set, expect } => database
             .group_by_name(group)
-            .and_then(|g| set_properties(database, Object::Group(g.id), set, expect)),
+            .and_then(|g| set_properties(database, Object::Group(g.id), set, expect))
+            .map(policies::stored),
         Request::ResourceSet { resource, set, expect } => database
             .resource_by_name(resource)
             .and_then(|r| set_properties(database, Object::Resource(r.id), set, expect)),
@@ -79,7 +81,7 @@ pub(crate) fn translate(
             .resource_by_name(resource)
             .map(|r| Update::Rename { object: Object::Resource(r.id), name: to.clone() }),
         Request::GroupDelete { group } => {
-            database.group_by_name(group).map(|g| Update::DeleteGroup(g.id))
+            database.group_by_name(group).map(|g| policies::delete_group(database, g.id))
         }
         Request::GroupOnline { group } => {
             database.group_by_name(group).map(|g| group_online(database, g.id))

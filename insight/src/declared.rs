@@ -10,12 +10,13 @@ use wolfpack_types::api::ClusterStatus;
 use crate::lines::Lines;
 
 /// Properties that every group has, as `group set` takes them.
-const GROUP: [&str; 9] = [
+const GROUP: [&str; 10] = [
     "preferred",
     "priority",
     "failover_threshold",
     "failover_period_hours",
     "failback",
+    "failback_limit",
     "anti_affinity",
     "after",
     "start_wait_s",

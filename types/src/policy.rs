@@ -15,6 +15,13 @@ pub const PRIORITY_DEFAULT: u16 = 2000;
 pub const PRIORITY_MAX: u16 = 3000;
 /// The longest failover period in hours.
 pub const PERIOD_HOURS_MAX: u16 = 1193;
+/// Returns of one group within its failover period, unless it has a limit of its own: a node that comes and goes does not
+/// take it along.
+pub const FAILBACK_LIMIT_DEFAULT: u32 = 3;
+/// Below it, in a key named by the identity of a group: policies for which [`GroupPolicy`] has no field.
+pub const POLICIES_KEY: &str = "Policies";
+/// A property of groups, and its value in that key.
+pub const FAILBACK_LIMIT: &str = "failback_limit";
 
 /// Policy of a group.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]

@@ -202,3 +202,24 @@ fn groups_and_resources_get_other_names() {
     assert!(refusal(&mut db, &group("www", "web")).contains("take it offline first"));
     assert!(db.check(&update(&db.clone(), &resource("site", "app"))).is_ok());
 }
+
+#[test]
+fn the_limit_of_failbacks_is_a_property_that_goes_with_its_group() {
+    let mut db = web(2);
+    apply(&mut db, Update::CreateGroup(group(2, "db")));
+    let limit = |value| group_set("db", &[("failback_limit", value)], &[]);
+    assert!(refusal(&mut db, &limit("5")).contains("'wolfpack cluster upgrade'"));
+    apply(&mut db, crate::level::first(2).unwrap());
+    for bad in ["0", "51", "often"] {
+        assert!(refusal(&mut db, &limit(bad)).contains("a number from 1 to 50"), "{bad}");
+    }
+    let (first, second) = (update(&db, &limit("5")), update(&db, &limit("7")));
+    apply(&mut db, first);
+    assert!(matches!(db.check(&second), Err(Refusal::Precondition { .. })));
+    let shown =
+        |db: &Database, id| db.group_properties(&db.groups[&gid(id)])["failback_limit"].clone();
+    assert_eq!((shown(&db, 1), shown(&db, 2)), ("3".into(), "5".into()));
+    let deleted = update(&db, &Request::GroupDelete { group: "db".into() });
+    apply(&mut db, deleted);
+    assert!(!db.is_key(&format!("Policies/{}", gid(2))));
+}

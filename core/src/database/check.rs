@@ -26,6 +26,10 @@ const BATCH_MAX: usize = 2 * OBJECTS_MAX;
 /// Dependencies, and properties, of one resource.
 const ENTRIES_MAX: usize = 64;
 
+/// Said of what nodes of the first release would not understand.
+pub(super) const UPGRADE_FIRST: &str = "needs a newer protocol version: install this release on all nodes, then run \
+                                        'wolfpack cluster upgrade'";
+
 pub(super) fn invalid(why: impl Into<String>) -> Refusal {
     Refusal::Invalid(why.into())
 }
@@ -173,11 +177,7 @@ impl Database {
                 return refuse(e.to_string());
             }
             if self.functional_level() < VersionRange::SECOND {
-                return refuse(format!(
-                    "property '{}' needs a newer protocol version: install this release on all \
-                     nodes, then run 'wolfpack cluster upgrade'",
-                    outside::NAME
-                ));
+                return refuse(format!("property '{}' {UPGRADE_FIRST}", outside::NAME));
             }
             return Ok(());
         }

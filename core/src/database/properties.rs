@@ -9,11 +9,14 @@ use std::str::FromStr;
 
 use wolfpack_types::config::valid_name;
 use wolfpack_types::objects::{Cluster, Group, Node, Resource};
-use wolfpack_types::policy::{PERIOD_HOURS_MAX, PRIORITY_MAX};
+use wolfpack_types::policy::{
+    FAILBACK_LIMIT, FAILBACK_LIMIT_DEFAULT, PERIOD_HOURS_MAX, POLICIES_KEY, PRIORITY_MAX,
+};
+use wolfpack_types::tree::TreeValue;
 use wolfpack_types::update::{Object, PropertyChange, Refusal};
-use wolfpack_types::{GroupId, NodeId};
+use wolfpack_types::{GroupId, NodeId, VersionRange};
 
-use super::check::invalid;
+use super::check::{UPGRADE_FIRST, invalid};
 use super::{Database, STRING_BYTES_MAX, circle};
 
 /// Classes of anti-affinity of one group.
@@ -22,6 +25,8 @@ const CLASSES_MAX: usize = 16;
 const CHANGES_MAX: usize = 128;
 const DAY_MS: u32 = 86_400_000;
 const START_WAIT_S_MAX: u16 = 1800;
+/// Fewer than a group remembers.
+const FAILBACK_LIMIT_MAX: u32 = 50;
 
 /// Properties by name.
 pub(crate) type Texts = BTreeMap<String, String>;
@@ -86,11 +91,19 @@ impl Database {
         Ok(ids)
     }
 
+    /// How often a group returns to a preferred owner within its failover period.
+    pub(crate) fn failback_limit(&self, group: GroupId) -> u32 {
+        match self.content(&format!("{POLICIES_KEY}/{group}"), FAILBACK_LIMIT) {
+            Some(TreeValue::Dword(limit)) => *limit,
+            _ => FAILBACK_LIMIT_DEFAULT,
+        }
+    }
+
     /// The properties of a group.
     pub(crate) fn group_properties(&self, group: &Group) -> Texts {
         let p = &group.policy;
         let after = p.after.iter().filter_map(|id| self.groups.get(id)).map(|g| g.name.clone());
-        texts([
+        let mut all = texts([
             ("preferred", self.node_names(p.preferred.iter().copied())),
             ("priority", p.priority.to_string()),
             (
@@ -103,7 +116,11 @@ impl Database {
             ("after", after.collect::<Vec<_>>().join(",")),
             ("start_wait_s", p.start_wait_s.to_string()),
             ("maintenance", shown(p.maintenance).into()),
-        ])
+        ]);
+        if self.functional_level() >= VersionRange::SECOND {
+            all.insert(FAILBACK_LIMIT.into(), self.failback_limit(group.id).to_string());
+        }
+        all
     }
 
     fn set_of_group(&self, group: &mut Group, name: &str, value: &str) -> Result<(), String> {
@@ -116,6 +133,11 @@ impl Database {
                 p.failover_period_hours = number(value, 0, PERIOD_HOURS_MAX)?;
             }
             "failback" => p.failback = value.parse()?,
+            FAILBACK_LIMIT if self.functional_level() < VersionRange::SECOND => {
+                return Err(format!("it {UPGRADE_FIRST}"));
+            }
+            // The same update writes it to the tree.
+            FAILBACK_LIMIT => drop(number(value, 1, FAILBACK_LIMIT_MAX)?),
             "anti_affinity" => {
                 let classes: BTreeSet<String> = items(value).map(Into::into).collect();
                 if classes.len() > CLASSES_MAX || !classes.iter().all(|c| valid_name(c)) {

@@ -17,8 +17,6 @@ use crate::database::failover_period_ms;
 
 /// So long a node takes groups again before any goes back to it.
 pub(super) const STABLE: Duration = Duration::from_secs(30);
-/// Returns of one group within its failover period: a node that comes and goes does not take it along.
-pub(super) const ATTEMPTS: usize = 3;
 
 /// When a member began to take groups, by the leader's clock, and at which update.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -85,7 +83,8 @@ impl<'a> Planner<'a> {
         }
         // The limit, or the quarantine of a node, is over some time, and nothing says so.
         let later = s.now + s.local.to_next_hour();
-        if group.failbacks_wall_ms.iter().filter(recent).count() >= ATTEMPTS {
+        let limit = s.database.failback_limit(group.id) as usize;
+        if group.failbacks_wall_ms.iter().filter(recent).count() >= limit {
             return self.plan.look_again(later);
         }
         let better =

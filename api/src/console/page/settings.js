@@ -29,6 +29,7 @@ export const SETTINGS = {
       "failback",
       "Whether it returns to a better preferred owner: prevent, immediate, or hours such as 22-6.",
     ),
+    text("failback_limit", "Returns within the failover period, after which it stays."),
     text("anti_affinity", "Groups that share a class are kept on different nodes.", {
       label: "Anti-affinity classes",
     }),
