@@ -20,6 +20,7 @@
 mod aftermath;
 mod copies;
 mod desired;
+mod forget;
 mod load;
 mod local;
 mod monitors;
@@ -283,6 +284,7 @@ impl ResourceManager {
     /// forgotten.
     fn sync(&mut self, database: &Database) {
         let me = self.me;
+        self.forget_deleted(database);
         self.locals.retain(|id, local| {
             let mine = database.resources.get(id).is_some_and(|r| database.owns(me, r.group));
             mine || !local.phase.is_down()
@@ -291,7 +293,8 @@ impl ResourceManager {
             let group = database.groups.get(&resource.group);
             let maintenance = group.is_some_and(|g| database.in_maintenance(g));
             let runs = runs(self.groups.get(&resource.group));
-            let new = || Local { trial: runs, ..Local::new(resource) };
+            let leaves = || forget::leaves(database, resource);
+            let new = || Local { trial: runs, leaves: leaves(), ..Local::new(resource) };
             let local = self.locals.entry(resource.id).or_insert_with(new);
             local.take_policy(resource, maintenance);
         }

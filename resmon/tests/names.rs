@@ -8,7 +8,7 @@ use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
 use lab::{Lab, Service, eventually, spec};
-use wolfpack_types::monitor::{GuardEvent, ResourceSpec};
+use wolfpack_types::monitor::{GuardEvent, MonitorCommand, ResourceSpec};
 
 const SERVER: &str = "10.77.0.2";
 
@@ -125,6 +125,13 @@ fn a_name_is_in_dns_and_is_put_right() {
     let why = monitor.online(&other).unwrap_err();
     assert!(why.contains("cannot read the key file") && !why.contains("1111"), "{why}");
     assert_eq!(ask(&lab, &["web.example.com"]), "10.77.0.50\n");
+
+    // A deleted resource takes its own addresses along, and no others.
+    let add = change.replace("update delete web.example.com. A\\n", "");
+    lab.in_peer(&["sh", "-c", &add]);
+    monitor.send(&MonitorCommand::Forget { resource: web });
+    eventually("the name is gone", || ask(&lab, &["web.example.com"]) == "10.77.0.99\n");
+    eventually("nothing leads to it", || ask(&lab, &["-x", "10.77.0.50"]).is_empty());
 }
 
 #[test]

@@ -75,6 +75,10 @@ pub enum MonitorCommand {
     Copy {
         resource: ResourceId,
     },
+    /// It is deleted, and nothing of it runs: remove what stays of it while it is offline. Nobody waits for it.
+    Forget {
+        resource: ResourceSpec,
+    },
 }
 
 /// A monitor to the service.

@@ -4,7 +4,7 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use wolfpack_types::monitor::DEFAULT_MONITOR;
+use wolfpack_types::monitor::{DEFAULT_MONITOR, ResourceSpec};
 use wolfpack_types::objects::{Resource, ResourceState, ResourceType};
 use wolfpack_types::policy::RestartAction;
 use wolfpack_types::{GroupId, Instant};
@@ -146,6 +146,8 @@ pub(super) struct Local {
     pub(super) weight: u32,
     /// None: it reports none, or none yet since the others may have missed it.
     pub(super) load: Option<Load>,
+    /// Of one that leaves something behind while it is offline: as it was started last.
+    pub(super) leaves: Option<Box<ResourceSpec>>,
 }
 
 impl Local {
@@ -181,6 +183,7 @@ impl Local {
             ignored: None,
             weight: 0,
             load: None,
+            leaves: None,
         };
         local.take_policy(resource, false);
         local

@@ -240,6 +240,9 @@ impl ResourceManager {
             };
             let call = self.next_call();
             let given = here.database.resources.get(&id).map(|r| r.properties.clone());
+            if let Some(leaves) = self.locals.get_mut(&id).and_then(|l| l.leaves.as_deref_mut()) {
+                leaves.clone_from(&resource);
+            }
             self.command(id, MonitorCommand::Online { call, resource, mode });
             self.set(id, Phase::Starting { call, by }, String::new());
             if let Some(local) = self.locals.get_mut(&id) {

@@ -14,6 +14,7 @@ use crate::database::Database;
 use crate::database::tests::{apply, apply_at, assign, cluster, gid, group, life, node, rid};
 use crate::database::tests::{resource, web};
 
+mod deleted;
 mod failures;
 mod many;
 mod online;
@@ -133,6 +134,10 @@ impl Rig {
             }
             ResourceOutput::Monitor { command: MonitorCommand::Copy { resource }, .. } => {
                 Some(format!("copy {}", self.name(resource)))
+            }
+            ResourceOutput::Monitor { command: MonitorCommand::Forget { resource }, .. } => {
+                let property = |name: &str| &resource.properties[name];
+                Some(format!("forget {} at {}", property("name"), property("ip_addresses")))
             }
             ResourceOutput::Monitor { command: MonitorCommand::Hello { .. }, .. } => None,
             ResourceOutput::Propose(update) => {

@@ -553,7 +553,8 @@ impl Rig {
             MonitorCommand::Hello { .. }
             | MonitorCommand::Announce { .. }
             | MonitorCommand::Change { .. }
-            | MonitorCommand::Copy { .. } => return,
+            | MonitorCommand::Copy { .. }
+            | MonitorCommand::Forget { .. } => return,
         };
         self.input(id, Input::Monitor(MonitorEvent::Done { call, resource, outcome: Ok(()) }));
     }

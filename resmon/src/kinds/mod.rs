@@ -182,6 +182,18 @@ pub(crate) fn open(
     }
 }
 
+/// Removes what a deleted resource has left while it was offline. Only the log can say how that ended.
+pub(crate) fn forget(spec: &ResourceSpec) {
+    if spec.kind.name() == network_name::NAME
+        && let Err(fault) = name::forget(spec)
+    {
+        tracing::warn!(
+            resource = spec.name,
+            "it is deleted, but its name is still in DNS: {fault}"
+        );
+    }
+}
+
 /// The hand that clears up what a ledger entry names when its processes have been killed and nobody waits for
 /// an orderly end.
 #[must_use]

@@ -2,7 +2,8 @@
 //!
 //! In DNS it stays when the resource goes offline: the addresses move with the group, so it is right on every
 //! node, and a name that vanishes for a moment is remembered as missing by resolvers. For the same reason a
-//! DNS server that does not answer keeps no group from running; it is asked again at every IsAlive.
+//! DNS server that does not answer keeps no group from running; it is asked again at every IsAlive. It goes when the resource is
+//! deleted.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -30,6 +31,29 @@ pub(super) fn open(
 ) -> Result<Box<dyn ResourceType>, Fault> {
     let properties = network_name::read(&spec.properties).map_err(|e| Fault::of(&e))?;
     Ok(Box::new(NetworkName::new(spec, properties, context)))
+}
+
+/// Takes the name of a deleted resource out of DNS, as far as it stands for the resource's addresses: one that was never
+/// online may have the name of another machine.
+///
+/// # Errors
+/// It may still be there.
+pub(super) fn forget(spec: &ResourceSpec) -> Result<(), Fault> {
+    let NameProperties { name, addresses, place } =
+        network_name::read(&spec.properties).map_err(|e| Fault::of(&e))?;
+    let Place::Dns { server, key_file, ttl_s, reverse } = place else { return Ok(()) };
+    let zone = Zone { server, key_file: key_file.as_deref(), ttl_s };
+    let made = |change: Change| match change {
+        Change::Made => Ok(()),
+        Change::Refused(why) | Change::Unanswered(why) => Err(Fault(format!("{name}: {why}"))),
+    };
+    made(zone.remove(&name, &addresses, &within(CHECK_MAX))?)?;
+    tracing::info!(
+        resource = spec.name,
+        "it is deleted: {name} no longer has its addresses in DNS"
+    );
+    let mut back = addresses.iter().filter(|_| reverse);
+    back.try_for_each(|&ip| made(zone.remove_back(ip, &name, &within(CHECK_MAX))?))
 }
 
 /// One name.

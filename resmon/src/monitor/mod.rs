@@ -354,6 +354,10 @@ impl Supervisor {
             }
             MonitorCommand::Announce { resource } => self.pass(resource, Job::Announce),
             MonitorCommand::Copy { resource } => self.pass(resource, Job::Copy),
+            MonitorCommand::Forget { resource } => {
+                let act = move |_: &mut pool::CallSite<'_>| kinds::forget(&resource);
+                self.shared.pool.command(Item::Act(Box::new(act)));
+            }
             MonitorCommand::Change { resource } => {
                 self.pass(resource.id, Job::Renew(Box::new(resource)));
             }

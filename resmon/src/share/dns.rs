@@ -111,6 +111,37 @@ impl Zone<'_> {
         self.change(&lines, go_on)
     }
 
+    /// Takes these addresses from a name, and no others.
+    ///
+    /// # Errors
+    /// As [`Self::set`].
+    pub(crate) fn remove(
+        &self,
+        name: &str,
+        all: &[IpAddr],
+        go_on: GoOn<'_>,
+    ) -> Result<Change, Fault> {
+        let mut lines = String::new();
+        for ip in all {
+            let kind = if ip.is_ipv4() { "A" } else { "AAAA" };
+            let _ = writeln!(lines, "update delete {name}. {kind} {ip}");
+        }
+        self.change(&lines, go_on)
+    }
+
+    /// An address no longer leads back to this name.
+    ///
+    /// # Errors
+    /// As [`Self::set`].
+    pub(crate) fn remove_back(
+        &self,
+        ip: IpAddr,
+        name: &str,
+        go_on: GoOn<'_>,
+    ) -> Result<Change, Fault> {
+        self.change(&format!("update delete {} PTR {name}.\n", backwards(ip)), go_on)
+    }
+
     fn change(&self, lines: &str, go_on: GoOn<'_>) -> Result<Change, Fault> {
         let server = self.server.map(|s| format!("server {} {}\n", s.ip(), s.port()));
         let input = format!("{}{lines}send\n", server.unwrap_or_default());
