@@ -273,6 +273,13 @@ pub(crate) enum Resource {
         /// Its new name
         to: String,
     },
+    /// Move an offline resource to another group on the same node, with all that dependencies connect with it
+    Move {
+        name: String,
+        /// Its new group
+        #[arg(long, value_name = "GROUP")]
+        group: String,
+    },
     /// Delete a resource that is offline or has failed
     Delete {
         name: String,

@@ -193,6 +193,11 @@ fn resource(session: &Session, output: &mut Output, command: &Resource) -> Resul
             let request = Request::ResourceRename { resource: name.clone(), to: to.clone() };
             session.change(output, &request, &format!("resource '{name}' is now '{to}'"))
         }
+        Resource::Move { name, group } => {
+            let request = Request::ResourceMove { resource: name.clone(), group: group.clone() };
+            let done = format!("resource '{name}' is now in group '{group}', and offline");
+            session.change(output, &request, &done)
+        }
         Resource::Delete { name, force } => {
             let request = Request::ResourceDelete { resource: name.clone(), force: *force };
             session.change(output, &request, &format!("resource '{name}' is deleted"))

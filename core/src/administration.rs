@@ -80,6 +80,7 @@ pub(crate) fn translate(
         Request::ResourceRename { resource, to } => database
             .resource_by_name(resource)
             .map(|r| Update::Rename { object: Object::Resource(r.id), name: to.clone() }),
+        Request::ResourceMove { resource, group } => database.resource_move(resource, group),
         Request::GroupDelete { group } => {
             database.group_by_name(group).map(|g| policies::delete_group(database, g.id))
         }

@@ -26,6 +26,7 @@ mod sole;
 mod sole_tests;
 #[cfg(test)]
 pub(crate) mod tests;
+mod transfer;
 mod tree;
 #[cfg(test)]
 mod tree_proptests;

@@ -199,10 +199,11 @@ fn steps(s: &ClusterStatus, wanted: &Declared, delete: bool) -> Result<Vec<Step>
         let identity = [("group", &is.group), ("type", &is.kind)];
         for (key, is) in identity {
             if let Some(field) = object.fields.get(key).filter(|f| f.value != *is) {
-                let why = format!(
-                    "{what} has {key} '{is}', which cannot be changed: delete it and create it \
-                     again"
-                );
+                let how = match key {
+                    "group" => "use 'wolfpack resource move' first",
+                    _ => "delete it and create it again",
+                };
+                let why = format!("{what} has {key} '{is}', which cannot be changed here: {how}");
                 wrong.push((field.line, why));
             }
         }

@@ -44,6 +44,26 @@ fn restart(lab: &Lab) -> Result<()> {
     Ok(())
 }
 
+/// It runs in its new group, and no longer with the former one.
+fn change_group(lab: &Lab) -> Result<()> {
+    let run = |line: &str| lab.wolfpack("b", &line.split(' ').collect::<Vec<_>>());
+    run("group create other --preferred a")?;
+    run("group online other")?;
+    let create = "resource create job --group web --type generic-application --set";
+    lab.wolfpack("b", &[create.split(' ').collect(), vec!["command=/bin/sleep 999"]].concat())?;
+    run("resource online job --wait")?;
+    let refused = run("resource move job --group other").unwrap_err().to_string();
+    ensure!(refused.contains("take it offline first"), "{refused}");
+    run("resource offline job --wait")?;
+    run("resource move job --group other")?;
+    run("resource online job --wait")?;
+    run("group move other --to b --wait")?;
+    ensure!(run("resource status --node b")?.contains("job"), "it has stayed");
+    let count = |node| lab.node(node).find(&["sleep", "999"]).map(|all| all.len());
+    ensure!(count("a")? == 0 && count("b")? == 1, "it does not run on b alone");
+    Ok(())
+}
+
 /// A drain was asked for: it is no failover.
 fn drain(lab: &Lab) -> Result<()> {
     lab.wolfpack("a", &["node", "pause", "a", "--drain"])?;
@@ -72,4 +92,16 @@ fn programs_and_commands_ask_the_service() -> Result<()> {
     ensure!(of("a")?.contains("site") && !of("b")?.contains("site") && of("z").is_err());
     restart(&stage.lab)?;
     drain(&stage.lab)
+}
+
+#[test]
+fn a_resource_changes_its_group() -> Result<()> {
+    if let Err(e) = netns::requirements() {
+        eprintln!("SKIPPED: {e}");
+        return Ok(());
+    }
+    let mut say = |line: &str| eprintln!("{line}");
+    let mut stage = Stage::new(LabOptions::default(), &mut say)?;
+    stage.make_cluster()?;
+    change_group(&stage.lab)
 }

@@ -110,6 +110,11 @@ pub enum Request {
         resource: String,
         to: String,
     },
+    /// To another group, with all that dependencies connect with it.
+    ResourceMove {
+        resource: String,
+        group: String,
+    },
     ResourceDelete {
         resource: String,
         /// Also one that could not be ended: what is left of it goes on without the cluster.

@@ -151,6 +151,12 @@ pub enum Update {
         by: NodeInc,
         load: u32,
     },
+    /// These resources, which have no dependencies with others, belong to another group of the same owner, and are not
+    /// wanted online there. From functional level 2 on.
+    MoveResources {
+        resources: Vec<ResourceId>,
+        to: GroupId,
+    },
 }
 
 /// What has properties.

@@ -80,6 +80,7 @@ impl Request {
             Self::ResourceCreate { .. } => row(Administrator, Core, Change),
             Self::ResourceSet { set, .. } => row(to_set(set), Core, Change),
             Self::ResourceRename { .. } => row(Administrator, Core, Change),
+            Self::ResourceMove { .. } => row(Administrator, Core, Change),
             Self::ResourceDelete { .. } => row(Administrator, Core, Change),
             Self::ResourceOnline { .. } => row(Operator, Core, Change),
             Self::ResourceOffline { .. } => row(Operator, Core, Change),

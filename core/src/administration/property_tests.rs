@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use wolfpack_types::api::Request;
 use wolfpack_types::event::Cause;
-use wolfpack_types::objects::{Resource, ResourceState};
-use wolfpack_types::policy::{Failback, RestartAction};
+use wolfpack_types::objects::{Resource, ResourceState, Wanted};
+use wolfpack_types::policy::{Decision, Failback, RestartAction};
 use wolfpack_types::update::{Refusal, Update};
 
 use super::translate;
@@ -222,4 +222,42 @@ fn the_limit_of_failbacks_is_a_property_that_goes_with_its_group() {
     let deleted = update(&db, &Request::GroupDelete { group: "db".into() });
     apply(&mut db, deleted);
     assert!(!db.is_key(&format!("Policies/{}", gid(2))));
+}
+
+#[test]
+fn resources_change_their_group_together_offline_and_on_one_node() {
+    let mut db = web(2);
+    apply(&mut db, Update::CreateGroup(group(2, "db")));
+    apply(&mut db, Update::CreateResource(resource(9, "alone", &[])));
+    let to = |group: &str| Request::ResourceMove { resource: "ip".into(), group: group.into() };
+    let early = translate(&db, &BTreeSet::new(), &to("db"), 1).unwrap_err();
+    assert!(early.what.contains("'wolfpack cluster upgrade'"), "{early}");
+    apply(&mut db, crate::level::first(2).unwrap());
+    assign(&mut db, 1, life(1, 1), Cause::Administrator);
+    assign(&mut db, 2, life(1, 2), Cause::Administrator);
+    assert!(refusal(&mut db, &to("web")).contains("is already in group 'web'"));
+    assert!(refusal(&mut db, &to("db")).contains("not on the same node"), "another life");
+    assign(&mut db, 2, life(1, 1), Cause::Administrator);
+    let offline = update(&db, &Request::GroupOffline { group: "web".into() });
+    apply(&mut db, offline);
+    for state in [ResourceState::Online, ResourceState::Failed, ResourceState::Offline] {
+        let (by, why) = (life(1, 1), String::new());
+        db.apply_volatile(&Update::ResourceState { resource: rid(3), by, state, why });
+        let asked = update(&db, &to("db"));
+        assert_eq!(db.check(&asked).is_ok(), state == ResourceState::Offline, "{state}");
+    }
+    let asked = update(&db, &to("db"));
+    // What comes between the request and its place in the log.
+    let (cause, decision) = (Cause::Administrator, Decision::default());
+    let moves = Update::MoveGroup { group: gid(2), to: node(2), cause, decision };
+    for meanwhile in [moves, Update::CreateResource(resource(8, "late", &[3]))] {
+        let mut db = db.clone();
+        apply(&mut db, meanwhile);
+        assert!(apply_at(&mut db, 0, asked.clone()).outcome.is_err());
+    }
+    apply(&mut db, asked);
+    let names = |group| db.resources_in(gid(group)).map(|r| &*r.name).collect::<Vec<_>>();
+    assert_eq!((names(1), names(2)), (vec!["alone"], vec!["disk", "ip", "app"]));
+    assert!(db.resources_in(gid(2)).all(|r| r.wanted == Wanted::Offline));
+    assert_eq!(Database::from_snapshot(&db.snapshot()).unwrap().digest(), db.digest());
 }

@@ -283,6 +283,7 @@ impl Database {
                 }
             }
             Update::Rename { object, name } => self.rename(*object, name, touched),
+            Update::MoveResources { resources, to } => self.transfer(resources, *to, touched),
             Update::AdmitNode(new) => {
                 let mut node = new.clone();
                 if let Some(former) = self.nodes.get(&node.id) {
@@ -362,6 +363,9 @@ impl Database {
                     Object::Node(id) => Key::Node(*id),
                     Object::Cluster => Key::Cluster,
                 })
+            }
+            Update::MoveResources { resources, .. } => {
+                keys.extend(resources.iter().copied().map(Key::Resource));
             }
             Update::SetQuorum(_) => keys.push(Key::Cluster),
             Update::SetNodePaused { node, .. } => keys.push(Key::Node(*node)),

@@ -105,6 +105,7 @@ impl Database {
                 self.check_type(resource)
             }
             Update::DeleteResource(id) => self.check_stopped(*id),
+            Update::MoveResources { resources, .. } => self.check_at_rest(resources),
             Update::Rename { object, name } => {
                 check_name("group or resource", name)?;
                 self.check_name_unused(*object)
@@ -199,7 +200,7 @@ impl Database {
         }
     }
 
-    fn check_stopped(&self, id: ResourceId) -> Result<(), Refusal> {
+    pub(super) fn check_stopped(&self, id: ResourceId) -> Result<(), Refusal> {
         let resource = self.resource(id)?;
         let group = self.group(resource.group)?;
         let wanted = group.wanted == Wanted::Online && resource.wanted == Wanted::Online;
@@ -276,6 +277,7 @@ impl Database {
             Update::SetResourceWanted { resource, .. } => self.resource(*resource).map(|_| ()),
             Update::SetProperties { object, changes } => self.changed(*object, changes).map(|_| ()),
             Update::Rename { object, name } => self.possible_name(*object, name),
+            Update::MoveResources { resources, to } => self.possible_transfer(resources, *to),
             Update::MoveGroup { group, to, .. } => self.possible_move(*group, *to),
             Update::GroupOffline { .. }
             | Update::AssignOwner { .. }

@@ -196,6 +196,7 @@ impl Local {
         }
         let ms = |n: u32| Duration::from_millis(n.into());
         let policy = &resource.policy;
+        self.group = resource.group;
         self.weight = resource.placing.weight;
         self.restart_threshold = policy.restart_threshold;
         self.restart_period = ms(policy.restart_period_ms);
