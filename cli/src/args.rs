@@ -52,6 +52,11 @@ pub(crate) enum Command {
     WhatIf(WhatIf),
     /// Show the events of all nodes, or a single failover with its times
     Log(Log),
+    /// Change how much this node logs, until its cluster service restarts
+    LogLevel {
+        #[arg(value_name = "info|debug")]
+        level: wolfpack_types::log::LogLevel,
+    },
     /// Show, add, pause and remove nodes
     #[command(subcommand)]
     Node(Node),

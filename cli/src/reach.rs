@@ -22,6 +22,7 @@ const fn of(command: &Command) -> Reach {
         | Command::Validate
         | Command::Diagnose { .. } => Reach::Machine,
         Command::Node(Node::Token(_) | Node::Admit)
+        | Command::LogLevel { .. }
         | Command::Database(Database::Backup { .. } | Database::Restore { .. }) => Reach::Node,
         _ => Reach::Anywhere,
     }

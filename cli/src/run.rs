@@ -33,6 +33,10 @@ pub(crate) fn run(args: &Args, output: &mut Output) -> Result<(), Failure> {
         }
         Command::Why(command) => why::why(session, output, command),
         Command::Log(wanted) => log::log(session, output, wanted),
+        Command::LogLevel { level } => {
+            let done = format!("the log level of this node is {level}");
+            session.change(output, &Request::LogLevel { level: *level }, &done)
+        }
         Command::WhatIf(what) => what_if::what_if(session, output, what),
         Command::Cluster(Cluster::Set(flags)) => policy::cluster(session, output, flags),
         Command::Cluster(Cluster::Upgrade) => {

@@ -138,6 +138,7 @@ pub(crate) fn translate(
         | Request::NetworkStatus { .. }
         | Request::NetworkInterfaceStatus
         | Request::KeyReload
+        | Request::LogLevel { .. }
         | Request::KeyRotate { .. }
         | Request::DiskAdd { .. }
         | Request::DiskScan

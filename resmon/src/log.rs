@@ -5,14 +5,19 @@
 //! fit is dropped and counted, and the count is said when there is room again.
 
 use std::io::{self, Write};
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::sync::{Arc, OnceLock};
 use std::thread;
 use std::time::Duration;
 
 use nix::sys::signal::{SigSet, SigmaskHow};
+use tracing::{Level, Metadata};
+use tracing_subscriber::filter::dynamic_filter_fn;
 use tracing_subscriber::fmt::MakeWriter;
+use tracing_subscriber::layer::SubscriberExt;
+use wolfpack_types::config::Config;
+use wolfpack_types::log::{LEVEL_FILE, LogLevel};
 
 /// Lines that may wait.
 const QUEUE: usize = 1024;
@@ -40,6 +45,7 @@ struct OneLine {
 }
 
 static LINES: OnceLock<Lines> = OnceLock::new();
+static DEBUG: AtomicBool = AtomicBool::new(false);
 
 /// Sends all log events of the process to standard error from now on.
 pub fn start() {
@@ -60,9 +66,27 @@ pub fn start() {
         return;
     }
     let lines = LINES.get_or_init(|| lines).clone();
+    let format = tracing_subscriber::fmt().with_ansi(false).with_target(false);
+    let subscriber = format.with_max_level(Level::DEBUG).with_writer(lines).finish();
+    let subscriber = subscriber.with(dynamic_filter_fn(|line, _| is_wanted(line)));
     // An error means that there is a subscriber already, which is as good.
-    let _ =
-        tracing_subscriber::fmt().with_ansi(false).with_target(false).with_writer(lines).try_init();
+    let _ = tracing::subscriber::set_global_default(subscriber);
+}
+
+/// Libraries have much to say that helps nobody here.
+fn is_wanted(line: &Metadata<'_>) -> bool {
+    *line.level() <= Level::INFO
+        || DEBUG.load(Ordering::Relaxed) && line.target().starts_with("wolfpack")
+}
+
+pub(crate) fn set_level(level: LogLevel) {
+    DEBUG.store(level == LogLevel::Debug, Ordering::Relaxed);
+}
+
+/// Takes the level that the service was asked for, else the configured one.
+pub(crate) fn follow_level(config: &Config) {
+    let asked = std::fs::read_to_string(config.run_dir.join(LEVEL_FILE));
+    set_level(asked.ok().and_then(|text| text.parse().ok()).unwrap_or(config.log.level));
 }
 
 /// Waits a little until what was logged is written: before the process ends.

@@ -59,6 +59,8 @@ pub(crate) fn run(args: &Args, blocked: Blocked) -> Result<u8, StartError> {
     wolfpack_netdrv::claim(&config.key_file);
     let key = ClusterKey::load(&config.key_file)?;
     let (store, loaded, cramped) = open_store(&config.state_dir)?;
+    // Not before: another service may run.
+    crate::logging::reset_level(config.log.level, &config.run_dir);
     if cramped {
         // What gave way would only be written again.
         config.recorder_bytes = 0;

@@ -3,18 +3,24 @@
 
 use std::fmt;
 use std::io::{self, Write};
+use std::path::Path;
 use std::sync::OnceLock;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use tracing::{Event, Level, Subscriber};
+use tracing_subscriber::filter::dynamic_filter_fn;
 use tracing_subscriber::fmt::format::Writer;
 use tracing_subscriber::fmt::{FmtContext, FormatEvent, FormatFields, MakeWriter};
+use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::registry::LookupSpan;
+use wolfpack_types::log::{LEVEL_FILE, LogLevel};
 
 use crate::journal::stamp;
 use crate::sink::Sink;
 
 static SINK: OnceLock<Sink> = OnceLock::new();
+static DEBUG: AtomicBool = AtomicBool::new(false);
 
 /// Starts the log. `foreground`: time stamps for people instead of priorities for the journal.
 pub(crate) fn start(foreground: bool) {
@@ -24,12 +30,31 @@ pub(crate) fn start(foreground: bool) {
         SINK.get_or_init(|| sink);
     }
     let subscriber = tracing_subscriber::fmt()
-        .with_max_level(Level::INFO)
+        .with_ansi(false)
+        .with_max_level(Level::DEBUG)
         .event_format(Format { foreground })
         .with_writer(Lines)
-        .finish();
+        .finish()
+        .with(dynamic_filter_fn(|line, _| {
+            *line.level() <= Level::INFO || DEBUG.load(Ordering::Relaxed)
+        }));
     // Fails only if a log was started before, which then serves as well.
     let _ = tracing::subscriber::set_global_default(subscriber);
+}
+
+/// Sets the level of this process, and leaves it for the monitors in the run directory, which is in memory.
+pub(crate) fn set_level(level: LogLevel, run_dir: &Path) -> io::Result<()> {
+    DEBUG.store(level == LogLevel::Debug, Ordering::Relaxed);
+    std::fs::write(run_dir.join(LEVEL_FILE), level.to_string())?;
+    tracing::debug!("the log level is {level}");
+    Ok(())
+}
+
+/// The configured level holds again, whatever a former life was asked for.
+pub(crate) fn reset_level(level: LogLevel, run_dir: &Path) {
+    DEBUG.store(level == LogLevel::Debug, Ordering::Relaxed);
+    // Mostly there is none.
+    let _ = std::fs::remove_file(run_dir.join(LEVEL_FILE));
 }
 
 /// Waits a moment for what is not yet written.
@@ -61,7 +86,8 @@ where
             let name = match level {
                 Level::ERROR => "error",
                 Level::WARN => "warning",
-                _ => "info",
+                Level::INFO => "info",
+                _ => "debug",
             };
             let (seconds, micros) = (wall_us / 1_000_000, wall_us % 1_000_000);
             write!(writer, "{seconds}.{micros:06} boot {boot_us} {name}: ")?;

@@ -323,6 +323,14 @@ impl Outside {
             Request::Restore { file, dead, foreign } => self.restore(id, &file, &dead, foreign),
             Request::KeyReload => self.reload_key(Some(id)),
             Request::KeyRotate { without } => self.rotate_key(id, &without).map(|()| None),
+            Request::LogLevel { level } => {
+                crate::logging::set_level(level, &self.config.run_dir).map_err(|e| {
+                    let what = format!("the resource monitors cannot be told the log level: {e}");
+                    refusal(ErrorKind::Internal, what, "")
+                })?;
+                self.reply(id, Reply::Done { seq: 0 });
+                Ok(None)
+            }
             Request::NetworkDriver => {
                 let mut status = driver_status(&self.driver.stats(), &self.config.times);
                 status.networks = node_addresses::all(&self.config);

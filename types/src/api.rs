@@ -14,6 +14,7 @@ use crate::event::EventQuery;
 pub use crate::event::StampedEvent;
 use crate::forecast::{DecisionStatus, Forecast, Supposition};
 use crate::heartbeat::Reach;
+use crate::log::LogLevel;
 pub use crate::membership::NodeState;
 use crate::membership::{Illegal, QuorumType, Stage};
 pub use crate::netstatus::{
@@ -290,6 +291,10 @@ pub enum Request {
     /// Gives all members a new cluster key. `without`: nodes that are away, and are given it by hand.
     KeyRotate {
         without: Vec<String>,
+    },
+    /// How much the service and the monitors of this node log, until the service ends.
+    LogLevel {
+        level: LogLevel,
     },
 }
 

@@ -16,6 +16,7 @@ pub use joined::joined_path;
 
 use crate::disk::Exclusion;
 use crate::fence::{FenceAction, FenceAgent};
+use crate::log::LogConfig;
 use crate::membership::{QuorumType, WitnessKind, is_remote_witness};
 use crate::security::{Cipher, PublicKey, SecurityLevel};
 use crate::times::{BrokenInequality, Profile, Times};
@@ -53,6 +54,7 @@ pub struct Config {
     /// Space of the flight recorder's files in the state directory; 0: nothing is recorded.
     pub recorder_bytes: u64,
     pub security: Security,
+    pub log: LogConfig,
     /// The watchdog timer that resets this machine if its guard does not come to its end.
     pub watchdog: Option<Watchdog>,
     /// What the file itself says of its nodes, and when others joined.
@@ -179,6 +181,8 @@ struct File {
     recorder: FileRecorder,
     #[serde(default)]
     security: Security,
+    #[serde(default)]
+    log: LogConfig,
     watchdog: Option<FileWatchdog>,
 }
 
@@ -359,6 +363,7 @@ impl Config {
             witness,
             recorder_bytes: recorder(&file.recorder)?,
             security: file.security,
+            log: file.log,
             watchdog,
             named,
             joins: BTreeMap::new(),

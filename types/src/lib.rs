@@ -24,6 +24,7 @@ pub mod forecast;
 pub mod heartbeat;
 mod ids;
 pub mod kinds;
+pub mod log;
 pub mod membership;
 pub mod mirror;
 pub mod monitor;

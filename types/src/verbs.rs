@@ -104,6 +104,7 @@ impl Request {
             Self::DiskScan => row(Viewer, Service, Question),
 
             Self::Events(_) => row(Viewer, Journal, Question),
+            Self::LogLevel { .. } => row(Administrator, Service, Act),
             Self::WhatIf(_) => row(Viewer, Core, Question),
             Self::ConfigApply { .. } => row(Administrator, Core, Change),
 

@@ -105,7 +105,9 @@ fn kernel(act: &'static str) -> impl Fn(Errno) -> GuardError {
 /// # Errors
 /// It cannot start; the words say what and where.
 pub fn run(config: &Path) -> Result<(), GuardError> {
-    let guard = Guard::new(Node::load(config)?, SOCKET);
+    let node = Node::load(config)?;
+    crate::log::set_level(node.config.log.level);
+    let guard = Guard::new(node, SOCKET);
     // Only here, where nothing runs yet that waits for a guard to end it.
     if guard.is_err() && std::env::var_os("NOTIFY_SOCKET").is_some() {
         std::thread::sleep(BACK_OFF);

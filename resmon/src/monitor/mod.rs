@@ -156,6 +156,7 @@ pub fn run(number: u32) -> Result<(), MonitorError> {
     };
     let (channel, section, poke, setup) = (take()?, take()?, take()?, take()?);
     let setup = Setup::receive(setup)?;
+    crate::log::follow_level(&setup.config);
     if setup.number != number {
         return Err(MonitorError::Number { given: number, handed: setup.number });
     }
@@ -546,6 +547,7 @@ impl Supervisor {
         if now >= self.next_look {
             self.next_look = now + LOOK;
             self.look_at_calls(now);
+            crate::log::follow_level(&self.shared.context.setup.config);
         }
     }
 
