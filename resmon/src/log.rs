@@ -4,6 +4,8 @@
 //! things all the same. So lines go through a bounded queue to a thread of their own; what does not
 //! fit is dropped and counted, and the count is said when there is room again.
 
+mod warnings;
+
 use std::io::{self, Write};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
@@ -18,6 +20,8 @@ use tracing_subscriber::fmt::MakeWriter;
 use tracing_subscriber::layer::SubscriberExt;
 use wolfpack_types::config::Config;
 use wolfpack_types::log::{LEVEL_FILE, LogLevel};
+
+pub(crate) use self::warnings::share_warnings;
 
 /// Lines that may wait.
 const QUEUE: usize = 1024;
@@ -68,6 +72,7 @@ pub fn start() {
     let lines = LINES.get_or_init(|| lines).clone();
     let format = tracing_subscriber::fmt().with_ansi(false).with_target(false);
     let subscriber = format.with_max_level(Level::DEBUG).with_writer(lines).finish();
+    let subscriber = subscriber.with(warnings::Warnings);
     let subscriber = subscriber.with(dynamic_filter_fn(|line, _| is_wanted(line)));
     // An error means that there is a subscriber already, which is as good.
     let _ = tracing::subscriber::set_global_default(subscriber);

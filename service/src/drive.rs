@@ -149,7 +149,7 @@ fn start(
     let (cluster, witness_key) = (key.cluster_id(), key.clone());
     let node_key = setup::node_key(&config)?;
     let in_cluster = stored.loaded.record.accepted.is_some();
-    let journal = Journal::open(config.me, &config.state_dir);
+    let journal = Journal::open(config.me, &config.state_dir).saying_others(config.log.other_nodes);
     let (supervised_tx, supervised) = post::queue(QUEUE);
     guard.listen(supervised_tx.clone())?;
     let monitor = Monitor::start(monitor, me, 0, Vec::new(), supervised_tx.clone())

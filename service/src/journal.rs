@@ -39,6 +39,8 @@ pub(crate) fn stamp() -> (u64, u64) {
 #[derive(Clone, Debug)]
 pub(crate) struct Journal {
     shared: Arc<Shared>,
+    /// The service's log has the events of the other nodes too.
+    says_others: bool,
 }
 
 #[derive(Debug)]
@@ -142,7 +144,12 @@ impl Journal {
         let others_file = file(OTHERS_FILE, "wolfpack-others");
         let (log, news) = (Mutex::new(log), Condvar::new());
         let journald = crate::journald::open();
-        Self { shared: Arc::new(Shared { me, own_file, others_file, journald, log, news }) }
+        let shared = Arc::new(Shared { me, own_file, others_file, journald, log, news });
+        Self { shared, says_others: false }
+    }
+
+    pub(crate) fn saying_others(self, says_others: bool) -> Self {
+        Self { says_others, ..self }
     }
 
     /// Where the core is to go on.
@@ -157,11 +164,11 @@ impl Journal {
         EventStart { next: log.newest() + 1, wall_ms: stamp().0 / 1000, recent }
     }
 
-    /// Records an event of this node.
-    pub(crate) fn record(&self, event: StampedEvent) {
+    /// Writes an event to the service's log.
+    fn say(&self, event: &StampedEvent) {
         if let Some(journald) = &self.shared.journald {
             // With its fields, and so not once more without.
-            journald.write(crate::journald::message(&event));
+            journald.write(crate::journald::message(event));
         } else {
             match event.event.severity {
                 Severity::Info => tracing::info!("{event}"),
@@ -169,6 +176,11 @@ impl Journal {
                 Severity::Error => tracing::error!("{event}"),
             }
         }
+    }
+
+    /// Records an event of this node.
+    pub(crate) fn record(&self, event: StampedEvent) {
+        self.say(&event);
         let mut log = self.log();
         write(self.shared.own_file.as_ref(), &event);
         log.add_own(Arc::new(event));
@@ -183,6 +195,11 @@ impl Journal {
             let event = Arc::new(event);
             if event.id.node != self.shared.me && log.add_other(Arc::clone(&event)) {
                 write(self.shared.others_file.as_ref(), &event);
+                if self.says_others {
+                    let mut said = StampedEvent::clone(&event);
+                    said.event.text = format!("from node {}: {}", event.node, event.event.text);
+                    self.say(&said);
+                }
             }
         }
         drop(log);

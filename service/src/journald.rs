@@ -88,6 +88,7 @@ pub(crate) fn message(event: &StampedEvent) -> Vec<u8> {
         ("MESSAGE_ID", &id),
         ("WOLFPACK_EVENT", kind),
         ("WOLFPACK_EVENT_ID", &number),
+        ("WOLFPACK_ORIGIN", &event.node),
         // The node that it is about; else the one that says it.
         ("WOLFPACK_NODE", if about.is_empty() { &event.node } else { &about }),
     ];
@@ -136,7 +137,12 @@ mod tests {
         let start = [b"MESSAGE\n", length.as_slice(), b"lost\nWOLFPACK_NODE=evil\nPRIORITY=3\n"];
         assert!(message.starts_with(&start.concat()));
         let rest = String::from_utf8_lossy(&message[40..]).into_owned();
-        for field in ["WOLFPACK_CAUSE=1:5\n", "WOLFPACK_NODE=b\n", "WOLFPACK_GROUP=web\n"] {
+        for field in [
+            "WOLFPACK_CAUSE=1:5\n",
+            "WOLFPACK_ORIGIN=b\n",
+            "WOLFPACK_NODE=b\n",
+            "WOLFPACK_GROUP=web\n",
+        ] {
             assert!(rest.contains(field), "{field} in {rest}");
         }
     }

@@ -88,3 +88,17 @@ fn details_are_logged_when_they_are_asked_for() -> Result<()> {
         Ok(())
     })
 }
+
+#[test]
+fn the_warning_of_a_plugin_reaches_the_log_of_a_node_that_wants_it() -> Result<()> {
+    with_talker(["share_warnings = true", "other_nodes = true", ""], |lab| {
+        logged(lab, "b", "<4>from node a: resource 'talk': the queue is long")?;
+        wait_for("the event on c", PATIENCE, || {
+            let events =
+                lab.wolfpack("c", &["events", "--all-nodes"]).map_err(|e| e.to_string())?;
+            if events.contains("the queue is long") { Ok(()) } else { Err(events) }
+        })?;
+        ensure!(!log(lab, "c").contains("the queue is long"), "c has not asked for it");
+        Ok(())
+    })
+}

@@ -13,6 +13,10 @@ pub const LEVEL_FILE: &str = "log-level";
 #[serde(deny_unknown_fields, default)]
 pub struct LogConfig {
     pub level: LogLevel,
+    /// The events of the other nodes go to this node's journal too.
+    pub other_nodes: bool,
+    /// Warnings and errors that monitors and plug-ins log about resources become events, which reach all nodes.
+    pub share_warnings: bool,
 }
 
 /// How much is logged.

@@ -141,6 +141,11 @@ enum Note {
         trouble: bool,
         text: String,
     },
+    /// A warning in the log, about the resource of this name or identity.
+    Logged {
+        resource: String,
+        text: String,
+    },
 }
 
 /// Runs monitor `number` with what the guard has put at descriptors 3 to 6.
@@ -180,6 +185,13 @@ pub fn run(number: u32) -> Result<(), MonitorError> {
     });
     sys::allow_many_descriptors();
     let (notes, inbox) = mpsc::channel();
+    if context.setup.config.log.share_warnings {
+        let notes = notes.clone();
+        // The supervisor is gone only when the process ends.
+        crate::log::share_warnings(move |resource, text| {
+            drop(notes.send(Note::Logged { resource, text }));
+        });
+    }
     read_commands(Arc::clone(&channel), notes.clone()).map_err(kernel("start a thread"))?;
     let cores = thread::available_parallelism().map_or(1, usize::from);
     let limits =
@@ -297,6 +309,7 @@ impl Supervisor {
                 Ok(Note::Remark { resource, trouble, text }) => {
                     self.tell(&MonitorEvent::Remark { resource, trouble, text: brief(text) });
                 }
+                Ok(Note::Logged { resource, text }) => self.share(&resource, text),
                 Ok(Note::Load { resource, load }) => {
                     self.tell(&MonitorEvent::Load { resource, load });
                 }
@@ -315,6 +328,17 @@ impl Supervisor {
         if let Err(e) = self.channel.send(event, PATIENCE) {
             // A closed channel is learnt by the reader; a full one for a minute is a dead service.
             tracing::warn!("cannot notify the service: {e}");
+        }
+    }
+
+    fn share(&self, about: &str, text: String) {
+        let mut all = self.workers.values().map(|hand| &hand.spec);
+        if let Some(spec) = all.find(|spec| spec.name == about || spec.id.to_string() == about) {
+            self.tell(&MonitorEvent::Remark {
+                resource: spec.id,
+                trouble: true,
+                text: brief(text),
+            });
         }
     }
 
