@@ -170,6 +170,14 @@ impl Cgroup {
         places.into_iter().find(|p| p.join("cgroup.kill").exists()).map(|path| Self { path })
     }
 
+    /// One that systemd makes whenever it starts a service, and removes after it. None without version 2.
+    pub(crate) fn of_future(control_group: &str) -> Option<Self> {
+        let relative = Path::new(control_group.strip_prefix('/')?);
+        let plain = relative.components().all(|c| matches!(c, std::path::Component::Normal(_)));
+        let mount = MOUNTS.iter().map(Path::new).find(|m| m.join("cgroup.controllers").exists())?;
+        (plain && control_group.ends_with(".service")).then(|| Self { path: mount.join(relative) })
+    }
+
     /// That of a former guard of this node, as it was recorded.
     fn of_former(record: &str, node: &str) -> Option<Self> {
         let path = Path::new(record);

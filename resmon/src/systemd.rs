@@ -1,4 +1,4 @@
-//! systemd's service units, over the system's D-Bus: their state, their start and stop. Each call has a
+//! systemd's services, timers and sockets, over the system's D-Bus: their state, their start and stop. Each call has a
 //! connection of its own that lives no longer, and runs on the calling thread.
 
 use std::collections::HashMap;
@@ -17,6 +17,9 @@ const ROOT: &str = "/org/freedesktop/systemd1";
 const MANAGER: &str = "org.freedesktop.systemd1.Manager";
 const UNIT: &str = "org.freedesktop.systemd1.Unit";
 const SERVICE: &str = "org.freedesktop.systemd1.Service";
+const TIMER: &str = "org.freedesktop.systemd1.Timer";
+const SOCKET: &str = "org.freedesktop.systemd1.Socket";
+const SLICE: &str = "org.freedesktop.systemd1.Slice";
 const PROPERTIES: &str = "org.freedesktop.DBus.Properties";
 
 /// Where the system's bus is, if it is elsewhere: another systemd than the machine's answers there.
@@ -42,7 +45,7 @@ const ANSWER: Duration = Duration::from_secs(10);
 const SOON: Duration = Duration::from_millis(10);
 const LATER: Duration = Duration::from_millis(250);
 
-/// A service unit.
+/// A unit.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Unit {
     pub(crate) name: String,
@@ -67,6 +70,11 @@ pub(crate) struct State {
     pub(crate) id: String,
     /// Other units that have it started.
     pub(crate) wanted_by: Vec<String>,
+    /// What a timer or socket starts.
+    pub(crate) triggers: Vec<String>,
+    /// A socket that starts an instance for each connection.
+    pub(crate) accepts: bool,
+    pub(crate) slice: String,
 }
 
 impl State {
@@ -74,6 +82,45 @@ impl State {
     fn waits(&self) -> bool {
         self.busy && matches!(self.active.as_str(), "active" | "reloading")
     }
+}
+
+/// What has the properties of a unit of its type.
+fn interface(name: &str) -> &'static str {
+    match name.rsplit('.').next() {
+        Some("timer") => TIMER,
+        Some("socket") => SOCKET,
+        Some("slice") => SLICE,
+        _ => SERVICE,
+    }
+}
+
+/// Whether it only starts another unit.
+pub(crate) fn is_trigger(name: &str) -> bool {
+    [TIMER, SOCKET].contains(&interface(name))
+}
+
+/// The control group that a service has whenever it runs. systemd names it only then.
+///
+/// # Errors
+/// systemd does not answer.
+pub(crate) fn future_cgroup(service: &State) -> Result<String, Fault> {
+    let root = Unit::load("-.slice")?.state()?.cgroup;
+    Ok(format!("{}{}", root.trim_end_matches('/'), below_root(&service.slice, &service.id)))
+}
+
+/// A slice is within those that its name begins with (systemd.slice(5)). What could be taken for a file of the kernel
+/// has an underscore before it.
+fn below_root(slice: &str, unit: &str) -> String {
+    const FILES: [&str; 9] =
+        ["cgroup", "cpu", "cpuacct", "cpuset", "io", "blkio", "memory", "devices", "pids"];
+    let stem = slice.strip_suffix(".slice").filter(|stem| *stem != "-").unwrap_or_default();
+    let ends = stem.match_indices('-').map(|(at, _)| at).chain([stem.len()]).filter(|&at| at > 0);
+    let names = ends.map(|end| format!("{}.slice", &stem[..end])).chain([unit.to_owned()]);
+    names.fold(String::new(), |path, name| {
+        let first = name.split('.').next().unwrap_or_default();
+        let escaped = name.starts_with(['_', '.']) || FILES.contains(&first);
+        path + if escaped { "/_" } else { "/" } + &name
+    })
 }
 
 async fn connect() -> zbus::Result<Connection> {
@@ -140,7 +187,7 @@ impl Unit {
         let asked = zbus::block_on(async {
             let bus = connect().await?;
             let mut all: HashMap<String, OwnedVariant> = HashMap::new();
-            for interface in [UNIT, SERVICE] {
+            for interface in [UNIT, interface(&self.name)] {
                 let (path, method) = (&self.path, "GetAll");
                 let answer = bus
                     .call_method(Some(SYSTEMD), path, Some(PROPERTIES), method, &interface)
@@ -156,7 +203,7 @@ impl Unit {
         };
         let (active, sub) = (text("ActiveState"), text("SubState"));
         let (result, cgroup, restart) = (text("Result"), text("ControlGroup"), text("Restart"));
-        let id = text("Id");
+        let (id, slice) = (text("Id"), text("Slice"));
         let main_pid = all.remove("MainPID").and_then(|v| u32::try_from(v).ok()).unwrap_or(0);
         let job = all.remove("Job").and_then(|v| <(u32, OwnedObjectPath)>::try_from(v).ok());
         let busy = job.is_some_and(|(id, _)| id != 0);
@@ -165,7 +212,22 @@ impl Unit {
             let units = all.remove(by).and_then(|v| Vec::<String>::try_from(v).ok());
             wanted_by.extend(units.into_iter().flatten());
         }
-        Ok(State { active, sub, result, busy, main_pid, cgroup, restart, id, wanted_by })
+        let triggers = all.remove("Triggers").and_then(|v| Vec::<String>::try_from(v).ok());
+        let accepts = all.remove("Accept").and_then(|v| bool::try_from(v).ok()).unwrap_or(false);
+        Ok(State {
+            active,
+            sub,
+            result,
+            busy,
+            main_pid,
+            cgroup,
+            restart,
+            id,
+            wanted_by,
+            triggers: triggers.unwrap_or_default(),
+            accepts,
+            slice,
+        })
     }
 
     /// Waits for the end of a start or stop; how the unit is then. `seen` is told how it is meanwhile.
@@ -197,14 +259,27 @@ impl Unit {
         self.job("StartUnit", "replace")
     }
 
-    /// Has it stopped, and waits for that; how the unit is then.
+    /// Has it stopped, then what it starts, and waits for that; how the unit is then.
     ///
     /// # Errors
-    /// systemd refuses or does not answer, or `wait` refuses.
+    /// systemd refuses or does not answer, `wait` refuses, or what the unit has started still runs.
     pub(crate) fn stop(
         &self,
         wait: &dyn Fn(Duration) -> Result<(), Fault>,
     ) -> Result<State, Fault> {
+        // Asked first: systemd may forget a unit that has stopped.
+        let started = if is_trigger(&self.name) { self.state()?.triggers } else { Vec::new() };
+        let state = self.stop_alone(wait)?;
+        for name in &started {
+            let active = Self::load(name)?.stop_alone(wait)?.active;
+            if !matches!(active.as_str(), "inactive" | "failed") {
+                return Err(Fault(format!("{name} is still {active}")));
+            }
+        }
+        Ok(state)
+    }
+
+    fn stop_alone(&self, wait: &dyn Fn(Duration) -> Result<(), Fault>) -> Result<State, Fault> {
         self.job("StopUnit", "replace")?;
         // The order of `adopt`, and that of the guard's unit, is for stops that the cluster
         // has not asked for. One that it asks for while it leaves would wait for the very unit that waits for
@@ -275,9 +350,10 @@ pub(crate) fn adopt(name: &str) -> io::Result<()> {
     }
     fs::create_dir_all(&dir)?;
     // What is started before something is stopped after it.
+    let restart = if is_trigger(name) { "" } else { "[Service]\nRestart=no\n" };
     let text = format!(
         "# This unit is a cluster resource: only the cluster starts and stops \
-         it.\n[Unit]\nBefore={CLUSTER}\n[Service]\nRestart=no\n"
+         it.\n[Unit]\nBefore={CLUSTER}\n{restart}"
     );
     fs::write(&file, text)
 }
@@ -292,4 +368,20 @@ pub(crate) fn reload() -> Result<(), Fault> {
         bus.call_method(Some(SYSTEMD), ROOT, Some(MANAGER), "Reload", &()).await.map(drop)
     });
     asked.map_err(|e| fault(&e).while_doing("reading the units again"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_control_group_of_a_service_follows_from_its_slice() {
+        for (slice, unit, path) in [
+            ("system.slice", "job.service", "/system.slice/job.service"),
+            ("system-db.slice", "db@1.service", "/system.slice/system-db.slice/db@1.service"),
+            ("-.slice", "cpu.service", "/_cpu.service"),
+        ] {
+            assert_eq!(below_root(slice, unit), path);
+        }
+    }
 }

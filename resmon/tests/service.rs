@@ -5,8 +5,10 @@ mod lab;
 
 use std::fs;
 use std::os::unix::fs::symlink;
+use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
 use lab::{Lab, Service, eventually, runs, spec};
@@ -23,12 +25,13 @@ struct Cgroups(Vec<PathBuf>);
 impl Cgroups {
     fn create() -> Self {
         let mounts = fs::read_to_string("/proc/self/mounts").unwrap();
-        let mut dirs = Vec::new();
+        static COUNT: AtomicU32 = AtomicU32::new(0);
+        let (mut dirs, count) = (Vec::new(), COUNT.fetch_add(1, Ordering::Relaxed));
         for line in mounts.lines() {
             let fields: Vec<&str> = line.split(' ').collect();
             let &[_, mount, "cgroup" | "cgroup2", ..] = fields.as_slice() else { continue };
             let mount = Path::new(mount);
-            let dir = mount.join(format!("wolfpack-test-{}", std::process::id()));
+            let dir = mount.join(format!("wolfpack-test-{}-{count}", std::process::id()));
             fs::create_dir(&dir).unwrap();
             // A new group of version 1 has none, and takes no process without.
             for file in ["cpuset.cpus", "cpuset.mems"] {
@@ -131,15 +134,89 @@ fn service(n: u128, unit: &str) -> ResourceSpec {
     spec
 }
 
-#[test]
-fn a_unit_runs_where_its_resource_is_online_and_ends_with_the_lease() {
+fn can_run() -> bool {
     for program in ["/lib/systemd/systemd", "/usr/bin/dbus-daemon", "/usr/bin/unshare"] {
         if !Path::new(program).exists() {
             eprintln!("SKIPPED: missing {program}");
-            return;
+            return false;
         }
     }
-    if !lab::can_run() {
+    lab::can_run()
+}
+
+#[test]
+fn what_a_timer_or_socket_starts_ends_with_it_and_with_the_lease() {
+    if !can_run() {
+        return;
+    }
+    let mut lab = Lab::without_guard(true);
+    let job = |name: &str, trap: &str| {
+        format!(
+            "[Service]\nTimeoutStopSec=1000\nExecStart=/bin/sh -c '{trap} echo $$$$ > {}; while :; do sleep 1; done'\n",
+            lab.path(name).display()
+        )
+    };
+    let timer = |more: &str| format!("[Timer]\nOnActiveSec=100ms\nAccuracySec=1ms\n{more}\n");
+    let socket = |name: &str, accept: &str| {
+        format!("[Socket]\nListenStream={}\nAccept={accept}\n", lab.path(name).display())
+    };
+    let enabled = "[Service]\nExecStart=/bin/sleep 9\n[Install]\nWantedBy=default.target\n";
+    let units = [
+        ("enabled.service", enabled.to_owned()),
+        ("boot.timer", timer("Unit=enabled.service")),
+        ("job.timer", timer("")),
+        ("job.service", job("job", "")),
+        // In a slice that is not there yet; and systemd alone would take long to stop it.
+        ("deaf.timer", timer("Unit=deaf@1.service")),
+        ("deaf@.service", job("deaf", "trap \"\" TERM;")),
+        ("door.socket", socket("door.sock", "no")),
+        ("door.service", job("door", "")),
+        ("each.socket", socket("each.sock", "yes")),
+        ("each@.service", job("each", "")),
+    ];
+    let (_systemd, bus) = Systemd::start(lab.dir.path(), &units);
+    lab.environment.push(("DBUS_SYSTEM_BUS_ADDRESS".into(), bus));
+    let run = lab.path("xdg-run").display().to_string();
+    lab.environment.push(("XDG_RUNTIME_DIR".into(), run));
+    lab.start_guard();
+    let mut life = Service::with_lease(&lab, 1);
+    let monitor = life.start_monitor(1);
+
+    for (n, unit, want) in
+        [(1, "boot.timer", "disable enabled.service"), (2, "each.socket", "Accept=no")]
+    {
+        let call = monitor.begin_online(&service(n, unit), OnlineMode::Start { probe: false });
+        let event = monitor.event();
+        assert!(
+            matches!(&event, MonitorEvent::Unfit { why, .. } if why.contains(want)),
+            "{event:?}"
+        );
+        monitor.outcome(call).unwrap_err();
+    }
+    let (timer, socket) = (service(3, "job.timer"), service(4, "door.socket"));
+    monitor.online(&timer).unwrap();
+    monitor.online(&socket).unwrap();
+    let _client = UnixStream::connect(lab.path("door.sock")).unwrap();
+    for (resource, file) in [(&timer, "job"), (&socket, "door")] {
+        let pid = lab.pid_in(file);
+        monitor.offline(resource).unwrap();
+        assert!(!runs(pid), "{file} goes on");
+    }
+    UnixStream::connect(lab.path("door.sock")).unwrap_err();
+
+    monitor.online(&service(5, "deaf.timer")).unwrap();
+    let pid = lab.pid_in("deaf");
+    life.stop_lease();
+    eventually("everything has ended", || match life.event().0 {
+        GuardEvent::Terminated { left, .. } => left.is_empty(),
+        _ => false,
+    });
+    assert!(!runs(pid), "a job runs after the lease's end");
+}
+
+#[test]
+fn a_unit_runs_where_its_resource_is_online_and_ends_with_the_lease() {
+    if !can_run() {
         return;
     }
     let mut lab = Lab::without_guard(true);

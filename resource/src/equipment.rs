@@ -51,7 +51,8 @@ fn lacks(path: &Path, permissions: u32) -> bool {
 }
 
 fn lacks_unit(directories: &str, name: &str) -> bool {
-    let template = name.split_once('@').map(|(stem, _)| format!("{stem}@.service"));
+    let ending = name.rsplit('.').next().unwrap_or_default();
+    let template = name.split_once('@').map(|(stem, _)| format!("{stem}@.{ending}"));
     let nowhere =
         |name: &str| directories.split(':').all(|dir| lacks(&Path::new(dir).join(name), 0o444));
     nowhere(name) && template.as_deref().is_none_or(nowhere)

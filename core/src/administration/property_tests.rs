@@ -261,3 +261,26 @@ fn resources_change_their_group_together_offline_and_on_one_node() {
     assert!(db.resources_in(gid(2)).all(|r| r.wanted == Wanted::Offline));
     assert_eq!(Database::from_snapshot(&db.snapshot()).unwrap().digest(), db.digest());
 }
+
+#[test]
+fn what_monitors_of_the_first_release_refuse_waits_for_the_upgrade() {
+    let create = |properties: &[(&str, &str)]| Request::ResourceCreate {
+        resource: "job".into(),
+        group: "web".into(),
+        kind: "generic-service".into(),
+        properties: pairs(properties),
+        depends_on: Vec::new(),
+    };
+    let (mut first, mut second) = (web(2), web(2));
+    apply(&mut second, crate::level::first(2).unwrap());
+    let check = |db: &mut Database, request: &Request| {
+        // Another identity than those of the group's resources.
+        let asked = translate(db, &BTreeSet::new(), request, 99).unwrap().expect("an update");
+        db.check(&asked).map_err(|refusal| refusal.to_string())
+    };
+    assert_eq!(check(&mut first, &create(&[("unit", "job")])), Ok(()));
+    for new in [create(&[("unit", "job.timer")]), create(&[("unit", "job.socket")])] {
+        assert!(check(&mut first, &new).unwrap_err().contains("'wolfpack cluster upgrade'"));
+        assert_eq!(check(&mut second, &new), Ok(()));
+    }
+}

@@ -5,12 +5,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use wolfpack_types::config::valid_name;
+use wolfpack_types::equipment::Equipment;
 use wolfpack_types::kinds;
 use wolfpack_types::objects::{
     Cluster, Group, Node, OBJECTS_MAX, Policy, Resource, ResourceState, ResourceType, Wanted,
 };
 use wolfpack_types::properties::outside;
-use wolfpack_types::schema::check_properties;
+use wolfpack_types::schema::{TypeSchema, check_properties};
 use wolfpack_types::tree::{
     Transaction, TreeOp, check_key, check_name as check_name_of_value, check_value,
 };
@@ -149,6 +150,11 @@ impl Database {
             .ok_or_else(|| refuse(format!("its type '{}' is not registered", resource.kind)))?;
         let properties = outside::without(&resource.properties);
         schema.check(&properties).map_err(|e| refuse(e.to_string()))?;
+        if self.functional_level() < VersionRange::SECOND
+            && let Some(what) = too_new(schema, &properties)
+        {
+            return Err(refuse(format!("{what} {UPGRADE_FIRST}")));
+        }
         // What brings an address can stand for any other type that does.
         let address = |name: &str| {
             let schema = ResourceType::parse(name).and_then(|kind| self.schema(kind));
@@ -527,6 +533,12 @@ fn check_resource(resource: &Resource) -> Result<(), Refusal> {
     kinds::validate(resource.kind, &resource.properties)
         .map_err(|why| invalid(format!("resource '{}': {why}", resource.name)))?;
     check_policy(&resource.policy)
+}
+
+/// What monitors of the first release would refuse, which only a failover would show.
+fn too_new(schema: &TypeSchema, properties: &BTreeMap<String, String>) -> Option<String> {
+    let is_new = |e: &Equipment| matches!(e, Equipment::Unit(name) if !name.ends_with(".service"));
+    Equipment::of(schema, properties).filter(is_new).map(|unit| unit.to_string())
 }
 
 /// Bounds that keep a policy meaningful: polls no denser than 100 ms, nothing beyond a day.

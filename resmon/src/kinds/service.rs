@@ -3,6 +3,9 @@
 //! It is not a descendant of the guard: the guard kills what is in the unit's control group at lease end
 //! all the same, and has systemd stop the unit before it says that nothing is left. Meanwhile systemd must not
 //! start it again, whatever the unit's `Restart=` says: see [`systemd::adopt`].
+//!
+//! The work of a timer or socket is that of the service which it starts: that one's control group is recorded before it
+//! exists, and that service is stopped with it.
 
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::sync::Arc;
@@ -43,17 +46,40 @@ pub(super) struct GenericService {
     unfit: bool,
     /// systemd is being had read the unit again.
     reloads: bool,
+    /// Of the service that a timer or socket starts.
+    started: Option<Cgroup>,
 }
 
 impl GenericService {
     fn new(spec: ResourceSpec, properties: ServiceProperties, context: Arc<Context>) -> Self {
         let end = Arc::new(End::new(spec.id));
-        Self { spec, name: properties.unit, context, end, main: None, unfit: false, reloads: false }
+        let (name, main, started) = (properties.unit, None, None);
+        Self { spec, name, context, end, main, unfit: false, reloads: false, started }
     }
 
-    /// The unit, if the cluster may have it.
-    fn unit(&self) -> Result<Unit, Fault> {
-        let name = &self.name;
+    /// The service that a timer or socket starts, if the cluster may have it and can end it.
+    fn started_by(&mut self, trigger: &State) -> Result<Option<State>, Fault> {
+        let own = &self.name;
+        if !systemd::is_trigger(own) {
+            return Ok(None);
+        }
+        let name = match trigger.triggers.as_slice() {
+            [name] if name.ends_with(".service") && !trigger.accepts => name,
+            _ => {
+                return Err(Fault(format!(
+                    "{own} must start one service, so that the cluster can end its work; a socket \
+                     needs Accept=no"
+                )));
+            }
+        };
+        self.adopt(name);
+        let state = Self::unit(name)?.state()?;
+        self.started = Cgroup::of_future(&systemd::future_cgroup(&state)?);
+        Ok(Some(state))
+    }
+
+    /// A unit, if the cluster may have it.
+    fn unit(name: &str) -> Result<Unit, Fault> {
         let enabled = systemd::enabled(name)
             .map_err(|f| f.while_doing(format_args!("the unit {name} cannot be used")))?;
         if matches!(enabled.as_str(), "masked" | "masked-runtime") {
@@ -83,13 +109,12 @@ impl GenericService {
     }
 
     /// Sees to it that nobody but the cluster starts and stops the unit.
-    fn adopt(&self) {
-        if let Err(e) = systemd::adopt(&self.name) {
+    fn adopt(&self, name: &str) {
+        if let Err(e) = systemd::adopt(name) {
             tracing::warn!(
                 resource = self.spec.name,
-                "systemd may restart {} by itself, and a shutdown of this machine will stop it \
-                 before its group has moved: {e}",
-                self.name
+                "systemd may restart {name} by itself, and a shutdown of this machine will stop it \
+                 before its group has moved: {e}"
             );
         }
     }
@@ -100,7 +125,7 @@ impl GenericService {
         if matches!(state.restart.as_str(), "" | "no") || self.reloads {
             return;
         }
-        let (resource, name) = (self.spec.name.clone(), self.name.clone());
+        let (resource, name) = (self.spec.name.clone(), state.id.clone());
         let work = move || {
             let restart = systemd::reload()
                 .and_then(|()| Unit::load(&name)?.state())
@@ -129,7 +154,7 @@ impl GenericService {
             inside: false,
         };
         // The group has the unit's own name, whatever it was asked for by.
-        let cgroup = Cgroup::of_unit(&state.cgroup, &state.id);
+        let cgroup = self.started.clone().or_else(|| Cgroup::of_unit(&state.cgroup, &state.id));
         self.end.set(end.clone(), cgroup.clone());
         self.context.record(&self.spec, Held::Program { end, cgroup })
     }
@@ -177,16 +202,20 @@ fn starts_at_boot(name: &str, enabled: &str) -> Option<String> {
 impl ResourceType for GenericService {
     fn online(&mut self, mode: OnlineMode, authority: &dyn Authority) -> Result<(), Fault> {
         authority.remaining()?;
-        self.adopt();
-        let unit = self.unit();
+        self.adopt(&self.name);
+        let unit = Self::unit(&self.name);
         self.unfit = unit.is_err();
         let unit = unit?;
         let mut state = unit.state()?;
+        let started = self.started_by(&state);
+        self.unfit = started.is_err();
+        let started = started?;
         self.record(&state)?;
         self.end.touch();
         let wait = |span| authority.wait(span);
         let runs = self.health(&state).is_ok();
-        if runs && mode != OnlineMode::Restore {
+        let works = started.as_ref().is_some_and(|s| !matches!(&*s.active, "inactive" | "failed"));
+        if (runs || works) && mode != OnlineMode::Restore {
             // Started by hand: perhaps before its disk was there.
             tracing::warn!(resource = self.spec.name, "it is stopped before it is started");
             unit.stop(&wait)?;
@@ -207,7 +236,7 @@ impl ResourceType for GenericService {
         }
         self.health(&state)?;
         self.watch_main(&state);
-        self.reread(&state);
+        self.reread(started.as_ref().unwrap_or(&state));
         authority.remaining().map(drop)
     }
 

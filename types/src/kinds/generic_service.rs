@@ -1,4 +1,4 @@
-//! Generic Service: a service unit of systemd that runs where its resource is online.
+//! Generic Service: a service, timer or socket of systemd that runs where its resource is online.
 
 use std::collections::BTreeMap;
 
@@ -21,7 +21,7 @@ pub(super) const TYPE: BuiltIn = BuiltIn {
 fn schema() -> TypeSchema {
     let unit = required(
         "unit",
-        "The service unit of systemd, such as nginx.service. It must not be enabled at boot.",
+        "The service, timer or socket of systemd, such as nginx.service. It must not be enabled at boot.",
     );
     described(NAME, "A systemd service that runs while the resource is online.", vec![unit])
 }
@@ -46,10 +46,14 @@ pub fn read(given: &BTreeMap<String, String>) -> Result<ServiceProperties, Prope
 fn service(name: &str) -> Result<ServiceProperties, PropertyError> {
     let unit = if name.contains('.') { name.to_owned() } else { format!("{name}.service") };
     let good = |c: char| c.is_ascii_alphanumeric() || ":-_.\\@".contains(c);
-    let stem = unit.strip_suffix(".service").unwrap_or_default();
+    let endings = [".service", ".timer", ".socket"];
+    let stem = endings.iter().find_map(|ending| unit.strip_suffix(ending)).unwrap_or_default();
     if stem.is_empty() || unit.len() > 255 || !unit.chars().all(good) || stem.starts_with('-') {
         let shown: String = name.chars().take(80).collect();
-        return Err(bad("unit", format!("'{shown}' is not a service unit such as nginx.service")));
+        return Err(bad(
+            "unit",
+            format!("'{shown}' is not a service, timer or socket such as nginx.service"),
+        ));
     }
     if stem.ends_with('@') {
         return Err(bad(
@@ -72,7 +76,8 @@ mod tests {
             (of("nginx"), of("db@1.service")),
             ("nginx.service".into(), "db@1.service".into())
         );
-        for (unit, why) in [("a.socket", "not a service unit"), ("db@", "is a template")] {
+        assert_eq!((of("a.timer"), of("a.socket")), ("a.timer".into(), "a.socket".into()));
+        for (unit, why) in [("a.mount", "not a service, timer"), ("db@.timer", "is a template")] {
             assert!(refused(NAME, &[("unit", unit)]).contains(why), "{unit}");
         }
     }
