@@ -297,6 +297,7 @@ pub(crate) fn resource_types() -> String {
     out.push_str("\nProperties of types that run processes\n");
     let process = properties::LIMITS.iter().chain(properties::SANDBOX);
     process.for_each(|p| out.push_str(&kinds::property(p)));
+    out.push_str(&kinds::property(&properties::measure_load()));
     out.push_str("\nProperties of all types\n");
     let common = properties::COMMON.iter().chain(properties::outside::SCHEMA);
     common.for_each(|p| out.push_str(&kinds::property(p)));

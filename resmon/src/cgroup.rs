@@ -5,6 +5,7 @@
 //! works by the process tree alone; the caller holds an `Option<Base>`.
 
 mod limits;
+pub(crate) mod meter;
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, ErrorKind};

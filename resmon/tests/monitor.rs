@@ -370,3 +370,22 @@ fn limits_hold_for_all_processes_of_a_resource_together() {
     let why = failure(&monitor);
     assert!(why.contains("signal: 9") && why.contains("they reached memory_max"), "{why}");
 }
+
+#[test]
+fn the_load_of_an_application_is_measured_at_its_control_group() {
+    if !lab::can_run() {
+        return;
+    }
+    let lab = Lab::new();
+    let life = Service::with_lease(&lab, 1);
+    let monitor = life.start_monitor(1);
+    // A child has the memory, and fills it before it finds that nobody reads.
+    let mut app = lab.application(1, "dd if=/dev/zero bs=64M count=1 | sleep 1000");
+    app.properties.insert("measure_load".into(), "memory".into());
+    app.policy.looks_alive_ms = 100;
+    monitor.online(&app).unwrap();
+    eventually("64 MiB are measured", || match monitor.event() {
+        MonitorEvent::Load { load, .. } => (64..100).contains(&load),
+        other => panic!("{other:?}"),
+    });
+}

@@ -188,6 +188,7 @@ fn start(
     known_disks::start(stored.config.with_file_name("disks"), calls_tx.clone()).map_err(thread)?;
     missing_disks::start(cluster, me.node, calls_tx.clone()).map_err(thread)?;
     missing_equipment::start(config.clone(), changed, calls_tx.clone()).map_err(thread)?;
+    crate::strain::start(me.node, calls_tx.clone()).map_err(thread)?;
     let posts = (calls_tx, errands_tx.clone());
     let api =
         Api::start(&socket, posts, journal.clone(), Limits::STANDARD, Accounts::of_machine())?;

@@ -47,6 +47,7 @@ mod recorder;
 mod setup;
 mod signals;
 mod sink;
+mod strain;
 mod supervise;
 mod surroundings;
 mod systemd;

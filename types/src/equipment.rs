@@ -10,6 +10,8 @@ use crate::schema::{Origin, TypeSchema};
 /// The value under a node's [`crate::disks::readiness_key`]: for each resource that it could not run a string of its
 /// name, a blank, and what is missing in words.
 pub const LACKING_VALUE: &str = "Lacking";
+/// Beside it, of a node with a capacity: what its machine has been short of for minutes, in words.
+pub const SHORT_VALUE: &str = "Short";
 
 /// One thing.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]

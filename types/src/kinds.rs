@@ -18,7 +18,7 @@ pub use reference::ResourceType;
 
 use crate::equipment::Equipment;
 use crate::policy::Policy;
-use crate::properties::{COMMON, LIMITS, SANDBOX, outside, resolved};
+use crate::properties::{COMMON, LIMITS, SANDBOX, measure_load, outside, resolved};
 use crate::schema::{Origin, PropertyError, PropertySchema, Traits, TypeSchema, check_properties};
 use crate::sole::Sole;
 
@@ -93,6 +93,7 @@ fn whole(mut schema: TypeSchema) -> TypeSchema {
     let process = if schema.runs_processes { [LIMITS, SANDBOX] } else { [&[][..], &[]] };
     let shared = process.into_iter().chain([COMMON, outside::SCHEMA]);
     schema.properties.extend(shared.flatten().cloned());
+    schema.properties.extend(schema.runs_processes.then(measure_load));
     schema
 }
 

@@ -63,6 +63,21 @@ pub const LIMITS: &[PropertySchema] = &[
     ),
 ];
 
+/// What of a resource's control group is its load: `memory` or `processor`.
+pub const MEASURE_LOAD: &str = "measure_load";
+
+/// That property, which types have whose resources have control groups.
+#[must_use]
+pub fn measure_load() -> PropertySchema {
+    common(
+        MEASURE_LOAD,
+        ValueKind::Choice(vec!["memory".into(), "processor".into()]),
+        None,
+        "What is measured as its load: the memory of its processes in MiB, or their processor time \
+         in percent of one processor. It needs a weight in the same unit.",
+    )
+}
+
 /// What processes of a resource may not do.
 pub const SANDBOX: &[PropertySchema] = &[
     common(

@@ -279,7 +279,8 @@ fn what_monitors_of_the_first_release_refuse_waits_for_the_upgrade() {
         db.check(&asked).map_err(|refusal| refusal.to_string())
     };
     assert_eq!(check(&mut first, &create(&[("unit", "job")])), Ok(()));
-    for new in [create(&[("unit", "job.timer")]), create(&[("unit", "job.socket")])] {
+    let measured = create(&[("unit", "job"), ("measure_load", "memory")]);
+    for new in [create(&[("unit", "job.timer")]), create(&[("unit", "job.socket")]), measured] {
         assert!(check(&mut first, &new).unwrap_err().contains("'wolfpack cluster upgrade'"));
         assert_eq!(check(&mut second, &new), Ok(()));
     }

@@ -15,7 +15,8 @@
 //!   - has none even without groups of lower priority    likewise
 //!   - has none because of groups of higher priority     likewise
 //!   - the group failed there before it failed here      likewise; only without a list
-//! then the preferred list; where it does not help: the former owner's site, the least load, at random
+//! then the preferred list; where it does not help: the former owner's site, no strained machine, the
+//! least load, at random
 //! ```
 //! A rule with 'unless' gives way before the group stays without a node: an outage is worse. A group that
 //! could not run where it came is sent to no node twice; one that runs, to none without its disk.
@@ -23,6 +24,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use wolfpack_types::disks::{MISSING_VALUE, readiness_key};
+use wolfpack_types::equipment::SHORT_VALUE;
 use wolfpack_types::event::Cause;
 use wolfpack_types::objects::{Group, Wanted};
 use wolfpack_types::policy::{Choice, Decision, Rejection};
@@ -342,14 +344,19 @@ impl<'a> Nodes<'a> {
         below.iter().chain(above).find(|n| left.contains(n)).copied()
     }
 
-    /// At random among those of the former owner's site, if there are any, that carry least.
+    /// At random among those of the former owner's site, if there are any, that carry least. A machine that is short of
+    /// memory or processor time carries more than any other, whatever the weights say.
     fn draw(&self, from: Option<NodeId>, left: &BTreeSet<NodeId>, random: u64) -> Option<NodeId> {
         let site = |n: NodeId| self.database.nodes.get(&n).map(|n| n.policy.site.as_str());
         let home = from.and_then(site).filter(|s| !s.is_empty());
         let near = |n: &&NodeId| home.is_some() && site(**n) == home;
         let there: Vec<NodeId> = left.iter().filter(near).copied().collect();
         let there = if there.is_empty() { left.iter().copied().collect() } else { there };
-        let load = |n: &NodeId| self.loads.get(n).copied().unwrap_or_default();
+        let strained = |n: NodeId| {
+            let said = self.database.content(&readiness_key(n), SHORT_VALUE);
+            matches!(said, Some(TreeValue::MultiSz(of)) if !of.is_empty())
+        };
+        let load = |n: &NodeId| (strained(*n), self.loads.get(n).copied().unwrap_or_default());
         let least = there.iter().map(load).min()?;
         let least: Vec<NodeId> = there.into_iter().filter(|n| load(n) == least).collect();
         let count = u64::try_from(least.len()).ok().filter(|&n| n > 0)?;

@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use wolfpack_types::api::Request;
 use wolfpack_types::disks::{MISSING_VALUE, readiness_key};
+use wolfpack_types::equipment::SHORT_VALUE;
 use wolfpack_types::event::{Cause, Proof};
 use wolfpack_types::objects::{Cluster, Node, ResourceState, ResourceType, Wanted};
 use wolfpack_types::policy::Decision;
@@ -162,7 +163,8 @@ impl World {
                 let update = crate::level::first(level.parse().expect("a number"));
                 update.into_iter().for_each(|update| self.apply(update).unwrap());
             }
-            ["lacks", node, ref disks @ ..] => self.lacks(node, disks),
+            ["lacks", node, ref disks @ ..] => self.says(node, MISSING_VALUE, disks),
+            ["short", node, ref of @ ..] => self.says(node, SHORT_VALUE, of),
             ["random", seed] => self.random = seed.parse().expect("a number"),
             ["time", hour] => {
                 let (hour, minute) = hour.split_once(':').expect("HH:MM");
@@ -350,9 +352,9 @@ impl World {
     }
 
     /// What a machine says that it misses.
-    fn lacks(&mut self, node: &str, disks: &[&str]) {
-        let (key, name) = (readiness_key(self.node(node)), MISSING_VALUE.to_owned());
-        let value = TreeValue::MultiSz(disks.iter().map(|d| (*d).to_owned()).collect());
+    fn says(&mut self, node: &str, name: &str, words: &[&str]) {
+        let (key, name) = (readiness_key(self.node(node)), name.to_owned());
+        let value = TreeValue::MultiSz(words.iter().map(|d| (*d).to_owned()).collect());
         let ops = vec![TreeOp::SetValue { key, name, value }];
         self.apply(Update::Tree(Transaction { preconditions: Vec::new(), ops })).unwrap();
     }

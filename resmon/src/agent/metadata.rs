@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use super::abilities::Abilities;
 use roxmltree::{Document, Node, ParsingOptions};
 use wolfpack_types::objects::Policy;
-use wolfpack_types::properties::{COMMON, LIMITS};
+use wolfpack_types::properties::{COMMON, LIMITS, measure_load};
 use wolfpack_types::schema::{
     DOC_BYTES_MAX, NAME_BYTES_MAX, Origin, PropertySchema, Text, Traits, TypeSchema, ValueKind,
     common,
@@ -64,7 +64,7 @@ pub(crate) fn parse(
     });
     let ours =
         times.properties().into_iter().chain(role).chain(LIMITS.iter().chain(COMMON).cloned());
-    for p in ours {
+    for p in ours.chain([measure_load()]) {
         if properties.iter().all(|q| q.name != p.name) {
             properties.push(p);
         }

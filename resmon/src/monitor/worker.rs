@@ -22,14 +22,16 @@ use wolfpack_resource::boottime;
 use wolfpack_resource::kind::{Authority, Fault, Progress, ResourceType};
 use wolfpack_types::Instant;
 use wolfpack_types::monitor::{EntryPoint, OnlineMode, ResourceSpec};
+use wolfpack_types::properties::MEASURE_LOAD;
 
 use super::actor::Actor;
 use super::authority::CallAuthority;
 use super::pool::CallSite;
 use super::reactor::TICK;
 use super::{Note, Shared};
+use crate::cgroup::meter::Meter;
 use crate::checkpoint::Keeper;
-use crate::ledger::Entry;
+use crate::ledger::{Entry, Held};
 use crate::{kinds, tree};
 
 /// What a worker is told.
@@ -61,6 +63,8 @@ pub(super) struct Worker {
     kind: Option<Box<dyn ResourceType>>,
     /// The files that travel with it, while it may be online.
     keeper: Option<Keeper>,
+    /// Of its last start, if its load is measured.
+    meter: Option<Meter>,
     shared: Arc<Shared>,
     authority: Arc<CallAuthority>,
     state: State,
@@ -104,7 +108,7 @@ impl Worker {
     ) -> Self {
         let (kind, keeper, state) = (None, None, State::Off);
         let (held, deferred) = (false, VecDeque::new());
-        Self { spec, kind, keeper, shared, authority, state, held, deferred }
+        Self { spec, kind, keeper, meter: None, shared, authority, state, held, deferred }
     }
 
     /// Does a job, and those that waited for what it ended.
@@ -285,6 +289,7 @@ impl Worker {
             Ok(()) => {
                 let now = boottime();
                 let policy = self.spec.policy;
+                self.meter = self.new_meter();
                 self.state = State::On {
                     // Resources that came online together are not asked together for ever.
                     looks_at: spread(now, policy.looks_alive_ms, self.spec.id.0.0),
@@ -311,6 +316,28 @@ impl Worker {
         // Said, not refused: it ran before anybody asked.
         let doubt = self.kind.as_ref().filter(|_| online).and_then(|kind| kind.doubt());
         doubt.into_iter().for_each(|text| self.remark()(true, text));
+    }
+
+    fn new_meter(&self) -> Option<Meter> {
+        let what = self.spec.properties.get(MEASURE_LOAD)?;
+        let entry = self.shared.context.ledger.get(self.spec.id).ok().flatten();
+        let Some(
+            Held::Application { cgroup: Some(cgroup), .. }
+            | Held::Program { cgroup: Some(cgroup), .. },
+        ) = entry.map(|entry| entry.what)
+        else {
+            self.remark()(true, "its load cannot be measured: it has no control group".into());
+            return None;
+        };
+        Some(Meter::new(what, cgroup))
+    }
+
+    /// What is measured, else what the type says.
+    fn load(&mut self, now: Instant) -> Option<u32> {
+        match &mut self.meter {
+            Some(meter) => meter.read(now),
+            None => self.kind.as_ref()?.load(),
+        }
     }
 
     /// Asks what is pending how far it is.
@@ -496,7 +523,7 @@ impl Worker {
             health = self.call(site, EntryPoint::IsAlive, |kind| kind.is_alive());
         }
         if health.is_ok()
-            && let Some(load) = self.kind.as_ref().and_then(|kind| kind.load())
+            && let Some(load) = self.load(now)
         {
             let _ = self.shared.notes.send(Note::Load { resource: self.spec.id, load });
         }

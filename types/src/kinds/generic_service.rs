@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use super::{BuiltIn, accept, described};
 use crate::equipment::Equipment;
-use crate::properties::bad;
+use crate::properties::{bad, measure_load};
 use crate::schema::{PropertyError, TypeSchema, required};
 use crate::sole::Sole;
 
@@ -23,7 +23,8 @@ fn schema() -> TypeSchema {
         "unit",
         "The service, timer or socket of systemd, such as nginx.service. It must not be enabled at boot.",
     );
-    described(NAME, "A systemd service that runs while the resource is online.", vec![unit])
+    let doc = "A systemd service that runs while the resource is online.";
+    described(NAME, doc, vec![unit, measure_load()])
 }
 
 /// Checked properties of a Generic Service.
