@@ -211,7 +211,7 @@ fn without_interpreter(program: &Path) -> Option<Fault> {
 }
 
 /// A user by name or number, with the groups.
-fn user(name: &str) -> Result<(libc::uid_t, libc::gid_t, Vec<libc::gid_t>), Fault> {
+pub(crate) fn user(name: &str) -> Result<(libc::uid_t, libc::gid_t, Vec<libc::gid_t>), Fault> {
     let found = match name.parse::<u32>() {
         Ok(number) => User::from_uid(Uid::from_raw(number)),
         Err(_) => User::from_name(name),

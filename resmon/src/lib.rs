@@ -25,6 +25,7 @@ mod ledger;
 pub mod log;
 pub mod monitor;
 mod node;
+mod own;
 pub mod plugin;
 mod processes;
 mod share;

@@ -40,6 +40,7 @@ pub mod register;
 pub mod remote;
 pub mod rules;
 pub mod schema;
+pub mod scope;
 pub mod secrets;
 pub mod security;
 pub mod sole;

@@ -104,7 +104,16 @@ pub const SANDBOX: &[PropertySchema] = &[
         Some("false"),
         "Whether /usr, /boot and /etc are read-only for it.",
     ),
+    common(
+        CLUSTER_SOCKET,
+        ValueKind::Boolean,
+        Some("false"),
+        "Whether it gets its own socket to the cluster, for its keys and the events of its group.",
+    ),
 ];
+
+/// See [`crate::scope`].
+pub const CLUSTER_SOCKET: &str = "cluster_socket";
 
 /// Checked common properties.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

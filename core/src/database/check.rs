@@ -10,7 +10,7 @@ use wolfpack_types::kinds;
 use wolfpack_types::objects::{
     Cluster, Group, Node, OBJECTS_MAX, Policy, Resource, ResourceState, ResourceType, Wanted,
 };
-use wolfpack_types::properties::{MEASURE_LOAD, outside};
+use wolfpack_types::properties::{CLUSTER_SOCKET, MEASURE_LOAD, outside};
 use wolfpack_types::schema::{TypeSchema, check_properties};
 use wolfpack_types::tree::{
     Transaction, TreeOp, check_key, check_name as check_name_of_value, check_value,
@@ -540,7 +540,8 @@ fn too_new(schema: &TypeSchema, properties: &BTreeMap<String, String>) -> Option
     let is_new = |e: &Equipment| matches!(e, Equipment::Unit(name) if !name.ends_with(".service"));
     let unit = Equipment::of(schema, properties).filter(is_new).map(|unit| unit.to_string());
     let ours = |name: &&str| schema.properties.iter().any(|p| p.name == *name && !p.private);
-    let mut given = [MEASURE_LOAD].into_iter().filter(|name| properties.contains_key(*name));
+    let mut given =
+        [MEASURE_LOAD, CLUSTER_SOCKET].into_iter().filter(|name| properties.contains_key(*name));
     unit.or_else(|| given.find(ours).map(|name| format!("property '{name}'")))
 }
 

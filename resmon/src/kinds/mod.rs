@@ -26,12 +26,14 @@ use wolfpack_types::kinds::{
     physical_disk,
 };
 use wolfpack_types::monitor::ResourceSpec;
+use wolfpack_types::properties::CLUSTER_SOCKET;
 use wolfpack_types::schema::Origin;
 
 use crate::agent::Agents;
 use crate::cgroup::Cgroup;
 use crate::ledger::{self, Entry, Held, Ledger};
 use crate::node::Setup;
+use crate::own::Own;
 use crate::plugin::Plugins;
 use crate::storage::room;
 
@@ -110,12 +112,30 @@ impl Context {
     /// What every process of a resource has in its environment: where it belongs, and the mark by which
     /// it is found.
     pub(crate) fn marks(&self, spec: &ResourceSpec) -> BTreeMap<String, String> {
-        BTreeMap::from([
+        let mut marks = BTreeMap::from([
             ("WOLFPACK_NODE".into(), self.setup.config.name.clone()),
             ("WOLFPACK_GROUP".into(), spec.group.clone()),
             ("WOLFPACK_RESOURCE".into(), spec.name.clone()),
             (ledger::MARK_NAME.into(), spec.id.to_string()),
-        ])
+        ]);
+        if let Some(socket) = self.socket_of(spec) {
+            marks.insert("WOLFPACK_SOCKET".into(), socket.display().to_string());
+            marks.insert("WOLFPACK_KEY".into(), self.own(spec).scope.key);
+        }
+        marks
+    }
+
+    /// Where the resource's own socket is, if it has one.
+    pub(crate) fn socket_of(&self, spec: &ResourceSpec) -> Option<PathBuf> {
+        // To an agent or a plug-in the name may mean something else.
+        let wanted = spec.properties.get(CLUSTER_SOCKET).is_some_and(|value| value == "true");
+        (wanted && matches!(spec.origin, Origin::BuiltIn))
+            .then(|| self.setup.config.run_dir.join(format!("sockets/{}", spec.id)))
+    }
+
+    /// The cluster as the resource has it.
+    pub(crate) fn own(&self, spec: &ResourceSpec) -> Own {
+        Own::new(spec, &self.setup.config.run_dir)
     }
 
     /// Why a resource failed, and beside it what the kernel refused to its processes, and what its disks

@@ -14,6 +14,7 @@
 
 mod actor;
 mod authority;
+mod door;
 mod evidence;
 mod pool;
 mod reactor;

@@ -26,6 +26,7 @@ use wolfpack_types::properties::MEASURE_LOAD;
 
 use super::actor::Actor;
 use super::authority::CallAuthority;
+use super::door::Door;
 use super::pool::CallSite;
 use super::reactor::TICK;
 use super::{Note, Shared};
@@ -65,6 +66,8 @@ pub(super) struct Worker {
     keeper: Option<Keeper>,
     /// Of its last start, if its load is measured.
     meter: Option<Meter>,
+    /// Its own socket, while it may be online.
+    door: Option<Door>,
     shared: Arc<Shared>,
     authority: Arc<CallAuthority>,
     state: State,
@@ -108,7 +111,18 @@ impl Worker {
     ) -> Self {
         let (kind, keeper, state) = (None, None, State::Off);
         let (held, deferred) = (false, VecDeque::new());
-        Self { spec, kind, keeper, meter: None, shared, authority, state, held, deferred }
+        Self {
+            spec,
+            kind,
+            keeper,
+            meter: None,
+            door: None,
+            shared,
+            authority,
+            state,
+            held,
+            deferred,
+        }
     }
 
     /// Does a job, and those that waited for what it ended.
@@ -270,7 +284,8 @@ impl Worker {
             return self.done(call, Err(and_not_undone(fault.0, undone)));
         }
         self.hold();
-        let outcome = self.prepare(mode).and_then(|()| self.put_back(mode, site)).and_then(|()| {
+        let prepared = self.prepare(mode).and_then(|()| self.open_door());
+        let outcome = prepared.and_then(|()| self.put_back(mode, site)).and_then(|()| {
             let authority = Arc::clone(&self.authority);
             self.call(site, EntryPoint::Online, |kind| kind.online(mode, &*authority))
         });
@@ -365,6 +380,15 @@ impl Worker {
         Ok(())
     }
 
+    fn open_door(&mut self) -> Result<(), Fault> {
+        // First: a former one takes its path along.
+        self.door = None;
+        let (spec, context) = (&self.spec, &self.shared.context);
+        let open = |path| Door::open(path, spec, context.own(spec), self.shared.notes.clone());
+        self.door = context.socket_of(spec).map(open).transpose()?;
+        Ok(())
+    }
+
     /// A start finds nothing of an earlier one.
     fn prepare(&mut self, mode: OnlineMode) -> Result<(), Fault> {
         if mode == OnlineMode::Restore {
@@ -390,7 +414,7 @@ impl Worker {
 
     /// Nothing of it runs any more.
     fn let_go(&mut self, site: &mut CallSite<'_>) -> Result<(), Fault> {
-        self.state = State::Off;
+        (self.state, self.door) = (State::Off, None);
         self.end_former(site)?;
         // Before anybody learns that it has ended, and starts it elsewhere. Without a lease nothing can be
         // saved any more.

@@ -1,0 +1,79 @@
+//! Asks the cluster service in the name of one resource, within its [`Scope`]. It waits for the service, so it is
+//! called on threads that may wait.
+
+use std::path::{Path, PathBuf};
+use std::sync::{Mutex, PoisonError};
+use std::time::Duration;
+
+use wolfpack_client::{Client, ClientError};
+use wolfpack_types::api::{ErrorKind, ErrorReply, Reply, Request};
+use wolfpack_types::monitor::ResourceSpec;
+use wolfpack_types::scope::{OWN_BYTES_MAX, Scope, growth};
+use wolfpack_types::tree::TreeKey;
+
+/// The service answers a change within 10 s, or says that it cannot make it.
+const TIMEOUT: Duration = Duration::from_secs(15);
+
+/// The resources of a monitor take turns: the service has few connections, and room is counted before it is used.
+static TURN: Mutex<()> = Mutex::new(());
+
+/// The cluster as one resource has it.
+#[derive(Clone, Debug)]
+pub(crate) struct Own {
+    pub(crate) scope: Scope,
+    /// Of the service.
+    pub(crate) socket: PathBuf,
+}
+
+pub(crate) fn refusal(kind: ErrorKind, what: impl Into<String>) -> ErrorReply {
+    ErrorReply { kind, what: what.into(), advice: String::new() }
+}
+
+impl Own {
+    pub(crate) fn new(spec: &ResourceSpec, run_dir: &Path) -> Self {
+        Self { scope: Scope::new(&spec.name, &spec.group), socket: run_dir.join("api.sock") }
+    }
+
+    /// A request that has one reply.
+    ///
+    /// # Errors
+    /// It is not this resource's to ask, its key is full, or the service refuses or does not answer.
+    pub(crate) fn ask(&self, request: Request) -> Result<Reply, ErrorReply> {
+        let request = self.scope.narrow(request)?;
+        let _turn = TURN.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Request::TreeApply { transaction } = &request
+            && let more @ 1.. = growth(transaction)
+            && self.used()?.saturating_add(more) > OWN_BYTES_MAX
+        {
+            let what = format!(
+                "key '{}' would have more than {OWN_BYTES_MAX} bytes: delete something first",
+                self.scope.key
+            );
+            return Err(refusal(ErrorKind::Invalid, what));
+        }
+        self.request(&request)
+    }
+
+    fn used(&self) -> Result<usize, ErrorReply> {
+        let key = self.scope.key.clone();
+        let top = match self.request(&Request::TreeGet { key: key.clone(), name: None }) {
+            Ok(Reply::TreeKey(top)) => top,
+            Err(e) if e.kind != ErrorKind::Unknown => return Err(e),
+            _ => return Ok(0),
+        };
+        Ok(match self.request(&Request::TreeList { key, recursive: true, after: None })? {
+            Reply::TreeKeys { keys, more: false } => {
+                keys.iter().chain([&top]).map(TreeKey::json_bytes).sum()
+            }
+            _ => usize::MAX,
+        })
+    }
+
+    fn request(&self, request: &Request) -> Result<Reply, ErrorReply> {
+        let reply = Client::connect(&self.socket, TIMEOUT).and_then(|mut c| c.request(request));
+        reply.map_err(|e| match e {
+            ClientError::Refused(refusal) => refusal,
+            other => refusal(ErrorKind::Busy, other.to_string()),
+        })
+    }
+}
