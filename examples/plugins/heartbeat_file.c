@@ -4,6 +4,7 @@
 #include <errno.h>
 #include <pthread.h>
 #include <stdatomic.h>
+#include <stddef.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -54,7 +55,8 @@ static void *run(void *arg) {
 }
 
 static int32_t startup(const wolfpack_callbacks *callbacks) {
-    if (callbacks->size < sizeof *callbacks)
+    /* Up to the last one that is used here: older monitors have no more. */
+    if (callbacks->size < offsetof(wolfpack_callbacks, wait) + sizeof callbacks->wait)
         return WOLFPACK_FAILED;
     host_calls = callbacks;
     return WOLFPACK_OK;

@@ -6,10 +6,10 @@ use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use wolfpack_client::{Client, ClientError};
-use wolfpack_types::api::{ErrorKind, ErrorReply, Reply, Request};
+use wolfpack_types::api::{ErrorKind, ErrorReply, Reply, Request, ResourceStatus};
 use wolfpack_types::monitor::ResourceSpec;
 use wolfpack_types::scope::{OWN_BYTES_MAX, Scope, growth};
-use wolfpack_types::tree::TreeKey;
+use wolfpack_types::tree::{Transaction, TreeEntry, TreeKey, TreeOp, TreeValue};
 
 /// The service answers a change within 10 s, or says that it cannot make it.
 const TIMEOUT: Duration = Duration::from_secs(15);
@@ -52,6 +52,55 @@ impl Own {
             return Err(refusal(ErrorKind::Invalid, what));
         }
         self.request(&request)
+    }
+
+    /// A text in its key.
+    ///
+    /// # Errors
+    /// As [`Self::ask`], or the value is no text.
+    pub(crate) fn value(&self, name: &str) -> Result<Option<String>, ErrorReply> {
+        match self.ask(Request::TreeGet { key: self.scope.key.clone(), name: Some(name.into()) }) {
+            Ok(Reply::TreeValue(TreeEntry { value: TreeValue::Sz(text), .. })) => Ok(Some(text)),
+            Ok(_) => Err(refusal(ErrorKind::Invalid, format!("value '{name}' is not a text"))),
+            Err(e) if e.kind == ErrorKind::Unknown => Ok(None),
+            Err(e) => Err(e),
+        }
+    }
+
+    /// # Errors
+    /// As [`Self::ask`].
+    pub(crate) fn set_value(&self, name: String, text: Option<String>) -> Result<(), ErrorReply> {
+        let (key, deletes) = (self.scope.key.clone(), text.is_none());
+        let op = match text {
+            Some(text) => TreeOp::SetValue { key, name, value: TreeValue::Sz(text) },
+            None => TreeOp::DeleteValue { key, name },
+        };
+        let transaction = Transaction { preconditions: Vec::new(), ops: vec![op] };
+        match self.ask(Request::TreeApply { transaction }) {
+            Err(e) if !(deletes && e.kind == ErrorKind::Unknown) => Err(e),
+            _ => Ok(()),
+        }
+    }
+
+    /// One of those on which a resource depends. For plug-ins, which are root: it is outside the scope.
+    ///
+    /// # Errors
+    /// The service does not answer.
+    pub(crate) fn dependency(
+        &self,
+        of: &str,
+        index: usize,
+    ) -> Result<Option<ResourceStatus>, ErrorReply> {
+        let _turn = TURN.lock().unwrap_or_else(PoisonError::into_inner);
+        let status = |name: &str| {
+            let reply = self.request(&Request::ResourceStatus { resource: Some(name.into()) });
+            reply.map(|reply| match reply {
+                Reply::Resources { mut resources } => resources.pop(),
+                _ => None,
+            })
+        };
+        let sets = status(of)?.map(|own| own.depends_on).unwrap_or_default();
+        sets.iter().flat_map(|set| set.split('|')).nth(index).map_or(Ok(None), status)
     }
 
     fn used(&self) -> Result<usize, ErrorReply> {

@@ -42,6 +42,10 @@ typedef struct wolfpack_resource wolfpack_resource;
 #define WOLFPACK_PENDING 1
 #define WOLFPACK_FAILED 2
 
+/* Instead of the length of a text. */
+#define WOLFPACK_NONE (-1)    /* there is none */
+#define WOLFPACK_UNKNOWN (-2) /* the cluster service has not answered; explain() was called with the reason */
+
 /* How `online` is meant. */
 #define WOLFPACK_ONLINE_START 0   /* start it */
 #define WOLFPACK_ONLINE_PROBE 1   /* start it; nothing proves that no other machine uses it */
@@ -109,6 +113,22 @@ typedef struct wolfpack_callbacks {
     uint64_t (*authority_ms)(wolfpack_host host);
     /* Waits; 0: it waited so long; 1: end what you do (terminate was called, or no authority). */
     int32_t (*wait)(wolfpack_host host, uint32_t ms);
+
+    /* Release 0.1.0 has none of the following: look at `size`. The first three ask the cluster service, which takes
+     * milliseconds, and many seconds while the cluster regroups: do not call them in `terminate`. Those with `out`
+     * write there like snprintf, and return the length of the whole text, WOLFPACK_NONE or WOLFPACK_UNKNOWN. */
+
+    /* A value that the resource keeps in the cluster database. */
+    int32_t (*get_value)(wolfpack_host host, const char *name, char *out, uint32_t out_size);
+    /* Keeps a text of at most 64 KiB; NULL deletes it. WOLFPACK_OK: all members have it. After WOLFPACK_FAILED it may
+     * still be written. */
+    int32_t (*set_value)(wolfpack_host host, const char *name, const char *value);
+    /* A property as it is set for the resource on which this one depends, counted from 0. The property NULL is that
+     * resource's name, and "type" its type. */
+    int32_t (*dependency)(wolfpack_host host, uint32_t index, const char *property, char *out,
+                          uint32_t out_size);
+    /* Its load, in the unit of its weight; counts from the next check on. */
+    void (*report_load)(wolfpack_host host, uint32_t load);
 } wolfpack_callbacks;
 
 typedef struct wolfpack_type {

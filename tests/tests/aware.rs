@@ -42,6 +42,37 @@ for change in wolfpack.follow("tree-watch", key=key, recursive=False):
     say("my key has changed")
 "#;
 
+/// Counts its starts, and keeps what it finds out about its dependency.
+const PLUGIN: &str = r#"
+#include <stdio.h>
+#include <stdlib.h>
+#include "wolfpack_resource.h"
+static const wolfpack_callbacks *calls;
+static int32_t startup(const wolfpack_callbacks *c) { calls = c; return WOLFPACK_OK; }
+static wolfpack_resource *open_it(wolfpack_host host, const char *name) { return (void *)host; }
+static void close_it(wolfpack_resource *r) {}
+static int32_t well(wolfpack_resource *r) { return WOLFPACK_OK; }
+static int32_t online(wolfpack_resource *r, int32_t mode) {
+    wolfpack_host host = (wolfpack_host)r;
+    char before[200] = "0", name[20], type[8], command[40], text[200];
+    int had = calls->get_value(host, "found", before, sizeof before) != WOLFPACK_NONE;
+    calls->dependency(host, 0, NULL, name, sizeof name);
+    int whole = calls->dependency(host, 0, "type", type, sizeof type);
+    calls->dependency(host, 0, "command", command, sizeof command);
+    int second = calls->dependency(host, 1, NULL, NULL, 0);
+    int deleted = calls->set_value(host, "never", NULL);
+    snprintf(text, sizeof text, "%d %d %s %s/%d %s %d %d", atoi(before) + 1, had, name, type, whole, command, second,
+             deleted);
+    calls->report_load(host, 70);
+    return calls->set_value(host, "found", text);
+}
+static const wolfpack_type type = {
+    .size = sizeof type, .abi = WOLFPACK_RESOURCE_ABI, .name = "aware", .doc = "It asks.", .version = "1",
+    .looks_alive_ms = 100, .startup = startup, .open = open_it, .close = close_it, .online = online,
+    .offline = well, .terminate = well, .is_alive = well};
+const wolfpack_type *wolfpack_resource_type(uint32_t abi) { return &type; }
+"#;
+
 fn run(lab: &Lab, line: &str) -> Result<String> {
     lab.wolfpack("c", &line.split(' ').collect::<Vec<_>>())
 }
@@ -94,6 +125,42 @@ fn an_application_that_is_not_root_has_its_key_and_its_events() -> Result<()> {
         until_event(lab, "start 2 by 65534, 5 refusals", nothing)?;
         let left = fs::read_dir(lab.node("a").dir().join("run/sockets"))?.count();
         ensure!(left == 0, "its socket is still on the former owner");
+        Ok(())
+    })
+}
+
+#[test]
+fn a_plugin_keeps_values_finds_its_dependencies_and_reports_load() -> Result<()> {
+    with_nodes(|stage| {
+        let dir = stage.lab.dir().join("plugins").display().to_string();
+        let (source, plugin) = (format!("{dir}/aware.c"), format!("{dir}/aware.so"));
+        fs::create_dir(&dir)?;
+        fs::write(&source, PLUGIN)?;
+        let include = concat!("-I", env!("CARGO_MANIFEST_DIR"), "/../resource/include");
+        netns::run("cc", &["-shared", "-fPIC", include, "-o", &plugin, &source], None)?;
+        for node in &stage.lab.nodes {
+            let config = fs::read_to_string(node.config_file())?;
+            fs::write(node.config_file(), format!("plugin_dir = \"{dir}\"\n{config}"))?;
+        }
+        stage.make_empty_cluster()?;
+        let lab = &stage.lab;
+        run(lab, &format!("resource-type add {plugin}"))?;
+        run(lab, "group create web --preferred a")?;
+        let create = "resource create base --group web --type generic-application --set";
+        lab.wolfpack("c", &[create.split(' ').collect(), vec!["command=/bin/sleep 999"]].concat())?;
+        run(lab, "resource create top --group web --type aware --depends-on base")?;
+        run(lab, "resource set top --weight 50")?;
+        for (command, starts) in [("online web", "1 0"), ("move web --to b", "2 1")] {
+            run(lab, &format!("group {command} --wait"))?;
+            let found = run(lab, "database get Resources/top/State found")?;
+            ensure!(
+                found.contains(&format!("{starts} base generic/19 /bin/sleep 999 -1 0")),
+                "{found}"
+            );
+        }
+        lab.wait_status("c", "its load", |s| {
+            s.resources.iter().find_map(|r| r.reported_load.filter(|l| *l == 70))
+        })?;
         Ok(())
     })
 }

@@ -95,7 +95,8 @@ impl PluginResource {
         let lease_of = Arc::clone(&context);
         let lease =
             Box::new(move || lease_of.lease.remaining(boottime()).unwrap_or(Duration::ZERO));
-        let host = Host::new(HostSpec { name: spec.name.clone(), properties, lease })?;
+        let own = context.own(&spec);
+        let host = Host::new(HostSpec { name: spec.name.clone(), properties, lease, own })?;
         let name = CString::new(spec.name.clone()).unwrap_or_default();
         let Some(handle) = library.functions.open(host.number, &name) else {
             let why = host.reason("open");
@@ -192,6 +193,10 @@ impl ResourceType for PluginResource {
     fn is_alive(&mut self) -> Result<(), Fault> {
         let handle = self.hand.handle()?;
         self.hand.done("is_alive", self.hand.functions.is_alive(&handle))
+    }
+
+    fn load(&self) -> Option<u32> {
+        self.hand.host.load()
     }
 
     fn terminator(&self) -> Arc<dyn Terminator> {

@@ -1,5 +1,5 @@
-//! What plug-ins may call: a resource's log, properties, authority and status, by a number that is
-//! never used twice. A call for a resource that is closed finds nobody: it is counted and said.
+//! What plug-ins may call: a resource's log, properties, values, dependencies, authority and status, by a number
+//! that is never used twice. A call for a resource that is closed finds nobody: it is counted and said.
 
 use std::collections::BTreeMap;
 use std::ffi::{CString, c_char};
@@ -15,7 +15,8 @@ use wolfpack_resource::boottime;
 use wolfpack_resource::kind::Fault;
 use wolfpack_types::millis;
 
-use super::sys::text_of;
+use super::sys::{read_text, text_of, write_text};
+use crate::own::Own;
 
 /// Waits look at the lease this often.
 const LOOK: Duration = Duration::from_millis(20);
@@ -23,12 +24,15 @@ const LOOK: Duration = Duration::from_millis(20);
 /// Gives the authority of the node: how much of its lease is left.
 type Lease = Box<dyn Fn() -> Duration + Send + Sync>;
 
+type Found = Result<Option<String>, String>;
+
 /// What the host of a resource is made of.
 pub(crate) struct HostSpec {
     pub(crate) name: String,
     /// Given ones and defaults.
     pub(crate) properties: BTreeMap<String, String>,
     pub(crate) lease: Lease,
+    pub(crate) own: Own,
 }
 
 /// The monitor, as one resource of a plug-in sees it.
@@ -37,6 +41,7 @@ pub(crate) struct Host {
     name: String,
     properties: BTreeMap<String, CString>,
     lease: Lease,
+    own: Own,
     cancelled: AtomicBool,
     said: Mutex<Said>,
     /// Readable when the plug-in has said something that the monitor should look at.
@@ -50,6 +55,7 @@ struct Said {
     why: Option<String>,
     /// A status that nobody has taken yet.
     status: Option<Result<(), String>>,
+    load: Option<u32>,
 }
 
 static HOSTS: Mutex<BTreeMap<u64, Arc<Host>>> = Mutex::new(BTreeMap::new());
@@ -72,6 +78,7 @@ impl Host {
             name: spec.name,
             properties: spec.properties.into_iter().map(|(k, v)| (k, c(v))).collect(),
             lease: spec.lease,
+            own: spec.own,
             cancelled: AtomicBool::new(false),
             said: Mutex::default(),
             event,
@@ -106,6 +113,29 @@ impl Host {
     pub(crate) fn take_status(&self) -> Option<Result<(), String>> {
         self.drain();
         lock(&self.said).status.take()
+    }
+
+    /// What it has reported last since it was started.
+    pub(crate) fn load(&self) -> Option<u32> {
+        lock(&self.said).load
+    }
+
+    /// A callback has failed.
+    fn failed(&self, callback: &str, why: &str) {
+        tracing::warn!(resource = self.name, "{callback}: {why}");
+        lock(&self.said).why = Some(format!("{callback}: {why}"));
+    }
+
+    /// What a callback has found, as the plug-in gets it.
+    fn give(&self, callback: &str, found: Found, out: *mut c_char, size: u32) -> i32 {
+        match found {
+            Ok(Some(text)) => write_text(&text, out, size),
+            Ok(None) => abi::NONE,
+            Err(why) => {
+                self.failed(callback, &why);
+                abi::UNKNOWN
+            }
+        }
     }
 
     fn drain(&self) {
@@ -194,18 +224,76 @@ unsafe extern "C" fn wait(number: u64, ms: u32) -> i32 {
     }
 }
 
+/// A text that must arrive as it is. Null: none.
+fn argument(text: *const c_char) -> Found {
+    read_text(text as usize, 64 * 1024).map_err(|why| format!("an argument {why}"))
+}
+
+fn value_name(name: *const c_char) -> Result<String, String> {
+    argument(name)?.ok_or_else(|| "the name is NULL".into())
+}
+
+unsafe extern "C" fn get_value(
+    number: u64,
+    name: *const c_char,
+    out: *mut c_char,
+    size: u32,
+) -> i32 {
+    let Some(host) = host(number) else { return abi::UNKNOWN };
+    let found = value_name(name).and_then(|name| host.own.value(&name).map_err(|e| e.to_string()));
+    host.give("get_value", found, out, size)
+}
+
+unsafe extern "C" fn set_value(number: u64, name: *const c_char, value: *const c_char) -> i32 {
+    let Some(host) = host(number) else { return abi::FAILED };
+    let set = |name| host.own.set_value(name, argument(value)?).map_err(|e| e.to_string());
+    let done = value_name(name).and_then(set).inspect_err(|why| host.failed("set_value", why));
+    if done.is_ok() { abi::OK } else { abi::FAILED }
+}
+
+unsafe extern "C" fn dependency(
+    number: u64,
+    index: u32,
+    property: *const c_char,
+    out: *mut c_char,
+    size: u32,
+) -> i32 {
+    let Some(host) = host(number) else { return abi::UNKNOWN };
+    let found = argument(property).and_then(|property| {
+        let other = host.own.dependency(&host.name, index as usize).map_err(|e| e.to_string())?;
+        Ok(other.and_then(|mut other| match property.as_deref() {
+            None => Some(other.name),
+            Some("type") => Some(other.kind),
+            Some(name) => other.properties.remove(name),
+        }))
+    });
+    host.give("dependency", found, out, size)
+}
+
+unsafe extern "C" fn report_load(number: u64, load: u32) {
+    if let Some(host) = host(number) {
+        lock(&host.said).load = Some(load);
+    }
+}
+
 /// The callbacks of this process.
-pub(super) fn callbacks() -> &'static abi::Callbacks {
+pub(super) fn callbacks() -> &'static abi::AllCallbacks {
     #[expect(clippy::cast_possible_truncation, reason = "a few dozen bytes")]
-    static CALLBACKS: abi::Callbacks = abi::Callbacks {
-        size: size_of::<abi::Callbacks>() as u32,
-        abi: abi::ABI,
-        log,
-        set_status,
-        explain,
-        property,
-        authority_ms,
-        wait,
+    static CALLBACKS: abi::AllCallbacks = abi::AllCallbacks {
+        first: abi::Callbacks {
+            size: size_of::<abi::AllCallbacks>() as u32,
+            abi: abi::ABI,
+            log,
+            set_status,
+            explain,
+            property,
+            authority_ms,
+            wait,
+        },
+        get_value,
+        set_value,
+        dependency,
+        report_load,
     };
     &CALLBACKS
 }

@@ -155,6 +155,19 @@ pub(super) fn text_of(text: *const c_char) -> String {
     text.unwrap_or_else(|why| Some(format!("(a text that {why})"))).unwrap_or_default()
 }
 
+/// Gives a plug-in a text as `snprintf` does; its whole length.
+pub(super) fn write_text(text: &str, out: *mut c_char, size: u32) -> i32 {
+    if let Some(room) = (size as usize).checked_sub(1).filter(|_| !out.is_null()) {
+        let length = text.len().min(room);
+        // SAFETY: the plug-in has promised `size` bytes there, and no more are written.
+        unsafe {
+            out.cast::<u8>().copy_from_nonoverlapping(text.as_ptr(), length);
+            out.add(length).write(0);
+        }
+    }
+    i32::try_from(text.len()).unwrap_or(i32::MAX)
+}
+
 /// The functions of a plug-in's table; those that must be there are.
 #[derive(Clone, Copy)]
 pub(crate) struct Functions {
@@ -211,9 +224,9 @@ impl Functions {
         })
     }
 
-    pub(super) fn startup(&self, callbacks: &'static abi::Callbacks) -> i32 {
+    pub(super) fn startup(&self, callbacks: &'static abi::AllCallbacks) -> i32 {
         // SAFETY: as the header says; the callbacks stay for ever.
-        self.startup.map_or(abi::OK, |f| unsafe { f(callbacks) })
+        self.startup.map_or(abi::OK, |f| unsafe { f(ptr::from_ref(callbacks).cast()) })
     }
 
     /// None: refused.

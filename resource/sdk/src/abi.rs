@@ -11,6 +11,9 @@ pub const OK: i32 = 0;
 pub const PENDING: i32 = 1;
 pub const FAILED: i32 = 2;
 
+pub const NONE: i32 = -1;
+pub const UNKNOWN: i32 = -2;
+
 pub const ONLINE_START: i32 = 0;
 pub const ONLINE_PROBE: i32 = 1;
 pub const ONLINE_RESTORE: i32 = 2;
@@ -65,6 +68,17 @@ pub struct Callbacks {
     pub property: unsafe extern "C" fn(u64, *const c_char) -> *const c_char,
     pub authority_ms: unsafe extern "C" fn(u64) -> u64,
     pub wait: unsafe extern "C" fn(u64, u32) -> i32,
+}
+
+/// The whole table. Monitors of release 0.1.0 have only its first part.
+#[repr(C)]
+#[derive(Clone, Copy, Debug)]
+pub struct AllCallbacks {
+    pub first: Callbacks,
+    pub get_value: unsafe extern "C" fn(u64, *const c_char, *mut c_char, u32) -> i32,
+    pub set_value: unsafe extern "C" fn(u64, *const c_char, *const c_char) -> i32,
+    pub dependency: unsafe extern "C" fn(u64, u32, *const c_char, *mut c_char, u32) -> i32,
+    pub report_load: unsafe extern "C" fn(u64, u32),
 }
 
 /// A plug-in's own handle of a resource.

@@ -194,6 +194,37 @@ impl Host {
         sys::property(self.0, name)
     }
 
+    /// A value that the resource keeps in the cluster database. Like the next two it asks the cluster service, which
+    /// may take many seconds: not for [`Resource::terminate`].
+    ///
+    /// # Errors
+    /// The service has not answered, or is of release 0.1.0.
+    pub fn value(self, name: &str) -> Result<Option<String>, String> {
+        sys::get_value(self.0, name)
+    }
+
+    /// Keeps a text of at most 64 KiB on all nodes; none deletes it.
+    ///
+    /// # Errors
+    /// As [`Host::value`], or there is no room. It may still be written.
+    pub fn set_value(self, name: &str, value: Option<&str>) -> Result<(), String> {
+        sys::set_value(self.0, name, value)
+    }
+
+    /// A property as it is set for the resource on which this one depends, counted from 0. No property is that
+    /// resource's name, and `type` its type.
+    ///
+    /// # Errors
+    /// As [`Host::value`].
+    pub fn dependency(self, index: u32, property: Option<&str>) -> Result<Option<String>, String> {
+        sys::dependency(self.0, index, property)
+    }
+
+    /// Its load, in the unit of its weight.
+    pub fn report_load(self, load: u32) {
+        sys::report_load(self.0, load);
+    }
+
     /// How long the node may still run anything; zero: it may not.
     #[must_use]
     pub fn authority(self) -> Duration {

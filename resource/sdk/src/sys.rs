@@ -8,7 +8,7 @@ use std::ptr;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicPtr, Ordering};
 
-use crate::abi::{self, Callbacks, Handle};
+use crate::abi::{self, AllCallbacks, Callbacks, Handle};
 use crate::{Host, Kind, Mode, Progress, Property, Resource};
 
 static CALLBACKS: AtomicPtr<Callbacks> = AtomicPtr::new(ptr::null_mut());
@@ -46,6 +46,65 @@ pub(crate) fn property(host: u64, name: &str) -> Option<String> {
     unsafe {
         let value = (c.property)(host, c_string(name).as_ptr());
         (!value.is_null()).then(|| CStr::from_ptr(value).to_string_lossy().into_owned())
+    }
+}
+
+fn all_callbacks() -> Result<&'static AllCallbacks, String> {
+    if callbacks().is_none_or(|c| (c.size as usize) < size_of::<AllCallbacks>()) {
+        return Err("this release of Wolfpack is too old for the plug-in".into());
+    }
+    // SAFETY: what `startup` was given, which stays for ever and says that it is so large.
+    Ok(unsafe { &*CALLBACKS.load(Ordering::Acquire).cast() })
+}
+
+/// A text that a callback writes like `snprintf`.
+fn text(mut get: impl FnMut(*mut c_char, u32) -> i32) -> Result<Option<String>, String> {
+    let mut size = 256;
+    loop {
+        let mut out = vec![0_u8; size as usize];
+        let length = get(out.as_mut_ptr().cast(), size);
+        match u32::try_from(length) {
+            Ok(length) if length < size => {
+                return Ok(Some(String::from_utf8_lossy(&out[..length as usize]).into_owned()));
+            }
+            Ok(length) => size = length + 1,
+            Err(_) if length == abi::NONE => return Ok(None),
+            Err(_) => return Err("the cluster service has not answered".into()),
+        }
+    }
+}
+
+pub(crate) fn get_value(host: u64, name: &str) -> Result<Option<String>, String> {
+    let (c, name) = (all_callbacks()?, c_string(name));
+    // SAFETY: a C string that outlives the call, and a buffer of that size.
+    text(|out, size| unsafe { (c.get_value)(host, name.as_ptr(), out, size) })
+}
+
+pub(crate) fn set_value(host: u64, name: &str, value: Option<&str>) -> Result<(), String> {
+    let (c, value) = (all_callbacks()?, value.map(c_string));
+    let value = value.as_ref().map_or(ptr::null(), |value| value.as_ptr());
+    // SAFETY: C strings that outlive the call, which copies them; or null.
+    match unsafe { (c.set_value)(host, c_string(name).as_ptr(), value) } {
+        abi::OK => Ok(()),
+        _ => Err(format!("value '{name}' could not be written; the journal says why")),
+    }
+}
+
+pub(crate) fn dependency(
+    host: u64,
+    index: u32,
+    property: Option<&str>,
+) -> Result<Option<String>, String> {
+    let (c, property) = (all_callbacks()?, property.map(c_string));
+    let property = property.as_ref().map_or(ptr::null(), |name| name.as_ptr());
+    // SAFETY: null or a C string that outlives the call, and a buffer of that size.
+    text(|out, size| unsafe { (c.dependency)(host, index, property, out, size) })
+}
+
+pub(crate) fn report_load(host: u64, load: u32) {
+    if let Ok(c) = all_callbacks() {
+        // SAFETY: takes numbers.
+        unsafe { (c.report_load)(host, load) }
     }
 }
 
@@ -312,5 +371,23 @@ fn table<T: Resource>() -> abi::Type {
         release: None,
         resource_control: Some(control::<T>),
         resource_type_control: None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_long_text_is_asked_for_again_and_an_old_monitor_not_at_all() {
+        let long = text(|out, size| {
+            // SAFETY: no more than the buffer has.
+            unsafe { out.write_bytes(b'x', 300.min(size as usize - 1)) };
+            300
+        });
+        assert_eq!(long, Ok(Some("x".repeat(300))));
+        assert_eq!(text(|_, _| abi::NONE), Ok(None));
+        text(|_, _| abi::UNKNOWN).unwrap_err();
+        assert!(get_value(1, "a").unwrap_err().contains("too old"));
     }
 }
