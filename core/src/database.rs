@@ -9,6 +9,7 @@
 mod apply;
 mod check;
 mod circle;
+mod history;
 mod index;
 mod key;
 #[cfg(test)]

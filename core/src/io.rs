@@ -11,6 +11,7 @@ use wolfpack_types::call::Call;
 use wolfpack_types::event::{Event, Proof, StampedEvent};
 use wolfpack_types::fence::FenceReport;
 use wolfpack_types::heartbeat::{HeartbeatCommand, HeartbeatNotice};
+use wolfpack_types::log::ObjectChange;
 use wolfpack_types::membership::WitnessSpec;
 use wolfpack_types::monitor::{MonitorCommand, MonitorEvent, WatchdogState};
 use wolfpack_types::objects::{Cluster, Node};
@@ -162,6 +163,8 @@ pub enum Output {
     /// Others say that this node joined later, or is another machine now: the driver is to hear it. No
     /// file names it: the own database, which may be old, will say by [`Output::Meet`] what holds.
     Greet(Node),
+    /// For the object log. After a restart, what the last updates did may be said again.
+    Objects(Vec<ObjectChange>),
 }
 
 /// Why a life ends. The service ends its resources through the guard, then itself.

@@ -464,12 +464,12 @@ impl Core {
 
     /// Applies everything up to `commit` that is in the log, and says so to the leader.
     pub(crate) fn commit_to(&mut self, now: Instant, commit: Seq) {
-        let mut changes = Vec::new();
+        let (mut changes, mut objects) = (Vec::new(), Vec::new());
         while self.database.seq() < commit {
             let Some(entry) = self.log.get(self.database.seq().next()) else { break };
             let cause = entry.cause;
             let mirrors = self.database.mirrors_changed_by(&entry.update);
-            let applied = self.database.apply(entry);
+            let applied = self.database.apply_logged(entry, &mut objects);
             self.events.applied(cause, &applied.changes, &self.database);
             if self.database.seq() > self.updates.history_end {
                 for change in &applied.changes {
@@ -481,6 +481,9 @@ impl Core {
             }
             changes.extend(applied.changes);
             self.applied_rows(self.database.seq(), self.database.ballot, applied.rows);
+        }
+        if !objects.is_empty() {
+            self.output(Output::Objects(objects));
         }
         let seq = self.database.seq();
         self.events.because(None);

@@ -15,6 +15,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use wolfpack_core::EventStart;
 use wolfpack_netdrv::clock::boottime;
 use wolfpack_types::event::{EventId, Severity, StampedEvent};
+use wolfpack_types::log::ObjectChange;
 use wolfpack_types::{NodeId, micros};
 
 use crate::sink::Sink;
@@ -28,6 +29,7 @@ const FILE_BYTES_MAX: u64 = 4 << 20;
 
 const OWN_FILE: &str = "events.jsonl";
 const OTHERS_FILE: &str = "events-others.jsonl";
+const OBJECTS_FILE: &str = "objects.jsonl";
 
 /// Now, by the wall clock and by CLOCK_BOOTTIME, in microseconds.
 pub(crate) fn stamp() -> (u64, u64) {
@@ -48,6 +50,9 @@ struct Shared {
     me: NodeId,
     own_file: Option<Sink>,
     others_file: Option<Sink>,
+    objects_file: Option<Sink>,
+    /// The last update in the object log when it was opened.
+    objects_end: (u64, u64),
     /// Where systemd reads the service's log.
     journald: Option<Sink>,
     log: Mutex<Log>,
@@ -142,9 +147,19 @@ impl Journal {
         };
         let own_file = file(OWN_FILE, "wolfpack-events");
         let others_file = file(OTHERS_FILE, "wolfpack-others");
+        let (objects_end, objects_file) = (last_object(dir), file(OBJECTS_FILE, "wolfpack-object"));
         let (log, news) = (Mutex::new(log), Condvar::new());
         let journald = crate::journald::open();
-        let shared = Arc::new(Shared { me, own_file, others_file, journald, log, news });
+        let shared = Arc::new(Shared {
+            me,
+            own_file,
+            others_file,
+            objects_file,
+            objects_end,
+            journald,
+            log,
+            news,
+        });
         Self { shared, says_others: false }
     }
 
@@ -204,6 +219,20 @@ impl Journal {
         }
         drop(log);
         self.shared.news.notify_all();
+    }
+
+    /// Adds to the object log, which is only a file.
+    pub(crate) fn record_objects(&self, changes: &[ObjectChange]) {
+        let Shared { objects_file: Some(file), objects_end: (seq, wall_ms), .. } =
+            self.shared.as_ref()
+        else {
+            return;
+        };
+        // By the time too: in another cluster, updates count from the beginning again.
+        let new = changes.iter().filter(|c| c.seq > *seq || c.wall_ms > *wall_ms);
+        let lines = new.filter_map(|change| serde_json::to_string(change).ok());
+        // At once: one update may have more than the queue has places.
+        file.write(lines.map(|line| line + "\n").collect::<String>().into_bytes());
     }
 
     /// A reader of what comes after the own event of this number; 0: of everything kept.
@@ -279,8 +308,8 @@ impl Journal {
 
     /// Waits until what was recorded is written, at most `patience` for each file.
     pub(crate) fn flush(&self, patience: Duration) {
-        let Shared { own_file, others_file, journald, .. } = self.shared.as_ref();
-        for file in [own_file, others_file, journald].into_iter().flatten() {
+        let Shared { own_file, others_file, objects_file, journald, .. } = self.shared.as_ref();
+        for file in [own_file, others_file, objects_file, journald].into_iter().flatten() {
             file.flush(patience);
         }
     }
@@ -322,6 +351,16 @@ fn write(file: Option<&Sink>, event: &StampedEvent) {
         line.push(b'\n');
         file.write(line);
     }
+}
+
+/// Number and time of the last update in the object log.
+fn last_object(dir: &Path) -> (u64, u64) {
+    let text = fs::read_to_string(dir.join(OBJECTS_FILE)).unwrap_or_default();
+    let last = text.lines().rev().find_map(|line| {
+        let line: serde_json::Value = serde_json::from_str(line).ok()?;
+        Some((line["seq"].as_u64()?, line["wall_ms"].as_u64()?))
+    });
+    last.unwrap_or_default()
 }
 
 fn old_name(name: &str) -> String {

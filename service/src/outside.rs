@@ -166,6 +166,7 @@ impl Outside {
             Output::Reply { id, reply } => self.reply(id, reply),
             Output::Event(event) => self.journal.record(*event),
             Output::Replicated(events) => self.journal.record_others(events),
+            Output::Objects(changes) => self.journal.record_objects(&changes),
             Output::Expel(who) => {
                 let name = self.config.name_of(who.node);
                 tracing::warn!(

@@ -401,3 +401,15 @@ fn the_cluster_key_is_changed_under_a_running_service() {
     node.service.kill().unwrap();
     node.ended();
 }
+
+#[test]
+fn objects_are_logged_with_their_times() {
+    let node = Node::start();
+    node.create_cluster();
+    node.done(&Request::GroupCreate { group: "web".into(), preferred: Vec::new() });
+    node.done(&Request::GroupRename { group: "web".into(), to: "www".into() });
+    let log = || fs::read_to_string(node.dir.path().join("state/objects.jsonl")).unwrap();
+    node.until("logged", &Request::NodeStatus, |_| log().contains(r#""name":"web","to":"www""#));
+    assert!(log().contains(r#""change":"created","kind":"cluster""#), "{}", log());
+    assert!(!log().contains(r#""wall_ms":0,"#), "{}", log());
+}

@@ -309,7 +309,7 @@ impl Cluster {
                 self.judge(verdict);
                 self.say(who, || format!("{:?}: {event}", event.event.severity));
             }
-            CoreOutput::Replicated(_) => {}
+            CoreOutput::Replicated(_) | CoreOutput::Objects(_) => {}
             // The simulated network has no sessions; the core refuses what such a life says.
             CoreOutput::Expel(life) => {
                 self.say(who, || format!("the session of {life} is dropped"))

@@ -8,6 +8,24 @@ use serde::{Deserialize, Serialize};
 /// In the run directory: the level that was asked for while the service runs. Monitors read it each second.
 pub const LEVEL_FILE: &str = "log-level";
 
+/// A line of the object log.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize)]
+pub struct ObjectChange {
+    /// The update, and the wall clock of its locker in milliseconds since 1970.
+    pub seq: u64,
+    pub wall_ms: u64,
+    /// `created`, `renamed`, `moved`, `deleted`; of nodes `added` and `evicted`.
+    pub change: &'static str,
+    /// `cluster`, `node`, `group`, `resource`, `disk` or `resource-type`.
+    pub kind: &'static str,
+    /// Of nodes, groups and resources.
+    pub id: Option<String>,
+    /// Before the update.
+    pub name: String,
+    /// Its new name or group.
+    pub to: Option<String>,
+}
+
 /// The section `[log]` of the configuration.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields, default)]

@@ -512,6 +512,7 @@ impl Rig {
                     paper.leave(me, &view);
                 }
             }
+            Output::Objects(_) => {}
             Output::Replicated(events) => {
                 if let Some(node) = self.nodes.get_mut(&id) {
                     node.others.extend(events);

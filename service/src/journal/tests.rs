@@ -248,3 +248,19 @@ fn a_file_that_could_not_be_begun_anew_is_begun_with_a_later_event() {
     file.write_all(b"{}\n").unwrap();
     assert_eq!(fs::read(file.path()).unwrap(), b"{}\n");
 }
+
+#[test]
+fn the_object_log_has_each_update_once_over_restarts() {
+    let dir = tempfile::tempdir().unwrap();
+    let change = |seq| {
+        let (change, kind, name) = ("created", "group", format!("g{seq}"));
+        ObjectChange { seq, wall_ms: seq * 10, change, kind, id: None, name, to: None }
+    };
+    for life in [[1, 2], [2, 3]] {
+        let journal = Journal::open(node(1), dir.path());
+        journal.record_objects(&life.map(change));
+        flush(&journal);
+    }
+    let text = fs::read_to_string(dir.path().join(OBJECTS_FILE)).unwrap();
+    assert_eq!((text.lines().count(), last_object(dir.path())), (3, (3, 30)), "{text}");
+}
