@@ -1,24 +1,49 @@
 //! Where words go: results to standard output (text or JSON), progress and failures to standard
 //! error. A reader that has gone away ends the command quietly.
 
+use std::fs::{File, OpenOptions};
 use std::io::{self, Write};
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::Path;
 
 use serde::Serialize;
 use serde_json::{Value, json};
 use wolfpack_types::api::Reply;
 use wolfpack_types::event::StampedEvent;
 
+use crate::clock;
 use crate::exit::{Exit, Failure};
+
+/// What `cluster create` and `node join` have said on this machine.
+pub(crate) const SETUP_LOG: &str = "/var/log/wolfpack-setup.log";
 
 /// The two streams and the form in which results are written.
 #[derive(Debug)]
 pub(crate) struct Output {
     json: bool,
+    /// Has all that is said too.
+    transcript: Option<File>,
 }
 
 impl Output {
     pub(crate) const fn new(json: bool) -> Self {
-        Self { json }
+        Self { json, transcript: None }
+    }
+
+    /// From now on all is also appended to a file, with times. The command goes on without if it must.
+    pub(crate) fn keep_transcript(&mut self, path: &Path, command: &str) {
+        match OpenOptions::new().create(true).append(true).mode(0o600).open(path) {
+            Ok(file) => self.transcript = Some(file),
+            Err(e) => self.progress(&format!("note: cannot write {}: {e}", path.display())),
+        }
+        self.transcribe(&format!("wolfpack {command} (release {})", env!("CARGO_PKG_VERSION")));
+    }
+
+    fn transcribe(&mut self, text: &str) {
+        if let Some(file) = &mut self.transcript {
+            // The terminal has it anyway.
+            let _ = writeln!(file, "{} {}", clock::utc(clock::now_us()), text.trim_end());
+        }
     }
 
     /// An answer of the service: as JSON unchanged, or as the text that `render` makes.
@@ -69,6 +94,7 @@ impl Output {
 
     /// One line on the way, for people only.
     pub(crate) fn progress(&mut self, text: &str) {
+        self.transcribe(text);
         if !self.json {
             // Progress that nobody can see is no failure of the command.
             let _ = writeln!(io::stderr(), "{text}");
@@ -92,10 +118,12 @@ impl Output {
         if !failure.advice.is_empty() {
             text.push_str(&format!("  {}\n", failure.advice));
         }
+        self.transcribe(&text);
         let _ = io::stderr().write_all(text.as_bytes());
     }
 
     fn line(&mut self, text: &str) -> Result<(), Failure> {
+        self.transcribe(text);
         let mut out = io::stdout().lock();
         match writeln!(out, "{text}").and_then(|()| out.flush()) {
             Ok(()) => Ok(()),
@@ -103,5 +131,29 @@ impl Output {
             Err(e) if e.kind() == io::ErrorKind::BrokenPipe => std::process::exit(0),
             Err(e) => Err(Failure::new(Exit::Internal, format!("cannot write: {e}"), "")),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::PermissionsExt;
+
+    use super::*;
+
+    #[test]
+    fn a_transcript_has_steps_and_failures_of_all_attempts_for_root_alone() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("setup.log");
+        for json in [false, true] {
+            let mut output = Output::new(json);
+            output.progress("not yet");
+            output.keep_transcript(&path, "node join");
+            output.progress("a step");
+            output.failure(&Failure::new(Exit::Invalid, "it went wrong", "try again"));
+        }
+        let text = std::fs::read_to_string(&path).unwrap();
+        let counts = ["not yet", "wolfpack node join", "a step", "it went wrong"];
+        assert_eq!(counts.map(|words| text.matches(words).count()), [0, 2, 2, 2], "{text}");
+        assert_eq!(path.metadata().unwrap().permissions().mode() & 0o777, 0o600);
     }
 }

@@ -20,7 +20,7 @@ pub(crate) use files::{Places, as_root, make_directory, own_key, write_secret};
 
 use crate::exit::{Exit, Failure};
 use crate::machine::{self, Candidate, Interface};
-use crate::output::Output;
+use crate::output::{Output, SETUP_LOG};
 use crate::session::Session;
 use crate::units;
 
@@ -96,6 +96,7 @@ pub(crate) fn create(
     }
     units::available()?;
     places.must_be_new()?;
+    output.keep_transcript(SETUP_LOG.as_ref(), "cluster create");
     let plan = plan(options, output)?;
     output.progress(&format!("Cluster '{name}', its first node:\n{}", plan.in_words()));
     if !options.yes && !confirmed("Create it?") {

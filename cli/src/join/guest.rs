@@ -18,7 +18,7 @@ use super::ledger::ANOTHER;
 use super::token::Token;
 use super::wire::{Answer, Application, PATIENCE, Standing, hear, opening, say, take};
 use crate::exit::{Exit, Failure};
-use crate::output::Output;
+use crate::output::{Output, SETUP_LOG};
 use crate::session::Session;
 use crate::setup::{Places, as_root, own_key, wanted, write_secret};
 use crate::{machine, units};
@@ -49,6 +49,7 @@ pub(crate) fn join(
         leave(session, output, options, (&token, &places), e)?;
     }
     units::available()?;
+    output.keep_transcript(SETUP_LOG.as_ref(), "node join");
     let application = Application {
         release: env!("CARGO_PKG_VERSION").into(),
         versions: VersionRange::OWN,
