@@ -49,7 +49,7 @@ pub(crate) struct Args {
     /// Log with time stamps instead of priorities for the journal
     #[arg(long)]
     pub(crate) foreground: bool,
-    /// Check configuration, key and fencing agents, print the time budget, and exit
+    /// Check configuration, key, fencing agents and whether this release fits the running cluster, print the time budget, and exit
     #[arg(long)]
     pub(crate) check: bool,
 }

@@ -1,13 +1,17 @@
 //! From files to checked values: configuration, key, store.
 
 use std::fs::File;
-use std::io::{ErrorKind, Read};
+use std::io::{self, BufRead, BufReader, ErrorKind, Read, Write};
+use std::os::unix::net::UnixStream;
 use std::path::Path;
+use std::time::Duration;
 
 use wolfpack_netdrv::{ClusterKey, DriverConfig, DriverNetwork, NodeKey, Security};
+use wolfpack_types::api::REPLY_BYTES_MAX;
 use wolfpack_types::config::{Config, Role, joined_path};
-use wolfpack_types::{NodeInc, Rules};
+use wolfpack_types::{NodeInc, Rules, VersionRange};
 
+use crate::args::exit;
 use crate::error::StartError;
 
 /// No configuration is longer.
@@ -56,7 +60,46 @@ pub(crate) fn check(path: &Path) -> Result<u8, StartError> {
             tracing::info!("node '{}' can be fenced by {}", node.name, agent.agent);
         }
     }
-    Ok(0)
+    Ok(fits_the_cluster(&config.run_dir.join("api.sock")))
+}
+
+/// Whether this release could take the place of the service that runs here, as an exit code.
+fn fits_the_cluster(socket: &Path) -> u8 {
+    let own = VersionRange::OWN;
+    match running_level(socket) {
+        Err(e) => {
+            tracing::info!("no cluster service answers here ({e}): versions are not compared");
+            0
+        }
+        Ok(level) if (own.min.into()..=own.max.into()).contains(&level) => {
+            tracing::info!(
+                "this release fits the running cluster, which uses protocol version {level}"
+            );
+            0
+        }
+        Ok(level) => {
+            let advice = match level > own.max.into() {
+                true => "install the release of the other nodes",
+                false => "run 'wolfpack cluster upgrade' with an earlier release first",
+            };
+            tracing::error!(
+                "the running cluster uses protocol version {level}, but this release only knows {own}: {advice}"
+            );
+            exit::OUTDATED
+        }
+    }
+}
+
+/// The functional level. Only this field is read: the service is of another release.
+fn running_level(socket: &Path) -> io::Result<u64> {
+    let mut service = UnixStream::connect(socket)?;
+    service.set_read_timeout(Some(Duration::from_secs(15)))?;
+    service.write_all(b"{\"verb\":\"cluster-status\"}\n")?;
+    let mut line = Vec::new();
+    BufReader::new(service.take(REPLY_BYTES_MAX as u64)).read_until(b'\n', &mut line)?;
+    let reply: serde_json::Value = serde_json::from_slice(&line)?;
+    let refused = || io::Error::other(reply["what"].as_str().unwrap_or("it names no version"));
+    reply["protocol"].as_u64().ok_or_else(refused)
 }
 
 /// What the driver must know, from the configuration.

@@ -5,8 +5,10 @@
 
 use std::collections::BTreeMap;
 use std::fs;
+use std::io::Write;
 use std::os::fd::AsFd;
 use std::os::unix::fs::PermissionsExt;
+use std::os::unix::net::UnixListener;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus};
 use std::sync::atomic::{AtomicU8, Ordering};
@@ -412,4 +414,31 @@ fn objects_are_logged_with_their_times() {
     node.until("logged", &Request::NodeStatus, |_| log().contains(r#""name":"web","to":"www""#));
     assert!(log().contains(r#""change":"created","kind":"cluster""#), "{}", log());
     assert!(!log().contains(r#""wall_ms":0,"#), "{}", log());
+}
+
+#[test]
+fn a_release_is_checked_against_the_running_cluster() {
+    let check = |dir: &Path| {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_wolfpackd"));
+        let output =
+            command.args(["--check", "--config"]).arg(dir.join("node.toml")).output().unwrap();
+        (output.status.code(), String::from_utf8_lossy(&output.stderr).into_owned())
+    };
+    let node = Node::start();
+    node.create_cluster();
+    let (code, said) = check(node.dir.path());
+    assert!(code == Some(0) && said.contains("fits the running cluster"), "{said}");
+
+    // The service of a later release.
+    let dir = tempfile::tempdir().unwrap();
+    prepare(dir.path());
+    let listener = UnixListener::bind(socket(dir.path())).unwrap();
+    let later = std::thread::spawn(move || {
+        let (mut asker, _) = listener.accept().unwrap();
+        asker.write_all(b"{\"reply\":\"cluster\",\"protocol\":99}\n").unwrap();
+        asker
+    });
+    let (code, said) = check(dir.path());
+    assert!(code == Some(72) && said.contains("uses protocol version 99"), "{said}");
+    later.join().unwrap();
 }
