@@ -48,6 +48,9 @@ fn the_api_is_as_described() {
     let lab = Lab::new(play);
     (1..=3).for_each(|number| lab.feed.add(event(1, number)));
     let mut tool = Command::new(program);
+    // It leaves its caches where it is run.
+    let place = tempfile::tempdir().unwrap();
+    tool.current_dir(place.path());
     tool.arg("run").arg(format!("{}/v1/openapi.json", lab.url()));
     tool.arg("--url").arg(lab.url()).arg("--tls-verify").arg(lab.certificate());
     tool.arg("--header").arg(format!("Authorization: Bearer {TOKEN}"));
