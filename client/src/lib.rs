@@ -8,6 +8,7 @@
 
 mod error;
 mod line;
+mod reply;
 
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
@@ -127,7 +128,7 @@ impl Client {
     fn receive(&mut self) -> Result<Reply, ClientError> {
         let line = self.lines.read().map_err(|e| ClientError::io(&self.path, e))?;
         let line = line.ok_or_else(|| ClientError::Closed { path: self.path.clone() })?;
-        serde_json::from_slice(&line).map_err(|e| ClientError::garbled(&self.path, e))
+        reply::read(&line).map_err(|e| ClientError::garbled(&self.path, e))
     }
 }
 

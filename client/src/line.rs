@@ -74,7 +74,13 @@ impl Lines {
         loop {
             if let Some(at) = self.buffer[self.searched..].iter().position(|&b| b == b'\n') {
                 let end = self.searched + at;
-                let mut line: Vec<u8> = self.buffer.drain(..=end).collect();
+                // The shorter part is copied: a line may have megabytes.
+                let mut line = if end > CHUNK {
+                    let rest = self.buffer.split_off(end + 1);
+                    std::mem::replace(&mut self.buffer, rest)
+                } else {
+                    self.buffer.drain(..=end).collect()
+                };
                 line.pop();
                 self.searched = 0;
                 return Ok(Some(line));
