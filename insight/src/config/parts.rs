@@ -12,8 +12,8 @@ use wolfpack_types::update::UPDATE_BYTES_MAX;
 use super::Step;
 use crate::source::refusal;
 
-/// Bytes in the log of one of several parts.
-const PART_BYTES: usize = 128 << 10;
+/// Bytes in the log of one of several parts. After each, every node looks at all its resources: so they are few.
+const PART_BYTES: usize = UPDATE_BYTES_MAX / 2;
 
 /// Refuses what can never fit, before anybody is asked.
 ///
@@ -82,6 +82,8 @@ pub(super) fn divide(steps: &[Step]) -> Vec<Range<usize>> {
     }
     let (mut parts, mut begin, mut bytes) = (Vec::new(), 0, 0);
     for (at, size) in sizes.into_iter().enumerate() {
+        // A part is one line of JSON too.
+        let size = size.max(json_bytes(&steps[at].request) / 2);
         if bytes > 0 && bytes + size > PART_BYTES {
             parts.push(begin..at);
             (begin, bytes) = (at, 0);
