@@ -95,7 +95,8 @@ impl Steps {
 pub fn programs(steps: &mut Steps, given: Option<&Path>, more: &[&str]) -> Result<PathBuf> {
     if let Some(directory) = given {
         steps.announce(&format!("programs of {}", directory.display()));
-        return Ok(directory.to_owned());
+        // Nodes run in other directories.
+        return Ok(std::path::absolute(directory)?);
     }
     let mut build = vec!["build", "--quiet", "--release", "--bins"];
     let packages = ["wolfpack-service", "wolfpack-resmon", "wolfpack-cli", "wolfpack-lab"];

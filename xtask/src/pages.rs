@@ -34,7 +34,7 @@ const WORDS: [&str; 13] = [
 ];
 
 /// The sections of a node's configuration, each with a key that does not exist: the error names those that do.
-const SECTIONS: [&str; 9] = [
+const SECTIONS: [&str; 10] = [
     "no_such_key = 1",
     "[[network]]\nno_such_key = 1",
     "[[peer]]\nno_such_key = 1",
@@ -43,6 +43,7 @@ const SECTIONS: [&str; 9] = [
     "[watchdog]\nno_such_key = 1",
     "[security]\nno_such_key = 1",
     "[recorder]\nno_such_key = 1",
+    "[log]\nno_such_key = 1",
     "[times]\nno_such_key = 1",
 ];
 
