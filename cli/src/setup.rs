@@ -14,7 +14,7 @@ use serde_json::json;
 use toml::{Table, Value};
 use wolfpack_types::api::{ClusterStatus, Request};
 use wolfpack_types::config::{Config, valid_name};
-use wolfpack_types::membership::{is_remote_witness, shown_place};
+use wolfpack_types::membership::{can_be_reserved, shown_place};
 
 pub(crate) use files::{Places, as_root, make_directory, own_key, write_secret};
 
@@ -356,8 +356,7 @@ pub(crate) fn witness_into(file: &mut Table, place: Option<&str>, exclusion: Opt
         }
         Some((disk, None)) => {
             witness.insert("disk".into(), Value::String(disk.to_owned()));
-            let unreserved = disk.starts_with("file:") || is_remote_witness(disk);
-            let usual = if unreserved { "none" } else { "reserve" };
+            let usual = if can_be_reserved(disk) { "reserve" } else { "none" };
             let exclusion = exclusion.unwrap_or(usual).to_owned();
             witness.insert("exclusion".into(), Value::String(exclusion));
             "node-and-disk"

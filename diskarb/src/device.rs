@@ -102,7 +102,7 @@ impl Naming {
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
     #[error(
-        "'{text}' is not a disk: {why}; expected iscsi://host:port/target-iqn/lun, /dev/sdX or /dev/sgX (a witness also share:/directory, file:/path, or the line of 'wolfpack-witness invite')"
+        "'{text}' is not a disk: {why}; expected iscsi://host:port/target-iqn/lun, /dev/sdX or /dev/sgX (a witness also share:/directory, file:/path, program:/path, or the line of 'wolfpack-witness invite')"
     )]
     BadName { text: String, why: String },
     #[error("cannot reach iSCSI target {portal} ({why}): check the storage network")]
@@ -238,6 +238,9 @@ pub fn open(disk: &str, naming: &Naming) -> Result<Device, OpenError> {
         return opened;
     }
     if let Some(opened) = crate::remote::open(disk, naming) {
+        return opened;
+    }
+    if let Some(opened) = crate::program::open(disk, naming) {
         return opened;
     }
     Err(OpenError::BadName { text: disk.to_owned(), why: "unknown kind of name".to_owned() })

@@ -5,7 +5,7 @@
 //!  service: RegisterThread ── Register (pure, P4) ── Layout (pure)      monitor: DataDisk ── Export (NBD)
 //!                 │                                                        │
 //!                 └───────────────── ScsiDevice (one session) ─────────────┘
-//!                    iscsi/ (libiscsi)   sg (SG_IO)   files/ (witness on a share or in a file)   remote (on another machine)
+//!                    iscsi/ (libiscsi)   sg (SG_IO)   files/ (witness on a share or in a file)   remote (on another machine)   program
 //! ```
 //!
 //! The pure parts (`register`, `layout`, `cdb`, `sense`) know no socket, thread or clock. Nothing
@@ -32,6 +32,7 @@ pub mod locate;
 mod nbd;
 pub mod nbd_client;
 pub mod pr;
+mod program;
 pub mod proof;
 pub mod readonly;
 pub mod register;

@@ -15,7 +15,9 @@ use wolfpack_diskarb::thread::{RegisterNotice, RegisterThread, WitnessPlace};
 use wolfpack_netdrv::ClusterKey;
 use wolfpack_types::api::{ErrorKind, ErrorReply};
 use wolfpack_types::config::{Config, Witness};
-use wolfpack_types::membership::{WitnessKind, WitnessSpec, is_remote_witness, shown_place};
+use wolfpack_types::membership::{
+    WitnessKind, WitnessSpec, is_newer_witness, is_remote_witness, shown_place,
+};
 use wolfpack_types::register::{
     Exclusion, RegisterCommand, RegisterEvent, RegisterFailure, is_sealed, sealed,
 };
@@ -315,7 +317,7 @@ pub(crate) fn start(job: Job, done: Post<Done>) -> std::io::Result<()> {
 
 /// A profile that leaves a witness on another machine too little time is refused, while there is a choice.
 fn answers_in_time(job: &Job, naming: &Naming) -> Result<(), ErrorReply> {
-    if !is_remote_witness(&job.place) {
+    if !is_newer_witness(&job.place) {
         return Ok(());
     }
     let took = round_trip(&job.place, naming).map_err(|e| unreachable_disk(&e))?;

@@ -17,7 +17,7 @@ pub use joined::joined_path;
 use crate::disk::Exclusion;
 use crate::fence::{FenceAction, FenceAgent};
 use crate::log::LogConfig;
-use crate::membership::{QuorumType, WitnessKind, is_remote_witness};
+use crate::membership::{QuorumType, WitnessKind, can_be_reserved};
 use crate::security::{Cipher, PublicKey, SecurityLevel};
 use crate::times::{BrokenInequality, Profile, Times};
 pub use crate::valid_name;
@@ -685,10 +685,8 @@ fn placed(w: &FileWitness, wanted: WitnessKind) -> Result<Witness, ConfigError> 
         }
     };
     let exclusion = w.exclusion.unwrap_or_default();
-    let files = place.starts_with("share:") || place.starts_with("file:");
-    if (files || is_remote_witness(&place)) && exclusion != Exclusion::None {
-        let what = if files { "files have" } else { "a witness on another machine has" };
-        let reason = format!("{what} no reservations: remove this key");
+    if !can_be_reserved(&place) && exclusion != Exclusion::None {
+        let reason = "a witness that is not a disk has no reservations: remove this key";
         return Err(bad("witness.exclusion", reason));
     }
     if matches!(exclusion, Exclusion::Persistent | Exclusion::Auto) {

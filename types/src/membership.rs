@@ -158,6 +158,22 @@ pub fn is_remote_witness(place: &str) -> bool {
     place.starts_with(REMOTE_WITNESS)
 }
 
+/// How the place of a witness begins that a program serves: `program:/PATH ARGUMENT ...`.
+pub const PROGRAM_WITNESS: &str = "program:";
+
+/// Whether the witness at a place may be held by a reservation: only disks have any.
+#[must_use]
+pub fn can_be_reserved(place: &str) -> bool {
+    let others = ["share:", "file:", PROGRAM_WITNESS, REMOTE_WITNESS];
+    !others.iter().any(|kind| place.starts_with(kind))
+}
+
+/// Whether a witness is of a kind that releases of functional level 1 do not know.
+#[must_use]
+pub fn is_newer_witness(place: &str) -> bool {
+    is_remote_witness(place) || place.starts_with(PROGRAM_WITNESS)
+}
+
 /// The place of a witness as everybody may see it: without the secret, if it has one.
 #[must_use]
 pub fn shown_place(place: &str) -> &str {

@@ -16,9 +16,10 @@ use anyhow::{Context, Result, ensure};
 use wolfpack_lab::binaries::Binaries;
 use wolfpack_lab::netns::{output, run};
 
-/// What the programs are linked with or start. (`nft` and `ip` are not among it: the kernel is asked.)
-const DEPENDS: &str = "libc6 (>= 2.36), libgcc-s1, libiscsi7, libpam0g, systemd, udev, util-linux";
-const RECOMMENDS: &str = "lvm2, e2fsprogs, nftables, iputils-ping, bash-completion";
+/// What the programs are linked with or start. (`ip` is not among it: the kernel is asked.)
+const DEPENDS: &str =
+    "libc6 (>= 2.36), libgcc-s1, libiscsi7, libpam0g, nftables, systemd, udev, util-linux";
+const RECOMMENDS: &str = "lvm2, e2fsprogs, iputils-ping, bash-completion";
 const SUGGESTS: &str = "drbd-utils, tgt, fence-agents, open-iscsi, multipath-tools, nfs-kernel-server, samba, \
      bind9-dnsutils";
 
@@ -347,6 +348,7 @@ fn for_developers(stage: &Stage<'_>, doc: &str) -> Result<()> {
         ("examples/clients", "c"),
         ("examples/clients", "py"),
         ("examples/plugins", "c"),
+        ("examples/witness", "py"),
         ("examples/plugins/flag-file/src", "rs"),
     ] {
         stage.all(dir, extension, &format!("{doc}/{dir}"))?;

@@ -202,7 +202,7 @@ fn each_quorum_type_has_the_witness_that_it_needs_and_no_other() {
         (
             "node-and-disk",
             "disk = \"wolfpack-witness1-box-3344\"\nexclusion = \"reserve\"",
-            "another machine has no reservations",
+            "no reservations",
         ),
         ("node-and-disk", share, "no share"),
         ("node-and-disk", "disk = \"share:/mnt\"", "only quorum type 'node-and-share'"),

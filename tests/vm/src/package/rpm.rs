@@ -11,7 +11,7 @@ use super::{Stage, epoch};
 
 /// What the programs start (SUSE has udev in a package of that name). What they are linked with `rpmbuild` finds
 /// itself.
-const REQUIRES: &str = "systemd, (systemd-udev or udev), util-linux";
+const REQUIRES: &str = "nftables, systemd, (systemd-udev or udev), util-linux";
 
 /// Packs a tree into a directory; the package's path.
 ///
