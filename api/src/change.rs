@@ -310,6 +310,18 @@ pub(crate) fn rename_resource(context: &Context, call: &Call) -> Answered {
     resource(context, call, Request::ResourceRename { resource: call.name(0), to: name })
 }
 
+/// Another group.
+#[derive(Deserialize, Debug)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct ToGroup {
+    group: String,
+}
+
+pub(crate) fn move_resource(context: &Context, call: &Call) -> Answered {
+    let ToGroup { group } = call.body()?;
+    resource(context, call, Request::ResourceMove { resource: call.name(0), group })
+}
+
 pub(crate) fn delete_resource(context: &Context, call: &Call) -> Answered {
     let force = call.flag("force")?;
     resource(context, call, Request::ResourceDelete { resource: call.name(0), force })

@@ -250,6 +250,12 @@ pub(crate) static ROUTES: &[Route] = &[
         change::rename_resource,
         Shape::One(schema::of::<change::Rename>),
     ),
+    post(
+        "/v1/resources/{resource}/move",
+        "Move the offline resource to another group, with all that dependencies connect with it",
+        change::move_resource,
+        Shape::One(schema::of::<change::ToGroup>),
+    ),
     begin(
         "/v1/resources/{resource}/online",
         "Bring the resource online, and what it depends on",
