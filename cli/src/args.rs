@@ -278,6 +278,15 @@ pub(crate) enum Resource {
         /// Its new name
         to: String,
     },
+    /// Send a control code to a plug-in's resource that is online on this node, and print its answer
+    Control {
+        name: String,
+        /// A code that the plug-in defines; 1000 or higher
+        code: u32,
+        /// Text for the plug-in
+        #[arg(default_value = "")]
+        input: String,
+    },
     /// Move an offline resource to another group on the same node, with all that dependencies connect with it
     Move {
         name: String,

@@ -1,7 +1,6 @@
 //! `wolfpack database`: the tree of keys and typed values that programs keep in the cluster.
 
 use std::path::PathBuf;
-use std::time::Duration;
 
 use clap::{Args as ClapArgs, Subcommand};
 use wolfpack_types::Seq;
@@ -11,19 +10,8 @@ use wolfpack_types::tree::{Precondition, Transaction, TreeOp, TreeValue};
 use crate::exit::{Exit, Failure};
 use crate::output::Output;
 use crate::render::{self, show};
+use crate::restore::Restore;
 use crate::session::Session;
-
-/// The leases of lost nodes are waited for.
-const RESTORE_PATIENCE: Duration = Duration::from_secs(60);
-
-/// What follows from a restore.
-const RESTORE_RISK: &str = "\
-This restarts the cluster on this node with the database of the backup. Later changes are lost on all
-nodes: groups, resources, settings and nodes are as they were at the time of the backup.
-The data on the groups' disks is not changed. Groups that should be online start here immediately. The
-other nodes get the restored database when they start.
-If a node that is named with --dead is running, it may continue its groups while this node starts the
-same ones. Both may then write to disks without a fence. So check first that these nodes are off.";
 
 const TYPES: [&str; 5] = ["sz", "dword", "qword", "multi-sz", "binary"];
 
@@ -95,18 +83,7 @@ pub(crate) enum Database {
     /// Write a backup of the cluster database to a new file on this node
     Backup { file: PathBuf },
     /// Restart the cluster from a backup; later changes are lost on all nodes
-    Restore {
-        file: PathBuf,
-        /// All other nodes; they must be switched off
-        #[arg(long, value_name = "NODE", num_args = 1.., value_delimiter = ',')]
-        dead: Vec<String>,
-        /// Accept a backup of another cluster
-        #[arg(long)]
-        foreign: bool,
-        /// Confirm the consequences
-        #[arg(long)]
-        yes: bool,
-    },
+    Restore(Restore),
 }
 
 /// A condition of every change.
@@ -140,17 +117,7 @@ pub(crate) fn run(
         Database::Backup { file } => {
             show(session, output, &Request::Backup { file: absolute(file)? })
         }
-        Database::Restore { yes: false, .. } => Err(Failure::new(
-            Exit::Usage,
-            "nothing was done: this cannot be undone",
-            format!("{RESTORE_RISK}\n  To continue, add --yes"),
-        )),
-        Database::Restore { file, dead, foreign, yes: true } => {
-            let request =
-                Request::Restore { file: absolute(file)?, dead: dead.clone(), foreign: *foreign };
-            let reply = session.patient(RESTORE_PATIENCE).ask(&request)?;
-            output.reply(&reply, || "the cluster restarts from the backup".to_owned())
-        }
+        Database::Restore(restore) => restore.run(session, output),
         Database::Set { .. } | Database::Create { .. } | Database::Delete { .. } => {
             let (transaction, done) =
                 transaction(command).map_err(|e| Failure::new(Exit::Usage, e, ""))?;
@@ -161,7 +128,7 @@ pub(crate) fn run(
 }
 
 /// The service has another working directory.
-fn absolute(file: &std::path::Path) -> Result<String, Failure> {
+pub(crate) fn absolute(file: &std::path::Path) -> Result<String, Failure> {
     let path = std::path::absolute(file)
         .map_err(|e| Failure::new(Exit::Usage, format!("'{}': {e}", file.display()), ""))?;
     path.into_os_string().into_string().map_err(|path| {

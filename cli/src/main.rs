@@ -46,6 +46,7 @@ mod reach;
 mod remote;
 mod render;
 mod resources;
+mod restore;
 mod rotate;
 mod run;
 mod screen;

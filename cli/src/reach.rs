@@ -23,7 +23,7 @@ const fn of(command: &Command) -> Reach {
         | Command::Diagnose { .. } => Reach::Machine,
         Command::Node(Node::Token(_) | Node::Admit)
         | Command::LogLevel { .. }
-        | Command::Database(Database::Backup { .. } | Database::Restore { .. }) => Reach::Node,
+        | Command::Database(Database::Backup { .. } | Database::Restore(_)) => Reach::Node,
         _ => Reach::Anywhere,
     }
 }

@@ -62,6 +62,7 @@ pub(crate) fn reply(reply: &Reply) -> String {
             mistakes.iter().map(|m| clean(&m.error.to_string()) + "\n").collect()
         }
         Reply::Objects { objects } => tree::objects(objects),
+        Reply::Controlled { output } => output.lines().map(clean).collect::<Vec<_>>().join("\n"),
         Reply::BackedUp { file, seq, bytes } => {
             format!("the database at update {seq} is in '{}' ({bytes} bytes)", clean(file))
         }

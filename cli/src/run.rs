@@ -197,6 +197,10 @@ fn resource(session: &Session, output: &mut Output, command: &Resource) -> Resul
             let request = Request::ResourceRename { resource: name.clone(), to: to.clone() };
             session.change(output, &request, &format!("resource '{name}' is now '{to}'"))
         }
+        Resource::Control { name, code, input } => {
+            let (resource, input) = (name.clone(), input.clone());
+            show(session, output, &Request::ResourceControl { resource, code: *code, input })
+        }
         Resource::Move { name, group } => {
             let request = Request::ResourceMove { resource: name.clone(), group: group.clone() };
             let done = format!("resource '{name}' is now in group '{group}', and offline");

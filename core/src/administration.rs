@@ -133,6 +133,8 @@ pub(crate) fn translate(
         | Request::ObjectLog
         | Request::Backup { .. }
         | Request::Restore { .. }
+        | Request::StopForRestore { .. }
+        | Request::ResourceControl { .. }
         | Request::ClusterStatus
         | Request::ClusterUpgrade
         | Request::NetworkStatus { .. }

@@ -9,6 +9,7 @@ use wolfpack_types::heartbeat::{HeartbeatCommand, HeartbeatNotice, Reach};
 use wolfpack_types::monitor::{MonitorEvent, WatchdogState};
 use wolfpack_types::peer::PeerMessage;
 use wolfpack_types::schema::REGISTRY_KEY;
+use wolfpack_types::update::{Refusal, Update};
 use wolfpack_types::{Instant, NodeId, NodeInc, Rules, millis};
 
 use crate::context::context;
@@ -41,6 +42,9 @@ impl Core {
             Input::Persisted { id } => self.on_persisted(now, id),
             Input::StoreFailed { error } => self.store_failed(&error),
             Input::Register(event) => self.on_register(now, event),
+            Input::Monitor(MonitorEvent::Controlled { request, outcome }) => {
+                self.controlled(request, outcome)
+            }
             Input::Monitor(event) => self.on_monitor(now, &event),
             Input::Dead { who, proof } => self.on_dead(now, who, proof),
             Input::Fenced { node, report } => self.on_fenced(now, node, &report),
@@ -57,6 +61,13 @@ impl Core {
             Input::Backup { id } => self.back_up(now, id),
             Input::Restore { id, backup, dead, foreign } => {
                 self.restore(now, id, *backup, &dead, foreign);
+            }
+            Input::Lineage(forces) => self.membership.inherit(forces),
+            Input::StopForRestore { id, backup, dead, foreign } => {
+                match self.may_stop_for(&backup, &dead, foreign) {
+                    Ok(()) => self.submit(now, Update::StartOver, Some(id)),
+                    Err(why) => self.reply_refusal(id, &Refusal::Invalid(why)),
+                }
             }
         }
         self.settle(now);

@@ -18,7 +18,7 @@ use wolfpack_types::objects::{Cluster, Node};
 use wolfpack_types::peer::PeerMessage;
 use wolfpack_types::register::{RegisterCommand, RegisterEvent};
 use wolfpack_types::store::Persist;
-use wolfpack_types::{Instant, NetworkId, NodeId, NodeInc, View};
+use wolfpack_types::{Force, Instant, NetworkId, NodeId, NodeInc, View};
 
 /// One thing that happened. Contract: one input, drain [`crate::Core::poll_output`] fully, next
 /// input; call with [`Input::Deadline`] when [`crate::Core::next_deadline`] has come.
@@ -96,6 +96,15 @@ pub enum Input {
     },
     /// The guard says how this node's watchdog timer is.
     Watchdog(#[serde(with = "crate::flight::json")] WatchdogState),
+    /// The running cluster is to make way for this backup ([`Self::Restore`] follows in the next life).
+    StopForRestore {
+        id: u64,
+        backup: Box<Backup>,
+        dead: BTreeSet<NodeId>,
+        foreign: bool,
+    },
+    /// What an earlier life ended with ([`ExitReason::StartsOver`]): a restored cluster descends from these forces.
+    Lineage(Vec<Force>),
 }
 
 /// One thing to do.
@@ -188,6 +197,9 @@ pub enum ExitReason {
     Discarded,
     /// The cluster speaks a later version of the protocol than this release.
     Outdated(String),
+    /// A backup is to be restored: as [`Self::Discarded`], on all members, after their groups have ended. With the
+    /// forces that the cluster descends from, for [`Input::Lineage`].
+    StartsOver(Vec<Force>),
 }
 
 /// How the core is set up. The same on every node but for `me`, `loaded`, `seed`.

@@ -26,10 +26,27 @@ pub(crate) struct Leave {
     told: Instant,
     /// All nodes leave: nothing is handed over.
     all: bool,
+    /// And they put their databases aside, for a restore.
+    starts_over: bool,
     /// The lives that leave together.
     together: BTreeSet<NodeInc>,
     /// This service is told to stop: it goes, needed or not.
     stops: bool,
+}
+
+impl Leave {
+    const fn new(now: Instant) -> Self {
+        let together = BTreeSet::new();
+        Self {
+            since: now,
+            running: 0,
+            told: now,
+            all: false,
+            starts_over: false,
+            together,
+            stops: true,
+        }
+    }
 }
 
 fn lives(view: &View) -> impl Iterator<Item = NodeInc> {
@@ -51,8 +68,7 @@ impl Core {
             EventKind::ServiceStopping { me: self.config.me },
             "the cluster service of this node is stopping: its groups move away first".to_owned(),
         );
-        let together = BTreeSet::new();
-        self.leave = Some(Leave { since: now, running: 0, told: now, all: false, together, stops });
+        self.leave = Some(Leave { stops, ..Leave::new(now) });
         self.membership.leaving.insert(self.config.me.node);
         self.leave_again();
         self.manage(now, ResourceInput::Leave);
@@ -60,20 +76,25 @@ impl Core {
     }
 
     /// An administrator shuts the whole cluster down: what runs here ends, and no other node takes it.
-    pub(crate) fn shut_down(&mut self, now: Instant) {
+    pub(crate) fn shut_down(&mut self, now: Instant, starts_over: bool) {
         if self.shuts_down() {
             return;
         }
         let view = self.membership.installed.as_ref();
         let together: BTreeSet<NodeInc> = view.iter().flat_map(|v| lives(v)).collect();
         self.membership.leaving.extend(together.iter().map(|life| life.node));
+        let text = match starts_over {
+            true => {
+                "an administrator is restoring a backup: all groups go offline, and all nodes restart"
+            }
+            false => "an administrator is shutting down the whole cluster: all groups go offline",
+        };
         self.event(
             Severity::Warning,
             EventKind::ServiceStopping { me: self.config.me },
-            "an administrator is shutting down the whole cluster: all groups go offline".to_owned(),
+            text.to_owned(),
         );
-        self.leave =
-            Some(Leave { since: now, running: 0, told: now, all: true, together, stops: true });
+        self.leave = Some(Leave { all: true, starts_over, together, ..Leave::new(now) });
         self.manage(now, ResourceInput::Leave);
         self.leave_tick(now);
     }
@@ -113,7 +134,7 @@ impl Core {
         if again {
             leave.told = now;
         }
-        let stops = leave.stops;
+        let (stops, starts_over) = (leave.stops, leave.starts_over);
         let view = self.membership.installed.as_ref();
         let nobody_new = view.is_some_and(|view| lives(view).all(|l| leave.together.contains(&l)));
         let leads = view.is_some_and(|view| view.leader() == self.config.me.node);
@@ -130,7 +151,8 @@ impl Core {
             if again && all && leads && nobody_new {
                 // Who was not reached would wait for groups. Who was started meanwhile is to run: it takes
                 // them when all others have gone.
-                self.submit(now, Update::ShutDown, None);
+                let update = if starts_over { Update::StartOver } else { Update::ShutDown };
+                self.submit(now, update, None);
             }
             return;
         }
@@ -142,6 +164,7 @@ impl Core {
         let evicted = self.database.is_evicted(self.config.me.node) && !needed;
         self.exit(match () {
             () if evicted => ExitReason::Evicted,
+            () if starts_over => ExitReason::StartsOver(self.lineage()),
             () if all => ExitReason::ShutDown,
             () => ExitReason::Left,
         });

@@ -19,6 +19,7 @@ pub mod checkpoint;
 mod communicate;
 mod contacts;
 mod context;
+mod control;
 mod copy;
 mod database;
 mod drive;

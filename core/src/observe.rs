@@ -76,6 +76,12 @@ impl Core {
         nodes.filter(|&n| n != self.config.me.node).collect()
     }
 
+    /// Whether it is between two views.
+    #[must_use]
+    pub fn is_regrouping(&self) -> bool {
+        self.membership.installed.is_some() && !self.membership.settled()
+    }
+
     /// What the cluster speaks, by this node's database.
     #[must_use]
     pub fn functional_level(&self) -> u16 {

@@ -62,6 +62,9 @@ impl Core {
                 self.force_quorum(now, id, dead, false);
                 return None;
             }
+            Request::ResourceControl { resource, code, input } if !trial => {
+                return self.control(id, resource, *code, input).err().map(|why| refuse(&why));
+            }
             Request::NodeDiscard if trial => return Some(judged(self.may_discard(now))),
             Request::NodeDiscard => {
                 self.discard(now, id);

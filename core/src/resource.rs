@@ -375,7 +375,7 @@ impl ResourceManager {
 
     fn on_monitor(&mut self, now: Instant, here: &Here<'_>, event: &MonitorEvent) {
         match event {
-            MonitorEvent::Hello { .. } => {}
+            MonitorEvent::Hello { .. } | MonitorEvent::Controlled { .. } => {}
             MonitorEvent::Done { call, resource, outcome } => {
                 self.on_done(now, here, *call, *resource, outcome);
             }

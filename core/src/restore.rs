@@ -4,14 +4,19 @@
 //! The positions of the log jump far ahead ([`GAP`]), beyond anything that a lost member may have
 //! committed: whoever comes back takes the restored database as a whole, and no position ever
 //! stands for two updates.
+//!
+//! A cluster that runs makes way first: its members end their groups, put their databases aside and start again.
+//! Without a database none of them can bring the former cluster back, wherever a network breaks meanwhile, so they
+//! need not be dead and take part in the forced view.
 
 use std::collections::BTreeSet;
 
 use wolfpack_types::backup::Backup;
-use wolfpack_types::heartbeat::Reach;
+use wolfpack_types::heartbeat::{Reach, Standing};
+use wolfpack_types::mirror::Good;
 use wolfpack_types::store::Snapshot;
 use wolfpack_types::update::Refusal;
-use wolfpack_types::{Instant, NodeId, Seq};
+use wolfpack_types::{Ballot, Instant, NodeId, Seq, VersionRange};
 
 use crate::Core;
 use crate::database::Database;
@@ -33,17 +38,19 @@ impl Core {
         if let Err(why) = crate::backup::fits(&backup.header, self.config.cluster, foreign) {
             return refuse(self, why.to_string());
         }
-        let heard = self.membership.peers.iter().find(|(_, p)| p.reach != Reach::Unreachable);
-        let alone = heard.map(|(&n, _)| n);
+        let mut heard = self.membership.peers.iter().filter(|(_, p)| p.reach != Reach::Unreachable);
+        let has_cluster = |s: &Standing| {
+            s.accepted.is_some_and(|b| b != Ballot::ZERO) || s.commit_seq != Seq::default()
+        };
+        let alone = heard.find(|(_, p)| has_cluster(&p.standing)).map(|(&n, _)| n);
         if self.membership.installed.is_some() || alone.is_some() {
             let who = alone
                 .map_or_else(String::new, |n| format!(" (node '{}' is running)", self.name(n)));
             return refuse(
                 self,
                 format!(
-                    "a backup can only be restored on one node while no other runs{who}: stop the \
-                     cluster service on all nodes; on this one move everything in \
-                     /var/lib/wolfpack away except node.key, start only its service, then restore"
+                    "a backup cannot be restored while the cluster runs{who}: add --stop-cluster; \
+                     or, without quorum, stop the cluster service on all nodes but this one"
                 ),
             );
         }
@@ -59,6 +66,56 @@ impl Core {
         if !busy {
             self.membership.restore(Box::new(database));
         }
+    }
+
+    /// Whether the running cluster may make way for a backup: all that could refuse it afterwards is asked now.
+    ///
+    /// # Errors
+    /// Why not, and what to do.
+    pub(crate) fn may_stop_for(
+        &self,
+        backup: &Backup,
+        dead: &BTreeSet<NodeId>,
+        foreign: bool,
+    ) -> Result<(), String> {
+        crate::backup::fits(&backup.header, self.config.cluster, foreign)
+            .map_err(|e| e.to_string())?;
+        let Some(view) = self.membership.installed.as_ref().filter(|_| self.leave.is_none()) else {
+            return Err("no cluster runs on this node: omit --stop-cluster".into());
+        };
+        if self.functional_level() < VersionRange::SECOND {
+            return Err(
+                "--stop-cluster needs functional level 2: run 'wolfpack cluster upgrade'".into()
+            );
+        }
+        for (node, name) in &self.config.nodes {
+            match (view.members.contains_key(node), dead.contains(node)) {
+                (true, true) => return Err(format!("node '{name}' is running, so it is not dead")),
+                (false, false) => {
+                    return Err(format!(
+                        "node '{name}' is not a member: start it, or make sure that it is switched \
+                         off and name it with --dead"
+                    ));
+                }
+                _ => {}
+            }
+        }
+        // The backup's record of which copy is good is old. It does no harm where both copies are good (P12).
+        if self.database.has_mirrors() {
+            let restored = Database::from_snapshot(&backup.snapshot).map_err(|e| e.to_string())?;
+            for then in restored.mirrors().flatten() {
+                let now =
+                    self.database.mirror(&then.name).filter(|m| m.plan.copies == then.plan.copies);
+                if now.is_none_or(|now| now.standing.good != Good::Both) {
+                    return Err(format!(
+                        "mirror '{}' is not in sync, or has other copies than in the backup: an \
+                         outdated copy could be used. Wait for it, or use a newer backup",
+                        then.name
+                    ));
+                }
+            }
+        }
+        Ok(())
     }
 
     /// The database that a quorum forced now begins with, if a backup is restored.

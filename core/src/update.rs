@@ -185,7 +185,7 @@ impl Core {
         if update.is_volatile() {
             // It has no position in the log: its order is that of the stream.
             let result = self.database.check(&update).map(|()| Seq::default());
-            if update == Update::ShutDown {
+            if matches!(update, Update::ShutDown | Update::StartOver) {
                 // Who has ended hears no answer.
                 self.answer(id, result);
                 return self.broadcast_volatile(now, update, cause);
@@ -276,8 +276,8 @@ impl Core {
         if let Update::MoveQuorum { to } = update {
             return self.quorum_to(now, *to);
         }
-        if *update == Update::ShutDown {
-            return self.shut_down(now);
+        if matches!(update, Update::ShutDown | Update::StartOver) {
+            return self.shut_down(now, *update == Update::StartOver);
         }
         let changes = self.database.apply_volatile(update);
         self.database_changed(now, &changes);

@@ -83,6 +83,9 @@ typedef struct wolfpack_resource wolfpack_resource;
 
 /* Codes of resource_control. */
 #define WOLFPACK_CONTROL_ANNOUNCE 1u /* the cluster's members have changed: say again that it is here */
+/* From here on the plug-in's own, sent by 'wolfpack resource control'. `in` and `out` are text without a final zero.
+ * For a code that it does not know it calls explain and returns WOLFPACK_FAILED; the resource stays online. */
+#define WOLFPACK_CONTROL_OWN 1000u
 
 typedef struct wolfpack_property {
     uint32_t size; /* sizeof(wolfpack_property) */

@@ -162,6 +162,14 @@ pub trait ResourceType: Send {
     /// Says to the world again that it is here.
     fn announce(&mut self) {}
 
+    /// A code of the type's own, from an administrator; its answer.
+    ///
+    /// # Errors
+    /// It has no such code, or it failed. The resource has not failed by that.
+    fn control(&mut self, _code: u32, _input: &str) -> Result<String, Fault> {
+        Err("its type has no control codes".into())
+    }
+
     /// Work that is due now; when to call again.
     fn housekeeping(&mut self, now: Instant) -> Option<Instant> {
         let _ = now;

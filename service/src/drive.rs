@@ -223,7 +223,8 @@ fn start(
         agents,
         in_cluster,
     };
-    let outside = Outside::new(parts);
+    let mut outside = Outside::new(parts);
+    outside.backlog.extend(crate::lineage::kept(&outside.config.state_dir));
     let supervision = Supervision::new(me, supervised_tx, monitor_pid, boottime());
     Ok(Service::new(core, outside, (inbox, known_lease), supervision, me, recorder, api))
 }

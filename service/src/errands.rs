@@ -20,7 +20,9 @@ use wolfpack_types::config::valid_name;
 use wolfpack_types::disks::Disk;
 use wolfpack_types::event::Event;
 use wolfpack_types::fence::FenceReport;
-use wolfpack_types::membership::{QuorumConfig, QuorumType, is_remote_witness, shown_place};
+use wolfpack_types::membership::{
+    QuorumConfig, QuorumType, can_be_reserved, is_newer_witness, shown_place,
+};
 use wolfpack_types::objects::Cluster;
 use wolfpack_types::proof::ProofMessage;
 use wolfpack_types::register::{Exclusion, sealed};
@@ -48,7 +50,7 @@ pub(crate) enum Done {
     /// A backup is written, or could not be.
     Written { id: u64, reply: Reply },
     /// A backup is read and checked, or refused.
-    Read { id: u64, backup: Result<Box<Backup>, ErrorReply>, dead: BTreeSet<NodeId>, foreign: bool },
+    Read { id: u64, input: Result<Box<Input>, ErrorReply> },
     /// The cluster key file is read, or refused; for a request or for a signal.
     Key { id: Option<u64>, key: Result<ClusterKey, ErrorReply> },
     /// Of a change of the cluster key on all nodes.
@@ -122,7 +124,7 @@ impl Outside {
         }
         let mut spec = witness::configured(&self.config, self.cluster);
         if let Some(spec) = &mut spec
-            && (self.config.nodes.len() == 1 || is_remote_witness(&spec.place))
+            && (self.config.nodes.len() == 1 || is_newer_witness(&spec.place))
         {
             // Alone it begins at the newest functional level. Others that are in the first view may be of a
             // release that cannot read a sealed witness, nor reach one on another machine.
@@ -152,7 +154,7 @@ impl Outside {
             // Said by this service alone, once the witness is prepared.
             *room = None;
         }
-        self.check_remote_witness(&mut call.request)?;
+        self.check_newer_witness(&mut call.request)?;
         let Request::QuorumSet { witness: Some(place), exclusion, overwrite, .. } = &call.request
         else {
             self.keeps_witness(&call.request)?;
@@ -180,10 +182,10 @@ impl Outside {
                 "use 'reserve' or 'none'",
             ));
         }
-        if asked == Exclusion::Reserve && ["share:", "file:"].iter().any(|p| place.starts_with(p)) {
+        if asked == Exclusion::Reserve && !can_be_reserved(place) {
             return Err(refusal(
                 ErrorKind::Invalid,
-                format!("{place} does not support reservations"),
+                format!("{} does not support reservations", shown_place(place)),
                 "omit --exclusion",
             ));
         }
@@ -200,29 +202,22 @@ impl Outside {
         self.prepare(place, overwrite, Waiting::Set { id, register, call })
     }
 
-    /// A witness on another machine: known to all releases in the cluster, and named with its secret.
-    fn check_remote_witness(&self, request: &mut Request) -> Result<(), ErrorReply> {
-        let Request::QuorumSet { witness: Some(place), exclusion, .. } = request else {
+    /// A witness on another machine, or of a program: known to all releases in the cluster, and named with its secret.
+    fn check_newer_witness(&self, request: &mut Request) -> Result<(), ErrorReply> {
+        let Request::QuorumSet { witness: Some(place), .. } = request else {
             return Ok(());
         };
-        if !is_remote_witness(place) {
+        if !is_newer_witness(place) {
             return Ok(());
         }
         if let Some(open) = self.witness.spec().filter(|open| open.shown() == *place) {
             // As 'status' shows it.
             place.clone_from(&open.place);
         }
-        if *exclusion == Some(Exclusion::Reserve) {
-            return Err(refusal(
-                ErrorKind::Invalid,
-                "a witness on another machine does not support reservations",
-                "omit --exclusion",
-            ));
-        }
         if self.in_cluster && self.level < VersionRange::SECOND {
             return Err(refusal(
                 ErrorKind::Invalid,
-                "releases that are or may be in this cluster cannot use a witness on another machine",
+                "releases that are or may be in this cluster cannot use a witness on another machine, or of a program",
                 "upgrade all nodes, then run 'wolfpack cluster upgrade'",
             ));
         }
@@ -334,13 +329,11 @@ impl Outside {
             }
             Done::Fenced { node, report } => Some(fence::ended(node, report)),
             Done::Happened(event) => Some(Input::Report(event)),
-            Done::Read { id, backup: Err(e), .. } => {
+            Done::Read { id, input: Err(e) } => {
                 self.reply(id, Reply::Error(e));
                 None
             }
-            Done::Read { id, backup: Ok(backup), dead, foreign } => {
-                Some(Input::Restore { id, backup, dead, foreign })
-            }
+            Done::Read { input: Ok(input), .. } => Some(*input),
         }
     }
 
@@ -396,7 +389,7 @@ impl Outside {
         id: u64,
         file: &str,
         dead: &[String],
-        foreign: bool,
+        input: impl FnOnce(Box<Backup>, BTreeSet<NodeId>) -> Input + Send + 'static,
     ) -> Result<Option<Input>, ErrorReply> {
         let path = absolute(file)?;
         let dead = self.nodes_named(dead)?;
@@ -404,9 +397,10 @@ impl Outside {
         thread::Builder::new()
             .name("wolfpack-restore".into())
             .spawn(move || {
-                let backup = read_backup(&path).map(Box::new);
+                let input =
+                    read_backup(&path).map(|backup| Box::new(input(Box::new(backup), dead)));
                 // The service may have ended meanwhile.
-                let _ = done.send(Done::Read { id, backup, dead, foreign });
+                let _ = done.send(Done::Read { id, input });
             })
             .map_err(|e| no_thread(&e))?;
         Ok(None)

@@ -216,6 +216,7 @@ impl Service {
             end = self.outside.carry_out(output).or(end);
         }
         self.outside.driver.uncork();
+        self.outside.note_regroup(self.core.is_regrouping());
         self.recorder.finish();
         end
     }
@@ -387,10 +388,15 @@ impl Service {
             ExitReason::Discarded => {
                 (exit::AGAIN, "this node's copy of the cluster is discarded".to_owned())
             }
+            ExitReason::StartsOver(forces) => {
+                crate::lineage::keep(&self.outside.config.state_dir, forces);
+                (exit::AGAIN, "the database is put aside: a backup is being restored".to_owned())
+            }
             ExitReason::Outdated(why) => (exit::OUTDATED, why.clone()),
             ExitReason::Fenced(why) => (exit::AGAIN, why.clone()),
         };
-        let clean = matches!(reason, ExitReason::Left | ExitReason::ShutDown);
+        let clean =
+            matches!(reason, ExitReason::Left | ExitReason::ShutDown | ExitReason::StartsOver(_));
         if clean {
             // The others have been told that nothing runs here and come for the witness: where it is free
             // by then, they need not challenge.
@@ -409,7 +415,7 @@ impl Service {
             std::thread::sleep(LINGER);
         }
         self.outside.driver.stop();
-        if *reason == ExitReason::Discarded
+        if matches!(reason, ExitReason::Discarded | ExitReason::StartsOver(_))
             && let Err(e) = self.outside.store.persist(LAST_STEP, Persist::Retire)
         {
             tracing::error!("cannot discard the copy of the cluster: {}", e.in_full());

@@ -34,6 +34,7 @@ mod key_change;
 mod known_disks;
 mod lease;
 mod life;
+mod lineage;
 mod logging;
 mod missing_disks;
 mod missing_equipment;

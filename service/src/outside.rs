@@ -88,6 +88,8 @@ pub(crate) struct Outside {
     /// Peers that say that they have.
     pub(crate) peers_in_cluster: BTreeSet<NodeId>,
     undecodable: u64,
+    /// What the monitors were told last.
+    regrouping: bool,
     pub(crate) proofs: Proofs,
     pub(crate) keys: Keys,
     /// The other members of the view, as of the last request.
@@ -148,6 +150,7 @@ impl Outside {
             cluster_name: String::new(),
             peers_in_cluster: BTreeSet::new(),
             undecodable: 0,
+            regrouping: false,
             proofs: Proofs::default(),
             keys: Keys::default(),
             other_members: BTreeSet::new(),
@@ -213,6 +216,13 @@ impl Outside {
             if waiting.len() < MONITOR_COMMANDS_MAX {
                 waiting.push(command);
             }
+        }
+    }
+
+    /// Tells the monitors when a regroup begins and ends: some disks hold their requests meanwhile.
+    pub(crate) fn note_regroup(&mut self, begun: bool) {
+        if std::mem::replace(&mut self.regrouping, begun) != begun {
+            self.monitors.values().for_each(|m| m.send(MonitorCommand::Regroup { begun }));
         }
     }
 
@@ -321,7 +331,22 @@ impl Outside {
             request @ Request::DiskAdd { .. } => self.prove_disk(id, request),
             Request::DiskScan => self.scan_disks(id),
             Request::Backup { file } => self.backup(id, &file),
-            Request::Restore { file, dead, foreign } => self.restore(id, &file, &dead, foreign),
+            Request::Restore { file, dead, foreign } => {
+                self.restore(id, &file, &dead, move |backup, dead| Input::Restore {
+                    id,
+                    backup,
+                    dead,
+                    foreign,
+                })
+            }
+            Request::StopForRestore { file, dead, foreign } => {
+                self.restore(id, &file, &dead, move |backup, dead| Input::StopForRestore {
+                    id,
+                    backup,
+                    dead,
+                    foreign,
+                })
+            }
             Request::KeyReload => self.reload_key(Some(id)),
             Request::KeyRotate { without } => self.rotate_key(id, &without).map(|()| None),
             Request::LogLevel { level } => {

@@ -66,10 +66,19 @@ static int32_t online(wolfpack_resource *r, int32_t mode) {
     calls->report_load(host, 70);
     return calls->set_value(host, "found", text);
 }
+static int32_t control(wolfpack_resource *r, uint32_t code, const void *in, uint32_t given, void *out, uint32_t room,
+                       uint32_t *length) {
+    if (code != WOLFPACK_CONTROL_OWN) {
+        calls->explain((wolfpack_host)r, "no such code");
+        return WOLFPACK_FAILED;
+    }
+    *length = snprintf(out, room, "got %.*s\033", (int)given, (const char *)in);
+    return WOLFPACK_OK;
+}
 static const wolfpack_type type = {
     .size = sizeof type, .abi = WOLFPACK_RESOURCE_ABI, .name = "aware", .doc = "It asks.", .version = "1",
     .looks_alive_ms = 100, .startup = startup, .open = open_it, .close = close_it, .online = online,
-    .offline = well, .terminate = well, .is_alive = well};
+    .offline = well, .terminate = well, .is_alive = well, .resource_control = control};
 const wolfpack_type *wolfpack_resource_type(uint32_t abi) { return &type; }
 "#;
 
@@ -161,6 +170,19 @@ fn a_plugin_keeps_values_finds_its_dependencies_and_reports_load() -> Result<()>
         lab.wait_status("c", "its load", |s| {
             s.resources.iter().find_map(|r| r.reported_load.filter(|l| *l == 70))
         })?;
+        let control = |node, name, code| {
+            let said = lab.wolfpack(node, &["resource", "control", name, code, "a word"]);
+            said.unwrap_or_else(|e| format!("{e:#}"))
+        };
+        for (said, words) in [
+            (control("b", "top", "1001"), "no such code"),
+            (control("b", "top", "1"), "reserved for the cluster"),
+            (control("b", "base", "1000"), "no control codes"),
+            (control("a", "top", "1000"), "try node 'b'"),
+            (control("b", "top", "1000"), "got a word"),
+        ] {
+            ensure!(said.contains(words) && !said.contains('\u{1b}'), "{said}");
+        }
         Ok(())
     })
 }

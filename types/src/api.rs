@@ -111,6 +111,13 @@ pub enum Request {
         resource: String,
         to: String,
     },
+    /// A code of a plug-in's own, to a resource that is online on this node: [`Reply::Controlled`].
+    ResourceControl {
+        resource: String,
+        code: u32,
+        #[serde(default)]
+        input: String,
+    },
     /// To another group, with all that dependencies connect with it.
     ResourceMove {
         resource: String,
@@ -229,6 +236,13 @@ pub enum Request {
         file: String,
         dead: Vec<String>,
         /// The backup is of another cluster, and that is meant.
+        foreign: bool,
+    },
+    /// Before a [`Self::Restore`] of this backup: if it can be restored, all members end their groups, put their
+    /// databases aside and start again.
+    StopForRestore {
+        file: String,
+        dead: Vec<String>,
         foreign: bool,
     },
     /// The networks and the interfaces on them; with the figures of the paths from here if asked.
@@ -390,6 +404,10 @@ pub enum Reply {
     },
     ResourceTypes {
         types: Vec<TypeSchema>,
+    },
+    /// What a plug-in has answered to a code of its own.
+    Controlled {
+        output: String,
     },
 }
 

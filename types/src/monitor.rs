@@ -19,6 +19,12 @@ pub const DEFAULT_MONITOR: u32 = 1;
 /// Monitors are numbered 1 to this.
 pub const MONITORS_MAX: u32 = 32;
 
+/// Control codes from here on are a plug-in's own; the cluster keeps those below.
+pub const CONTROL_OWN: u32 = 1000;
+
+/// Bytes of the input of a control code, and of its output.
+pub const CONTROL_BYTES_MAX: usize = 16 << 10;
+
 /// All that a monitor must know of a resource.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct ResourceSpec {
@@ -78,6 +84,17 @@ pub enum MonitorCommand {
     /// It is deleted, and nothing of it runs: remove what stays of it while it is offline. Nobody waits for it.
     Forget {
         resource: ResourceSpec,
+    },
+    /// A code of its type's own, for the request of this number: [`MonitorEvent::Controlled`].
+    Control {
+        request: u64,
+        resource: ResourceId,
+        code: u32,
+        input: String,
+    },
+    /// To all monitors: a regroup has begun, or is over.
+    Regroup {
+        begun: bool,
     },
 }
 
@@ -139,6 +156,11 @@ pub enum MonitorEvent {
         resource: ResourceId,
         trouble: bool,
         text: String,
+    },
+    /// The answer to [`MonitorCommand::Control`].
+    Controlled {
+        request: u64,
+        outcome: Result<String, String>,
     },
 }
 

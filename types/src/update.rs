@@ -157,6 +157,9 @@ pub enum Update {
         resources: Vec<ResourceId>,
         to: GroupId,
     },
+    /// Volatile class: as [`Self::ShutDown`], but every node then puts its database aside and starts again, so that a
+    /// backup can be restored. From functional level 2 on.
+    StartOver,
 }
 
 /// What has properties.
@@ -208,6 +211,7 @@ impl Update {
                 | Self::FailResource(_)
                 | Self::MoveQuorum { .. }
                 | Self::ShutDown
+                | Self::StartOver
         )
     }
 }

@@ -84,6 +84,7 @@ impl Request {
             Self::ResourceDelete { .. } => row(Administrator, Core, Change),
             Self::ResourceOnline { .. } => row(Operator, Core, Change),
             Self::ResourceOffline { .. } => row(Operator, Core, Change),
+            Self::ResourceControl { .. } => row(Administrator, Core, Act),
             Self::ResourceFail { .. } => row(Administrator, Core, Change),
 
             Self::ResourceTypeStatus { .. } => row(Viewer, Core, Question),
@@ -116,6 +117,7 @@ impl Request {
 
             Self::Backup { .. } => row(Administrator, Service, Act),
             Self::Restore { .. } => row(Superuser, Service, Act),
+            Self::StopForRestore { .. } => row(Superuser, Service, Act),
             Self::KeyReload => row(Superuser, Service, Act),
             Self::KeyRotate { .. } => row(Superuser, Service, Act),
         }

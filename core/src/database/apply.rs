@@ -313,6 +313,7 @@ impl Database {
             | Update::FailResource(_)
             | Update::MoveQuorum { .. }
             | Update::ShutDown
+            | Update::StartOver
             | Update::Batch(_)
             | Update::Tree(_) => {}
         }
@@ -378,6 +379,7 @@ impl Database {
             | Update::FailResource(_)
             | Update::MoveQuorum { .. }
             | Update::ShutDown
+            | Update::StartOver
             | Update::Batch(_)
             | Update::Tree(_) => {}
         }

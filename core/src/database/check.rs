@@ -10,8 +10,8 @@ use wolfpack_types::kinds;
 use wolfpack_types::objects::{
     Cluster, Group, Node, OBJECTS_MAX, Policy, Resource, ResourceState, ResourceType, Wanted,
 };
-use wolfpack_types::properties::{CLUSTER_SOCKET, MEASURE_LOAD, outside};
-use wolfpack_types::schema::{TypeSchema, check_properties};
+use wolfpack_types::properties::{SECOND_LEVEL, outside};
+use wolfpack_types::schema::{Origin, TypeSchema, check_properties};
 use wolfpack_types::tree::{
     Transaction, TreeOp, check_key, check_name as check_name_of_value, check_value,
 };
@@ -301,7 +301,8 @@ impl Database {
             | Update::ResourceLoad { .. }
             | Update::FailResource(_)
             | Update::MoveQuorum { .. }
-            | Update::ShutDown => Err(invalid("a volatile update does not belong in the log")),
+            | Update::ShutDown
+            | Update::StartOver => Err(invalid("a volatile update does not belong in the log")),
         }
     }
 
@@ -476,7 +477,7 @@ impl Database {
                 Some(_) => Ok(()),
                 None => Err(invalid(format!("there is no node {to}"))),
             },
-            Update::ShutDown => Ok(()),
+            Update::ShutDown | Update::StartOver => Ok(()),
             _ => Err(invalid("a persistent update belongs in the log")),
         }
     }
@@ -539,9 +540,10 @@ fn check_resource(resource: &Resource) -> Result<(), Refusal> {
 fn too_new(schema: &TypeSchema, properties: &BTreeMap<String, String>) -> Option<String> {
     let is_new = |e: &Equipment| matches!(e, Equipment::Unit(name) if !name.ends_with(".service"));
     let unit = Equipment::of(schema, properties).filter(is_new).map(|unit| unit.to_string());
-    let ours = |name: &&str| schema.properties.iter().any(|p| p.name == *name && !p.private);
-    let mut given =
-        [MEASURE_LOAD, CLUSTER_SOCKET].into_iter().filter(|name| properties.contains_key(*name));
+    let built_in = schema.origin == Origin::BuiltIn;
+    let ours =
+        |name: &&str| schema.properties.iter().any(|p| p.name == *name && (built_in || !p.private));
+    let mut given = SECOND_LEVEL.into_iter().filter(|name| properties.contains_key(*name));
     unit.or_else(|| given.find(ours).map(|name| format!("property '{name}'")))
 }
 

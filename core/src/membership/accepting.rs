@@ -149,6 +149,7 @@ impl Core {
             baseline.entries = entries;
         }
         let (carried, bound) = self.bounds();
+        let ancestors = self.membership.ancestors();
         let attempt = self.membership.attempt_mut();
         let (promises, choice) = attempt.chosen();
         let view = View {
@@ -160,7 +161,7 @@ impl Core {
             prev_votes: choice.prev_votes.clone(),
             base_seq: baseline.last(),
             witness: choice.witness.clone(),
-            forces: choice.forces.clone(),
+            forces: [ancestors, choice.forces.clone()].concat(),
         };
         let ack = promises.ack.clone();
         let promises = attempt.decided(view.clone(), bound);

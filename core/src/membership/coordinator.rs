@@ -87,7 +87,7 @@ impl Core {
     }
 
     /// The forces that this node's view descends from, and that of its ballots.
-    fn lineage(&self) -> Vec<Force> {
+    pub(crate) fn lineage(&self) -> Vec<Force> {
         let m = &self.membership;
         let mut forces = m.record.accepted.as_ref().map(|v| v.forces.clone()).unwrap_or_default();
         let own = m.queued.max_ballot.force;

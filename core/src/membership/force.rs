@@ -17,6 +17,7 @@ use super::Membership;
 use super::attempt::{Forcing, Proposal};
 use super::choose::Purpose;
 use crate::database::Database;
+use crate::legal::FORCES_MAX;
 use crate::{Core, ExitReason, Output};
 
 /// An administrator is told after this that it did not come about.
@@ -51,6 +52,20 @@ impl Membership {
 
     pub(crate) fn restoring(&self) -> Option<&Database> {
         self.forced.as_ref()?.restores.as_deref()
+    }
+
+    /// A restored cluster is to descend from these. Else the witness, and nodes that were off, would take it for one that
+    /// was forced apart from theirs.
+    pub(crate) fn inherit(&mut self, mut forces: Vec<Force>) {
+        // The newest, and room for those to come.
+        forces.drain(..forces.len().saturating_sub(FORCES_MAX / 2));
+        self.inherited = forces;
+    }
+
+    /// What the view that is being formed descends from, beyond what its members know.
+    pub(super) fn ancestors(&self) -> Vec<Force> {
+        let restores = self.restoring().is_some() && self.record.accepted.is_none();
+        if restores { self.inherited.clone() } else { Vec::new() }
     }
 
     /// The backup is this node's database.
@@ -234,7 +249,7 @@ impl Core {
         let m = &self.membership;
         let heard = m.peers.values().filter_map(|p| p.standing.accepted).map(|b| b.force.count);
         let own = [m.queued.max_ballot.force.count, m.queued.promised.force.count];
-        heard.chain(own).max().unwrap_or(0)
+        heard.chain(own).chain(m.ancestors().iter().map(|f| f.count)).max().unwrap_or(0)
     }
 
     /// Says once of each peer that its views were forced apart from this node's.

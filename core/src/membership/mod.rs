@@ -120,6 +120,8 @@ pub(crate) struct Membership {
     next_table: Instant,
     /// A quorum that an administrator forces.
     forced: Option<Forced>,
+    /// The forces of a database that was put aside for a restore.
+    inherited: Vec<Force>,
     /// Peers whose views were forced apart from this node's.
     forks: BTreeSet<NodeId>,
     /// Members that were evicted, and since when this node knows.
@@ -189,6 +191,7 @@ impl Membership {
             exits: BTreeMap::new(),
             next_table: now,
             forced: None,
+            inherited: Vec::new(),
             forks: BTreeSet::new(),
             evicted: BTreeMap::new(),
             told: Told::default(),

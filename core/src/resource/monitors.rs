@@ -30,6 +30,11 @@ impl ResourceManager {
         self.output.push_back(ResourceOutput::Monitor { monitor, command });
     }
 
+    /// The monitor of a resource that is online here.
+    pub(crate) fn monitor_of_online(&self, id: ResourceId) -> Option<u32> {
+        self.locals.get(&id).filter(|l| matches!(l.phase, Phase::Online)).map(|l| l.monitor)
+    }
+
     /// Its monitor runs, as far as is known.
     pub(super) fn monitor_is_up(&self, id: ResourceId) -> bool {
         self.locals.get(&id).is_none_or(|l| !self.monitors_down.contains(&l.monitor))

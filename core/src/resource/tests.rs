@@ -139,7 +139,13 @@ impl Rig {
                 let property = |name: &str| &resource.properties[name];
                 Some(format!("forget {} at {}", property("name"), property("ip_addresses")))
             }
-            ResourceOutput::Monitor { command: MonitorCommand::Hello { .. }, .. } => None,
+            ResourceOutput::Monitor {
+                command:
+                    MonitorCommand::Hello { .. }
+                    | MonitorCommand::Control { .. }
+                    | MonitorCommand::Regroup { .. },
+                ..
+            } => None,
             ResourceOutput::Propose(update) => {
                 self.proposals.push(update.clone());
                 Some(match update {

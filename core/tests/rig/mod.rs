@@ -555,6 +555,8 @@ impl Rig {
             | MonitorCommand::Announce { .. }
             | MonitorCommand::Change { .. }
             | MonitorCommand::Copy { .. }
+            | MonitorCommand::Control { .. }
+            | MonitorCommand::Regroup { .. }
             | MonitorCommand::Forget { .. } => return,
         };
         self.input(id, Input::Monitor(MonitorEvent::Done { call, resource, outcome: Ok(()) }));

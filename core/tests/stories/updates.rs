@@ -193,6 +193,47 @@ fn a_backup_that_is_restored_is_the_cluster_from_then_on() {
 }
 
 #[test]
+fn a_running_cluster_makes_way_for_a_backup() {
+    let mut rig = cluster();
+    done(&mut rig, 1, set("app", "x", TreeValue::Dword(1)));
+    rig.input(n(2), Input::Backup { id: 900 });
+    let saved = rig.backup.take().expect("a backup");
+    // Twice, and without a node that comes back later with all that it had.
+    for (id, off) in [(910, None), (920, Some(3))] {
+        done(&mut rig, 1, set("app", "x", TreeValue::Dword(2)));
+        let up: Vec<u8> = (1..=3).filter(|i| Some(*i) != off).collect();
+        off.into_iter().for_each(|i| rig.power_cut(i));
+        rig.until(LONG, "a view", |r| members(r, 2) == up.len());
+        let (backup, dead) = (|| Box::new(saved.clone()), || off.map(n).into_iter().collect());
+        let stop = |id, dead| Input::StopForRestore { id, backup: backup(), dead, foreign: false };
+        rig.input(n(2), stop(id, [n(1)].into()));
+        assert!(matches!(rig.reply_to(id), Some(Reply::Error(e)) if e.what.contains("not dead")));
+        rig.input(n(2), stop(id + 1, dead()));
+        rig.until(LONG, "all have ended", |r| up.iter().all(|&i| r.nodes[&n(i)].exit.is_some()));
+        for &i in &up {
+            let Some(wolfpack_core::ExitReason::StartsOver(forces)) = rig.nodes[&n(i)].exit.clone()
+            else {
+                panic!("{}", rig.tell())
+            };
+            rig.wipe(i);
+            rig.start(i);
+            rig.input(n(i), Input::Lineage(forces));
+        }
+        rig.run(Duration::from_secs(2));
+        rig.input(
+            n(2),
+            Input::Restore { id: id + 2, backup: backup(), dead: dead(), foreign: false },
+        );
+        rig.until(LONG, "it is restored", |r| r.has_reply(id + 2));
+        let Some(Reply::Done { .. }) = rig.reply_to(id + 2) else { panic!("{}", rig.tell()) };
+        off.into_iter().for_each(|i| rig.start(i));
+        rig.until(LONG * 2, "all are back", |r| (1..=3).all(|i| members(r, i) == 3));
+        assert_eq!(get(&mut rig, 3, "app", "x"), Some(TreeValue::Dword(1)));
+        assert!(same_everywhere(&rig));
+    }
+}
+
+#[test]
 fn a_restore_that_a_power_cut_ends_has_changed_nothing() {
     let mut rig = cluster();
     done(&mut rig, 1, set("app", "x", TreeValue::Dword(1)));

@@ -45,6 +45,9 @@ const DEAD: &str = ".dead-";
 /// How the lasting names (device-mapper's UUID) of all gates begin; udev rules know them by it.
 pub(crate) const UUID_PREFIX: &str = "WOLFPACK-";
 
+/// The same of the partitions on gates.
+const PART_UUID_PREFIX: &str = "WOLFPART-";
+
 /// A gate, or the disk under it, cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum GateError {
@@ -167,6 +170,29 @@ impl Gate {
         Path::new("/dev/mapper").join(&self.name)
     }
 
+    /// The name of a partition in `/dev/mapper`.
+    #[must_use]
+    pub fn partition_name(&self, number: u8) -> String {
+        format!("{}-part{number}", self.name)
+    }
+
+    /// Makes a device of a part of the gate: `sectors` of 512 bytes, from `first` on. [`remove_above`] removes it.
+    ///
+    /// # Errors
+    /// The name is taken, the part is outside the disk, or the kernel refuses.
+    pub fn add_partition(&self, number: u8, first: u64, sectors: u64) -> Result<(), GateError> {
+        let (control, name) = (Control::open()?, self.partition_name(number));
+        let device = control.create(&name, &format!("{PART_UUID_PREFIX}{number}-{}", self.uuid))?;
+        let table = Table::Part(self.number, first);
+        let made = control.load(&name, &table, sectors).and_then(|()| control.resume(&name, 0));
+        match made {
+            Ok(()) => devices::link(&name, device),
+            // Without a table it lets nothing pass.
+            Err(_) => drop(control.remove(&name, true)),
+        }
+        made
+    }
+
     /// Whether it was made for the resource `owner`.
     #[must_use]
     pub fn is_of(&self, owner: &str) -> bool {
@@ -199,7 +225,9 @@ impl Gate {
         match control.table(&self.name)? {
             Some(Table::Linear(raw)) => Ok(State::Open(raw)),
             Some(Table::Error) => Ok(State::Closed),
-            None => Err(GateError::Nonsense { name: self.name.clone(), what }),
+            Some(Table::Part(..)) | None => {
+                Err(GateError::Nonsense { name: self.name.clone(), what })
+            }
         }
     }
 
@@ -265,16 +293,7 @@ impl Gate {
             return Err(GateError::Open { name: self.name.clone() });
         }
         devices::unlink(&self.name, self.number);
-        match control.remove(&self.name, false) {
-            Err(e) if busy(&e) => {}
-            other => return other,
-        }
-        let mut name = self.name.clone();
-        if !self.is_dead() {
-            name = format!("{}{DEAD}{}", self.name, self.number.minor);
-            control.rename(&self.name, &name)?;
-        }
-        control.remove(&name, true)
+        remove_or_put_aside(&control, &self.name, self.number)
     }
 
     /// Whether it is a closed one that somebody still has open.
@@ -332,15 +351,33 @@ pub fn named(device: &str) -> Option<String> {
 }
 
 /// Removes a device that stands on a gate (a logical volume) without asking whoever made it: after
-/// the gate was closed its own tools could not read what they need.
+/// the gate was closed its own tools could not read what they need. A partition that somebody has open
+/// is put aside, as a gate is.
 ///
 /// # Errors
 /// Somebody has it open, or the kernel refuses.
 pub fn remove_above(number: Number) -> Result<(), GateError> {
-    match mapper_name(number) {
-        Some(name) => Control::open()?.remove(&name, false),
-        None => Ok(()),
+    let Some(name) = mapper_name(number) else { return Ok(()) };
+    let control = Control::open()?;
+    if !control.status(&name)?.is_some_and(|h| h.uuid.starts_with(PART_UUID_PREFIX)) {
+        return control.remove(&name, false);
     }
+    devices::unlink(&name, number);
+    remove_or_put_aside(&control, &name, number)
+}
+
+/// One that is open gets another name, and goes with its last user.
+fn remove_or_put_aside(control: &Control, name: &str, number: Number) -> Result<(), GateError> {
+    match control.remove(name, false) {
+        Err(e) if busy(&e) => {}
+        other => return other,
+    }
+    if name.contains(DEAD) {
+        return control.remove(name, true);
+    }
+    let dead = format!("{name}{DEAD}{}", number.minor);
+    control.rename(name, &dead)?;
+    control.remove(&dead, true)
 }
 
 /// Carries out an act on a gate that may block, in a thread of its own; `done` is called there with

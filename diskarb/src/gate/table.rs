@@ -9,13 +9,15 @@ pub(super) enum Table {
     Error,
     /// Passes it to the disk.
     Linear(Number),
+    /// Of a partition: passes it to the gate, from this sector on.
+    Part(Number, u64),
 }
 
 impl Table {
     pub(super) const fn kind(&self) -> &'static str {
         match self {
             Self::Error => "error",
-            Self::Linear(_) => "linear",
+            Self::Linear(_) | Self::Part(..) => "linear",
         }
     }
 
@@ -24,6 +26,7 @@ impl Table {
             Self::Error => String::new(),
             // From its first sector on.
             Self::Linear(raw) => format!("{raw} 0"),
+            Self::Part(gate, first) => format!("{gate} {first}"),
         }
     }
 

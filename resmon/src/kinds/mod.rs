@@ -35,6 +35,7 @@ use crate::ledger::{self, Entry, Held, Ledger};
 use crate::node::Setup;
 use crate::own::Own;
 use crate::plugin::Plugins;
+use crate::storage::pause::Pauses;
 use crate::storage::room;
 
 /// Opens a resource of a type.
@@ -64,6 +65,8 @@ pub(crate) struct Context {
     pub(crate) poke: OwnedFd,
     /// The disks of each group, and where each is reached, for the environment of its applications.
     pub(crate) disks: Mutex<BTreeMap<String, BTreeMap<String, PathBuf>>>,
+    /// Disks that hold their requests during a regroup.
+    pub(crate) pauses: Pauses,
     /// Shared objects that were loaded.
     pub(crate) plugins: Plugins,
     /// Agents that were asked what they are.

@@ -8,7 +8,7 @@ use std::time::Duration;
 use wolfpack_plugin::abi;
 use wolfpack_resource::boottime;
 use wolfpack_resource::kind::{Authority, Fault, Progress, ResourceType, Terminator};
-use wolfpack_types::monitor::{OnlineMode, ResourceSpec};
+use wolfpack_types::monitor::{CONTROL_BYTES_MAX, OnlineMode, ResourceSpec};
 use wolfpack_types::properties::resolved;
 
 use super::{Context, lock};
@@ -205,6 +205,14 @@ impl ResourceType for PluginResource {
 
     fn watch(&self) -> Option<BorrowedFd<'_>> {
         Some(self.hand.host.event())
+    }
+
+    fn control(&mut self, code: u32, input: &str) -> Result<String, Fault> {
+        let (handle, mut out) = (self.hand.handle()?, vec![0; CONTROL_BYTES_MAX]);
+        let called = self.hand.functions.control_with(&handle, code, input.as_bytes(), &mut out);
+        let (returned, length) = called.ok_or("its plug-in has no control codes")?;
+        self.hand.done("resource_control", returned)?;
+        Ok(String::from_utf8_lossy(&out[..length]).into_owned())
     }
 
     fn announce(&mut self) {

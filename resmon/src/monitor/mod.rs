@@ -49,6 +49,7 @@ use crate::kinds::{self, Context};
 use crate::ledger::{Ledger, LedgerError};
 use crate::node::{NodeError, Setup};
 use crate::plugin::Plugins;
+use crate::storage::pause::Pauses;
 use crate::sys;
 
 /// More resources than this are refused: as many as a cluster's database holds, and some.
@@ -142,6 +143,10 @@ enum Note {
         trouble: bool,
         text: String,
     },
+    Controlled {
+        request: u64,
+        outcome: Result<String, String>,
+    },
     /// A warning in the log, about the resource of this name or identity.
     Logged {
         resource: String,
@@ -183,6 +188,7 @@ pub fn run(number: u32) -> Result<(), MonitorError> {
         lease,
         poke,
         disks: std::sync::Mutex::default(),
+        pauses: Pauses::default(),
     });
     sys::allow_many_descriptors();
     let (notes, inbox) = mpsc::channel();
@@ -310,6 +316,12 @@ impl Supervisor {
                 Ok(Note::Remark { resource, trouble, text }) => {
                     self.tell(&MonitorEvent::Remark { resource, trouble, text: brief(text) });
                 }
+                Ok(Note::Controlled { request, outcome }) => {
+                    self.tell(&MonitorEvent::Controlled {
+                        request,
+                        outcome: outcome.map_err(brief),
+                    });
+                }
                 Ok(Note::Logged { resource, text }) => self.share(&resource, text),
                 Ok(Note::Load { resource, load }) => {
                     self.tell(&MonitorEvent::Load { resource, load });
@@ -379,6 +391,16 @@ impl Supervisor {
                 }
             }
             MonitorCommand::Announce { resource } => self.pass(resource, Job::Announce),
+            MonitorCommand::Control { request, resource, .. }
+                if !self.workers.contains_key(&resource) =>
+            {
+                let outcome = Err("the resource is not online".into());
+                self.tell(&MonitorEvent::Controlled { request, outcome });
+            }
+            MonitorCommand::Control { request, resource, code, input } => {
+                self.pass(resource, Job::Control { request, code, input });
+            }
+            MonitorCommand::Regroup { begun } => self.shared.context.pauses.regroup(begun),
             MonitorCommand::Copy { resource } => self.pass(resource, Job::Copy),
             MonitorCommand::Forget { resource } => {
                 let act = move |_: &mut pool::CallSite<'_>| kinds::forget(&resource);

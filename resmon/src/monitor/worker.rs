@@ -50,6 +50,11 @@ pub(super) enum Job {
         call: u64,
     },
     Announce,
+    Control {
+        request: u64,
+        code: u32,
+        input: String,
+    },
     /// Copy its checkpoints now.
     Copy,
     /// Other properties: what can be is taken over while it runs.
@@ -178,10 +183,26 @@ impl Worker {
                     }
                 }
             }
+            Job::Control { request, code, input } => self.control(request, code, &input, site),
             Job::Copy => self.keeper.iter().for_each(Keeper::copy),
             Job::Renew(spec) => self.renew(&spec, site),
             Job::Change(spec) => self.change(*spec, site),
         }
+    }
+
+    fn control(&mut self, request: u64, code: u32, input: &str, site: &mut CallSite<'_>) {
+        let mut output = String::new();
+        let called = match self.state {
+            State::On { .. } => self.call(site, EntryPoint::ResourceControl, |kind| {
+                output = kind.control(code, input)?;
+                Ok(())
+            }),
+            _ => Err("it is not online".into()),
+        };
+        let outcome =
+            called.map(|()| output).map_err(|why| format!("resource '{}': {why}", self.spec.name));
+        // The supervisor is gone only when the process ends.
+        let _ = self.shared.notes.send(Note::Controlled { request, outcome });
     }
 
     fn renew(&mut self, spec: &ResourceSpec, site: &mut CallSite<'_>) {

@@ -284,4 +284,29 @@ impl Functions {
             f(handle.0, code, ptr::null(), 0, ptr::null_mut(), 0, &raw mut length)
         })
     }
+
+    /// A code of its own: what it returns, and how much of `out` it has filled. None: it takes no codes.
+    pub(crate) fn control_with(
+        &self,
+        handle: &Handle,
+        code: u32,
+        input: &[u8],
+        out: &mut [u8],
+    ) -> Option<(i32, usize)> {
+        let (given, room) = (u32::try_from(input.len()).ok()?, u32::try_from(out.len()).ok()?);
+        let (f, mut length) = (self.control?, 0);
+        // SAFETY: as in `online`; both buffers have the lengths that are passed, and outlive the call.
+        let returned = unsafe {
+            f(
+                handle.0,
+                code,
+                input.as_ptr().cast(),
+                given,
+                out.as_mut_ptr().cast(),
+                room,
+                &raw mut length,
+            )
+        };
+        Some((returned, length.min(room) as usize))
+    }
 }

@@ -56,7 +56,7 @@ pub(crate) fn find(device: &Path, wanted: Option<Filesystem>) -> Result<Found, F
         let other = if head.get(512..520) == Some(b"LABELONE") {
             ": it is an LVM physical volume; set volume_group and logical_volume"
         } else if head.get(510..512) == Some(&[0x55, 0xaa]) {
-            ": it has a partition table; use the whole disk, or an LVM volume on it"
+            ": it has a partition table; set partition"
         } else {
             ": create one (mkfs.ext4, mkfs.xfs) on /dev/wolfpack/NAME while the resource is online \
              without mount_point"

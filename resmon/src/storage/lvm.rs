@@ -48,9 +48,10 @@ pub(crate) struct Group {
 }
 
 impl Group {
-    pub(crate) fn new(name: &str, gate: &Gate, cluster: ClusterId) -> Self {
+    /// `device`: the gate, or a partition on it, by its name in `/dev/mapper`.
+    pub(crate) fn new(name: &str, device: &str, cluster: ClusterId) -> Self {
         let system_id = system_id(cluster);
-        Self { name: name.into(), config: config(gate.name(), &system_id), system_id }
+        Self { name: name.into(), config: config(device, &system_id), system_id }
     }
 
     fn run(

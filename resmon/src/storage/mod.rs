@@ -8,6 +8,8 @@ pub(crate) mod holders;
 pub(crate) mod lvm;
 pub(crate) mod mount;
 pub(crate) mod mountinfo;
+pub(crate) mod partitions;
+pub(crate) mod pause;
 pub(crate) mod room;
 pub(crate) mod tool;
 

@@ -38,6 +38,8 @@ pub const RUNS_OUTSIDE: u32 = 1;
 pub const TAKES_ADDRESSES: u32 = 2;
 
 pub const CONTROL_ANNOUNCE: u32 = 1;
+/// The first code that is a plug-in's own.
+pub const CONTROL_OWN: u32 = 1000;
 
 /// The name of the one exported function.
 pub const ENTRY: &str = "wolfpack_resource_type";

@@ -171,6 +171,14 @@ pub trait Resource: Send + Sync + Sized + 'static {
 
     /// The members of the cluster have changed: say to the world again that it is here.
     fn announce(&self) {}
+
+    /// A code of its own, from `wolfpack resource control`; its answer, of which 16 KiB are passed on.
+    ///
+    /// # Errors
+    /// It has no such code, or it failed. The resource stays online.
+    fn control(&self, code: u32, _input: &str) -> Result<String, String> {
+        Err(format!("it has no control code {code}"))
+    }
 }
 
 /// The monitor, as one resource sees it.

@@ -219,20 +219,32 @@ unsafe extern "C" fn is_alive<T: Resource>(handle: Handle) -> i32 {
 unsafe extern "C" fn control<T: Resource>(
     handle: Handle,
     code: u32,
-    _: *const c_void,
-    _: u32,
-    _: *mut c_void,
-    _: u32,
-    _: *mut u32,
+    input: *const c_void,
+    input_length: u32,
+    out: *mut c_void,
+    out_size: u32,
+    out_length: *mut u32,
 ) -> i32 {
-    let announce = |r: &T| {
+    let control = |r: &T| {
         if code == abi::CONTROL_ANNOUNCE {
             r.announce();
+        }
+        if code < abi::CONTROL_OWN || input.is_null() || out.is_null() {
+            return Ok(abi::OK);
+        }
+        // SAFETY: the caller's promise (header): so many bytes can be read there.
+        let input = unsafe { std::slice::from_raw_parts(input.cast(), input_length as usize) };
+        let answer = r.control(code, &String::from_utf8_lossy(input))?;
+        let length = u32::try_from(answer.len()).map_or(out_size, |length| length.min(out_size));
+        // SAFETY: the caller's promise (header): `out` has room for `out_size` bytes, and is not the answer's memory.
+        unsafe {
+            ptr::copy_nonoverlapping(answer.as_ptr(), out.cast(), length as usize);
+            *out_length = length;
         }
         Ok(abi::OK)
     };
     // SAFETY: the caller's promise (header).
-    unsafe { act::<T>(handle, announce) }
+    unsafe { act::<T>(handle, control) }
 }
 
 /// The table of a type, made when it is first asked for.

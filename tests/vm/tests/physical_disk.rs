@@ -159,11 +159,95 @@ fn scene(node: &Node<'_>, id: &str, device: &str) -> Result<()> {
     ensure!(a.sh("stat -c %s /srv/data/old")? == size, "a former holder still writes");
     node.ask("offline data")?;
     a.sh("kill -9 $(cat /run/holder)")?;
-    wait_for("the dead gate goes with its last user", LONG, || {
-        let all = a.sh("dmsetup ls").map_err(|e| e.to_string())?;
-        if all.contains("No devices") { Ok(()) } else { Err(all) }
-    })?;
-    Ok(())
+    until("the dead gate goes with its last user", a, NO_DEVICES)?;
+    partitions(node, id)?;
+    regroup(node, id)
+}
+
+const NO_DEVICES: &str = "dmsetup ls | grep 'No devices'";
+
+/// Three partitions of 16 MiB, as `fdisk` writes them.
+fn partition_table() -> Vec<u8> {
+    let mut sector = vec![0; 512];
+    for (n, entry) in (0_u32..3).zip(sector[446..].chunks_mut(16)) {
+        entry[4] = 0x83;
+        entry[8..12].copy_from_slice(&(2048 + n * 32_768).to_le_bytes());
+        entry[12..].copy_from_slice(&32_768_u32.to_le_bytes());
+    }
+    sector[510..].copy_from_slice(&[0x55, 0xaa]);
+    sector
+}
+
+/// Two partitions with file systems, and a third with a volume group that has two more.
+fn partitions(node: &Node<'_>, id: &str) -> Result<()> {
+    let a = node.machine;
+    node.ask(&format!("online data disk={id}"))?;
+    a.write("/run/table", &partition_table())?;
+    a.sh("wipefs -qa /dev/wolfpack/data; dd if=/run/table of=/dev/wolfpack/data conv=fsync status=none")?;
+    node.ask("offline data")?;
+    let why = node.refused(&format!("online data disk={id} partition=4"))?;
+    ensure!(why.contains("no partition 4") && why.contains("data-part3"), "{why}");
+    node.ask(&format!("online data disk={id} partition=1"))?;
+    a.sh(
+        "F='devices{filter=[\"a|/dev/mapper/wolfpack-data-part3|\",\"r|.*|\"]}'; P=/dev/mapper/wolfpack-data-part; \
+         mkfs.ext4 -qF ${P}1 && mkfs.ext4 -qF /dev/wolfpack/data-part2 && \
+         vgcreate -qy --config \"$F\" vg ${P}3 && for v in x y; do \
+         lvcreate -qy --config \"$F\" -n $v -l 1 vg && mkfs.ext4 -qF /dev/vg/$v || exit; done && \
+         vgchange --config \"$F\" -an vg",
+    )?;
+    node.ask("offline data")?;
+    let plain = "partition=1 more_mounts=2=/srv/data/wal";
+    let lvm = "partition=3 volume_group=vg logical_volume=x more_mounts=y=/srv/data/wal";
+    for (volumes, second) in [(lvm, "vg-y"), (plain, "wolfpack-data-part2")] {
+        let online = format!("online data disk={id} mount_point=/srv/data {volumes}");
+        node.ask(&online)?;
+        ensure!(a.sh("findmnt -n -o SOURCE /srv/data/wal")? == format!("/dev/mapper/{second}"));
+        a.sh("echo kept > /srv/data/wal/file")?;
+        node.ask("offline data")?;
+        until("all devices go", a, NO_DEVICES)?;
+        node.ask(&online)?;
+        node.ask("monitor")?;
+        node.ask(&online.replace("online", "restore"))?;
+        ensure!(a.sh("cat /srv/data/wal/file")? == "kept");
+        node.ask("offline data")?;
+    }
+    // A partition that somebody keeps leads nowhere, and is not in the way of the next one.
+    let online = format!(
+        "online data disk={id} mount_point=/srv/data {plain} holders=refuse holders_timeout_ms=500"
+    );
+    node.ask(&online)?;
+    let _holder =
+        a.start("exec 3</dev/wolfpack/data-part2; echo $$ >/run/keeper; exec sleep 1000")?;
+    until("it is open", a, "test -s /run/keeper")?;
+    node.ask("offline data")?;
+    node.ask(&online)?;
+    let write = "dd if=/dev/zero of=/proc/$(cat /run/keeper)/fd/3 bs=4096 count=1 oflag=direct";
+    ensure!(!a.run(write)?.success(), "the former partition can be written");
+    a.sh("kill $(cat /run/keeper); umount /srv/data/wal")?;
+    until(
+        "the loss of the second mount is noticed",
+        a,
+        "/share/wplab-disk do failures | grep /srv/data/wal",
+    )?;
+    node.ask("offline data")?;
+    until("all devices go", a, NO_DEVICES)
+}
+
+/// Writes wait during a regroup where that is wanted; if the lease ends meanwhile, they fail.
+fn regroup(node: &Node<'_>, id: &str) -> Result<()> {
+    let a = node.machine;
+    node.ask(&format!("online data disk={id} hold_during_regroup=true"))?;
+    for (end, succeeds) in [("regroup off", true), ("lease off", false)] {
+        node.ask("regroup on")?;
+        until("the gate is held", a, "dmsetup info wolfpack-data | grep SUSPENDED")?;
+        let write =
+            a.start("dd if=/dev/zero of=/dev/wolfpack/data bs=4096 count=1 oflag=direct")?;
+        std::thread::sleep(Duration::from_secs(1));
+        ensure!(write.poll()?.is_none(), "it has not waited");
+        node.ask(end)?;
+        ensure!(write.wait(LONG)?.success() == succeeds, "after '{end}'");
+    }
+    node.ended()
 }
 
 /// A file system on a disk or volume, made on one machine and used by two in turn.

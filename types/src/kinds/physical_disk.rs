@@ -26,6 +26,9 @@ const READ_TIMEOUT_DEFAULT: Duration = Duration::from_secs(10);
 /// One hour.
 const TIMEOUT_MS_MAX: i64 = 3_600_000;
 
+/// As many as a GPT usually has.
+const PARTITION_MAX: u8 = 128;
+
 const FILESYSTEMS: &[Cow<'static, str>] =
     &[Cow::Borrowed("auto"), Cow::Borrowed("ext4"), Cow::Borrowed("xfs")];
 const FSCKS: &[Cow<'static, str>] =
@@ -70,6 +73,19 @@ fn schema() -> TypeSchema {
             "When the file system is checked and repaired before it is mounted: never, if it was \
              not unmounted cleanly, or always.",
         ),
+        typed(
+            "partition",
+            ValueKind::Integer { min: 1, max: PARTITION_MAX.into() },
+            false,
+            None,
+            "Number of the partition that has the file system or the volume group.",
+        ),
+        optional(
+            "more_mounts",
+            "Further file systems of the disk, separated by commas: partitions (2=/srv/logs) or, \
+             with volume_group, logical volumes (logs=/srv/logs).",
+            None,
+        ),
         optional(
             "volume_group",
             "LVM volume group on the disk, which is activated on the owner only.",
@@ -98,6 +114,13 @@ fn schema() -> TypeSchema {
             Some("10000"),
             "Time without an answer to a read after which the disk has failed.",
         ),
+        typed(
+            "hold_during_regroup",
+            ValueKind::Boolean,
+            false,
+            None,
+            "Reads and writes of a shared disk wait while the members of the cluster change.",
+        ),
     ];
     TypeSchema {
         traits: Traits { disk: Some("disk".into()), ..Traits::default() },
@@ -112,8 +135,8 @@ fn sole(given: &BTreeMap<String, String>) -> Vec<Sole> {
         DiskRef::Named { name, .. } | DiskRef::Mirrored(name) => name,
         DiskRef::Direct(spec) => place(&spec),
     };
-    let point = properties.mount.map(|m| m.point.display().to_string());
-    let point = point.map(|path| Sole::on_node("mount point", path));
+    let mounts = properties.mount.iter().chain(properties.more.iter().map(|(_, mount)| mount));
+    let point = mounts.map(|m| Sole::on_node("mount point", m.point.display().to_string()));
     std::iter::once(Sole::Disk(disk)).chain(point).collect()
 }
 
@@ -183,16 +206,40 @@ pub struct MountProperties {
     pub fsck: Fsck,
 }
 
+/// Where on a disk a file system is.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Volume {
+    Whole,
+    Partition(u8),
+    Logical(String),
+}
+
 /// Checked properties of a Physical Disk.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct DiskProperties {
     pub disk: DiskRef,
     pub mount: Option<MountProperties>,
+    /// Mounted after that, in this order.
+    pub more: Vec<(Volume, MountProperties)>,
+    pub partition: Option<u8>,
     pub volume_group: Option<String>,
     pub logical_volume: Option<String>,
     pub holders: Holders,
     pub holders_timeout: Duration,
     pub read_timeout: Duration,
+    pub hold_during_regroup: bool,
+}
+
+impl DiskProperties {
+    /// What applications get: it is mounted at `mount_point`, if there is one.
+    #[must_use]
+    pub fn volume(&self) -> Volume {
+        match (&self.logical_volume, self.partition) {
+            (Some(name), _) => Volume::Logical(name.clone()),
+            (None, Some(number)) => Volume::Partition(number),
+            (None, None) => Volume::Whole,
+        }
+    }
 }
 
 /// Makes properties into checked values.
@@ -206,8 +253,11 @@ pub fn read(given: &BTreeMap<String, String>) -> Result<DiskProperties, Property
     let ms = |name: &str, default| {
         get(name).and_then(|t| t.parse().ok()).map_or(default, Duration::from_millis)
     };
-    let properties = DiskProperties {
+    let mut properties = DiskProperties {
         mount: mount(&get)?,
+        more: Vec::new(),
+        partition: get("partition").and_then(|number| number.parse().ok()),
+        hold_during_regroup: get("hold_during_regroup") == Some("true"),
         volume_group: lvm_name("volume_group", get("volume_group"))?,
         logical_volume: lvm_name("logical_volume", get("logical_volume"))?,
         holders: match get("holders") {
@@ -220,12 +270,62 @@ pub fn read(given: &BTreeMap<String, String>) -> Result<DiskProperties, Property
         disk,
     };
     together(&properties)?;
+    properties.more = more_mounts(get("more_mounts").unwrap_or_default(), &properties)?;
     Ok(properties)
+}
+
+/// They share type, options and check with the first one.
+fn more_mounts(
+    text: &str,
+    p: &DiskProperties,
+) -> Result<Vec<(Volume, MountProperties)>, PropertyError> {
+    const NAME: &str = "more_mounts";
+    let mut all: Vec<(Volume, MountProperties)> = Vec::new();
+    for entry in text.split(',').map(str::trim).filter(|entry| !entry.is_empty()) {
+        let Some(first) = p.mount.as_ref().filter(|_| p.volume() != Volume::Whole) else {
+            return Err(bad(NAME, "needs mount_point, and partition or logical_volume"));
+        };
+        let wrong = |why: &str| bad(NAME, format!("'{entry}' {why}"));
+        let (volume, point) =
+            entry.split_once('=').ok_or_else(|| wrong("is not VOLUME=DIRECTORY"))?;
+        let volume = if p.volume_group.is_some() {
+            lvm_name(NAME, Some(volume.trim()))?
+                .filter(|name| !name.is_empty())
+                .map(Volume::Logical)
+        } else {
+            volume
+                .trim()
+                .parse()
+                .ok()
+                .filter(|n| (1..=PARTITION_MAX).contains(n))
+                .map(Volume::Partition)
+        };
+        let volume = volume.ok_or_else(|| {
+            wrong("begins with neither a partition's number nor, with volume_group, a volume")
+        })?;
+        let point = mount_point(NAME, point.trim())?;
+        if volume == p.volume() || all.iter().any(|(other, _)| *other == volume) {
+            return Err(wrong("names a volume that is already mounted"));
+        }
+        let mut before = std::iter::once(first).chain(all.iter().map(|(_, mount)| mount));
+        if let Some(hidden) = before.find(|m| m.point.starts_with(&point)) {
+            return Err(wrong(&format!(
+                "would hide {}, which is mounted before it",
+                hidden.point.display()
+            )));
+        }
+        all.push((volume, MountProperties { point, ..first.clone() }));
+    }
+    Ok(all)
 }
 
 fn together(p: &DiskProperties) -> Result<(), PropertyError> {
     let needs_device = if p.mount.is_some() {
         Some("mount_point")
+    } else if p.partition.is_some() {
+        Some("partition")
+    } else if p.hold_during_regroup {
+        Some("hold_during_regroup")
     } else {
         p.volume_group.is_some().then_some("volume_group")
     };
@@ -292,7 +392,7 @@ fn mount<'a>(
         };
     };
     Ok(Some(MountProperties {
-        point: mount_point(point)?,
+        point: mount_point("mount_point", point)?,
         filesystem: match get("filesystem") {
             Some("ext4") => Some(Filesystem::Ext4),
             Some("xfs") => Some(Filesystem::Xfs),
@@ -338,18 +438,18 @@ const SYSTEM: &[&str] = &[
 /// Below these nothing of a cluster is mounted.
 const KERNEL: &[&str] = &["/dev", "/proc", "/sys", "/run/wolfpack", "/var/lib/wolfpack"];
 
-fn mount_point(text: &str) -> Result<PathBuf, PropertyError> {
+fn mount_point(property: &'static str, text: &str) -> Result<PathBuf, PropertyError> {
     let path = Path::new(text);
     let plain = path.components().all(|c| matches!(c, Component::RootDir | Component::Normal(_)));
     if !path.is_absolute() || !plain || text.chars().any(char::is_control) {
-        return Err(bad("mount_point", format!("'{text}' is not an absolute path without '..'")));
+        return Err(bad(property, format!("'{text}' is not an absolute path without '..'")));
     }
     // Without double and trailing slashes.
     let path: PathBuf = path.components().collect();
     let hides = SYSTEM.iter().any(|dir| path == Path::new(dir));
     if hides || KERNEL.iter().any(|dir| path.starts_with(dir)) {
         let why = format!("'{}' is a system directory; use another one", path.display());
-        return Err(bad("mount_point", why));
+        return Err(bad(property, why));
     }
     Ok(path)
 }
@@ -439,6 +539,35 @@ mod tests {
     }
 
     #[test]
+    fn several_file_systems_are_partitions_or_logical_volumes() {
+        let first = [("disk", "d"), ("mount_point", "/srv/d/a"), ("partition", "1")];
+        let with = |more| [&first[..], &[("more_mounts", more)]].concat();
+        let p = of(&with("2=/srv/d/a/wal, 5 = /srv/e,"));
+        let more: Vec<_> =
+            p.more.iter().map(|(v, m)| (v.clone(), m.point.to_str().unwrap())).collect();
+        assert_eq!(
+            more,
+            [(Volume::Partition(2), "/srv/d/a/wal"), (Volume::Partition(5), "/srv/e")]
+        );
+        assert_eq!((p.volume(), sole(&props(&with("2=/srv/e"))).len()), (Volume::Partition(1), 3));
+        let lvm =
+            [with("wal=/srv/e"), vec![("volume_group", "v"), ("logical_volume", "l")]].concat();
+        assert_eq!(of(&lvm).more[0].0, Volume::Logical("wal".into()));
+        for (more, word) in [
+            ("/srv/e", "VOLUME=DIRECTORY"),
+            ("wal=/srv/e", "partition's number"),
+            ("0=/srv/e", "partition's number"),
+            ("1=/srv/e", "already mounted"),
+            ("2=/srv/e,2=/srv/f", "already mounted"),
+            ("2=/srv/d", "would hide /srv/d/a"),
+            ("2=/etc", "system directory"),
+        ] {
+            assert!(refused(&with(more)).contains(word), "{more}");
+        }
+        assert!(refused(&[first[0], first[1], ("more_mounts", "2=/srv/e")]).contains("needs"));
+    }
+
+    #[test]
     fn a_name_is_a_disk_of_the_cluster() {
         let p = of(&[("disk", "web-disk.1")]);
         assert_eq!(p.disk, DiskRef::Named { name: "web-disk.1".into(), found: None });
@@ -512,7 +641,7 @@ mod tests {
         for code in 0..words.len().pow(5) {
             let pick = |i: u32| words[code / words.len().pow(i) % words.len()];
             let text: String = (0..5).map(pick).collect();
-            if let Ok(path) = mount_point(&text) {
+            if let Ok(path) = mount_point("mount_point", &text) {
                 taken += 1;
                 assert!(path.is_absolute() && path.components().count() > 1, "{text}");
                 for system in ["/dev", "/run/wolfpack"] {

@@ -2,7 +2,7 @@
 //! group and a file system on it if the resource says so.
 //!
 //! ```text
-//!   online:   find by identity -> take -> gate opens -> volume group -> fsck -> mount -> watched
+//!   online:   find by identity -> take -> gate opens -> partitions -> volume group -> fsck -> mount -> watched
 //!   offline:  unmount (who is in the way is ended by the policy) -> volume group -> gate closes ->
 //!             released
 //!   at once:  gate closes; what could not be unmounted stands on a gate that leads nowhere
@@ -29,18 +29,16 @@ use wolfpack_mirror::hold::Hold;
 use wolfpack_resource::kind::{Authority, Fault, ResourceType, Terminator};
 use wolfpack_types::ResourceId;
 use wolfpack_types::disks::DiskId;
-use wolfpack_types::kinds::physical_disk::{
-    DiskProperties, Filesystem, Fsck, Holders, MountProperties,
-};
+use wolfpack_types::kinds::physical_disk::{DiskProperties, Holders};
 use wolfpack_types::monitor::{OnlineMode, ResourceSpec};
 use wolfpack_types::register::Exclusion;
 
 use super::mirrored::Mirrored;
+use super::volumes::{self, Volumes, Watched};
 use super::{Context, Lost, Meant, ask, lock, publish, take, unpublish};
 use crate::ledger::Held;
-use crate::storage::health::Health;
-use crate::storage::lvm::Group;
-use crate::storage::{self, filesystem, mount};
+use crate::storage;
+use crate::storage::pause::{Following, Pause, Reason};
 
 /// Where the device below the gate comes from.
 pub(super) enum Source {
@@ -65,17 +63,16 @@ pub(super) struct PhysicalDisk {
     context: Arc<Context>,
     end: Arc<End>,
     lost: Option<Arc<Lost>>,
+    /// Anew with each reservation.
+    pause: Arc<Pause>,
     /// What is watched while it is online.
     online: Option<Online>,
 }
 
 struct Online {
     gate: Gate,
-    /// The gate, or the logical volume on it.
-    top: Number,
-    /// What its ext4 had counted when it came online.
-    errors: Option<u64>,
-    health: Health,
+    volumes: Vec<Watched>,
+    _following: Option<Following>,
 }
 
 /// Closes the gate whoever uses it, then releases the disk.
@@ -128,19 +125,14 @@ impl PhysicalDisk {
         source: Source,
         context: Arc<Context>,
     ) -> Self {
-        let place = match (&properties.mount, &properties.volume_group, &properties.logical_volume)
-        {
-            (Some(mount), ..) => mount.point.clone(),
-            (None, Some(group), Some(volume)) => Path::new("/dev").join(group).join(volume),
-            _ => Path::new("/dev/wolfpack").join(&spec.name),
-        };
-        publish(&context, &spec, place);
+        publish(&context, &spec, volumes::place(&spec.name, &properties));
         let shut = match &source {
             Source::Shared(meant) => meant.id().cloned(),
             Source::Mirror(_) => None,
         };
         let end = Arc::new(End::new(spec.id, properties.holders, shut));
-        Self { spec, properties, source, context, end, lost: None, online: None }
+        let pause = Pause::new(spec.id);
+        Self { spec, properties, source, context, end, lost: None, pause, online: None }
     }
 
     /// Makes the device this node's, whatever it is called today.
@@ -161,8 +153,8 @@ impl PhysicalDisk {
                 let lost = Lost::new()?;
                 self.lost = Some(Arc::clone(&lost));
                 if meant.exclusion() != Exclusion::None {
-                    let disk =
-                        reserve(&self.context, self.spec.id, meant, &found.device, mode, lost)?;
+                    let of = (self.spec.id, Arc::clone(&self.pause));
+                    let disk = reserve(&self.context, of, meant, &found.device, mode, lost)?;
                     *lock(&self.end.disk) = Some(Arc::new(disk));
                 }
                 Ok(Taken { device: found.device, id: found.id, _hold: None })
@@ -197,8 +189,8 @@ impl PhysicalDisk {
         }
     }
 
-    /// The gate that a former monitor of this life has left open, with what is on it.
-    fn adopt(&self, raw: Number) -> Result<(Gate, Number), Fault> {
+    /// The gate that a former monitor of this life has left open.
+    fn adopt(&self, raw: Number) -> Result<Gate, Fault> {
         let gates = storage::gates_of(self.spec.id)?;
         let mut open = gates.into_iter().filter(|g| !g.is_dead());
         let (Some(gate), None) = (open.next(), open.next()) else {
@@ -212,72 +204,18 @@ impl PhysicalDisk {
                 )));
             }
         }
-        let top = match (self.group(&gate), &self.properties.logical_volume) {
-            (Some(group), Some(volume)) => group.volume(&gate, volume, &|| Ok(()))?,
-            _ => gate.number(),
-        };
-        if let Some(m) = &self.properties.mount {
-            mount::check(top, &m.point, read_only(m))?;
-        }
-        Ok((gate, top))
+        Ok(gate)
     }
 
-    fn group(&self, gate: &Gate) -> Option<Group> {
-        let name = self.properties.volume_group.as_deref()?;
-        Some(Group::new(name, gate, self.context.setup.cluster))
-    }
-
-    /// All that stands on an open gate.
-    fn build(&self, gate: &Gate, authority: &dyn Authority) -> Result<Number, Fault> {
-        let go_on = || authority.remaining().map(drop);
-        let mut top = gate.number();
-        let mut device = gate.path();
-        if let Some(group) = self.group(gate) {
-            group.activate(&go_on)?;
-            if let Some(volume) = &self.properties.logical_volume {
-                top = group.volume(gate, volume, &go_on)?;
-                device = gate::mapper_name(top)
-                    .map(|name| Path::new("/dev/mapper").join(name))
-                    .filter(|path| path.exists())
-                    .unwrap_or_else(|| gate::node_of(top));
-            }
-        }
-        if let Some(m) = &self.properties.mount {
-            self.mount(m, &device, top, &go_on)?;
-        }
-        Ok(top)
-    }
-
-    fn mount(
-        &self,
-        m: &MountProperties,
-        device: &Path,
-        top: Number,
-        go_on: &dyn Fn() -> Result<(), Fault>,
-    ) -> Result<(), Fault> {
-        let node = gate::node_of(top);
-        let found = filesystem::find(&node, m.filesystem)?;
-        filesystem::check(&node, found, m.fsck, go_on)?;
-        let options = mount::options(&m.options, found.filesystem);
-        let attach = || mount::attach(device, top, &m.point, found.filesystem, &options);
-        if found.filesystem == Filesystem::Xfs && m.fsck == Fsck::Always {
-            // Its log is replayed by a mount alone; what is checked is what comes after that.
-            go_on()?;
-            attach()?;
-            let devices = [top].into_iter().collect();
-            mount::detach(&devices, false)
-                .map_err(|stuck| Fault(format!("unmounting it for its check: {stuck:?}")))?;
-            filesystem::check_xfs(&node, go_on)?;
-        }
-        go_on()?;
-        attach()
+    fn volumes<'a>(&'a self, gate: &'a Gate) -> Volumes<'a> {
+        Volumes { gate, properties: &self.properties, cluster: self.context.setup.cluster }
     }
 }
 
 /// Reserves a shared disk; the gate closes when it is lost.
 fn reserve(
     context: &Arc<Context>,
-    resource: ResourceId,
+    (resource, pause): (ResourceId, Arc<Pause>),
     meant: &Meant,
     device: &Path,
     mode: OnlineMode,
@@ -288,7 +226,9 @@ fn reserve(
         close_all(resource);
         lost.set(why);
     };
-    let valve: Valve = Box::new(move |flow| pass(resource, flow).map_err(|e| e.to_string()));
+    let valve: Valve = Box::new(move |flow| {
+        pause.set(Reason::Reservation, flow == Flow::Hold).map_err(|e| e.to_string())
+    });
     take(context, &device.to_string_lossy(), meant, mode, valve, on_loss)
 }
 
@@ -311,22 +251,6 @@ fn close_all(resource: ResourceId) {
     }
 }
 
-/// Holds the gates of a resource, or lets them go on.
-fn pass(resource: ResourceId, flow: Flow) -> Result<(), Fault> {
-    for gate in storage::gates_of(resource)?.iter().filter(|gate| !gate.is_dead()) {
-        let done = match flow {
-            Flow::Hold => gate.hold(),
-            Flow::GoOn => gate.go_on(),
-        };
-        done.map_err(|e| Fault::of(&e))?;
-    }
-    Ok(())
-}
-
-fn read_only(m: &MountProperties) -> bool {
-    m.options.iter().rfind(|o| matches!(o.as_str(), "ro" | "rw")).is_some_and(|o| o == "ro")
-}
-
 impl Drop for PhysicalDisk {
     fn drop(&mut self) {
         unpublish(&self.context, &self.spec);
@@ -340,21 +264,24 @@ impl ResourceType for PhysicalDisk {
         if mode != OnlineMode::Restore {
             self.end.terminate()?;
         }
+        self.pause = Pause::new(self.spec.id);
         let found = self.take(mode, authority)?;
         authority.remaining()?;
-        let (gate, top) = if mode == OnlineMode::Restore {
+        let gate = if mode == OnlineMode::Restore {
             let raw = gate::number_of(&found.device).map_err(|e| Fault::of(&e))?;
             self.adopt(raw)?
         } else {
             let gate = self.open(&found)?;
             // It may have been lost, and the lease may have ended, just before the gate was there.
             self.still_held()?;
-            let top = self.build(&gate, authority)?;
-            (gate, top)
+            self.volumes(&gate).build(&|| authority.remaining().map(drop))?;
+            gate
         };
-        let point = self.properties.mount.as_ref().map(|m| m.point.clone());
-        let health = Health::start(&gate::node_of(top), point)?;
-        self.online = Some(Online { gate, top, errors: mount::errors(top), health });
+        let volumes = self.volumes(&gate).watch()?;
+        // A mirror that has lost its peer holds its requests by itself (M2), and could not be held then.
+        let holds = self.properties.hold_during_regroup && matches!(self.source, Source::Shared(_));
+        let following = holds.then(|| self.context.pauses.follow(Arc::clone(&self.pause)));
+        self.online = Some(Online { gate, volumes, _following: following.transpose()? });
         self.still_held()?;
         authority.remaining().map(drop)
     }
@@ -367,10 +294,11 @@ impl ResourceType for PhysicalDisk {
         };
         let (policy, patience) = (self.properties.holders, self.properties.holders_timeout);
         storage::unmount(&gate, policy, patience, &go_on)?;
-        if let Some(group) = self.group(&gate) {
+        if let Some(group) = self.volumes(&gate).group() {
             group.deactivate(&go_on)?;
         }
         storage::close(&gate)?;
+        storage::detach(&gate);
         storage::discard(&gate)?;
         self.end.release();
         Ok(())
@@ -389,13 +317,7 @@ impl ResourceType for PhysicalDisk {
             State::Held => return Ok(()),
             State::Closed => return Err("the gate was closed".into()),
         }
-        match &self.properties.mount {
-            Some(m) => {
-                mount::check(online.top, &m.point, read_only(m))?;
-                mount::check_errors(online.top, &m.point, online.errors)
-            }
-            None => Ok(()),
-        }
+        online.volumes.iter().try_for_each(Watched::is_mounted)
     }
 
     fn is_alive(&mut self) -> Result<(), Fault> {
@@ -406,7 +328,7 @@ impl ResourceType for PhysicalDisk {
             ask(&disk)?;
         }
         let Some(online) = &mut self.online else { return Err("the disk is not online".into()) };
-        online.health.check(self.properties.read_timeout)
+        online.volumes.iter_mut().try_for_each(|v| v.health.check(self.properties.read_timeout))
     }
 
     fn terminator(&self) -> Arc<dyn Terminator> {

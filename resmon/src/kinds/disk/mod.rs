@@ -7,6 +7,7 @@
 mod kernel;
 mod mirrored;
 mod userspace;
+mod volumes;
 
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};

@@ -12,7 +12,7 @@
 //! | `restore NAME PROPERTY=VALUE ...` | after `monitor` |
 //! | `offline NAME`, `terminate NAME` | |
 //! | `failures` | what monitors have said of resources since it was asked last |
-//! | `lease on`, `lease off` | |
+//! | `lease on`, `lease off`, `regroup on`, `regroup off` | |
 //! | `monitor` | kills the monitor, starts another |
 //! | `ended` | waits for the guard to say that everything was ended; what is left |
 
@@ -172,6 +172,10 @@ impl Hands {
             ["terminate", name] => {
                 let (call, resource) = (self.call(), self.spec(name)?.id);
                 self.ask(call, &MonitorCommand::Terminate { call, resource })
+            }
+            ["regroup", word] => {
+                self.monitor.send(&MonitorCommand::Regroup { begun: *word == "on" }, LONG)?;
+                Ok((*word).into())
             }
             ["failures"] => {
                 while let Some(said) = self.monitor.recv(Some(Duration::from_millis(10)))? {
