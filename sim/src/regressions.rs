@@ -154,6 +154,10 @@ pub const SEEDS: &[(u64, &str)] = &[
         "P10.21: a node did not believe an evicted one whose vote an unfinished change still counted",
     ),
     (
+        2_251_806_813_697_375,
+        "P10.21: two members had lost their stores, and the third did not ask the evicted node whose vote counted",
+    ),
+    (
         2_275_829_831_477_401,
         "P10.21: an evicted node with the only database left refused to have a quorum forced",
     ),

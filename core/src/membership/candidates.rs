@@ -31,8 +31,15 @@ impl Core {
     /// Closing and Pruning: the heaviest set of nodes that all hear each other, with this one.
     pub(crate) fn pruned(&self, now: Instant) -> BTreeSet<NodeId> {
         let set = self.pruned_of(self.candidates(now));
-        // Better a sick node than no quorum.
-        if self.eligible(&set) { set } else { self.pruned_of(self.alive()) }
+        let counts = |set: &BTreeSet<NodeId>| {
+            self.eligible(&set.iter().copied().filter(|&n| !self.looks_like_learner(n)).collect())
+        };
+        if counts(&set) {
+            return set;
+        }
+        // Better a sick or evicted node than no quorum, also where the others only seem enough: they have new stores.
+        let all = self.pruned_of(self.alive());
+        if self.eligible(&set) && !counts(&all) { set } else { all }
     }
 
     /// Who may be in the next view: those that live; beside a view that is installed, only its
