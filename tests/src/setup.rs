@@ -188,6 +188,17 @@ pub fn demo() -> Result<()> {
     ])
 }
 
+/// Installs what the build of a witness for arm64 needs, beside Rust's library for it.
+///
+/// # Errors
+/// As [`run`].
+pub fn arm64() -> Result<()> {
+    install(&[
+        ("gcc-aarch64-linux-gnu", "to link for arm64"),
+        ("libc6-dev-arm64-cross", "the C library of arm64"),
+    ])
+}
+
 /// Installs what the build of a package needs.
 ///
 /// # Errors

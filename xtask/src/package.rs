@@ -10,7 +10,12 @@ use clap::Args;
 use wolfpack_lab::binaries::{BUILD, Binaries};
 use wolfpack_lab::setup;
 use wolfpack_lab::step::{Steps, output, root, run as run_program, wait_for};
-use wolfpack_vmlab::package::{Packing, Parts, build, build_rpm, build_witness};
+use wolfpack_vmlab::package::{
+    Packing, Parts, build, build_arm64_witness, build_rpm, build_witness,
+};
+
+const WITNESS: &str = "wolfpack-witness";
+const ARM64: &str = "aarch64-unknown-linux-gnu";
 
 #[derive(Args, Debug)]
 pub(crate) struct Options {
@@ -20,6 +25,9 @@ pub(crate) struct Options {
     /// An RPM instead, without userspace iSCSI (the kernel's initiator reaches such disks)
     #[arg(long)]
     rpm: bool,
+    /// Only the witness, for arm64; run 'rustup target add aarch64-unknown-linux-gnu' first
+    #[arg(long, conflicts_with = "rpm")]
+    arm64_witness: bool,
     /// Build it again from a copy of the sources elsewhere, and compare: takes twice as long
     #[arg(long, conflicts_with = "debug")]
     twice: bool,
@@ -31,7 +39,9 @@ pub(crate) struct Options {
 /// What failed.
 pub(crate) fn run(options: &Options) -> Result<()> {
     // Of what `setup` installs the build needs this alone: no machine gets servers for a package.
-    if !options.rpm {
+    if options.arm64_witness {
+        setup::arm64()?;
+    } else if !options.rpm {
         setup::package()?;
     }
     let mut steps = Steps::new(if options.twice { 4 } else { 2 });
@@ -77,18 +87,32 @@ fn make(steps: &mut Steps, options: &Options, sources: &Path, to: &Path) -> Resu
     steps.announce("build");
     let (profile, packing) =
         if options.debug { ("debug", Packing::Quick) } else { ("release", Packing::Small) };
-    let mut cargo = Command::new("cargo");
-    cargo.args(BUILD).current_dir(sources);
-    if options.rpm {
-        cargo.arg("--no-default-features");
-    }
     // Apart from other builds, which have other flags.
     let target = if options.debug { to.to_owned() } else { to.join("package") };
-    if !options.debug {
-        cargo.arg("--release").env("CARGO_ENCODED_RUSTFLAGS", without_paths(sources)?);
+    let compile = |args: &[&str]| {
+        let mut cargo = Command::new("cargo");
+        cargo.args(args).current_dir(sources);
+        if options.rpm {
+            cargo.arg("--no-default-features");
+        }
+        if !options.debug {
+            cargo.arg("--release").env("CARGO_ENCODED_RUSTFLAGS", without_paths(sources)?);
+        }
+        let built = wait_for(cargo.arg("--target-dir").arg(&target)).context("starting 'cargo'")?;
+        ensure!(built.success(), "the build failed: {built}");
+        Ok(())
+    };
+    if options.arm64_witness {
+        let witness = ["build", "--quiet", "-p", WITNESS, "--bins"];
+        let linker = format!("target.{ARM64}.linker='aarch64-linux-gnu-gcc'");
+        compile(&[&witness[..], &["--target", ARM64, "--config", &linker]].concat())?;
+        compile(&witness)?;
+        steps.announce("package");
+        let [own, foreign] = ["", ARM64].map(|dir| target.join(dir).join(profile).join(WITNESS));
+        run_program("aarch64-linux-gnu-strip", &["--strip-unneeded", &foreign.to_string_lossy()])?;
+        return Ok(vec![build_arm64_witness(sources, &own, &foreign, to, packing)?]);
     }
-    let built = wait_for(cargo.arg("--target-dir").arg(&target)).context("starting 'cargo'")?;
-    ensure!(built.success(), "the build failed: {built}");
+    compile(&BUILD)?;
     steps.announce("package");
     let programs = Binaries::in_dir(&target.join(profile))?;
     let parts = Parts { sources, programs: &programs };

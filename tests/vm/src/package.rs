@@ -31,6 +31,8 @@ struct About {
     /// Where its scripts are in the repository.
     scripts: &'static str,
     conffiles: &'static [&'static str],
+    /// None: that of this machine.
+    architecture: Option<&'static str>,
 }
 
 const DESCRIPTION: &str = "\
@@ -232,7 +234,7 @@ pub fn build(parts: Parts<'_>, to: &Path, packing: Packing) -> Result<PathBuf> {
         "Depends: {DEPENDS}\nRecommends: {RECOMMENDS}\nSuggests: {SUGGESTS}\n{DESCRIPTION}"
     );
     let (scripts, conffiles) = ("systemd/package", &[NEEDRESTART, PAM][..]);
-    let about = About { name: "wolfpack", fields, scripts, conffiles };
+    let about = About { name: "wolfpack", fields, scripts, conffiles, architecture: None };
     let package = debian(&stage, to, packing, &about)?;
     fs::remove_dir_all(&work)?;
     Ok(package)
@@ -247,6 +249,27 @@ pub fn build_witness(parts: Parts<'_>, to: &Path, packing: Packing) -> Result<Pa
     let stage = Stage { tree: work.join("root"), sources: parts.sources };
     witness::fill(&stage, &parts.programs.cli.with_file_name(witness::NAME))?;
     let package = debian(&stage, to, packing, &witness::about())?;
+    fs::remove_dir_all(&work)?;
+    Ok(package)
+}
+
+/// The same for arm64: `foreign` is the program for it, stripped, and `own` the one that runs here and says its help.
+///
+/// # Errors
+/// As [`build`].
+pub fn build_arm64_witness(
+    sources: &Path,
+    own: &Path,
+    foreign: &Path,
+    to: &Path,
+    packing: Packing,
+) -> Result<PathBuf> {
+    let work = work_dir(to)?;
+    let stage = Stage { tree: work.join("root"), sources };
+    witness::fill(&stage, own)?;
+    stage.copy(foreign, &format!("usr/sbin/{}", witness::NAME), 0o755)?;
+    let about = About { architecture: Some("arm64"), ..witness::about() };
+    let package = debian(&stage, to, packing, &about)?;
     fs::remove_dir_all(&work)?;
     Ok(package)
 }
@@ -367,13 +390,14 @@ fn for_developers(stage: &Stage<'_>, doc: &str) -> Result<()> {
 }
 
 fn debian(stage: &Stage<'_>, to: &Path, packing: Packing, about: &About) -> Result<PathBuf> {
-    let About { name, fields, scripts, conffiles } = about;
+    let About { name, fields, scripts, conffiles, architecture } = about;
     for script in ["postinst", "prerm", "postrm"] {
         let from = stage.sources.join(scripts).join(script);
         stage.copy(&from, &format!("DEBIAN/{script}"), 0o755)?;
     }
-    let architecture = output("dpkg", &["--print-architecture"], None)?;
-    let (architecture, version) = (architecture.trim(), env!("CARGO_PKG_VERSION"));
+    let own = output("dpkg", &["--print-architecture"], None)?;
+    let (architecture, version) =
+        (architecture.unwrap_or_else(|| own.trim()), env!("CARGO_PKG_VERSION"));
     let size = kilobytes(&stage.tree)?;
     let control = format!(
         "Package: {name}\nVersion: {version}\nArchitecture: {architecture}\n\

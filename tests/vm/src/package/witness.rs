@@ -18,7 +18,7 @@ Description: witness for Wolfpack clusters
 ";
 
 pub(super) fn about() -> About {
-    About { name: NAME, fields: FIELDS.into(), scripts: FROM, conffiles: &[] }
+    About { name: NAME, fields: FIELDS.into(), scripts: FROM, conffiles: &[], architecture: None }
 }
 
 /// Everything that is installed.
