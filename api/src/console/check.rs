@@ -4,7 +4,9 @@
 use serde::Serialize;
 use serde_json::json;
 use wolfpack_insight::{clock, readiness};
-use wolfpack_types::api::{ClusterStatus, DelayStatus, NetworkStatus, PathDetail, Reply, Request};
+use wolfpack_types::api::{
+    ClusterStatus, DelayStatus, NetworkStatus, NodeState, PathDetail, Reply, Request,
+};
 use wolfpack_types::event::Severity;
 
 use super::losses::{self, Loss};
@@ -51,7 +53,7 @@ fn finding(about: &'static str, grade: Grade, what: String, advice: &str) -> Fin
 }
 
 pub(super) fn check(context: &Context, _: &Call) -> Result<Answer, Problem> {
-    let status = context.service.status()?;
+    let status = context.service.summary()?;
     let request = Request::NetworkStatus { network: None, paths: true };
     let (networks, delays) = match context.ask(&request)? {
         Reply::Networks { networks, delays } => (networks, delays),
@@ -62,7 +64,7 @@ pub(super) fn check(context: &Context, _: &Call) -> Result<Answer, Problem> {
     if status.quorum.has_quorum {
         findings.extend(losses::all(context, &status, &networks)?.into_iter().map(loss));
     }
-    findings.extend(paths(&status.node, &networks));
+    findings.extend(paths(&status, &networks));
     findings.push(delay(&status.node, delays));
     Answer::json(&json!({ "at_us": clock::now_us(), "findings": findings }))
 }
@@ -87,9 +89,11 @@ fn loss(loss: Loss) -> Finding {
     finding(LOSSES, severity.into(), format!("{part}: {what}"), advice)
 }
 
-fn paths(here: &str, networks: &[NetworkStatus]) -> Vec<Finding> {
-    let of = |n: &NetworkStatus| n.paths.iter().map(|p| path(here, &n.name, p)).collect::<Vec<_>>();
-    networks.iter().flat_map(of).collect()
+/// A node that is down is one finding, not one more for each network.
+fn paths(s: &ClusterStatus, networks: &[NetworkStatus]) -> Vec<Finding> {
+    let is_down = |name: &str| s.nodes.iter().any(|n| n.name == name && n.state == NodeState::Down);
+    let all = networks.iter().flat_map(|n| n.paths.iter().map(move |p| (n, p)));
+    all.filter(|(_, p)| !is_down(&p.node)).map(|(n, p)| path(&s.node, &n.name, p)).collect()
 }
 
 fn path(here: &str, network: &str, p: &PathDetail) -> Finding {
