@@ -102,7 +102,7 @@ fn before(set: &Pairs, values: &Pairs) -> Pairs {
 pub(crate) fn set_cluster(context: &Context, call: &Call) -> Answered {
     let set = set(call)?;
     let read = || {
-        let policy = context.service.status()?.policy;
+        let policy = context.service.summary()?.policy;
         Ok((tag(&policy), policy))
     };
     guarded(context, call, read, |is| Request::ClusterSet { expect: before(&set, is), set })

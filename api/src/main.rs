@@ -193,7 +193,7 @@ async fn elsewhere(mut access: Settings, port: u16) {
 async fn on(service: &Service, mut access: Settings, port: u16) -> io::Result<()> {
     let status = loop {
         let service = service.clone();
-        match tokio::task::spawn_blocking(move || service.status()).await {
+        match tokio::task::spawn_blocking(move || service.summary()).await {
             Ok(Ok(status)) => break status,
             _ => tokio::time::sleep(PAUSE).await,
         }

@@ -80,7 +80,7 @@ pub(crate) fn overview(context: &Context, _: &Call) -> Answered {
 
 /// The cluster without what has an address of its own.
 pub(crate) fn cluster(context: &Context, _: &Call) -> Answered {
-    let status = context.service.status()?;
+    let status = context.service.summary()?;
     let mut value = json!(status);
     if let Some(fields) = value.as_object_mut() {
         crate::openapi::APART.iter().for_each(|field| drop(fields.remove(*field)));
@@ -89,7 +89,7 @@ pub(crate) fn cluster(context: &Context, _: &Call) -> Answered {
 }
 
 pub(crate) fn problems(context: &Context, _: &Call) -> Answered {
-    Answer::json(&json!({ "problems": readiness::problems(&context.service.status()?) }))
+    Answer::json(&json!({ "problems": readiness::problems(&context.service.summary()?) }))
 }
 
 pub(crate) fn nodes(context: &Context, _: &Call) -> Answered {
@@ -182,11 +182,11 @@ pub(crate) fn disk(context: &Context, call: &Call) -> Answered {
 }
 
 pub(crate) fn mirrors(context: &Context, _: &Call) -> Answered {
-    Answer::json(&json!({ "mirrors": context.service.status()?.mirrors }))
+    Answer::json(&json!({ "mirrors": context.service.summary()?.mirrors }))
 }
 
 pub(crate) fn mirror(context: &Context, call: &Call) -> Answered {
-    let mut mirrors = context.service.status()?.mirrors;
+    let mut mirrors = context.service.summary()?.mirrors;
     mirrors.retain(|mirror| mirror.name == call.name(0));
     Answer::json(&only(mirrors, &call.name(0))?)
 }
@@ -261,7 +261,7 @@ pub(crate) fn events(context: &Context, call: &Call) -> Answered {
 
 pub(crate) fn failovers(context: &Context, call: &Call) -> Answered {
     let story = context.service.story()?;
-    let budget = context.service.status()?.budget;
+    let budget = context.service.summary()?.budget;
     let all = incidents(&story);
     let count = call.number("limit", EVENTS_MAX)?.unwrap_or(10) as usize;
     let newest = all.iter().enumerate().take(count);
@@ -327,7 +327,7 @@ pub(crate) fn config(context: &Context, _: &Call) -> Answered {
 }
 
 pub(crate) fn figures(context: &Context, _: &Call) -> Answered {
-    let status = context.service.status()?;
+    let status = context.service.summary()?;
     let networks = match context.ask(&Request::NetworkStatus { network: None, paths: true })? {
         Reply::Networks { networks, .. } => networks,
         other => return Err(unexpected(&other)),

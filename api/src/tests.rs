@@ -33,7 +33,9 @@ fn one_group(request: &Request) -> Reply {
         Request::GroupStatus { .. } => {
             Reply::Groups { groups: vec![fixtures::group(GroupState::Online)] }
         }
-        Request::ClusterStatus => Reply::Cluster(Box::new(fixtures::status())),
+        Request::ClusterStatus | Request::ClusterSummary => {
+            Reply::Cluster(Box::new(fixtures::status()))
+        }
         request if request.changes() => Reply::Done { seq: 8 },
         other => panic!("{other:?}"),
     }

@@ -4,7 +4,6 @@ use std::io::{self, Write};
 use std::time::Duration;
 
 use serde_json::{Value, json};
-use wolfpack_insight::overview::Overview;
 use wolfpack_types::api::{ClusterStatus, Reply};
 use wolfpack_types::event::{EventQuery, StampedEvent};
 
@@ -35,11 +34,11 @@ fn with_problems(status: &ClusterStatus) -> Result<Value, Failure> {
 
 /// Shows the cluster once.
 pub(crate) fn status(session: &Session, output: &mut Output) -> Result<(), Failure> {
-    let (status, since) = session.service().status_since()?;
+    let service = session.service();
     if session.json {
-        return output.local(&with_problems(&status)?, "");
+        return output.local(&with_problems(&service.status()?)?, "");
     }
-    output.text(&overview(&Overview::of(&status, &since), clock::now_us(), Screen::here()))
+    output.text(&overview(&service.overview()?, clock::now_us(), Screen::here()))
 }
 
 /// Shows the cluster until a key is pressed. Where there is no terminal: one status after the other.

@@ -136,6 +136,7 @@ pub(crate) fn translate(
         | Request::StopForRestore { .. }
         | Request::ResourceControl { .. }
         | Request::ClusterStatus
+        | Request::ClusterSummary
         | Request::ClusterUpgrade
         | Request::NetworkStatus { .. }
         | Request::NetworkInterfaceStatus

@@ -111,6 +111,7 @@ impl Core {
         let accepted = m.record.accepted.as_ref();
         let without_witness = self.members_without_witness();
         let facts = Facts {
+            brief: matches!(request, Request::ClusterSummary),
             me: self.config.me,
             now,
             cluster: self.config.cluster,
@@ -176,7 +177,7 @@ impl Core {
                 tree::list(database, key, *recursive, after.as_deref())
             }
             Request::ObjectLog => Ok(Reply::Objects { objects: database.object_log() }),
-            Request::ClusterStatus => {
+            Request::ClusterStatus | Request::ClusterSummary => {
                 let mut status = status::cluster(&facts, database);
                 status.stuck = self.stuck(now);
                 let members = m.installed.iter().flat_map(|v| v.members.keys().copied());

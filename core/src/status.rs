@@ -37,6 +37,8 @@ pub(crate) use since::Since;
 /// What this node knows beside the database.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Facts<'a> {
+    /// Policies are left out: they are most of what a large cluster has to say.
+    pub(crate) brief: bool,
     pub(crate) me: NodeInc,
     pub(crate) now: Instant,
     pub(crate) cluster: ClusterId,
@@ -82,6 +84,18 @@ pub(crate) struct Facts<'a> {
 impl Facts<'_> {
     fn name(&self, node: NodeId) -> String {
         self.names.get(&node).cloned().unwrap_or_else(|| format!("node {node}"))
+    }
+
+    fn policy(
+        &self,
+        maintenance: bool,
+        all: impl FnOnce() -> BTreeMap<String, String>,
+    ) -> BTreeMap<String, String> {
+        match (self.brief, maintenance) {
+            (false, _) => all(),
+            (true, true) => BTreeMap::from([("maintenance".into(), "yes".into())]),
+            (true, false) => BTreeMap::new(),
+        }
     }
 
     /// The members, empty without an installed view.
@@ -261,7 +275,7 @@ fn group(
         preferred: group.policy.preferred.iter().map(|&n| facts.name(n)).collect(),
         because: because(facts, database, group),
         decision: DecisionStatus::new(&group.decision, |n| facts.name(n)),
-        policy: database.group_properties(group),
+        policy: facts.policy(group.policy.maintenance, || database.group_properties(group)),
         protection: if disks { Protection::Reserved } else { Protection::Lease },
         failovers_wall_ms: group.failovers_wall_ms.clone(),
         unproven: group
@@ -400,6 +414,7 @@ fn resource(facts: &Facts<'_>, database: &Database, resource: &Resource) -> Reso
         reported_load: resource.reported,
         depends_on: database.dependencies(resource),
         properties: resource.properties.clone(),
-        policy: database.resource_properties(resource),
+        policy: facts
+            .policy(resource.placing.maintenance, || database.resource_properties(resource)),
     }
 }

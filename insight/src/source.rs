@@ -89,7 +89,19 @@ impl Service {
     /// # Errors
     /// As [`Client::request`].
     pub fn status(&self) -> Result<ClusterStatus, ClientError> {
-        status(&mut self.connect()?)
+        status(&mut self.connect()?, &Request::ClusterStatus)
+    }
+
+    /// The same without the policies of groups and resources: much quicker in a large cluster.
+    ///
+    /// # Errors
+    /// As [`Client::request`].
+    pub fn summary(&self) -> Result<ClusterStatus, ClientError> {
+        match status(&mut self.connect()?, &Request::ClusterSummary) {
+            // A service of the first release does not know the verb.
+            Err(ClientError::Refused(_)) => self.status(),
+            answer => answer,
+        }
     }
 
     /// # Errors
@@ -113,8 +125,7 @@ impl Service {
     /// # Errors
     /// As [`Client::request`].
     pub fn status_since(&self) -> Result<(ClusterStatus, BTreeMap<String, u64>), ClientError> {
-        let mut client = self.connect()?;
-        let status = status(&mut client)?;
+        let (status, client) = (self.summary()?, self.connect()?);
         let filter = EventFilter { kinds: vec!["node-state".into()], ..EventFilter::default() };
         let query = EventQuery { filter, last: Some(NODE_EVENTS), ..EventQuery::default() };
         let mut since = BTreeMap::new();
@@ -133,8 +144,8 @@ impl Service {
     }
 }
 
-fn status(client: &mut Client) -> Result<ClusterStatus, ClientError> {
-    match client.request(&Request::ClusterStatus)? {
+fn status(client: &mut Client, request: &Request) -> Result<ClusterStatus, ClientError> {
+    match client.request(request)? {
         Reply::Cluster(status) => Ok(*status),
         other => Err(ClientError::Unexpected { got: format!("{other:?}") }),
     }

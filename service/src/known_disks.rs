@@ -119,7 +119,7 @@ pub(crate) fn read(calls: &Post<ApiCall>) -> Option<Option<Vec<Disk>>> {
             Some(Reply::Error(e)) if e.kind == ErrorKind::Unknown => {
                 // No disk was ever added; or the database is not here yet, and the disks of the list may be
                 // in use elsewhere.
-                let status = ask(calls, Request::ClusterStatus)?;
+                let status = ask(calls, Request::ClusterSummary)?;
                 let known = matches!(status, Some(Reply::Cluster(c)) if c.name.is_some());
                 return Some(known.then_some(disks));
             }

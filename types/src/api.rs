@@ -56,6 +56,8 @@ pub enum Request {
         expect: BTreeMap<String, String>,
     },
     ClusterStatus,
+    /// The same, but of the `policy` of groups and resources only `maintenance`, where it is on: a third of the bytes.
+    ClusterSummary,
     NodeStatus,
     GroupStatus {
         group: Option<String>,

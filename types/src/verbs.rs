@@ -57,6 +57,7 @@ impl Request {
             Self::ClusterUpgrade => row(Administrator, Core, Change),
             Self::ClusterSet { set, .. } => row(to_set(set), Core, Change),
             Self::ClusterStatus => row(Viewer, Core, Question),
+            Self::ClusterSummary => row(Viewer, Core, Question),
 
             Self::NodeStatus => row(Viewer, Core, Question),
             Self::NodePause { .. } => row(Operator, Core, Change),

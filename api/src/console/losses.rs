@@ -29,7 +29,7 @@ pub(super) struct Loss {
 }
 
 pub(super) fn losses(context: &Context, _: &Call) -> Result<Answer, Problem> {
-    let status = context.service.status()?;
+    let status = context.service.summary()?;
     let networks = match context.ask(&Request::NetworkStatus { network: None, paths: false })? {
         Reply::Networks { networks, .. } => networks,
         other => return Err(unexpected(&other)),

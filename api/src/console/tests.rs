@@ -40,7 +40,7 @@ impl World {
     fn answer(&self, request: &Request) -> Reply {
         let mut s = self.0.lock().unwrap();
         match request {
-            Request::ClusterStatus => Reply::Cluster(Box::new(s.clone())),
+            Request::ClusterStatus | Request::ClusterSummary => Reply::Cluster(Box::new(s.clone())),
             Request::NodeStatus => Reply::Nodes { nodes: s.nodes.clone() },
             Request::GroupStatus { group } => {
                 let named = |name: &String| group.as_ref().is_none_or(|wanted| wanted == name);

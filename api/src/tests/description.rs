@@ -18,7 +18,7 @@ fn play(request: &Request) -> Reply {
     let unknown = || refusal(ErrorKind::Unknown, "it does not exist", "");
     match request {
         request if request.changes() => Reply::Done { seq: 8 },
-        Request::ClusterStatus => Reply::Cluster(Box::new(status)),
+        Request::ClusterStatus | Request::ClusterSummary => Reply::Cluster(Box::new(status)),
         Request::NodeStatus => Reply::Nodes { nodes: status.nodes },
         Request::GroupStatus { group: None } => Reply::Groups { groups: status.groups },
         Request::GroupStatus { group: Some(name) } if name == "web" => {

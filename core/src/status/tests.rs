@@ -68,6 +68,7 @@ impl Scene {
 
     fn facts(&self) -> Facts<'_> {
         Facts {
+            brief: false,
             me: life(1, 1),
             now: NOW,
             cluster: ClusterId(Guid(7)),

@@ -85,3 +85,19 @@ fn what_others_serve_is_refused_and_never_answered_with_the_status() {
         assert!(e.what.contains("does not serve"), "{e}");
     }
 }
+
+#[test]
+fn a_summary_has_all_but_the_policies() {
+    let mut rig = with_group();
+    assert!(matches!(rig.ask(1, set("maintenance", "yes")), Reply::Done { .. }));
+    let answers =
+        [Request::ClusterStatus, Request::ClusterSummary].map(|request| rig.ask(1, request));
+    let [Reply::Cluster(mut all), Reply::Cluster(brief)] = answers else { panic!("no status") };
+    let groups = all.groups.iter_mut().map(|g| &mut g.policy);
+    for policy in groups.chain(all.resources.iter_mut().map(|r| &mut r.policy)) {
+        policy.retain(|name, value| name == "maintenance" && value == "yes");
+    }
+    assert_eq!(brief.groups[0].policy.len(), 1);
+    assert_eq!((all.groups, all.resources.len()), (brief.groups, brief.resources.len()));
+    assert!(brief.resources.iter().all(|r| r.policy.is_empty()));
+}

@@ -214,7 +214,7 @@ async function enter() {
       if (kind === "login") await login("/console/login", { code: secret });
       else await login("/v1/login", { token: secret });
     } else {
-      await get("/console/screen");
+      await get("/v1/login");
     }
   } catch (problem) {
     if (secret) return stranger(problem);

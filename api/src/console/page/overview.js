@@ -9,7 +9,7 @@ import { bar, figures, late } from "./stages.js";
 import { lasting, moment, since, span } from "./time.js";
 
 /** Groups that are shown without being asked for. */
-const MANY = 200;
+const MANY = 50;
 /** From so many on they can be searched. */
 const SEARCHED = 12;
 const order = new Intl.Collator(undefined, { numeric: true });
