@@ -201,6 +201,12 @@ impl Core {
                         "this node receives the newest database first",
                     );
                 }
+                // A member takes no copy, and needs none: its log has all that was committed in its view. It only
+                // did not know that, and the sender's log no longer reaches back so far.
+                let logged = self.log.get(seq).is_some_and(|entry| entry.ballot == ballot);
+                if self.membership.installed.is_some() && logged {
+                    self.commit_to(now, seq);
+                }
                 self.copy_begins(from, id, (ballot, seq));
             }
             CopyMessage::Rows { id, number, rows } => self.copy_rows(from, id, number, rows),

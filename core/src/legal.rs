@@ -162,6 +162,8 @@ impl Core {
                 must(self.membership.installed.is_none(), Illegal::ImpossibleStage)?;
                 gapless(prev.1, entries)
             }
+            // Between two views it may tell a member what was committed.
+            CopyMessage::Begin { .. } if self.is_regrouping() => Ok(()),
             CopyMessage::Begin { .. } | CopyMessage::Rows { .. } | CopyMessage::End { .. } => {
                 must(self.membership.installed.is_none(), Illegal::ImpossibleStage)
             }

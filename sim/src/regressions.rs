@@ -158,6 +158,10 @@ pub const SEEDS: &[(u64, &str)] = &[
         "P10.21: two members had lost their stores, and the third did not ask the evicted node whose vote counted",
     ),
     (
+        2_251_808_813_825_762,
+        "P10.21: the last member of a view was offered a copy again and again, and had the update in its log",
+    ),
+    (
         2_275_829_831_477_401,
         "P10.21: an evicted node with the only database left refused to have a quorum forced",
     ),
