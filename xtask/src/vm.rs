@@ -120,8 +120,9 @@ fn shell(options: &Shell) -> Result<()> {
         return visit::shell(lab, &options.machine);
     }
     let out = visit::run(lab, &options.machine, &options.command.join(" "), PATIENCE)?;
-    print!("{}", out.stdout);
+    // Their order is not known. Progress comes before results.
     eprint!("{}", out.stderr);
+    print!("{}", out.stdout);
     if out.status != 0 {
         // As a shell does.
         std::process::exit(out.status);
