@@ -58,13 +58,7 @@ fn the_api_is_as_described() {
     tool.arg("--url").arg(lab.url()).arg("--tls-verify").arg(lab.certificate());
     tool.arg("--header").arg(format!("Authorization: Bearer {TOKEN}"));
     // A stream has no end. Without a token it would soon have to wait.
-    tool.args(["--exclude-path", "/v1/events/stream"]);
-    // It writes no TOML, and nothing here checks passwords.
-    tool.args(["--exclude-name", "PUT /v1/config", "--exclude-name", "POST /v1/login"]);
-    // Whether a request is accepted is not in the description: a made-up If-Match is stale, fields exclude each other,
-    // and an empty flag is true. And this service deletes nothing.
-    let unknown = "ignored_auth,positive_data_acceptance,negative_data_rejection,use_after_free";
-    tool.args(["--exclude-checks", unknown]);
+    tool.args(["--exclude-path", "/v1/events/stream", "--exclude-checks", "ignored_auth"]);
     tool.args([
         "--max-examples",
         "30",
