@@ -56,7 +56,7 @@ pub enum Request {
         expect: BTreeMap<String, String>,
     },
     ClusterStatus,
-    /// The same, but of the `policy` of groups and resources only `maintenance`, where it is on: a third of the bytes.
+    /// The same, but of the `policy` of groups and resources only `maintenance`, where it is on.
     ClusterSummary,
     NodeStatus,
     GroupStatus {
