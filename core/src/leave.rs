@@ -32,6 +32,8 @@ pub(crate) struct Leave {
     together: BTreeSet<NodeInc>,
     /// This service is told to stop: it goes, needed or not.
     stops: bool,
+    /// A node that stays has refused a view with this one.
+    refused: bool,
 }
 
 impl Leave {
@@ -45,6 +47,7 @@ impl Leave {
             starts_over: false,
             together,
             stops: true,
+            refused: false,
         }
     }
 }
@@ -197,6 +200,9 @@ impl Core {
     /// is in the view nobody else has the newest database. Who went before that would leave a cluster
     /// that waits for a node that never comes back. (Without a view it stays until a member says that
     /// the others went on.)
+    ///
+    /// But a node that knows of the eviction and has lost its view takes nothing from an evicted one without a
+    /// vote. It finds the database on the quorum disk, as soon as this node lets go of that.
     fn needed_though_evicted(&self) -> bool {
         let me = self.config.me.node;
         if !self.database.is_evicted(me) {
@@ -204,7 +210,16 @@ impl Core {
         }
         let Some(view) = &self.membership.installed else { return true };
         let stays = |n: &NodeId| *n != me && !self.database.is_evicted(*n);
-        view.votes.of(me) > 0 || !view.members.keys().any(stays)
+        let refused = self.leave.as_ref().is_some_and(|leave| leave.refused);
+        let in_the_way = refused && view.witness_in && view.votes.witness_alone();
+        view.votes.of(me) > 0 || !(in_the_way || view.members.keys().any(stays))
+    }
+
+    /// A node has refused a ballot of this one.
+    pub(crate) fn refused_while_leaving(&mut self, by: NodeId) {
+        if let Some(leave) = &mut self.leave {
+            leave.refused |= !self.database.is_evicted(by);
+        }
     }
 
     /// Nothing runs here: the others need not wait.

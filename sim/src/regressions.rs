@@ -165,4 +165,8 @@ pub const SEEDS: &[(u64, &str)] = &[
         2_275_829_831_477_401,
         "P10.21: an evicted node with the only database left refused to have a quorum forced",
     ),
+    (
+        2_251_810_813_689_014,
+        "P10.21: an evicted leader defended the quorum disk against the other node, which did not believe it",
+    ),
 ];
