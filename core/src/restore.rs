@@ -101,19 +101,19 @@ impl Core {
             }
         }
         // The backup's record of which copy is good is old. It does no harm where both copies are good (P12).
-        if self.database.has_mirrors() {
-            let restored = Database::from_snapshot(&backup.snapshot).map_err(|e| e.to_string())?;
-            for then in restored.mirrors().flatten() {
-                let now =
-                    self.database.mirror(&then.name).filter(|m| m.plan.copies == then.plan.copies);
-                if now.is_none_or(|now| now.standing.good != Good::Both) {
-                    return Err(format!(
-                        "mirror '{}' is not in sync, or has other copies than in the backup: an \
-                         outdated copy could be used. Wait for it, or use a newer backup",
-                        then.name
-                    ));
-                }
-            }
+        let restored = Database::from_snapshot(&backup.snapshot).map_err(|e| e.to_string())?;
+        for then in restored.mirrors().flatten() {
+            let now =
+                self.database.mirror(&then.name).filter(|m| m.plan.copies == then.plan.copies);
+            let (why, advice) = match now {
+                Some(now) if now.standing.good == Good::Both => continue,
+                Some(_) => ("is not in sync", "Wait until it is"),
+                None => ("was removed or replaced since the backup", "Use a newer backup"),
+            };
+            let name = &then.name;
+            return Err(format!(
+                "mirror '{name}' {why}, so an outdated copy could be used. {advice}"
+            ));
         }
         Ok(())
     }

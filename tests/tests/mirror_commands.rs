@@ -62,6 +62,12 @@ fn a_mirror_is_made_changed_and_removed_by_commands() -> Result<()> {
     for line in ["status", "--json status", "disk list", "--json disk show data"] {
         ensure!(!says(lab, line, 0, "in sync")?.contains(&secret), "{line}");
     }
+    let backup = lab.dir().join("backup").display().to_string();
+    says(lab, &format!("database backup {backup}"), 0, "")?;
+    let restore = format!("database restore {backup} --stop-cluster --yes");
+    set(lab, "Standing", &json!({ "version": 1, "good": { "only": 1 }, "since_s": 6 }))?;
+    says(lab, &restore, 4, "mirror 'data' is not in sync")?;
+    set(lab, "Standing", &json!({ "version": 1, "good": "both", "since_s": 7 }))?;
     says(lab, "disk set data --rate 20M", 0, "20.0 MiB/s")?;
     says(lab, "disk verify data --no-wait", 0, "being compared")?;
     report(
@@ -81,5 +87,6 @@ fn a_mirror_is_made_changed_and_removed_by_commands() -> Result<()> {
     says(lab, "group move shop --to b", 4, "it has no copy of disk 'data'")?;
     ensure!(!says(lab, "events", 0, "gets a new copy on node c")?.contains(&secret));
     says(lab, "resource delete files", 0, "")?;
-    says(lab, "disk remove data", 0, "a: /dev/vg0/wolfpack-data").map(drop)
+    says(lab, "disk remove data", 0, "a: /dev/vg0/wolfpack-data")?;
+    says(lab, &restore, 4, "mirror 'data' was removed or replaced").map(drop)
 }
