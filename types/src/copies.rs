@@ -172,6 +172,7 @@ impl MirrorStatus {
             }
             Health::InSync => "in sync".into(),
             Health::Differing => format!("the copies differ in {}", size(self.differing_bytes())),
+            Health::Syncing if self.to_go_bytes == Some(0) => "synchronising".into(),
             Health::Syncing => left_in_words(self.to_go_bytes.unwrap_or(0), self.to_go_s),
             Health::Degraded if good == 1 => "only one copy is good".into(),
             Health::Degraded => "the copies are not connected".into(),
@@ -290,6 +291,7 @@ mod tests {
             (Good::Both, [InSync, InSync], 8192, &[1, 2], "the copies differ in 8.0 KiB"),
             (Good::Both, [InSync, InSync], 0, &[1], "the copies are not connected"),
             (first, [Sending, Receiving], 31 << 30, &[1, 2], "31.0 GiB to go (6 minutes)"),
+            (first, [Sending, Receiving], 0, &[1, 2], "synchronising"),
             // What a node said before it was lost is no progress.
             (first, [Alone, Receiving], 31 << 30, &[1], "only one copy is good"),
             (first, [InSync, Alone], 0, &[2], "no good copy is available"),
