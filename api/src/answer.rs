@@ -92,7 +92,7 @@ impl Context {
     /// Carries a change out, or only says what would come of it.
     pub(crate) fn change(&self, call: &Call, request: &Request) -> Result<Answer, Problem> {
         self.check(request)?;
-        let dry_run = call.flag("dry_run")?;
+        let dry_run = call.flag("dry_run");
         let service = if dry_run { &self.service.dry_run() } else { &self.service };
         match service.ask(request)? {
             Reply::Done { seq } => Answer::json(&json!({ "seq": seq, "dry_run": dry_run })),

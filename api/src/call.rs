@@ -6,6 +6,10 @@ use hyper::body::Bytes;
 use serde::de::DeserializeOwned;
 
 use crate::problem::{Kind, Problem};
+use crate::strict;
+
+/// The parameters that are true or false, at every address.
+pub(crate) const FLAGS: [&str; 5] = ["dry_run", "force", "delete", "paths", "recursive"];
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Call {
@@ -60,6 +64,10 @@ impl Call {
                     "there is no parameter '{name}' here; there is: {known}"
                 )));
             }
+            // Not the empty text either: that is what a script sends for a variable that is not set.
+            if FLAGS.contains(&name.as_str()) && value != "true" && value != "false" {
+                return Err(malformed(format!("parameter '{name}' is true or false")));
+            }
             if all.insert(name.clone(), value).is_some() {
                 return Err(malformed(format!("parameter '{name}' is given twice")));
             }
@@ -75,12 +83,8 @@ impl Call {
         self.query.get(name).cloned()
     }
 
-    pub(crate) fn flag(&self, name: &str) -> Result<bool, Problem> {
-        match self.query.get(name).map(String::as_str) {
-            None | Some("false") => Ok(false),
-            Some("true" | "") => Ok(true),
-            Some(_) => Err(malformed(format!("parameter '{name}' is true or false"))),
-        }
+    pub(crate) fn flag(&self, name: &str) -> bool {
+        self.query.get(name).is_some_and(|value| value == "true")
     }
 
     pub(crate) fn number(&self, name: &str, max: u32) -> Result<Option<u32>, Problem> {
@@ -98,7 +102,8 @@ impl Call {
         if !body.trim_ascii_start().starts_with(b"{") {
             return Err(malformed("the body is a JSON object"));
         }
-        serde_json::from_slice(body).map_err(|e| malformed(format!("the body does not fit: {e}")))
+        let unfit = |e| malformed(format!("the body does not fit: {e}"));
+        strict::read(body).map_err(unfit)
     }
 }
 
@@ -118,11 +123,16 @@ mod tests {
     #[test]
     fn parameters_are_those_that_are_known_and_come_once() {
         let known = || ["to", "dry_run"].into_iter();
-        let query = Call::parameters("to=b%26c&dry_run", known()).unwrap();
+        let query = Call::parameters("to=b%26c&dry_run=true", known()).unwrap();
         let call = Call { query, ..Call::default() };
         assert_eq!(call.text("to").as_deref(), Some("b&c"));
-        assert!(call.flag("dry_run").unwrap() && !call.flag("other").unwrap());
-        assert!(call.flag("to").is_err() && call.number("to", 5).is_err());
+        assert!(call.flag("dry_run") && !call.flag("other"));
+        assert!(call.number("to", 5).is_err());
+        for unclear in ["dry_run", "dry_run=", "dry_run=1"] {
+            assert!(
+                Call::parameters(unclear, known()).unwrap_err().detail.contains("true or false")
+            );
+        }
         let unknown = Call::parameters("dryrun=true", known()).unwrap_err().detail;
         assert!(unknown.contains("'dryrun'") && unknown.contains("dry_run"), "{unknown}");
         assert!(Call::parameters("to=a&to=b", known()).unwrap_err().detail.contains("twice"));

@@ -155,7 +155,7 @@ fn towards(
     goal: Goal,
     change: impl FnOnce() -> Answered,
 ) -> Answered {
-    if call.flag("dry_run")? {
+    if call.flag("dry_run") {
         return change();
     }
     let goal = goal.settled(|question| context.service.ask(question))?;
@@ -210,11 +210,11 @@ pub(crate) struct NewGroup {
 pub(crate) fn create_group(context: &Context, call: &Call) -> Answered {
     let NewGroup { name, preferred } = call.body()?;
     let request = Request::GroupCreate { group: name.clone(), preferred };
-    made(call, context.change(call, &request)?, "/v1/groups", &name)
+    Ok(made(call, context.change(call, &request)?, "/v1/groups", &name))
 }
 
-fn made(call: &Call, answer: Answer, path: &str, name: &str) -> Answered {
-    Ok(if call.flag("dry_run")? { answer } else { answer.made(path, name) })
+fn made(call: &Call, answer: Answer, path: &str, name: &str) -> Answer {
+    if call.flag("dry_run") { answer } else { answer.made(path, name) }
 }
 
 pub(crate) fn set_group(context: &Context, call: &Call) -> Answered {
@@ -292,7 +292,7 @@ pub(crate) fn create_resource(context: &Context, call: &Call) -> Answered {
     let properties = texts(&properties)?;
     let request =
         Request::ResourceCreate { resource: name.clone(), group, kind, properties, depends_on };
-    made(call, context.change(call, &request)?, "/v1/resources", &name)
+    Ok(made(call, context.change(call, &request)?, "/v1/resources", &name))
 }
 
 pub(crate) fn set_resource(context: &Context, call: &Call) -> Answered {
@@ -323,7 +323,7 @@ pub(crate) fn move_resource(context: &Context, call: &Call) -> Answered {
 }
 
 pub(crate) fn delete_resource(context: &Context, call: &Call) -> Answered {
-    let force = call.flag("force")?;
+    let force = call.flag("force");
     resource(context, call, Request::ResourceDelete { resource: call.name(0), force })
 }
 
@@ -433,8 +433,12 @@ pub(crate) fn change_tree(context: &Context, call: &Call) -> Answered {
 }
 
 pub(crate) fn put_config(context: &Context, call: &Call) -> Answered {
+    // With `delete` a body that was forgotten would remove every group.
+    if call.body.is_empty() {
+        return Err(malformed("the body is the configuration's text, and it is missing"));
+    }
     let text = str::from_utf8(&call.body).map_err(|_| malformed("the text is not UTF-8"))?;
-    let (delete, dry_run) = (call.flag("delete")?, call.flag("dry_run")?);
+    let (delete, dry_run) = (call.flag("delete"), call.flag("dry_run"));
     if let Some(wanted) = &call.if_match
         && wanted != "*"
         && *wanted != config_tag(&context.service.status()?)
@@ -447,7 +451,7 @@ pub(crate) fn put_config(context: &Context, call: &Call) -> Answered {
         ));
     }
     let plan = Plan::new(&context.service, text, delete).map_err(stopped)?;
-    if !dry_run && !plan.taken_back.is_empty() && !call.flag("force")? {
+    if !dry_run && !plan.taken_back.is_empty() && !call.flag("force") {
         let taken_back = plan.taken_back.iter().map(|(line, what)| wrong(*line, what.clone()));
         let what = "the text would undo what others have set since it was exported";
         let advice = "export it again and make your changes there, or add force=true";

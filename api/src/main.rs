@@ -33,6 +33,7 @@ mod session;
 mod settings;
 mod stall;
 mod stream;
+mod strict;
 #[cfg(test)]
 mod tests;
 mod tls;

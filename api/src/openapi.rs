@@ -5,6 +5,7 @@ use serde_json::{Map, Value, json};
 use wolfpack_types::api::{ClusterStatus, DelayStatus, NetworkStatus};
 use wolfpack_types::tree::TreeKey;
 
+use crate::call::FLAGS;
 use crate::login;
 use crate::problem::Kind;
 use crate::read::EVENTS_MAX;
@@ -14,10 +15,6 @@ use crate::server::WAIT_MAX;
 
 /// What the cluster has that has an address of its own.
 pub(crate) const APART: [&str; 4] = ["nodes", "groups", "resources", "quorum"];
-
-/// Bodies that are refused if they have other fields than their own.
-const STRICT: [&str; 7] =
-    ["Credentials", "Move", "NewDisk", "NewGroup", "Pause", "Rename", "SetQuorum"];
 
 type Schemas = Map<String, Value>;
 
@@ -94,7 +91,6 @@ pub(crate) fn new_resource(schemas: &mut Schemas) -> Value {
     properties["minProperties"] = 0.into();
     json!({
         "type": "object",
-        "additionalProperties": false,
         "properties": {
             "name": text("Unique in the cluster"),
             "group": text("An existing group"),
@@ -285,7 +281,7 @@ fn problem() -> Value {
 fn parameter(name: &str) -> Value {
     let up_to = |most: u32| json!({ "type": "integer", "minimum": 0, "maximum": most });
     match name {
-        "dry_run" | "force" | "delete" | "paths" | "recursive" => json!({ "type": "boolean" }),
+        flag if FLAGS.contains(&flag) => json!({ "type": "boolean" }),
         "wait" => up_to(WAIT_MAX),
         "limit" => up_to(EVENTS_MAX),
         "severity" => json!({ "type": "string", "enum": ["info", "warning", "error"] }),
@@ -294,12 +290,31 @@ fn parameter(name: &str) -> Value {
 }
 
 /// No body is read as an empty object: whether that would be refused.
-fn is_needed(content: &Value, schemas: &Schemas) -> bool {
+fn is_needed(content: &Value) -> bool {
     let Some(json) = content.get("application/json") else { return true };
-    let name = json["schema"]["$ref"].as_str().and_then(|place| place.rsplit('/').next());
-    let schema = name.and_then(|name| schemas.get(name)).unwrap_or_else(|| &json["schema"]);
-    schema.get("minProperties").is_some()
-        || schema["required"].as_array().is_some_and(|fields| !fields.is_empty())
+    json["schema"].get("minProperties").is_some()
+        || json["schema"]["required"].as_array().is_some_and(|fields| !fields.is_empty())
+}
+
+/// Answers get new fields, but a request has no others than those that are named. So it has schemas of its own, in
+/// place of those that it refers to.
+fn close(schema: &mut Value, named: &Schemas) {
+    if let Some(name) = schema["$ref"].as_str().and_then(|place| place.rsplit('/').next()) {
+        let (title, whole) = (name.into(), named[name].clone());
+        *schema = whole;
+        schema["title"] = title;
+    }
+    match schema {
+        Value::Array(all) => all.iter_mut().for_each(|part| close(part, named)),
+        Value::Object(parts) => {
+            parts.values_mut().for_each(|part| close(part, named));
+            if parts.contains_key("properties") && parts.get("type").is_some_and(|t| t == "object")
+            {
+                parts.insert("additionalProperties".into(), false.into());
+            }
+        }
+        _ => {}
+    }
 }
 
 fn operation_of(route: &Route, schemas: &mut Schemas) -> Value {
@@ -333,9 +348,13 @@ fn operation_of(route: &Route, schemas: &mut Schemas) -> Value {
         "parameters": parameters,
         "responses": { "2XX": done, "default": refused },
     });
-    if let Some(content) = route.body.content(schemas) {
-        operation["requestBody"] =
-            json!({ "required": is_needed(&content, schemas), "content": content });
+    let mut named = Schemas::new();
+    if let Some(mut content) = route.body.content(&mut named) {
+        close(&mut content, &named);
+        if let Shape::Text(kind) = route.body {
+            content[kind]["schema"]["minLength"] = 1.into();
+        }
+        operation["requestBody"] = json!({ "required": is_needed(&content), "content": content });
     }
     if matches!(route.act, Act::Describe | Act::LogIn) {
         operation["security"] = json!([]);
@@ -352,9 +371,6 @@ pub(crate) fn document() -> Value {
         let operation = operation_of(route, &mut schemas);
         let path = paths.entry(route.path).or_insert_with(|| json!({}));
         path[route.method.to_lowercase()] = operation;
-    }
-    for name in STRICT {
-        schemas[name]["additionalProperties"] = false.into();
     }
     let content = json!({ "schema": { "$ref": "#/components/schemas/ProblemDetails" } });
     json!({

@@ -199,7 +199,7 @@ pub(crate) fn local_disks(context: &Context, _: &Call) -> Answered {
 }
 
 pub(crate) fn networks(context: &Context, call: &Call) -> Answered {
-    match context.ask(&Request::NetworkStatus { network: None, paths: call.flag("paths")? })? {
+    match context.ask(&Request::NetworkStatus { network: None, paths: call.flag("paths") })? {
         Reply::Networks { networks, delays } => {
             Answer::json(&json!({ "networks": networks, "delays": delays }))
         }
@@ -282,7 +282,7 @@ pub(crate) fn tree(context: &Context, call: &Call) -> Answered {
 
 pub(crate) fn tree_keys(context: &Context, call: &Call) -> Answered {
     let key = call.text("key").unwrap_or_default();
-    let (recursive, after) = (call.flag("recursive")?, call.text("after"));
+    let (recursive, after) = (call.flag("recursive"), call.text("after"));
     match context.ask(&Request::TreeList { key, recursive, after })? {
         Reply::TreeKeys { keys, more } => {
             let next = if more { keys.last().map(|key| key.key.clone()) } else { None };

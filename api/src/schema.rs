@@ -29,7 +29,7 @@ const SAMPLES: [&str; 8] = [
 #[derive(Clone, PartialEq, Eq, Debug)]
 enum Kind {
     Bool,
-    Whole { least: Option<u8> },
+    Whole { least: Option<u8>, most: Option<u32> },
     Number,
     Text,
     List,
@@ -108,8 +108,13 @@ impl Schema<'_> {
         match self.seen.kinds.get(path) {
             None | Some(Kind::Nothing) => json!({}),
             Some(Kind::Bool) => json!({ "type": "boolean" }),
-            Some(Kind::Whole { least: None }) => json!({ "type": "integer" }),
-            Some(Kind::Whole { least }) => json!({ "type": "integer", "minimum": least }),
+            Some(Kind::Whole { least: None, .. }) => json!({ "type": "integer" }),
+            Some(Kind::Whole { least, most: None }) => {
+                json!({ "type": "integer", "minimum": least })
+            }
+            Some(Kind::Whole { least, most }) => {
+                json!({ "type": "integer", "minimum": least, "maximum": most })
+            }
             Some(Kind::Number) => json!({ "type": "number" }),
             Some(Kind::Text) => json!({ "type": "string" }),
             Some(Kind::List) => {
@@ -208,9 +213,9 @@ impl Tracer<'_> {
 }
 
 macro_rules! whole {
-    ($($name:ident $least:expr;)*) => {$(
+    ($($name:ident $least:expr, $most:expr;)*) => {$(
         fn $name<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
-            self.note(Kind::Whole { least: $least });
+            self.note(Kind::Whole { least: $least, most: $most });
             visitor.visit_u64(1)
         }
     )*};
@@ -231,8 +236,9 @@ impl<'de> Deserializer<'de> for Tracer<'_> {
     type Error = Error;
 
     whole! {
-        deserialize_i8 None; deserialize_i16 None; deserialize_i32 None; deserialize_i64 None;
-        deserialize_u8 Some(0); deserialize_u16 Some(0); deserialize_u32 Some(0); deserialize_u64 Some(0);
+        deserialize_i8 None, None; deserialize_i16 None, None; deserialize_i32 None, None; deserialize_i64 None, None;
+        deserialize_u8 Some(0), Some(u8::MAX.into()); deserialize_u16 Some(0), Some(u16::MAX.into());
+        deserialize_u32 Some(0), Some(u32::MAX); deserialize_u64 Some(0), None;
     }
     text! { deserialize_char deserialize_str deserialize_string deserialize_bytes deserialize_byte_buf
     deserialize_identifier }

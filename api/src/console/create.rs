@@ -34,7 +34,7 @@ struct Resource {
 
 /// A mistake's index is 0 for the group, and from 1 on for its resources.
 pub(super) fn group(context: &Context, call: &Call) -> Result<Answer, Problem> {
-    let dry_run = call.flag("dry_run")?;
+    let dry_run = call.flag("dry_run");
     let request = Request::ConfigApply { changes: changes(call.body()?), dry_run, text: None };
     match context.ask(&request)? {
         Reply::Done { seq } => Answer::json(&json!({ "seq": seq, "dry_run": dry_run })),

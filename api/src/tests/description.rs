@@ -12,6 +12,31 @@ use super::refusal;
 use crate::feed::tests::event;
 use crate::fixtures;
 
+const SETTINGS: &str = r#"
+hooks = "hooks.py"
+
+# Operations of this service never end.
+[parameters]
+"query.wait" = 0
+
+# A request of the right form may still have a stale If-Match (412), or a text that is no configuration (422).
+[checks.positive_data_acceptance]
+expected-statuses = ["2xx", "401", "403", "404", "409", "412", "422", "429"]
+
+# These have rules that the description gives only in words: parameters that exclude each other, a cursor, the name of
+# a disk, a request of the socket, bytes as hexadecimal digits.
+[[operations]]
+include-name = [
+  "GET /v1/events", "GET /v1/what-if", "GET /v1/why", "POST /v1/disks", "POST /v1/login", "POST /v1/socket",
+  "POST /v1/tree",
+]
+checks.positive_data_acceptance.expected-statuses = ["2xx", "400", "401", "403", "404", "429"]
+"#;
+
+/// It has no way of its own to send TOML.
+const HOOKS: &str =
+    "import schemathesis\nschemathesis.serializer.alias('application/toml', 'text/plain')\n";
+
 /// Knows the one cluster of the fixtures, and agrees to every change.
 fn play(request: &Request) -> Reply {
     let status = fixtures::status();
@@ -46,14 +71,14 @@ fn play(request: &Request) -> Reply {
 fn the_api_is_as_described() {
     let program = std::env::var("WOLFPACK_SCHEMATHESIS").unwrap_or_else(|_| "schemathesis".into());
     let lab = Lab::new(play);
+    super::people::passwords(&lab);
     (1..=3).for_each(|number| lab.feed.add(event(1, number)));
     let mut tool = Command::new(program);
     // It leaves its caches where it is run.
     let place = tempfile::tempdir().unwrap();
     tool.current_dir(place.path());
-    // Operations of this service never end.
-    std::fs::write(place.path().join("schemathesis.toml"), "[parameters]\n\"query.wait\" = 0\n")
-        .unwrap();
+    std::fs::write(place.path().join("schemathesis.toml"), SETTINGS).unwrap();
+    std::fs::write(place.path().join("hooks.py"), HOOKS).unwrap();
     tool.arg("run").arg(format!("{}/v1/openapi.json", lab.url()));
     tool.arg("--url").arg(lab.url()).arg("--tls-verify").arg(lab.certificate());
     tool.arg("--header").arg(format!("Authorization: Bearer {TOKEN}"));

@@ -13,7 +13,7 @@ use super::lab::{Lab, TOKEN};
 use super::one_group;
 
 /// Knows one password: `secret`.
-fn passwords(lab: &Lab) {
+pub(super) fn passwords(lab: &Lab) {
     let listener = UnixListener::bind(lab.login_socket()).unwrap();
     thread::spawn(move || {
         for stream in listener.incoming() {
