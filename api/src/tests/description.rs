@@ -31,6 +31,11 @@ include-name = [
   "POST /v1/tree",
 ]
 checks.positive_data_acceptance.expected-statuses = ["2xx", "400", "401", "403", "404", "429"]
+
+# If-Match is looked at before the text is read (RFC 9110, 13.2.1).
+[[operations]]
+include-name = "PUT /v1/config"
+checks.negative_data_rejection.expected-statuses = ["400", "401", "403", "412", "422", "429"]
 "#;
 
 /// It has no way of its own to send TOML.
