@@ -2,12 +2,15 @@
 //!
 //! The seeds are printed by the simulator itself, so that a red run says how to play it again.
 
-use std::process::{Child, Command};
-
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result};
 use clap::Args;
-use wolfpack_lab::process::with_signals;
 use wolfpack_lab::step::{self, Steps, commit_number, target_dir};
+
+use crate::beside::Beside;
+
+const GATE_SEEDS: u64 = 3_000;
+/// It is over before the last virtual machine ends.
+const GATE_MINUTES: &str = "15";
 
 /// What of the simulator is run.
 #[derive(Args, Debug)]
@@ -27,38 +30,14 @@ pub(crate) struct Options {
 /// one in which a rule is broken has found a mistake that was there; it is mended, and its seed becomes a
 /// regression. The simulator is the one that `cargo build --workspace` has made: a release build takes
 /// longer than these seeds. It runs beside the tests, in the processor time that they leave.
-#[derive(Debug)]
-pub(crate) struct Gate(Child);
-
-const GATE_SEEDS: u64 = 3_000;
-/// It is over before the virtual machines start.
-const GATE_MINUTES: &str = "12";
-
-/// Runs a program at the lowest priority. Where the kernel shares the processor among sessions, as it does with
-/// autogroups, the priority of a process counts only within its own; so the session gets the lowest too.
-const IDLE: &str = r#"echo 19 2>/dev/null >/proc/self/autogroup; exec chrt --idle 0 "$0" "$@""#;
-
-impl Gate {
-    pub(crate) fn start(steps: &mut Steps) -> Result<Self> {
-        let seeds = seeds(first_seed()?, GATE_SEEDS);
-        steps.announce(&format!("simulator, seeds {seeds}; beside the next step"));
-        // Those of mirrored disks take seconds.
-        let simulator = target_dir()?.join("wolfpack-sim");
-        step::run(&simulator.to_string_lossy(), &["--mirror", "--seeds", &seeds])?;
-        let mut command = Command::new("setpriv");
-        command.args(["--pdeathsig", "TERM", "setsid", "sh", "-c", IDLE]);
-        command.arg(simulator);
-        command.args(["--seeds", &seeds, "--minutes", GATE_MINUTES]);
-        Ok(Self(with_signals(&mut command).spawn().context("starting 'setpriv'")?))
-    }
-
-    /// # Errors
-    /// A violation.
-    pub(crate) fn wait(mut self) -> Result<()> {
-        let status = self.0.wait().context("waiting for the simulator")?;
-        ensure!(status.success(), "the simulator failed ({status}): look for 'VIOLATION' above");
-        Ok(())
-    }
+pub(crate) fn gate(steps: &mut Steps) -> Result<Beside> {
+    let seeds = seeds(first_seed()?, GATE_SEEDS);
+    steps.announce(&format!("simulator, seeds {seeds}; beside the next step"));
+    // Those of mirrored disks take seconds.
+    let simulator = target_dir()?.join("wolfpack-sim");
+    step::run(&simulator.to_string_lossy(), &["--mirror", "--seeds", &seeds])?;
+    let failure = "the simulator failed: look for 'VIOLATION' above";
+    Beside::start(simulator, &["--seeds", &seeds, "--minutes", GATE_MINUTES], failure)
 }
 
 /// Builds the simulator and runs the seeds, also of mirrored disks, the directed scenes, and a crash at every point

@@ -1,8 +1,8 @@
 //! `cargo xtask test`: everything that is checked before a change is taken.
 //!
 //! All tests are one run at the end, so that cargo's or nextest's own closing line counts them all
-//! and is the last thing printed. What mostly waits runs beside what computes: downloads beside the linter, the
-//! simulator beside the scenarios.
+//! and is the last thing printed. What mostly waits runs beside what computes: downloads and scenarios beside the
+//! linter and the simulator.
 
 use anyhow::Result;
 use wolfpack_lab::binaries::BUILD;
@@ -12,6 +12,7 @@ use wolfpack_vmlab::cluster::SLOW_VARIABLE;
 use wolfpack_vmlab::image::{self, Image};
 use wolfpack_vmlab::pace;
 
+use crate::beside::Beside;
 use crate::{sim, verify};
 
 pub(crate) fn run() -> Result<()> {
@@ -19,19 +20,18 @@ pub(crate) fn run() -> Result<()> {
     steps.announce("set-up");
     setup::package()?;
     steps.run("format", "cargo", &["fmt", "--all", "--check"])?;
-    std::thread::scope(|scope| {
-        let equipped = scope.spawn(equip);
-        let linted = verify::clippy(&mut steps);
-        equipped.join().expect("the set-up does not panic").and(linted)
-    })?;
+    steps.announce("lints; beside the next steps");
+    let lints =
+        Beside::start("cargo", &verify::CLIPPY, "the lints failed: see 'cargo xtask verify'")?;
+    equip()?;
     verify::scripts(&mut steps)?;
     steps.run("build", "cargo", &["build", "--quiet", "--workspace", "--all-targets"])?;
     steps.announce("how fast machines are emulated here");
     let times_usual = pace::measure()?;
-    let simulator = sim::Gate::start(&mut steps)?;
+    let simulator = sim::gate(&mut steps)?;
     steps.announce("unit and property tests, then scenarios on real parts");
     let tested = tests(times_usual);
-    simulator.wait().and(tested)
+    [simulator.wait(), lints.wait(), tested].into_iter().collect()
 }
 
 /// Installs what the tests need, and makes the image of the virtual machines.
@@ -39,7 +39,7 @@ fn equip() -> Result<()> {
     setup::run()?;
     // Where no machine can run, the scenarios say so.
     if image::requirements().is_ok() {
-        Image::get(&mut |line| eprintln!("    {line}"))?;
+        Image::get(&[], &mut |line| eprintln!("    {line}"))?;
     }
     Ok(())
 }

@@ -8,7 +8,7 @@ use crate::{dependencies, pages, tidy as rules};
 pub(crate) fn verify() -> Result<()> {
     let mut steps = Steps::new(5);
     steps.run("format", "cargo", &["fmt", "--all", "--check"])?;
-    clippy(&mut steps)?;
+    steps.run("lints", "cargo", &CLIPPY)?;
     scripts(&mut steps)?;
     steps.announce("tidiness");
     tidy()?;
@@ -20,10 +20,16 @@ pub(crate) fn verify() -> Result<()> {
     Ok(())
 }
 
-pub(crate) fn clippy(steps: &mut Steps) -> Result<()> {
-    let clippy = ["clippy", "--quiet", "--workspace", "--all-targets", "--", "-D", "warnings"];
-    steps.run("lints", "cargo", &clippy)
-}
+/// In a directory of its own, so that a test that builds something does not wait for it.
+pub(crate) const CLIPPY: [&str; 7] = [
+    "clippy",
+    "--quiet",
+    "--workspace",
+    "--all-targets",
+    "--target-dir=target/lints",
+    "--",
+    "-Dwarnings",
+];
 
 /// Linters and type checkers of the other languages, as one step.
 pub(crate) fn scripts(steps: &mut Steps) -> Result<()> {
