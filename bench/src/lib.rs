@@ -10,6 +10,7 @@ mod disk;
 mod failover;
 mod idle;
 mod load;
+mod mirror;
 mod net;
 mod pcsd;
 mod policy;
@@ -34,6 +35,8 @@ pub enum Bench {
     Core(updates::Options),
     /// Holding and taking disks: both exclusions, one disk and many, at a target on loopback.
     Disk(disk::Options),
+    /// A mirrored disk on virtual machines: outage beside Pacemaker with DRBD, speed beside bare DRBD.
+    Mirror(mirror::Options),
     /// The network driver beside Corosync and keepalived, in the same namespaces and run.
     Net(net::Options),
     /// Planning a failover among 10,000 resources, beside Pacemaker; `wolfpack status` of them.
@@ -56,6 +59,7 @@ impl Bench {
             Self::Config(options) => apply::run(options),
             Self::Core(options) => updates::run(options),
             Self::Disk(options) => disk::run(options),
+            Self::Mirror(options) => mirror::run(options),
             Self::Net(options) => net::run(options),
             Self::Policy(options) => policy::run(options),
             Self::Resources(options) => resources::run(options),

@@ -197,3 +197,10 @@ pub(crate) fn median(mut figures: Vec<f64>) -> f64 {
         n => f64::midpoint(figures[n / 2 - 1], figures[n / 2]),
     }
 }
+
+/// Least, median and most of some times.
+pub(crate) fn spread(mut ms: Vec<f64>) -> String {
+    ms.sort_by(f64::total_cmp);
+    let (min, max) = (ms[0], ms[ms.len() - 1]);
+    format!("{min:.0} / {:.0} / {max:.0} ms", median(ms))
+}

@@ -15,7 +15,7 @@ use wolfpack_lab::netns::Netns;
 use wolfpack_lab::{setup, step};
 
 use crate::failover::machine;
-use crate::net::lab::{Cost, costs, median};
+use crate::net::lab::{Cost, costs, spread};
 
 const ROUND_TRIPS_MS: [u64; 3] = [0, 50, 150];
 /// Of two nodes each.
@@ -55,12 +55,6 @@ pub(crate) fn run(options: &Options) -> Result<()> {
     println!("\n{}; min / median / max of {}.\n", machine(), options.n);
     println!("| | Wolfpack | Pacemaker with corosync-qnetd |\n|---|---|---|\n{rows}");
     Ok(())
-}
-
-fn spread(mut ms: Vec<f64>) -> String {
-    ms.sort_by(f64::total_cmp);
-    let (min, max) = (ms[0], ms[ms.len() - 1]);
-    format!("{min:.0} / {:.0} / {max:.0} ms", median(ms))
 }
 
 /// Tells a played node when it is its turn again.

@@ -104,6 +104,8 @@ pub struct ClusterOptions {
     pub files: Vec<(String, String)>,
     /// More lines of every node's configuration.
     pub extra: String,
+    /// The product's own times in place of the long ones of the lab: for a release build on a quiet host.
+    pub default_times: bool,
     /// Made from the package by the three commands of a stranger, not by the lab's files.
     pub packaged: bool,
     pub lab: LabOptions,
@@ -118,6 +120,7 @@ impl Default for ClusterOptions {
             witness: Path::Userspace,
             data: Path::Userspace,
             extra: String::new(),
+            default_times: false,
             packaged: false,
             lab: LabOptions { luns: vec![QUORUM_BYTES, DATA_BYTES], ..LabOptions::default() },
         }
@@ -323,7 +326,10 @@ impl Cluster {
         }
         let disk = self.place(self.options.witness, QUORUM_LUN);
         text += &format!("[witness]\ndisk = \"{disk}\"\nexclusion = \"reserve\"\n\n");
-        text + &times() + &self.options.extra
+        if !self.options.default_times {
+            text += &times();
+        }
+        text + &self.options.extra
     }
 
     /// Names of the nodes.

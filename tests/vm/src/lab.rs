@@ -28,6 +28,10 @@ pub struct LabOptions {
     pub machine: MachineOptions,
     /// The machines have the cluster's programs, units and rules installed, as by its packages.
     pub programs: bool,
+    /// Where those programs are, if not beside the running one.
+    pub binaries: Option<PathBuf>,
+    /// Debian packages beside the usual ones: an image of their own.
+    pub packages: &'static [&'static str],
 }
 
 impl Default for LabOptions {
@@ -37,6 +41,8 @@ impl Default for LabOptions {
             luns: vec![64 << 20],
             machine: MachineOptions::default(),
             programs: false,
+            binaries: None,
+            packages: &[],
         }
     }
 }
@@ -51,6 +57,7 @@ pub struct Lab {
     dir: PathBuf,
     memory: PathBuf,
     image: Image,
+    binaries: Option<PathBuf>,
     // Last: the reaper cleans when all the others have let go, then the next lab may begin.
     reaper: Reaper,
     _turn: Flock<fs::File>,
@@ -64,7 +71,7 @@ impl Lab {
     pub fn new(options: &LabOptions) -> Result<Self> {
         image::requirements()?;
         wolfpack_lab::netns::requirements()?;
-        let image = Image::get(&mut |line| eprintln!("{line}"))?;
+        let image = Image::get(options.packages, &mut |line| eprintln!("{line}"))?;
         let turn = take_turn()?;
         let reaper = Reaper::start()?;
         let prefix = reaper.prefix().to_owned();
@@ -74,8 +81,19 @@ impl Lab {
         let switch = Switch::create(&prefix)?;
         let target = Target::start(&prefix, &switch, &dir, &memory, &options.luns)?;
         let machines = Vec::new();
-        let mut lab =
-            Self { machines, target, switch, share, dir, memory, image, reaper, _turn: turn };
+        let binaries = options.binaries.clone();
+        let mut lab = Self {
+            machines,
+            target,
+            switch,
+            share,
+            dir,
+            memory,
+            image,
+            binaries,
+            reaper,
+            _turn: turn,
+        };
         if options.programs {
             lab.install_programs()?;
         }
@@ -207,7 +225,7 @@ impl Lab {
     /// Installs the cluster's programs where a package would put them, its units (enabled, as an
     /// administrator would) and its rules of udev.
     fn install_programs(&self) -> Result<()> {
-        let programs = Binaries::find()?;
+        let programs = self.binaries()?;
         let places = [
             (&programs.service, "/usr/sbin"),
             (&programs.resmon, "/usr/sbin"),
@@ -241,6 +259,10 @@ impl Lab {
             }
         }
         Ok(())
+    }
+
+    pub(crate) fn binaries(&self) -> Result<Binaries> {
+        self.binaries.as_deref().map_or_else(Binaries::find, Binaries::in_dir)
     }
 
     /// The directory that is `/share` in all machines.

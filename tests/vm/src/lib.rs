@@ -51,6 +51,7 @@ mod initiator;
 pub mod lab;
 pub mod lio;
 pub mod machine;
+pub mod mirror;
 pub mod pace;
 pub mod package;
 mod qmp;

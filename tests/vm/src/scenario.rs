@@ -87,7 +87,11 @@ pub fn on_packages(name: &str, body: impl FnOnce(&mut Cluster) -> Result<()>) ->
     })
 }
 
-fn with_cluster(
+/// As [`on_cluster`], with all machines still switched off.
+///
+/// # Errors
+/// As there.
+pub fn with_cluster(
     name: &str,
     options: ClusterOptions,
     body: impl FnOnce(&mut Cluster) -> Result<()>,

@@ -38,8 +38,10 @@ const PACKAGES: &[&str] = &[
     "socat",
     "systemd-sysv",
     "tcpdump",
+    "thin-provisioning-tools",
     "udev",
     "util-linux",
+    "wireguard-tools",
     "xfsprogs",
 ];
 
@@ -64,6 +66,7 @@ const MODULES: &[&str] = &[
     "drivers/net/tun.ko",
     "drivers/net/veth.ko",
     "drivers/net/virtio_net.ko",
+    "drivers/net/wireguard",
     "drivers/nvdimm",
     "drivers/nvme",
     "drivers/scsi",
@@ -192,14 +195,14 @@ pub(super) fn ingredients(take: &mut dyn FnMut(&[u8])) {
 }
 
 /// Makes it in an empty directory.
-pub(super) fn build(to: &Path, say: &mut dyn FnMut(&str)) -> Result<()> {
+pub(super) fn build(to: &Path, more: &[&str], say: &mut dyn FnMut(&str)) -> Result<()> {
     let work = Work { dir: to.join("work") };
     fs::create_dir_all(&work.dir)?;
     let (root, kernel_root) = (work.dir.join("root"), work.dir.join("kernel"));
     // The kernel's package is fetched and unpacked while the others are installed.
     let fetched = std::thread::scope(|scope| {
         let kernel = scope.spawn(|| kernel(&work.dir, &kernel_root));
-        let packages = packages(&root);
+        let packages = packages(&root, more);
         let kernel = kernel.join().unwrap_or_else(|_| bail!("fetching the kernel panicked"));
         packages?;
         kernel
@@ -240,8 +243,8 @@ fn codename() -> Result<String> {
     Ok(line.context("/etc/os-release names no VERSION_CODENAME: is this Debian?")?.trim().into())
 }
 
-fn packages(root: &Path) -> Result<()> {
-    let include = format!("--include={}", PACKAGES.join(","));
+fn packages(root: &Path, more: &[&str]) -> Result<()> {
+    let include = format!("--include={}", [PACKAGES, more].concat().join(","));
     let (codename, root) = (codename()?, text(root)?);
     let mut args =
         vec!["-q", "--mode=root", "--variant=minbase", "--dpkgopt=force-unsafe-io", &include];

@@ -4,8 +4,7 @@ use anyhow::{Result, ensure};
 use wolfpack_lab::network::Wire;
 use wolfpack_vmlab::Cluster;
 use wolfpack_vmlab::cluster::GROUP;
-
-use crate::rig::{Acknowledged, VOLUME, power_on, says, whole};
+use wolfpack_vmlab::mirror::{Acknowledged, VOLUME, power_on, says, whole};
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Fault {

@@ -3,16 +3,18 @@
 
 mod faults;
 mod postgres;
-mod rig;
 
 use anyhow::{Context, Result, ensure};
-use wolfpack_vmlab::cluster::GROUP;
+use wolfpack_lab::network::Wire;
+use wolfpack_vmlab::cluster::{GROUP, PATIENCE};
+use wolfpack_vmlab::mirror::{
+    Acknowledged, MOUNT, options, power_on, says, set_up, volume_groups, whole,
+};
 use wolfpack_vmlab::scenario::on_empty_cluster;
 use wolfpack_vmlab::{Cluster, draw};
 
 use self::faults::{Fault, strike};
 use self::postgres::Postgres;
-use self::rig::{Acknowledged, MOUNT, options, power_on, says, set_up, volume_groups, whole};
 
 #[test]
 fn postgresql_on_a_mirrored_ext4_through_faults() -> Result<()> {
@@ -169,4 +171,63 @@ fn a_resource_of_drbd_is_taken_over() -> Result<()> {
         ensure!(kept == "precious\n", "the file has {kept:?}");
         whole(cluster, ["a", "b"])
     })
+}
+
+/// Copies in thin pools, a line through WireGuard, and LVM on top.
+#[test]
+fn a_mirror_in_thin_pools_carries_lvm_through_a_tunnel() -> Result<()> {
+    on_empty_cluster("mirror_layers", options(2), |cluster| {
+        volume_groups(cluster)?;
+        tunnel(cluster)?;
+        cluster.nodes().try_for_each(|node| node.sh("lvcreate -qT -L 128M vg0/pool").map(drop))?;
+        let mirror = "--size 64M --on a:vg0/pool,b:vg0/pool --addresses a=10.9.0.1,b=10.9.0.2";
+        let heard = set_up(cluster, mirror)?;
+        heard.more(Some("a"))?;
+        whole(cluster, ["a", "b"])?;
+        let a = cluster.lab.machine("a");
+        ensure!(!a.sh("dmesg")?.contains("Began resync"), "new thin volumes were copied");
+        let connections = a.sh("ss -Htn '( sport = 7400 or dport = 7400 )'")?;
+        let inside = connections.lines().filter(|line| line.contains("10.9.0.2")).count();
+        ensure!(inside == 2 && connections.lines().count() == 2, "{connections}");
+        let validated = a.run_for("wolfpack validate", PATIENCE)?.stdout;
+        println!("{validated}");
+        ensure!(validated.contains("the module drbd has version 8.4"), "{validated}");
+
+        // As the manual of physical-disk has it.
+        let set = |more: &str| {
+            cluster.long("a", &format!("group offline {GROUP} --wait"))?;
+            cluster.wolfpack("a", &format!("resource set data {more}"))?;
+            cluster.long("a", "resource online data --wait")
+        };
+        set("--set mount_point=")?;
+        let filter = r#"--config 'devices{filter=["a|/dev/mapper/wolfpack-data|","r|.*|"]}'"#;
+        a.sh(&format!(
+            "pvcreate -y {filter} /dev/wolfpack/data && vgcreate {filter} vg /dev/wolfpack/data"
+        ))?;
+        a.sh(&format!("lvcreate -y {filter} -n lv -l 100%FREE vg && mkfs.ext4 -qF /dev/vg/lv"))?;
+        a.sh(&format!("vgchange {filter} -an vg"))?;
+        heard.forget();
+        set(&format!("--set mount_point={MOUNT} --set volume_group=vg --set logical_volume=lv"))?;
+        cluster.wolfpack("a", &format!("group online {GROUP}"))?;
+        strike(cluster, &heard, Fault::Moved)?;
+        let owner = heard.more(None)?;
+        cluster.lab.machine_mut(&owner).power_cut()?;
+        heard.more(Some(&cluster.other(&owner)))?;
+        heard.check(cluster)
+    })
+}
+
+/// 10.9.0.1 and 10.9.0.2, over the private network.
+fn tunnel(cluster: &Cluster) -> Result<()> {
+    for (node, peer) in [("a", "b"), ("b", "a")] {
+        let [node, peer] = [node, peer].map(|name| cluster.lab.machine(name));
+        let key = peer.sh("umask 077; wg genkey | tee /run/wg.key | wg pubkey")?;
+        let (key, at) = (key.trim(), peer.address(Wire::Private));
+        node.sh(&format!(
+            "ip link add wg0 up type wireguard && ip address add 10.9.0.{}/24 dev wg0 && \
+             wg set wg0 listen-port 51820 peer {key} endpoint {at}:51820 allowed-ips 10.9.0.0/24",
+            node.host()
+        ))?;
+    }
+    cluster.nodes().try_for_each(|node| node.sh("wg set wg0 private-key /run/wg.key").map(drop))
 }

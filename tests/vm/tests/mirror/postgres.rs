@@ -10,8 +10,7 @@ use anyhow::{Context, Result, ensure};
 use wolfpack_lab::netns::{Netns, run};
 use wolfpack_vmlab::Cluster;
 use wolfpack_vmlab::cluster::{GROUP, PATIENCE, wait_for};
-
-use crate::rig::MOUNT;
+use wolfpack_vmlab::mirror::MOUNT;
 
 /// Copies the server with its libraries, and makes a database: under emulation that would take minutes.
 const PACK: &str = r#"

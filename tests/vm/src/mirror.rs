@@ -1,37 +1,35 @@
 //! Machines with a local disk each, a mirror on them, and a writer whose acknowledgements are heard outside.
 
-use std::net::UdpSocket;
-use std::path::Path;
+use std::net::{SocketAddr, UdpSocket};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail, ensure};
 use wolfpack_lab::network::Wire;
-use wolfpack_vmlab::cluster::{GROUP, PATIENCE, wait_for};
-use wolfpack_vmlab::{Cluster, ClusterOptions};
 
-pub(crate) const MOUNT: &str = "/srv/data";
+use crate::cluster::{GROUP, PATIENCE, wait_for};
+use crate::{Cluster, ClusterOptions};
+
+pub const MOUNT: &str = "/srv/data";
 /// The device of a mirror's volume in the volume group of [`volume_groups`].
-pub(crate) const VOLUME: &str = "vg0-wolfpack--data";
+pub const VOLUME: &str = "vg0-wolfpack--data";
 const CLIENT_HOST: u8 = 200;
-const PORT: u16 = 4000;
 
-pub(crate) fn options(nodes: u8) -> ClusterOptions {
+pub fn options(nodes: u8) -> ClusterOptions {
     let mut options = ClusterOptions { nodes, ..ClusterOptions::default() };
     options.lab.machine.local_disk = Some(1 << 30);
     options
 }
 
-pub(crate) fn volume_groups(cluster: &Cluster) -> Result<()> {
+pub fn volume_groups(cluster: &Cluster) -> Result<()> {
     cluster.nodes().try_for_each(|node| node.sh("vgcreate -q vg0 /dev/vdc").map(drop))
 }
 
 /// Makes the mirror `data` by these options, and its group with the writer.
-pub(crate) fn set_up(cluster: &Cluster, mirror: &str) -> Result<Acknowledged> {
+pub fn set_up(cluster: &Cluster, mirror: &str) -> Result<Acknowledged> {
     let heard = Acknowledged::listen(cluster)?;
-    cluster.lab.share(Path::new(env!("CARGO_BIN_EXE_wplab-append")))?;
     println!("{}", cluster.long("a", &format!("disk mirror data {mirror}"))?);
-    let to = Wire::Public.address(CLIENT_HOST);
+    let writer = heard.writer();
     for command in [
         format!("group create {GROUP} --preferred a,b"),
         // By itself a group of two nodes moves once in six hours because of a failure, and then waits.
@@ -42,7 +40,7 @@ pub(crate) fn set_up(cluster: &Cluster, mirror: &str) -> Result<Acknowledged> {
         ),
         format!(
             "resource create lines --group {GROUP} --type generic-application --depends-on data \
-             --set 'command=/share/wplab-append run data /run/acknowledged {to}:{PORT}'"
+             --set 'command={writer}'"
         ),
         format!("group online {GROUP}"),
     ] {
@@ -52,7 +50,7 @@ pub(crate) fn set_up(cluster: &Cluster, mirror: &str) -> Result<Acknowledged> {
 }
 
 /// Waits until the kernels of both nodes and the record agree that the copies are equal.
-pub(crate) fn whole(cluster: &Cluster, nodes: [&str; 2]) -> Result<()> {
+pub fn whole(cluster: &Cluster, nodes: [&str; 2]) -> Result<()> {
     wait_for("both copies to be good", || {
         for node in nodes {
             let ask = "cat /proc/drbd; wolfpack database get Mirrors/data Standing";
@@ -67,7 +65,7 @@ pub(crate) fn whole(cluster: &Cluster, nodes: [&str; 2]) -> Result<()> {
 }
 
 /// Waits until a command's answer has these words.
-pub(crate) fn says(cluster: &Cluster, node: &str, command: &str, words: &str) -> Result<String> {
+pub fn says(cluster: &Cluster, node: &str, command: &str, words: &str) -> Result<String> {
     wait_for(&format!("'{command}' to say '{words}'"), || {
         let out = cluster.lab.machine(node).run(&format!("wolfpack {command}"));
         let said = out.map(|out| out.stdout + &out.stderr).map_err(|e| format!("{e:#}"))?;
@@ -76,7 +74,7 @@ pub(crate) fn says(cluster: &Cluster, node: &str, command: &str, words: &str) ->
 }
 
 /// Both at once: a start under emulation is long.
-pub(crate) fn power_on(cluster: &mut Cluster, nodes: &[&str]) -> Result<()> {
+pub fn power_on(cluster: &mut Cluster, nodes: &[&str]) -> Result<()> {
     nodes.iter().try_for_each(|node| cluster.lab.machine_mut(node).power_on())?;
     nodes.iter().try_for_each(|node| cluster.lab.machine_mut(node).wait_up())
 }
@@ -92,13 +90,21 @@ struct Heard {
 
 /// Hears each line that is acknowledged. The next one is the number of lines in the file, plus one: a number that does
 /// not rise means that an acknowledged line was lost, or that two nodes write.
-pub(crate) struct Acknowledged(Arc<Mutex<Heard>>);
+#[derive(Debug)]
+pub struct Acknowledged {
+    heard: Arc<Mutex<Heard>>,
+    at: SocketAddr,
+}
 
 impl Acknowledged {
-    fn listen(cluster: &Cluster) -> Result<Self> {
-        let bound = cluster.client_ns.thread("bind", || UdpSocket::bind(("0.0.0.0", PORT)))?;
+    /// Also gives the machines the writer.
+    pub fn listen(cluster: &Cluster) -> Result<Self> {
+        cluster.lab.share(&cluster.lab.binaries()?.cli.with_file_name("wplab-append"))?;
+        let bind = || UdpSocket::bind((Wire::Public.address(CLIENT_HOST), 0));
+        let bound = cluster.client_ns.thread("bind", bind)?;
         let Ok(socket) = bound.join() else { bail!("the listener has panicked") };
         let socket = socket??;
+        let at = socket.local_addr()?;
         let nodes: Vec<_> =
             cluster.nodes().map(|m| (m.address(Wire::Public), m.name().to_owned())).collect();
         let heard = Arc::new(Mutex::new(Heard {
@@ -124,38 +130,43 @@ impl Acknowledged {
                 (heard.newest, heard.from, heard.at) = (number, from.into(), Instant::now());
             }
         });
-        Ok(Self(heard))
+        Ok(Self { heard, at })
+    }
+
+    /// The command that writes lines into `$WOLFPACK_DISK_DATA`, and is heard here.
+    pub fn writer(&self) -> String {
+        format!("/share/wplab-append run data /run/acknowledged {}", self.at)
     }
 
     /// Waits for some more lines, from `node` if one is named. The node that writes them.
-    pub(crate) fn more(&self, node: Option<&str>) -> Result<String> {
-        let before = self.0.lock().unwrap().newest;
+    pub fn more(&self, node: Option<&str>) -> Result<String> {
+        let before = self.heard.lock().unwrap().newest;
         let from = wait_for(&format!("more than {before} lines from {node:?}"), || {
-            let heard = self.0.lock().unwrap();
+            let heard = self.heard.lock().unwrap();
             let wanted = heard.newest > before + 5 && node.is_none_or(|node| node == heard.from);
             let over = wanted || heard.breach.is_some();
             if over { Ok(heard.from.clone()) } else { Err(format!("{heard:?}")) }
         })?;
-        match &self.0.lock().unwrap().breach {
+        match &self.heard.lock().unwrap().breach {
             Some(breach) => bail!("{breach}"),
             None => Ok(from),
         }
     }
 
     /// The newest line, and the longest silence since this was last asked.
-    pub(crate) fn figures(&self) -> (u64, Duration) {
-        let mut heard = self.0.lock().unwrap();
+    pub fn figures(&self) -> (u64, Duration) {
+        let mut heard = self.heard.lock().unwrap();
         (heard.newest, std::mem::take(&mut heard.longest_silence))
     }
 
     /// A person has chosen to lose lines.
-    pub(crate) fn forget(&self) {
-        self.0.lock().unwrap().newest = 0;
+    pub fn forget(&self) {
+        self.heard.lock().unwrap().newest = 0;
     }
 
     /// Reads all lines back, on the node that writes.
-    pub(crate) fn check(&self, cluster: &Cluster) -> Result<()> {
-        let (node, told) = (self.more(None)?, self.0.lock().unwrap().newest);
+    pub fn check(&self, cluster: &Cluster) -> Result<()> {
+        let (node, told) = (self.more(None)?, self.heard.lock().unwrap().newest);
         let check = format!("/share/wplab-append check {MOUNT}/lines");
         let check = cluster.lab.machine(&node).run_for(&check, PATIENCE)?;
         ensure!(check.success(), "on node {node}: {}{}", check.stdout, check.stderr);

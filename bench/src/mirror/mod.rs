@@ -1,0 +1,96 @@
+//! `cargo xtask bench mirror`: a mirrored disk on two virtual machines, which first run Pacemaker with DRBD and then
+//! Wolfpack. Both have their default times.
+
+mod pacemaker;
+mod speed;
+
+use std::path::PathBuf;
+use std::thread::sleep;
+use std::time::Duration;
+
+use anyhow::Result;
+use clap::Args;
+use wolfpack_lab::{setup, step};
+use wolfpack_vmlab::Cluster;
+use wolfpack_vmlab::mirror::{self, Acknowledged};
+use wolfpack_vmlab::scenario::with_cluster;
+
+use crate::failover::machine;
+use crate::net::lab::spread;
+
+/// Of each mirror.
+const SIZE: &str = "128M";
+/// After a node's return: longer than the lease at the witness, for which a node that is lost again is waited for.
+const REST: Duration = Duration::from_secs(8);
+
+#[derive(Args, Debug)]
+pub struct Options {
+    /// Power cuts of each cluster.
+    #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u8).range(1..))]
+    n: u8,
+    /// Pairs of runs for each figure of speed.
+    #[arg(long, default_value_t = 40, value_parser = clap::value_parser!(u16).range(4..))]
+    pairs: u16,
+    /// Take the programs from this directory, instead of building them.
+    #[arg(long, value_name = "DIRECTORY")]
+    binaries: Option<PathBuf>,
+}
+
+pub(crate) fn run(options: &Options) -> Result<()> {
+    let mut steps = step::Steps::new(5);
+    steps.announce("set-up");
+    setup::run()?;
+    let more = ["wolfpack-mirror", "wolfpack-vmlab"];
+    let mut machines = mirror::options(2);
+    machines.lab.binaries = Some(step::programs(&mut steps, options.binaries.as_deref(), &more)?);
+    (machines.lab.packages, machines.lab.machine.memory) = (pacemaker::PACKAGES, 1024);
+    machines.default_times = true;
+    with_cluster("bench-mirror", machines, |cluster| measure(cluster, options, &mut steps))
+}
+
+fn measure(cluster: &mut Cluster, options: &Options, steps: &mut step::Steps) -> Result<()> {
+    steps.announce("power cuts of Pacemaker");
+    let heard = pacemaker::start(cluster)?;
+    let theirs = outages(cluster, &heard, options.n, pacemaker::whole)?;
+    pacemaker::stop(cluster)?;
+
+    steps.announce("power cuts of Wolfpack");
+    cluster.make_empty()?;
+    let heard = mirror::set_up(cluster, &format!("--size {SIZE} --on a:vg0,b:vg0"))?;
+    let own = outages(cluster, &heard, options.n, |cluster| {
+        cluster.wait_members(&["a", "b"])?;
+        mirror::whole(cluster, ["a", "b"])
+    })?;
+
+    steps.announce("speed beside bare DRBD");
+    let speeds = speed::table(cluster, &heard.more(None)?, options.pairs)?;
+    println!("\n{}; min / median / max of {}.\n", machine(), options.n);
+    println!("| | Wolfpack | Pacemaker with ocf:linbit:drbd |\n|---|---|---|");
+    println!("| no write is acknowledged for | {own} | {theirs} |\n\n{speeds}");
+    Ok(())
+}
+
+/// The owner loses its power and returns, so many times.
+fn outages(
+    cluster: &mut Cluster,
+    heard: &Acknowledged,
+    times: u8,
+    whole: impl Fn(&Cluster) -> Result<()>,
+) -> Result<String> {
+    let mut all = Vec::new();
+    whole(cluster)?;
+    for _ in 0..times {
+        sleep(REST);
+        let owner = heard.more(None)?;
+        heard.figures();
+        cluster.lab.machine_mut(&owner).power_cut()?;
+        heard.more(Some(&cluster.other(&owner)))?;
+        let (_, silence) = heard.figures();
+        eprintln!("    {silence:.1?}");
+        all.push(silence.as_secs_f64() * 1000.0);
+        mirror::power_on(cluster, &[&owner])?;
+        whole(cluster)?;
+    }
+    heard.check(cluster)?;
+    Ok(spread(all))
+}
