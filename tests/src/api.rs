@@ -24,7 +24,7 @@ impl Api {
         let program = lab.binaries.cli.with_file_name("wolfpack-api");
         let node = lab.node(node);
         let mut command = node.netns()?.command(program)?;
-        command.arg("--socket").arg(node.socket());
+        command.arg("--socket").arg(node.socket()).env("MALLOC_ARENA_MAX", "1");
         log_to(&mut command, &node.dir().join("api.log"))?;
         command.spawn().map(Self).context("starting wolfpack-api")
     }
