@@ -25,8 +25,8 @@ const REST: Duration = Duration::from_secs(8);
 
 #[derive(Args, Debug)]
 pub struct Options {
-    /// Power cuts of each cluster.
-    #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u8).range(1..))]
+    /// Power cuts of each cluster; with 0 only the speed is measured.
+    #[arg(long, default_value_t = 3)]
     n: u8,
     /// Pairs of runs for each figure of speed.
     #[arg(long, default_value_t = 40, value_parser = clap::value_parser!(u16).range(4..))]
@@ -49,24 +49,32 @@ pub(crate) fn run(options: &Options) -> Result<()> {
 }
 
 fn measure(cluster: &mut Cluster, options: &Options, steps: &mut step::Steps) -> Result<()> {
-    steps.announce("power cuts of Pacemaker");
-    let heard = pacemaker::start(cluster)?;
-    let theirs = outages(cluster, &heard, options.n, pacemaker::whole)?;
-    pacemaker::stop(cluster)?;
+    steps.announce("Pacemaker");
+    let heard = pacemaker::prepare(cluster)?;
+    let mut theirs = None;
+    if options.n > 0 {
+        pacemaker::start(cluster, &heard)?;
+        theirs = Some(outages(cluster, &heard, options.n, pacemaker::whole)?);
+        pacemaker::stop(cluster)?;
+    }
 
-    steps.announce("power cuts of Wolfpack");
+    steps.announce("Wolfpack");
     cluster.make_empty()?;
     let heard = mirror::set_up(cluster, &format!("--size {SIZE} --on a:vg0,b:vg0"))?;
-    let own = outages(cluster, &heard, options.n, |cluster| {
+    let whole = |cluster: &Cluster| {
         cluster.wait_members(&["a", "b"])?;
         mirror::whole(cluster, ["a", "b"])
-    })?;
+    };
+    whole(cluster)?;
+    if let Some(theirs) = theirs {
+        let own = outages(cluster, &heard, options.n, whole)?;
+        println!("\n| min / median / max of {} | Wolfpack | Pacemaker |\n|---|---|---|", options.n);
+        println!("| no write is acknowledged for | {own} | {theirs} |\n");
+    }
 
     steps.announce("speed beside bare DRBD");
     let speeds = speed::table(cluster, &heard.more(None)?, options.pairs)?;
-    println!("\n{}; min / median / max of {}.\n", machine(), options.n);
-    println!("| | Wolfpack | Pacemaker with ocf:linbit:drbd |\n|---|---|---|");
-    println!("| no write is acknowledged for | {own} | {theirs} |\n\n{speeds}");
+    println!("\n{speeds}\n{}.", machine());
     Ok(())
 }
 

@@ -85,8 +85,8 @@ fn everywhere(cluster: &Cluster, command: &str) -> Result<()> {
     jobs.into_iter().try_for_each(|job| job.wait(PATIENCE)?.ok().map(drop))
 }
 
-/// Boots the machines, and has the writer run on the DRBD resource `r0`.
-pub(super) fn start(cluster: &mut Cluster) -> Result<Acknowledged> {
+/// Boots the machines, and makes the DRBD resource `r0` with a file system. It is down afterwards.
+pub(super) fn prepare(cluster: &mut Cluster) -> Result<Acknowledged> {
     let heard = Acknowledged::listen(cluster)?;
     install(cluster, &heard.writer())?;
     cluster.lab.boot()?;
@@ -102,17 +102,20 @@ pub(super) fn start(cluster: &mut Cluster) -> Result<Acknowledged> {
     a.sh(
         "drbdadm primary r0 && mkfs.ext4 -q /dev/drbd0 && udevadm settle && drbdadm secondary r0",
     )?;
-    everywhere(
-        cluster,
-        &format!("drbdadm down r0 && touch {ON} && sync && systemctl start pacemaker"),
-    )?;
+    everywhere(cluster, "drbdadm down r0")?;
+    Ok(heard)
+}
+
+/// Has the writer run on `r0`.
+pub(super) fn start(cluster: &Cluster, heard: &Acknowledged) -> Result<()> {
+    everywhere(cluster, &format!("touch {ON} && sync && systemctl start pacemaker"))?;
+    let a = cluster.lab.machine("a");
     a.write("/run/cib.xml", CIB.replace("MOUNT", MOUNT).as_bytes())?;
     wait_for("Pacemaker to take its configuration", || {
         let load = "crm_mon -1 | grep 'Online: . a b' && cibadmin --modify --allow-create -o configuration -x /run/cib.xml";
         a.sh(load).map_err(|e| format!("{e:#}"))
     })?;
-    heard.more(None)?;
-    Ok(heard)
+    heard.more(None).map(drop)
 }
 
 /// Waits until the copies are equal, Pacemaker would promote either, and has nothing left to do.

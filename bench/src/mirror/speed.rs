@@ -15,7 +15,8 @@ pub(super) fn table(cluster: &Cluster, owner: &str, pairs: u16) -> Result<String
     cluster.long(owner, "resource offline lines --wait")?;
     cluster.nodes().try_for_each(|node| node.sh("drbdadm up r0").map(drop))?;
     let owner = cluster.lab.machine(owner);
-    owner.sh(&format!("drbdadm wait-sync r0 && drbdadm primary r0 && mount /dev/drbd0 {BARE}"))?;
+    owner.sh("until drbdadm dstate r0 | grep -x UpToDate/UpToDate; do sleep 1; done")?;
+    owner.sh(&format!("drbdadm primary r0 && mount /dev/drbd0 {BARE}"))?;
     let mut table = format!(
         "| medians of {pairs} | Wolfpack | bare DRBD | time against bare DRBD: quartiles of the pairs |\n|---|---|---|---|\n"
     );
