@@ -181,6 +181,8 @@ impl Worker {
             *drbd = Some(Drbd::new(self.minor()).map_err(|e| e.to_string())?);
         }
         if !self.reports.now.made {
+            // It may take long, and a command that waits gives up on a node that has said nothing.
+            self.report(boottime(), None);
             let peer = self.mirror.reports[1 - self.own].as_ref().map_or(0, |r| r.bytes);
             let zeroes = self.place.make(self.mirror.plan.bytes.max(peer))?;
             let report = &mut self.reports.now;
