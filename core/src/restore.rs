@@ -101,8 +101,7 @@ impl Core {
             }
         }
         // The backup's record of which copy is good is old. It does no harm where both copies are good (P12).
-        let restored = Database::from_snapshot(&backup.snapshot).map_err(|e| e.to_string())?;
-        for then in restored.mirrors().flatten() {
+        for then in Database::mirrors_in_copy(&backup.snapshot).map_err(|e| e.to_string())? {
             let now =
                 self.database.mirror(&then.name).filter(|m| m.plan.copies == then.plan.copies);
             let (why, advice) = match now {

@@ -2,11 +2,13 @@
 //!
 //! It changes no record: the nodes' `wolfpack-mirror` and people do that.
 
+use wolfpack_types::codec::DecodeError;
 use wolfpack_types::copies::{left_in_words, to_go};
 use wolfpack_types::disks::DISKS_KEY;
 use wolfpack_types::mirror::{CopyState, Good, MIRRORS_KEY, Mirror, PLAN_VALUE};
 use wolfpack_types::objects::Resource;
 use wolfpack_types::policy::Rejection;
+use wolfpack_types::store::Snapshot;
 use wolfpack_types::tree::TreeOp;
 use wolfpack_types::update::{Refusal, Update};
 use wolfpack_types::{GroupId, NodeId, VersionRange};
@@ -33,6 +35,18 @@ impl Database {
         }
         let mirror = Mirror::from_tree(name, |value| self.content(key, value));
         self.index.mirrors.insert(name.to_owned(), mirror);
+    }
+
+    /// The mirrors of a whole and checked copy. Its other rows are not read: that could outlast the lease.
+    pub(crate) fn mirrors_in_copy(copy: &Snapshot) -> Result<Vec<Mirror>, DecodeError> {
+        let mut only = Self::default();
+        for kind in ["tree", "value"] {
+            let start = format!("{kind}/{MIRRORS_KEY}/");
+            for (row, bytes) in copy.rows.iter().filter(|(row, _)| row.starts_with(&start)) {
+                only.take_row(row, bytes)?;
+            }
+        }
+        Ok(only.index.mirrors.into_values().flatten().collect())
     }
 
     /// Releases of the first version know no mirrors: there the key is one like any other.
