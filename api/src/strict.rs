@@ -2,16 +2,59 @@
 //! of an object. The service's own types must skip what newer releases add; in a request that is a slip of the pen,
 //! and a transaction with `precondition` for `preconditions` would be made unconditionally.
 
+use std::collections::BTreeSet;
+use std::fmt;
+
 use serde::de::value::{MapAccessDeserializer, MapDeserializer, SeqDeserializer};
-use serde::de::{DeserializeOwned, Deserializer, Error as _, IntoDeserializer, Visitor};
-use serde::forward_to_deserialize_any;
+use serde::de::{
+    DeserializeOwned, Deserializer, Error as _, IntoDeserializer, MapAccess, SeqAccess, Visitor,
+};
+use serde::{Deserialize, forward_to_deserialize_any};
 use serde_json::{Error, Map, Number, Value};
 
 pub(crate) fn read<T: DeserializeOwned>(text: &[u8]) -> Result<T, Error> {
-    // A `Value` keeps only the last of two fields of one name.
-    match serde_json::from_slice::<T>(text) {
-        Err(e) if e.to_string().starts_with("duplicate field") => Err(e),
-        _ => T::deserialize(Field { name: String::new(), value: serde_json::from_slice(text)? }),
+    serde_json::from_slice::<Unique>(text)?;
+    T::deserialize(Field { name: String::new(), value: serde_json::from_slice(text)? })
+}
+
+/// Any JSON in which no object has two fields of one name. A `Value` would keep the last of them.
+struct Unique;
+
+impl<'de> Deserialize<'de> for Unique {
+    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
+        from.deserialize_any(Self)
+    }
+}
+
+macro_rules! plain {
+    ($($visit:ident($($kind:ty)?)),*) => {
+        $(fn $visit<E>(self $(, _: $kind)?) -> Result<Self, E> { Ok(self) })*
+    };
+}
+
+impl<'de> Visitor<'de> for Unique {
+    type Value = Self;
+
+    plain! { visit_unit(), visit_bool(bool), visit_i64(i64), visit_u64(u64), visit_f64(f64), visit_str(&str) }
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("JSON")
+    }
+
+    fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<Self, A::Error> {
+        while items.next_element::<Self>()?.is_some() {}
+        Ok(self)
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, mut object: A) -> Result<Self, A::Error> {
+        let mut names = BTreeSet::<String>::new();
+        while let Some((name, Self)) = object.next_entry()? {
+            if let Some(name) = names.replace(name) {
+                let name = name.escape_debug();
+                return Err(A::Error::custom(format_args!("duplicate field `{name}`")));
+            }
+        }
+        Ok(self)
     }
 }
 
@@ -136,6 +179,16 @@ mod tests {
         assert_eq!(read::<Votes>(r#"{"a":2.0}"#).unwrap()["a"], 2);
         for wrong in [r#"{"a":2.5}"#, r#"{"a":256.0}"#, r#"{"a":-1.0}"#, r#"{"a":1e300}"#] {
             assert!(read::<Votes>(wrong).unwrap_err().to_string().starts_with("`a`: "), "{wrong}");
+        }
+    }
+
+    #[test]
+    fn a_name_stands_once_in_an_object() {
+        type Votes = Vec<std::collections::BTreeMap<String, u8>>;
+        assert_eq!(read::<Votes>(r#"[{"a":1},{"a":2}]"#).unwrap().len(), 2);
+        for twice in [r#"[{"a":1,"a":2}]"#, r#"[{"b":5.0},{"a":1,"\u0061":1}]"#] {
+            let error = read::<Votes>(twice).unwrap_err().to_string();
+            assert!(error.starts_with("duplicate field `a`"), "{error}");
         }
     }
 
