@@ -11,8 +11,9 @@ use wolfpack_types::api::{
 };
 use wolfpack_types::caller::Right;
 use wolfpack_types::forecast::{Forecast, ForecastMove, Supposition};
-use wolfpack_types::kinds;
+use wolfpack_types::mirror::{CopyState, Good};
 use wolfpack_types::objects::{GroupState, ResourceState};
+use wolfpack_types::{NodeId, kinds};
 
 use super::lab::Lab;
 use crate::console::link::{self, Wanted};
@@ -232,4 +233,45 @@ fn a_group_is_made_of_parts_that_are_checked_while_one_types() {
     let asked = lab.asked();
     assert!(!asked.iter().any(|request| matches!(request, Request::GroupMove { .. })));
     assert!(asked.iter().any(|request| matches!(request, Request::GroupOnline { .. })));
+}
+
+#[test]
+fn a_mirror_shows_which_copies_can_serve() {
+    let Some(browser) = Browser::open() else { return };
+    let world = World::new();
+    let played = world.clone();
+    let lab = Lab::new(move |request| played.answer(request));
+    browser.go(&format!("{}/console#login={}", lab.url(), link(&lab, Right::Viewer)));
+    browser.shows("Everything is served");
+    let only_a = Good::Only(NodeId::new(1).unwrap());
+    let mut behind = fixtures::mirror(only_a, [CopyState::Sending, CopyState::Receiving]);
+    for report in behind.reports.iter_mut().flatten() {
+        (report.differing_bytes, report.bytes_per_s) = (31 << 30, 90 << 20);
+    }
+    let both = |good, state| fixtures::mirror(good, [state; 2]);
+    let on_a = "Only the copy on a can serve.";
+    let steps = [
+        (
+            both(Good::Both, CopyState::InSync),
+            &[1, 2][..],
+            ["in sync", "The copies on a and b can serve."],
+        ),
+        (both(only_a, CopyState::Alone), &[1], ["only one copy is good", on_a]),
+        (behind, &[1, 2], ["31.0 GiB to go (6 minutes)", on_a]),
+        (both(only_a, CopyState::Alone), &[2], ["no good copy is available", "No copy can serve."]),
+    ];
+    for (number, (mirror, up, texts)) in (1..).zip(steps) {
+        world.change(|s| s.mirrors = vec![fixtures::shown(&mirror, up)]);
+        news(&lab, number);
+        for text in texts {
+            let line = "document.querySelector('[data-key=\"mirror data\"]')?.innerText";
+            browser.until(&format!("{line}.toLowerCase().includes({text:?}.toLowerCase())"));
+        }
+    }
+    // The narrowest window of each layout.
+    for width in [360, 721, 941] {
+        browser.window(width, "light");
+        let beyond = "document.documentElement.scrollWidth - document.documentElement.clientWidth";
+        assert_eq!(browser.run(beyond), 0, "pixels beyond a window of {width}");
+    }
 }
