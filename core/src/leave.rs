@@ -32,8 +32,6 @@ pub(crate) struct Leave {
     together: BTreeSet<NodeInc>,
     /// This service is told to stop: it goes, needed or not.
     stops: bool,
-    /// A node that stays has refused a view with this one.
-    refused: bool,
 }
 
 impl Leave {
@@ -47,7 +45,6 @@ impl Leave {
             starts_over: false,
             together,
             stops: true,
-            refused: false,
         }
     }
 }
@@ -126,7 +123,9 @@ impl Core {
     }
 
     pub(crate) fn leave_tick(&mut self, now: Instant) {
-        let Some(all) = self.leave.as_ref().map(|leave| leave.all) else { return };
+        let Some(all) = self.leave.as_ref().map(|leave| leave.all) else {
+            return self.leave_if_spare(now);
+        };
         let (running, slowest) = self.still_running(all);
         let Some(leave) = &mut self.leave else { return };
         if running != leave.running {
@@ -210,15 +209,27 @@ impl Core {
         }
         let Some(view) = &self.membership.installed else { return true };
         let stays = |n: &NodeId| *n != me && !self.database.is_evicted(*n);
-        let refused = self.leave.as_ref().is_some_and(|leave| leave.refused);
-        let in_the_way = refused && view.witness_in && view.votes.witness_alone();
+        let in_the_way = self.nodes.unwanted && view.witness_in && view.votes.witness_alone();
         view.votes.of(me) > 0 || !(in_the_way || view.members.keys().any(stays))
     }
 
     /// A node has refused a ballot of this one.
-    pub(crate) fn refused_while_leaving(&mut self, by: NodeId) {
-        if let Some(leave) = &mut self.leave {
-            leave.refused |= !self.database.is_evicted(by);
+    pub(crate) fn refused_by(&mut self, node: NodeId) {
+        let evicted = |n| self.database.is_evicted(n);
+        self.nodes.unwanted |= evicted(self.config.me.node) && !evicted(node);
+    }
+
+    /// A life that started evicted, and was taken into a view for its vote or its database, goes like one that was
+    /// evicted as a member. Nobody else can leave a leader out.
+    fn leave_if_spare(&mut self, now: Instant) {
+        let current = |view: &View| self.database.seq() >= view.base_seq;
+        let me = self.config.me.node;
+        if self.database.is_evicted(me)
+            && self.membership.installed.as_ref().is_some_and(current)
+            && !self.is_being_added(me)
+            && !self.needed_though_evicted()
+        {
+            self.begin_leave(now, false);
         }
     }
 

@@ -26,6 +26,8 @@ pub(crate) struct Nodes {
     evicted: BTreeMap<NodeInc, u8>,
     /// Messages refused, by reason.
     illegal: BTreeMap<Illegal, u64>,
+    /// This node is evicted, and one that stays has refused a view with it.
+    pub(crate) unwanted: bool,
 }
 
 impl Nodes {
@@ -45,6 +47,7 @@ impl Core {
         self.know_nodes(now);
         let evicted = self.database.is_evicted(node);
         if !evicted {
+            self.nodes.unwanted &= node != self.config.me.node;
             self.membership.evicted.remove(&node);
             self.nodes.evicted.retain(|who, _| who.node != node);
             return self.plan_soon(now);
@@ -64,6 +67,7 @@ impl Core {
     pub(crate) fn evicted_anew(&mut self, now: Instant) {
         let evicted = self.database.nodes.values().filter(|n| n.evicted).map(|n| (n.id, now));
         self.membership.evicted = evicted.collect();
+        self.nodes.unwanted &= self.database.is_evicted(self.config.me.node);
         self.know_nodes(now);
     }
 

@@ -423,6 +423,11 @@ fn an_evicted_node_is_out_until_it_is_added() {
     done(&mut rig, 1, Request::NodeEvict { node: "node4".into() });
     rig.until(LONG, "it goes", |r| r.nodes[&n(4)].exit == Some(ExitReason::Evicted));
     rig.until(LONG, "it has no vote", |r| table(r, 1).nodes.len() == 3);
+    // Back before the others have a view without it, it is a member once more.
+    rig.start(4);
+    let soon = Duration::from_secs(10);
+    rig.until(soon, "it goes by itself", |r| r.nodes[&n(4)].exit == Some(ExitReason::Evicted));
+    rig.until(LONG, "it is out", |r| members(r, 1) == 3);
     rig.start(4);
     rig.until(LONG, "it is told", |r| r.nodes[&n(4)].exit == Some(ExitReason::Evicted));
     assert_eq!(members(&rig, 1), 3);

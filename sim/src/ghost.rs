@@ -45,7 +45,11 @@ impl Cluster {
         if !still || followed || before.installed.is_some() {
             return;
         }
-        if !knows {
+        // A member's word on the eviction may overtake the heartbeat in which it no longer follows that machine.
+        let lives = |peer: NodeInc| peer.node != ghost && self.life(peer.node) == Some(peer);
+        let mut leaders = life.iter().flat_map(|life| &life.leaders);
+        let behind = leaders.any(|(&peer, &leader)| leader == Some(ghost) && lives(peer));
+        if !knows || behind {
             return self.after(LATER, Event::Ghost { ghost, to, word });
         }
         let from = NodeInc::new(ghost, self.node(ghost).store.record().incarnation);

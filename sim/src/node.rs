@@ -68,6 +68,8 @@ pub struct Life {
     pub sessions: BTreeMap<NodeId, Incarnation>,
     /// How well the clocks of the peers are known.
     pub heard: BTreeMap<NodeInc, Readings>,
+    /// Whom each peer follows, by the last heartbeat that has reached the core.
+    pub leaders: BTreeMap<NodeInc, Option<NodeId>>,
     /// Its clock is behind, and it has not noticed yet.
     pub behind: Option<Behind>,
     /// When its clock was last set back.
@@ -262,6 +264,7 @@ impl Node {
             due: [Instant::ZERO; 3],
             sessions: BTreeMap::new(),
             heard: BTreeMap::new(),
+            leaders: BTreeMap::new(),
             behind: None,
             set_back: None,
             mask: BTreeSet::new(),

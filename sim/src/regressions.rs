@@ -169,4 +169,16 @@ pub const SEEDS: &[(u64, &str)] = &[
         2_251_810_813_689_014,
         "P10.21: an evicted leader defended the quorum disk against the other node, which did not believe it",
     ),
+    (
+        2_251_821_813_685_414,
+        "P10.21: a leader was lost when only the share had its view; members that had missed nothing waited for it",
+    ),
+    (
+        2_251_821_813_686_763,
+        "P10.21: a node that started evicted came to lead, never left, and outbid the other at the witness",
+    ),
+    (
+        2_251_821_813_687_214,
+        "P5: the check took an eviction for known while old heartbeats still named that node as leader",
+    ),
 ];

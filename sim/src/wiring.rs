@@ -115,6 +115,9 @@ impl Cluster {
         let node = &mut self.nodes[who.node.index()];
         let local = node.clock.local(now);
         let Some(life) = node.life_of(who) else { return };
+        if let CoreInput::Heartbeat(HeartbeatNotice::Heard { from, standing, .. }) = &input {
+            life.leaders.insert(*from, standing.installed.node());
+        }
         let draft = self.recordings.draft(local, Some(&input));
         life.core.handle(local, input);
         self.drain_core(who, draft);

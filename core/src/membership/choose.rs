@@ -172,6 +172,14 @@ impl Question<'_> {
         view.members.iter().all(|(node, m)| promised(node).is_some_and(|p| p.store == m.store))
     }
 
+    /// A member of this view still has an earlier one, with the same life in it. An established view between the two
+    /// would have been accepted by that life, or have excluded it for good: so there is none.
+    fn directly_before(&self, view: &View) -> bool {
+        self.promises.values().filter(|p| view.has(p.who)).any(|p| {
+            p.accepted.as_ref().is_some_and(|v| v.has(p.who) && v.ballot.force == view.ballot.force)
+        })
+    }
+
     fn exceeds(&self, table: &VoteTable, learners: &BTreeSet<NodeId>, witness: bool) -> bool {
         let counted = self.members.keys().copied().filter(|n| !learners.contains(n));
         table.exceeds_half(counted, witness)
@@ -241,7 +249,7 @@ pub(crate) fn choose(q: &Question<'_>) -> Result<Choice, NoChoice> {
 
 /// The longest log among the replicas of V*; the own copy where it is as good. A share is none: where
 /// only it has heard of V*, the log that V* was to begin with is still at one of V*'s members, and is
-/// the best among theirs when all of them are here.
+/// the best among theirs when all of them are here. One is enough if it cannot have missed an update.
 fn replica(q: &Question<'_>, reports: &[Report<'_>], top: &View) -> Result<Source, NoChoice> {
     let own = Source::Node(q.me);
     let rank = |r: &&Report<'_>| (r.last, r.source == own, matches!(r.source, Source::Node(_)));
@@ -251,7 +259,8 @@ fn replica(q: &Question<'_>, reports: &[Report<'_>], top: &View) -> Result<Sourc
         return Ok(best.source);
     }
     let any = reports.iter().filter(has_log).max_by_key(|r| (r.view.ballot, rank(r)));
-    match any.filter(|_| q.all_of(top) || !q.rules.holds(Rule::ShareHasNoLog)) {
+    let whole = q.all_of(top) || q.directly_before(top);
+    match any.filter(|_| whole || !q.rules.holds(Rule::ShareHasNoLog)) {
         Some(best) => Ok(best.source),
         // A former witness has been told whom it was replaced by: the other one knows more.
         None if q.register.is_some() && top.votes.witness > 0 && !top.same_witness(q.witness) => {
@@ -501,7 +510,7 @@ mod tests {
     }
 
     #[test]
-    fn a_view_that_only_the_share_knows_is_waited_for_until_all_its_members_are_here() {
+    fn a_view_that_only_the_share_knows_needs_members_that_have_missed_nothing() {
         let on_share = |mut v: View| {
             v.witness = Some(WitnessSpec {
                 place: "share:/w".into(),
@@ -512,7 +521,7 @@ mod tests {
             });
             v
         };
-        let old = on_share(view(b(1, 1), &[1, 2], table(&[1, 2], 1), true));
+        let mut old = on_share(view(b(1, 1), &[1, 2], table(&[1, 2], 1), true));
         let new = on_share(view(b(2, 2), &[1, 2], table(&[1, 2], 1), true));
         let slot = Slot {
             cluster: ClusterId(Guid(7)),
@@ -526,7 +535,7 @@ mod tests {
             last_seq: Seq(0),
             renew: 0,
         };
-        let question = |ids: &[u8]| {
+        let question = |ids: &[u8], old: &View| {
             let promised = |&i: &u8| promise(i, Some(old.clone()), (b(1, 1), 3 + u64::from(i)));
             choose(&Question {
                 me: n(1),
@@ -540,8 +549,15 @@ mod tests {
                 rules: &Rules::ALL,
             })
         };
-        assert_eq!(question(&[1]), Err(NoChoice::OnlyShare(Box::new(new.clone()))));
-        assert_eq!(question(&[1, 2]).unwrap().source, Source::Node(n(2)), "the longest log");
+        assert_eq!(
+            question(&[1], &old).unwrap().source,
+            Source::Node(n(1)),
+            "it has missed nothing"
+        );
+        // While node 1 restarted, node 2 may have gone on alone.
+        old.members.get_mut(&n(1)).unwrap().inc = Incarnation(0);
+        assert_eq!(question(&[1], &old), Err(NoChoice::OnlyShare(Box::new(new.clone()))));
+        assert_eq!(question(&[1, 2], &old).unwrap().source, Source::Node(n(2)), "the longest log");
     }
 
     #[test]

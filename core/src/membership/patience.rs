@@ -223,7 +223,7 @@ impl Core {
         self.membership.saw_counter(counter);
         let wait = if refused {
             self.membership.patience.refused(now);
-            self.refused_while_leaving(from.node);
+            self.refused_by(from.node);
             let lives = |p: &Peer| p.standing.installed > Ballot::default();
             if !self.membership.peers.get(&from.node).is_some_and(lives) {
                 // It is in no view either, and does not believe this node: the others go without it.
