@@ -10,7 +10,7 @@ use crate::beside::Beside;
 
 const GATE_SEEDS: u64 = 3_000;
 /// It is over before the last virtual machine ends.
-const GATE_MINUTES: &str = "15";
+const GATE_MINUTES: &str = "17";
 
 /// What of the simulator is run.
 #[derive(Args, Debug)]
