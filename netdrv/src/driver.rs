@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::net::IpAddr;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU16, AtomicU64, AtomicUsize, Ordering};
+use std::sync::{Arc, Weak};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use crossbeam_channel::{Sender, bounded, unbounded};
+use crossbeam_channel::{Sender, bounded};
 use nix::sys::eventfd::{EfdFlags, EventFd};
 use wolfpack_types::heartbeat::HeartbeatCommand;
 use wolfpack_types::peer::Class;
@@ -16,6 +16,7 @@ use wolfpack_types::security::PublicKey;
 use wolfpack_types::{Incarnation, Instant, NetworkId, NodeId, NodeInc, VersionRange};
 
 use crate::event_loop::Loop;
+use crate::inbox::Inbox;
 use crate::stats::Stats;
 use crate::stream::cost;
 use crate::{
@@ -97,7 +98,8 @@ impl SharedPeer {
 #[derive(Debug)]
 pub struct Driver {
     shared: Arc<Shared>,
-    commands: Sender<Command>,
+    /// Gone with the thread.
+    commands: Weak<Inbox<Command>>,
     /// Between [`Driver::cork`] and [`Driver::uncork`].
     corked: AtomicBool,
     /// Something was given meanwhile.
@@ -123,7 +125,7 @@ impl DriverPulse {
 ///
 /// `lease` is called on that thread whenever the own lease changes, before the notice of it goes to
 /// `notify`; it must not block. A missing address or interface is no error: its path is down until
-/// it is there.
+/// it is there. Of a bounded `notify` one place stays free, so it needs two at least.
 ///
 /// # Errors
 /// A port in use, no io_uring, a contradictory configuration, or no thread to be had.
@@ -160,7 +162,8 @@ pub fn start_with_bell(
         alive: AtomicU64::new(clock::boottime().0),
         stats: Stats::default(),
     });
-    let (commands, inbox) = unbounded();
+    let inbox = Arc::new(Inbox::new());
+    let commands = Arc::downgrade(&inbox);
     // The thread makes its own ring, as the kernel demands, and says whether it could.
     let (ready, outcome) = bounded(1);
     let theirs = Arc::clone(&shared);
@@ -315,7 +318,7 @@ impl Driver {
     }
 
     fn give(&self, command: Command) -> bool {
-        let given = self.commands.send(command).is_ok();
+        let given = self.commands.upgrade().map(|inbox| inbox.put(command)).is_some();
         if self.corked.load(Ordering::Acquire) {
             self.owes_wake.store(true, Ordering::Release);
         } else {

@@ -14,13 +14,14 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use crossbeam_channel::{Receiver, Sender, TrySendError};
+use crossbeam_channel::{Sender, TrySendError};
 use wolfpack_types::heartbeat::HeartbeatNotice;
 use wolfpack_types::{Instant, NetworkId, NodeId};
 use zeroize::Zeroizing;
 
 use crate::driver::{Command, Shared};
 use crate::engine::{Engine, Output};
+use crate::inbox::Inbox;
 use crate::key_log::KeyLog;
 use crate::links::Links;
 use crate::netlink::Netlink;
@@ -55,7 +56,9 @@ pub(crate) struct Loop {
     /// The kernel has told more of interfaces than one turn takes.
     unread: bool,
     shared: Arc<Shared>,
-    commands: Receiver<Command>,
+    commands: Arc<Inbox<Command>>,
+    /// Empty between turns; kept for its room.
+    taken: VecDeque<Command>,
     lease: Box<dyn FnMut(Instant) + Send>,
     notify: Sender<DriverEvent>,
     /// Rung once in a turn that gave the core something.
@@ -83,7 +86,7 @@ impl Loop {
     pub(crate) fn new(
         config: &DriverConfig,
         shared: Arc<Shared>,
-        commands: Receiver<Command>,
+        commands: Arc<Inbox<Command>>,
         lease: Box<dyn FnMut(Instant) + Send>,
         (notify, bell): (Sender<DriverEvent>, Box<dyn Fn() + Send>),
     ) -> Result<Self, DriverError> {
@@ -109,6 +112,7 @@ impl Loop {
             unread: false,
             shared,
             commands,
+            taken: VecDeque::new(),
             lease,
             notify,
             bell,
@@ -289,7 +293,7 @@ impl Loop {
             let why = (errno, stopped);
             self.links.interrupted(token, why, &mut self.port, &mut self.engine, now)?;
         }
-        if told || self.netlink.as_ref().is_some_and(Netlink::answered) {
+        if told || self.netlink.as_mut().is_some_and(Netlink::answered) {
             self.follow(now);
         }
         if self.links.incomplete() && self.next_look.is_none() {
@@ -317,7 +321,8 @@ impl Loop {
     }
 
     fn take_commands(&mut self) {
-        while let Ok(command) = self.commands.try_recv() {
+        self.commands.take(&mut self.taken);
+        while let Some(command) = self.taken.pop_front() {
             match command {
                 Command::Heartbeat(command) => self.engine.command(clock::boottime(), command),
                 Command::Send { to, class, bytes } => self.engine.send(to, class, bytes),
@@ -425,7 +430,12 @@ impl Loop {
     }
 
     fn offer(&mut self) {
-        while let Some(event) = self.outbox.pop_front() {
+        // The last free place may be the one that the core was reading when this thread interrupted it. The channel
+        // would spin until it is read: see `inbox`.
+        let places = self.notify.capacity().unwrap_or(usize::MAX);
+        while self.notify.len() + 1 < places
+            && let Some(event) = self.outbox.pop_front()
+        {
             match self.notify.try_send(event) {
                 Ok(()) => self.owes_bell = true,
                 Err(TrySendError::Full(event)) => {

@@ -28,6 +28,7 @@ mod filter;
 #[cfg(feature = "fuzz")]
 pub mod fuzz;
 mod handshake;
+mod inbox;
 mod interfaces;
 pub mod join;
 mod key;

@@ -9,17 +9,20 @@
 //! on a socket of its own. The thread of the heartbeats never waits for the lock; it goes on with the
 //! picture that it has.
 
+use std::collections::VecDeque;
 use std::io;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
-use std::thread;
+use std::sync::Arc;
+use std::thread::{self, JoinHandle};
 
-use crossbeam_channel::{Receiver, Sender, TryRecvError, unbounded};
+use crossbeam_channel::{Sender, unbounded};
 use nix::errno::Errno;
 use nix::sys::socket::{
     AddressFamily, MsgFlags, NetlinkAddr, SockFlag, SockProtocol, SockType, bind, recvfrom, sendto,
     socket,
 };
 
+use crate::inbox::Inbox;
 use crate::interfaces::{Interfaces, Look, RTM_GETADDR, RTM_GETLINK, dump_request};
 
 /// RTMGRP_LINK, RTMGRP_IPV4_IFADDR, RTMGRP_IPV6_IFADDR of linux/rtnetlink.h.
@@ -94,7 +97,9 @@ pub(crate) struct Netlink {
     buffer: Vec<u8>,
     /// Has the thread ask for everything; it ends with this.
     ask: Sender<()>,
-    answers: Receiver<io::Result<Interfaces>>,
+    thread: JoinHandle<()>,
+    answers: Arc<Inbox<io::Result<Interfaces>>>,
+    taken: VecDeque<io::Result<Interfaces>>,
 }
 
 impl Netlink {
@@ -107,14 +112,16 @@ impl Netlink {
         let socket = open(SockFlag::SOCK_NONBLOCK)?;
         bind(socket.as_raw_fd(), &NetlinkAddr::new(0, GROUPS))?;
         let (ask, asked) = unbounded();
-        let (told, answers) = unbounded();
-        thread::Builder::new().name("wolfpack-links".into()).spawn(move || {
-            while asked.recv().is_ok() && told.send(everything()).is_ok() {
+        let answers = Arc::new(Inbox::new());
+        let told = Arc::clone(&answers);
+        let thread = thread::Builder::new().name("wolfpack-links".into()).spawn(move || {
+            while asked.recv().is_ok() {
+                told.put(everything());
                 wake();
             }
         })?;
-        let new =
-            Self { socket, picture: Picture::new(), buffer: vec![0; BUFFER_BYTES], ask, answers };
+        let (buffer, taken) = (vec![0; BUFFER_BYTES], VecDeque::new());
+        let new = Self { socket, picture: Picture::new(), buffer, ask, thread, answers, taken };
         new.ask();
         Ok(new)
     }
@@ -125,8 +132,9 @@ impl Netlink {
     }
 
     /// Whether there is an answer to be read.
-    pub(crate) fn answered(&self) -> bool {
-        !self.answers.is_empty()
+    pub(crate) fn answered(&mut self) -> bool {
+        self.answers.take(&mut self.taken);
+        !self.taken.is_empty()
     }
 
     /// Reads what the kernel has told, up to a limit. Whether everything was read; the rest is to be
@@ -135,16 +143,14 @@ impl Netlink {
     /// # Errors
     /// The socket failed, or the kernel refuses to tell.
     pub(crate) fn read(&mut self) -> io::Result<bool> {
-        match self.answers.try_recv() {
-            Ok(all) => {
-                if self.picture.answered(all?) {
-                    self.ask();
-                }
-            }
-            Err(TryRecvError::Empty) => {}
-            Err(TryRecvError::Disconnected) => {
-                return Err(io::Error::other("its thread has ended"));
-            }
+        if self.thread.is_finished() {
+            return Err(io::Error::other("its thread has ended"));
+        }
+        self.answers.take(&mut self.taken);
+        if let Some(all) = self.taken.pop_front()
+            && self.picture.answered(all?)
+        {
+            self.ask();
         }
         for _ in 0..READS_MAX {
             match recvfrom::<NetlinkAddr>(self.socket.as_raw_fd(), &mut self.buffer) {

@@ -323,7 +323,7 @@ fn the_guards_word_makes_a_peer_unreachable_at_once(event_loop: EventLoop) {
 fn a_second_driver_on_the_same_port_is_refused_in_words(event_loop: EventLoop) {
     let loopback = Loopback::new(event_loop);
     let _one = Node::start(loopback.config(life(1, 1), 2));
-    let (notify, _events) = bounded(1);
+    let (notify, _events) = bounded(2);
     let error = start(loopback.config(life(1, 2), 2), Box::new(|_| {}), notify).unwrap_err();
     assert!(matches!(error, DriverError::PortInUse { .. }), "{error}");
     assert!(error.to_string().contains("another wolfpackd"), "{error}");

@@ -1,0 +1,52 @@
+//! What ordinary threads give to the driver's real-time one.
+//!
+//! A lock-free channel will not do. Its reader spins on a place that a writer has claimed and not yet filled; if the
+//! reader has just taken the processor from that writer, it spins until the kernel throttles it, for a second, and
+//! neither heartbeats nor the guard run meanwhile. Here the reader never waits: it comes again, because each writer
+//! wakes it afterwards.
+
+use std::collections::VecDeque;
+use std::sync::{Mutex, PoisonError, TryLockError};
+
+#[derive(Debug)]
+pub(crate) struct Inbox<T>(Mutex<VecDeque<T>>);
+
+impl<T> Inbox<T> {
+    pub(crate) const fn new() -> Self {
+        Self(Mutex::new(VecDeque::new()))
+    }
+
+    /// The reader must be woken afterwards.
+    pub(crate) fn put(&self, item: T) {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).push_back(item);
+    }
+
+    /// Moves all that waits to the end of `taken`; nothing, while a writer is at work.
+    pub(crate) fn take(&self, taken: &mut VecDeque<T>) {
+        match self.0.try_lock() {
+            Ok(mut waiting) => taken.append(&mut waiting),
+            Err(TryLockError::Poisoned(waiting)) => taken.append(&mut waiting.into_inner()),
+            Err(TryLockError::WouldBlock) => {}
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_reader_does_not_wait_for_a_writer_and_loses_nothing() {
+        let (inbox, mut taken) = (Inbox::new(), VecDeque::new());
+        inbox.put(1);
+        let mut interrupted = inbox.0.lock().unwrap();
+        inbox.take(&mut taken);
+        assert!(taken.is_empty());
+        interrupted.push_back(2);
+        drop(interrupted);
+        inbox.take(&mut taken);
+        inbox.put(3);
+        inbox.take(&mut taken);
+        assert_eq!(taken, [1, 2, 3]);
+    }
+}
