@@ -181,4 +181,8 @@ pub const SEEDS: &[(u64, &str)] = &[
         2_251_821_813_687_214,
         "P5: the check took an eviction for known while old heartbeats still named that node as leader",
     ),
+    (
+        2_251_822_813_721_862,
+        "P10.21: a node waited to be let in by an evicted one, which outbid it at the witness meanwhile",
+    ),
 ];

@@ -26,10 +26,10 @@ impl Core {
             Reason::NotInstalled => {
                 // P9: try to be let in first.
                 due = due.max(self.clock.started + times.detect() + Duration::from_secs(1));
-                let hosts = m
-                    .peers
-                    .values()
-                    .any(|p| p.reach == Reach::Up && p.standing.installed > Ballot::ZERO);
+                // Not by whom it does not believe: that one would outbid it at the witness during every such wait.
+                let hosts = m.peers.iter().any(|(&n, p)| {
+                    p.reach == Reach::Up && p.standing.installed > Ballot::ZERO && !self.is_out(n)
+                });
                 if hosts {
                     due += times.lease * 2;
                     due = due.max(m.patience.refused_until());
