@@ -30,6 +30,9 @@ pub struct Options {
     /// The cluster's times.
     #[arg(long, value_enum, default_value = "standard")]
     profile: ProfileName,
+    /// Take the programs from this directory, instead of building them.
+    #[arg(long, value_name = "DIRECTORY")]
+    binaries: Option<PathBuf>,
     /// Print the figures for machines.
     #[arg(long)]
     json: bool,
@@ -88,11 +91,9 @@ pub(crate) fn run(options: &Options) -> Result<()> {
     steps.announce("set-up");
     setup::run()?;
     wolfpack_lab::netns::requirements()?;
-    let build = ["build", "--quiet", "--release", "-p", "wolfpack-service", "-p"];
-    let rest = ["wolfpack-resmon", "-p", "wolfpack-cli", "-p", "wolfpack-lab", "--bins"];
-    steps.run("release build", "cargo", &[&build[..], &rest[..]].concat())?;
+    let release = step::programs(&mut steps, options.binaries.as_deref(), &[])?;
     steps.announce(&format!("{} runs of {} kinds", options.n, Kind::ALL.len()));
-    let report = measure(options)?;
+    let report = measure(options, release)?;
     if options.json {
         println!("{}", serde_json::to_string_pretty(&report)?);
     } else {
@@ -101,9 +102,8 @@ pub(crate) fn run(options: &Options) -> Result<()> {
     Ok(())
 }
 
-fn measure(options: &Options) -> Result<Report> {
+fn measure(options: &Options, release: PathBuf) -> Result<Report> {
     let mut say = |line: &str| eprintln!("{line}");
-    let release = step::target_dir()?.parent().context("no target directory")?.join("release");
     let lab = LabOptions {
         profile: options.profile.into(),
         binaries: Some(release),

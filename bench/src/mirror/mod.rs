@@ -11,9 +11,9 @@ use std::time::Duration;
 use anyhow::Result;
 use clap::Args;
 use wolfpack_lab::{setup, step};
-use wolfpack_vmlab::Cluster;
 use wolfpack_vmlab::mirror::{self, Acknowledged};
 use wolfpack_vmlab::scenario::with_cluster;
+use wolfpack_vmlab::{Cluster, image};
 
 use crate::failover::machine;
 use crate::net::lab::spread;
@@ -29,7 +29,7 @@ pub struct Options {
     #[arg(long, default_value_t = 3)]
     n: u8,
     /// Pairs of runs for each figure of speed.
-    #[arg(long, default_value_t = 40, value_parser = clap::value_parser!(u16).range(4..))]
+    #[arg(long, default_value_t = 600, value_parser = clap::value_parser!(u16).range(20..))]
     pairs: u16,
     /// Take the programs from this directory, instead of building them.
     #[arg(long, value_name = "DIRECTORY")]
@@ -40,6 +40,8 @@ pub(crate) fn run(options: &Options) -> Result<()> {
     let mut steps = step::Steps::new(5);
     steps.announce("set-up");
     setup::run()?;
+    // A scenario may be skipped; a benchmark without figures has failed.
+    image::requirements()?;
     let more = ["wolfpack-mirror", "wolfpack-vmlab"];
     let mut machines = mirror::options(2);
     machines.lab.binaries = Some(step::programs(&mut steps, options.binaries.as_deref(), &more)?);

@@ -1,5 +1,5 @@
-//! Writes to a file on the mirror, and to one on a DRBD resource that `drbdadm` has set up beside it. They take turns,
-//! so that both meet the same moods of the host.
+//! Writes to a file on the mirror, and to one on a DRBD resource that `drbdadm` has set up beside it. They take short
+//! turns, so that both meet the same moods of the host.
 
 use anyhow::{Context, Result, ensure};
 use wolfpack_vmlab::cluster::PATIENCE;
@@ -9,6 +9,9 @@ use wolfpack_vmlab::{Cluster, Machine};
 use crate::net::lab::median;
 
 const BARE: &str = "/mnt";
+/// Writes in one turn: of 1 MiB, and of 4 KiB.
+const LARGE: u8 = 6;
+const SMALL: u8 = 16;
 
 /// `owner` has the mirror mounted; its writer is ended.
 pub(super) fn table(cluster: &Cluster, owner: &str, pairs: u16) -> Result<String> {
@@ -18,19 +21,20 @@ pub(super) fn table(cluster: &Cluster, owner: &str, pairs: u16) -> Result<String
     owner.sh("until drbdadm dstate r0 | grep -x UpToDate/UpToDate; do sleep 1; done")?;
     owner.sh(&format!("drbdadm primary r0 && mount /dev/drbd0 {BARE}"))?;
     let mut table = format!(
-        "| medians of {pairs} | Wolfpack | bare DRBD | time against bare DRBD: quartiles of the pairs |\n|---|---|---|---|\n"
+        "| medians of {pairs} | Wolfpack | bare DRBD | time against bare DRBD: median of the pairs (95 % confidence) |\n|---|---|---|---|\n"
     );
-    let (own, bare, more) = compare(owner, "bs=1M count=32 oflag=direct", pairs)?;
+    let (own, bare, more) = compare(owner, &format!("bs=1M count={LARGE} oflag=direct"), pairs)?;
     table += &format!(
         "| writes of 1 MiB | {:.1} MiB/s | {:.1} MiB/s | {more} |\n",
-        32.0 / own,
-        32.0 / bare
+        f64::from(LARGE) / own,
+        f64::from(LARGE) / bare
     );
-    let (own, bare, more) = compare(owner, "bs=4k count=250 oflag=direct,dsync", pairs)?;
+    let (own, bare, more) =
+        compare(owner, &format!("bs=4k count={SMALL} oflag=direct,dsync"), pairs)?;
     table += &format!(
         "| a durable write of 4 KiB | {:.2} ms | {:.2} ms | {more} |\n",
-        own * 4.0,
-        bare * 4.0
+        own * 1000.0 / f64::from(SMALL),
+        bare * 1000.0 / f64::from(SMALL)
     );
     Ok(table)
 }
@@ -56,8 +60,10 @@ fn compare(machine: &Machine, how: &str, pairs: u16) -> Result<(f64, f64, String
     let all = (0..pairs).map(turn).collect::<Result<Vec<_>>>()?;
     let mut more: Vec<f64> = all.iter().map(|(own, bare)| (own / bare - 1.0) * 100.0).collect();
     more.sort_by(f64::total_cmp);
-    let (low, high) = (more[more.len() / 4], more[more.len() - 1 - more.len() / 4]);
-    let more = format!("{low:+.1} / {:+.1} / {high:+.1} %", median(more));
+    // The number of pairs below the true median is binomial, whatever their scatter: n/2, give or take √n.
+    let outside = more.len() / 2 - more.len().isqrt() - 1;
+    let (low, high) = (more[outside], more[more.len() - 1 - outside]);
+    let more = format!("{:+.1} % ({low:+.1} to {high:+.1})", median(more));
     let (own, bare) = all.into_iter().unzip();
     Ok((median(own), median(bare), more))
 }
