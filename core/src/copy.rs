@@ -15,6 +15,7 @@
 
 use std::time::Duration;
 
+use wolfpack_types::heartbeat::Reach;
 use wolfpack_types::peer::{CopyMessage, PeerMessage};
 use wolfpack_types::store::{CopyStep, Persist};
 use wolfpack_types::update::LogEntry;
@@ -153,17 +154,26 @@ impl Core {
         if self.copies.sending.as_ref().is_some_and(|s| gone(s, self)) {
             self.copies.sending = None;
         }
-        if self.copies.sending.is_some() || !self.can_lead() {
+        if self.copies.sending.is_some() || !(self.can_lead() || self.copies_for_votes()) {
             return;
         }
         let far = self.membership.peers.iter().find(|(n, p)| {
-            p.reach == wolfpack_types::heartbeat::Reach::Up
-                && !self.is_evicted(**n)
-                && self.is_far(**n, p.standing.commit_seq)
+            p.reach == Reach::Up && !self.is_evicted(**n) && self.is_far(**n, p.standing.commit_seq)
         });
         if let Some(node) = far.map(|(&n, _)| n) {
             self.send_copy(now, node);
         }
+    }
+
+    /// The leader is lost, and those who are near have too few votes: the first member that is left brings others near.
+    fn copies_for_votes(&self) -> bool {
+        let (m, me) = (&self.membership, self.config.me);
+        let heard = |who: &NodeInc| {
+            let peer = m.peers.get(&who.node);
+            *who == me || peer.is_some_and(|p| p.inc == who.inc && p.reach == Reach::Up)
+        };
+        m.patience.has_had_too_few()
+            && m.installed.as_ref().is_some_and(|view| view.lives().find(heard) == Some(me))
     }
 
     /// Begins to copy the database to a node; nothing if a copy is under way.

@@ -185,4 +185,8 @@ pub const SEEDS: &[(u64, &str)] = &[
         2_251_822_813_721_862,
         "P10.21: a node waited to be let in by an evicted one, which outbid it at the witness meanwhile",
     ),
+    (
+        2_251_823_813_699_328,
+        "P10.21: the leader was lost, and nobody sent a copy to the node whose vote was needed",
+    ),
 ];

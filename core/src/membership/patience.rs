@@ -94,6 +94,10 @@ impl Patience {
         self.fruitless.failed(now, pause, DOUBLINGS_MAX);
     }
 
+    pub(crate) const fn has_had_too_few(&self) -> bool {
+        self.fruitless.failures > 0
+    }
+
     /// A living view refused this node's ballot: while one lives, no further ones for a while.
     pub(super) fn refused(&mut self, now: Instant) {
         self.refused.failed(now, T_STABLE, 2);
