@@ -78,7 +78,8 @@ impl Core {
         if let Some(early) = m.early_ballot.filter(|b| b.force == lineage && b.counter > seen) {
             return early;
         }
-        let ballot = Ballot::new(lineage, seen.max(m.queued.max_ballot.counter) + 1, me);
+        let counter = seen.max(m.queued.max_ballot.counter) + m.patience.lead();
+        let ballot = Ballot::new(lineage, counter, me);
         m.early_ballot = Some(ballot);
         m.queued.max_ballot = ballot;
         let step = Persist::Record(m.queued.clone());

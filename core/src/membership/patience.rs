@@ -17,6 +17,8 @@ use crate::membership::{Peer, T_STABLE};
 const DOUBLINGS_MAX: u32 = 3;
 /// Where it lets a node in: the members' updates wait for it.
 const JOIN_DOUBLINGS_MAX: u32 = 2;
+/// A ballot leaves out 2 to the power of this counters at most.
+const LEAD_BITS_MAX: u32 = 10;
 /// A slow disk (20 MB/s) reads or writes a MiB four times.
 const TRANSFER_PER_MIB: Duration = Duration::from_millis(200);
 
@@ -54,6 +56,9 @@ pub(crate) struct Patience {
     lost_joins: u32,
     /// How patient the attempt is that was promised last.
     promised: u32,
+    /// The last own attempts that met a higher ballot, in a row; and what that was when the last one began.
+    outbid: u32,
+    outbid_before: u32,
     witness: WitnessPart,
 }
 
@@ -160,6 +165,7 @@ impl Patience {
         self.somebody_came();
         self.back_off = now;
         self.refused = Again::default();
+        (self.outbid, self.outbid_before) = (0, 0);
         self.silent.clear();
         for (_, again) in self.suspended.iter_mut().filter(|(who, _)| view.has(**who)) {
             again.failures = 0;
@@ -188,8 +194,21 @@ impl Patience {
 
     /// An attempt begins. The witness is asked once for each time that votes were missing: others may have
     /// come since.
-    pub(super) const fn begins(&mut self) {
+    pub(super) fn begins(&mut self) {
         self.witness.needed = false;
+        self.outbid_before = std::mem::take(&mut self.outbid);
+    }
+
+    /// The attempt under way has met a higher ballot.
+    pub(super) const fn was_outbid(&mut self) {
+        self.outbid = self.outbid_before.saturating_add(1);
+    }
+
+    /// By how much the next ballot is above the highest counter seen. That one is old when this node's turn comes:
+    /// a rival that tries more often, and never gets a view, would outbid it for ever. So the lead grows from the
+    /// second defeat in a row. The rival is not beaten twice in a row, and gets none.
+    pub(super) fn lead(&self) -> u64 {
+        1 << self.outbid.saturating_sub(1).saturating_mul(2).min(LEAD_BITS_MAX)
     }
 
     pub(super) const fn needs_witness(&self) -> bool {
@@ -235,6 +254,7 @@ impl Core {
             }
             self.yield_budget() * 3
         } else {
+            self.membership.patience.was_outbid();
             self.rank_back_off()
         };
         self.give_up(now, wait, &format!("node {} did not promise", from.node));
@@ -314,6 +334,33 @@ mod tests {
             })
             .collect();
         assert_eq!(pauses, [1, 2, 4, 4, 4]);
+    }
+
+    #[test]
+    fn who_tries_seldom_comes_to_outbid_a_rival_that_tries_often() {
+        /// An attempt at a voter; whether it was promised.
+        fn bid((patience, seen): &mut (Patience, u64), promised: &mut u64) -> bool {
+            let counter = *seen + patience.lead();
+            patience.begins();
+            let won = counter > *promised;
+            if !won {
+                patience.was_outbid();
+            }
+            *promised = counter.max(*promised);
+            *seen = *promised;
+            won
+        }
+        for (often, tries) in [(2, 3), (10, 4), (500, 7)] {
+            let (mut slow, mut rival, mut promised) = Default::default();
+            let won = (1..100).find(|_| {
+                for _ in 0..often {
+                    bid(&mut rival, &mut promised);
+                }
+                bid(&mut slow, &mut promised)
+            });
+            assert_eq!(won, Some(tries), "against {often} attempts for each of its own");
+            assert_eq!(slow.0.lead(), 1, "a lead that stayed would shut the rival out");
+        }
     }
 
     #[test]

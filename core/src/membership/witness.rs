@@ -379,6 +379,9 @@ impl Core {
         };
         match job {
             Job::Attempt => {
+                if matches!(why, RegisterFailure::Outbid { .. }) {
+                    self.membership.patience.was_outbid();
+                }
                 let again = self.membership.patience.has_witness_failed();
                 self.witness_fails();
                 let trouble = matches!(why, RegisterFailure::Io(_) | RegisterFailure::Corrupt(_));
