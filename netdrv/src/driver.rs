@@ -128,7 +128,7 @@ impl DriverPulse {
 /// it is there. Of a bounded `notify` one place stays free, so it needs two at least.
 ///
 /// # Errors
-/// A port in use, no io_uring, a contradictory configuration, or no thread to be had.
+/// A port in use, no io_uring, a contradictory configuration, too short a queue, or no thread to be had.
 pub fn start(
     config: DriverConfig,
     lease: Box<dyn FnMut(Instant) + Send>,
@@ -149,6 +149,9 @@ pub fn start_with_bell(
     bell: Box<dyn Fn() + Send>,
 ) -> Result<Driver, DriverError> {
     check(&config)?;
+    if notify.capacity().is_some_and(|places| places < 2) {
+        return Err(DriverError::Config("the driver's queue of events needs two places".into()));
+    }
     let flags = EfdFlags::EFD_NONBLOCK | EfdFlags::EFD_CLOEXEC;
     let wake = EventFd::from_flags(flags)
         .map_err(|e| DriverError::System { what: "cannot make an eventfd", source: e.into() })?;

@@ -395,6 +395,7 @@ fn a_slow_core_loses_no_message(event_loop: EventLoop) {
     let mut next = 0;
     let end = StdInstant::now() + PATIENCE;
     while next < 500 {
+        assert!(!events.is_full(), "the last place stays free");
         let event = events.recv_deadline(end).expect("all messages arrive");
         two.core_alive();
         if let DriverEvent::Message { bytes, .. } = event {
@@ -404,6 +405,16 @@ fn a_slow_core_loses_no_message(event_loop: EventLoop) {
         if next % 100 == 50 {
             std::thread::sleep(Duration::from_millis(30));
         }
+    }
+}
+
+#[test]
+fn a_queue_of_events_without_a_place_to_spare_is_refused() {
+    for places in [0, 1] {
+        let config = Loopback::new(EventLoop::Epoll).config(life(1, 1), 2);
+        let (notify, _events) = bounded(places);
+        let error = start(config, Box::new(|_| {}), notify).unwrap_err();
+        assert!(error.to_string().contains("needs two places"), "{error}");
     }
 }
 

@@ -8,11 +8,11 @@ mod warnings;
 
 use std::io::{self, Write};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::sync::{Arc, OnceLock};
 use std::thread;
 use std::time::Duration;
 
+use crossbeam_channel::{Receiver, Sender, bounded};
 use nix::sys::signal::{SigSet, SigmaskHow};
 use tracing::{Level, Metadata};
 use tracing_subscriber::filter::dynamic_filter_fn;
@@ -25,6 +25,9 @@ pub(crate) use self::warnings::share_warnings;
 
 /// Lines that may wait.
 const QUEUE: usize = 1024;
+/// Places that stay free: at the last one the guard, which runs in real time, could spin on a reader that it has
+/// interrupted.
+const SPARE: usize = 64;
 
 /// How long the end of the process may wait for its last words.
 const LAST_WORDS: Duration = Duration::from_millis(200);
@@ -32,13 +35,13 @@ const LAST_WORDS: Duration = Duration::from_millis(200);
 enum Line {
     Text(Vec<u8>),
     /// All before it has been written when this is answered.
-    Flush(SyncSender<()>),
+    Flush(Sender<()>),
 }
 
 /// The way to the writing thread.
 #[derive(Clone)]
 struct Lines {
-    queue: SyncSender<Line>,
+    queue: Sender<Line>,
     dropped: Arc<AtomicU64>,
 }
 
@@ -53,7 +56,7 @@ static DEBUG: AtomicBool = AtomicBool::new(false);
 
 /// Sends all log events of the process to standard error from now on.
 pub fn start() {
-    let (queue, inbox) = sync_channel(QUEUE);
+    let (queue, inbox) = bounded(QUEUE + SPARE);
     let lines = Lines { queue, dropped: Arc::default() };
     let dropped = Arc::clone(&lines.dropped);
     // Signals are for the main thread, which the guard has take them as data: this thread is born
@@ -97,7 +100,7 @@ pub(crate) fn follow_level(config: &Config) {
 /// Waits a little until what was logged is written: before the process ends.
 pub fn flush() {
     if let Some(lines) = LINES.get() {
-        let (done, wait) = sync_channel(1);
+        let (done, wait) = bounded(1);
         if lines.queue.try_send(Line::Flush(done)).is_ok() {
             // Whether it was or not: the process ends.
             let _ = wait.recv_timeout(LAST_WORDS);
@@ -147,7 +150,8 @@ impl Write for OneLine {
 impl Drop for OneLine {
     fn drop(&mut self) {
         let text = std::mem::take(&mut self.text);
-        if !text.is_empty() && self.lines.queue.try_send(Line::Text(text)).is_err() {
+        let queue = &self.lines.queue;
+        if !text.is_empty() && (queue.len() >= QUEUE || queue.try_send(Line::Text(text)).is_err()) {
             self.lines.dropped.fetch_add(1, Ordering::Relaxed);
         }
     }

@@ -11,6 +11,9 @@ use crossbeam_channel::{Sender, bounded};
 
 /// Lines that may wait.
 const QUEUE: usize = 4096;
+/// Places that stay free, for threads that write at once. The last one may be the place that the reader was emptying
+/// when a real-time thread interrupted it: that thread would spin there.
+const SPARE: usize = 64;
 
 /// What goes to the thread.
 enum Item {
@@ -36,7 +39,7 @@ impl Sink {
         mut target: Box<dyn Write + Send>,
         note: Note,
     ) -> std::io::Result<Self> {
-        let (lines, queue) = bounded(QUEUE);
+        let (lines, queue) = bounded(QUEUE + SPARE);
         let dropped = Arc::new(AtomicU64::new(0));
         let missing = Arc::clone(&dropped);
         thread::Builder::new().name(name.into()).stack_size(128 * 1024).spawn(move || {
@@ -62,7 +65,7 @@ impl Sink {
 
     /// Queues a line, with its end. Never waits.
     pub(crate) fn write(&self, line: Vec<u8>) {
-        if self.lines.try_send(Item::Line(line)).is_err() {
+        if self.lines.len() >= QUEUE || self.lines.try_send(Item::Line(line)).is_err() {
             self.dropped.fetch_add(1, Ordering::Relaxed);
         }
     }
@@ -107,6 +110,7 @@ mod tests {
             sink.write(b"x\n".to_vec());
         }
         assert!(sink.dropped.load(Ordering::Relaxed) >= 99);
+        assert!(!sink.lines.is_full());
         drop(held);
         sink.flush(Duration::from_secs(60));
         let text = String::from_utf8(gate.0.lock().unwrap().clone()).unwrap();

@@ -65,7 +65,8 @@ pub const SOCKET: &str = "guard.sock";
 /// Where one that only ends what is left would listen.
 const ENDING_SOCKET: &str = "ending.sock";
 
-/// Above ordinary work, below the kernel's own threads and the service's driver thread.
+/// Above ordinary work, below the kernel's own threads. Below the service's driver thread too: the guard's work grows
+/// with the resources, and must hold up no heartbeat. So that thread must never spin.
 const PRIORITY: i32 = 40;
 
 /// The loop goes round at least so often.
