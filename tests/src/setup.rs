@@ -14,6 +14,7 @@ use crate::step;
 const PACKAGES: &[(&str, &str)] = &[
     ("iproute2", "network namespaces of the labs (ip)"),
     ("nftables", "the kernel's lease on addresses, and faults of networks (nft)"),
+    ("procps", "what looks at processes (ps)"),
     ("tgt", "the labs' disk array (tgtd)"),
     ("libiscsi-dev", "userspace iSCSI, to build with"),
     ("libpam0g-dev", "passwords of users, to build with"),

@@ -11,6 +11,7 @@ mod console;
 mod demo;
 mod dependencies;
 mod fuzz;
+mod machines;
 mod package;
 mod pages;
 mod signals;

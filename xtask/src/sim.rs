@@ -9,7 +9,7 @@ use wolfpack_lab::step::{self, Steps, commit_number, target_dir};
 use crate::beside::Beside;
 
 const GATE_SEEDS: u64 = 3_000;
-/// It is over before the last virtual machine ends.
+/// It is over about when the tests are.
 const GATE_MINUTES: &str = "17";
 
 /// What of the simulator is run.
