@@ -145,7 +145,7 @@ impl Core {
         if self.log.reaches(committed) { missing > NEAR && large } else { large }
     }
 
-    /// Each tick, at the leader or the member that stands in for a lost one: who waits at the door and is far is brought near.
+    /// Each tick, at the leader or who stands in for it: who waits at the door and is far is brought near.
     pub(crate) fn copy_tick(&mut self, now: Instant) {
         let gone = |s: &Sending, core: &Self| {
             let inc = core.membership.peers.get(&s.to.node).map(|p| p.inc);

@@ -10,7 +10,7 @@ use wolfpack_types::{Ballot, Force, Instant, Members, NodeId, NodeInc, Rule, Seq
 use crate::Core;
 use crate::membership::attempt::Step;
 
-/// Counters grow by a thousand at most; nobody gets here honestly, and above it the next one could
+/// Counters grow by 1,024 at most; nobody gets here honestly, and above it the next one could
 /// overflow.
 const COUNTER_MAX: u64 = 1 << 62;
 /// Forces of one lineage: each is an administrator's decision.

@@ -12,8 +12,8 @@ pub(crate) const ALL: &str = "package(wolfpack-vmlab) and kind(test)";
 
 /// They get so much at most,
 const SHARE: Duration = Duration::from_mins(10);
-/// and end when the run, with its build, is so old: the other tests take up to 11 of its 30 minutes.
-const OVER_AT: Duration = Duration::from_mins(18);
+/// and end when the run, with its build, is so old: the other tests take about 11 of its 30 minutes.
+const OVER_AT: Duration = Duration::from_mins(17);
 
 /// What a scenario may take on a host of the usual speed.
 const USUAL: Duration = Duration::from_secs(95);
