@@ -159,8 +159,8 @@ impl Sessions {
     pub(crate) fn set_keys(&mut self, key: &ClusterKey) {
         self.take_keys(key);
         for peer in self.peers.values_mut() {
+            // One that was agreed stays: the peer may speak under it already.
             peer.offer = None;
-            peer.next = None;
             peer.renew = true;
         }
     }
@@ -189,7 +189,8 @@ impl Sessions {
     /// have been used since, and be known to whoever recorded it. The lives go on under new keys.
     pub(crate) fn resumed(&mut self) {
         for peer in self.peers.values_mut() {
-            (peer.next, peer.rival, peer.former, peer.offer) = (None, None, None, None);
+            (peer.next, peer.passed, peer.rival) = (None, None, None);
+            (peer.former, peer.offer) = (None, None);
             peer.renew = true;
             if let Some(current) = &mut peer.current {
                 current.over = true;
@@ -424,7 +425,7 @@ impl Sessions {
         }
         if same_life {
             let mine = session.mine;
-            (peer.next, peer.renew) = (Some(session), false);
+            (peer.passed, peer.renew) = (peer.next.replace(session), false);
             if hello.agreed {
                 peer.confirm(&mine, &hello.offer);
             }
@@ -510,8 +511,10 @@ impl Sessions {
         let current = peer.current.as_mut().ok_or(DropReason::NoSession)?;
         if current.used.is_some_and(|used| now >= used + GRACE) {
             peer.former = None;
+            peer.passed.take_if(|_| peer.next.is_none());
         }
-        let others = [&mut peer.next, &mut peer.rival, &mut peer.former].into_iter().flatten();
+        let others = [&mut peer.next, &mut peer.rival, &mut peer.former, &mut peer.passed];
+        let others = others.into_iter().flatten();
         let session = std::iter::once(current).chain(others).find(|s| s.tag == header.session);
         let session = session.filter(|session| session.holds(now));
         let session = session.ok_or(DropReason::OtherSession(from))?;
@@ -528,7 +531,7 @@ impl Sessions {
         let rival = peer.rival.take_if(|rival| first && rival.is(&mine, &theirs));
         let begins = rival.is_some();
         if begins {
-            (peer.current, peer.next, peer.former) = (rival, None, None);
+            (peer.current, peer.next, peer.passed, peer.former) = (rival, None, None, None);
         } else if first {
             // Who speaks first is the one; a later life may still come.
             peer.rival.take_if(|rival| rival.life.inc <= life.inc);

@@ -96,6 +96,8 @@ pub(super) struct Peer {
     pub(super) current: Option<Session>,
     /// Agreed, but the peer may not have it yet: one that replaces `current`, with the same life.
     pub(super) next: Option<Session>,
+    /// What `next` was before another took its place. The peer was told of it, and may just have taken it up.
+    pub(super) passed: Option<Session>,
     /// Agreed with another life than that of `current`, which has not shown yet that it has the keys.
     pub(super) rival: Option<Session>,
     /// Replaced: takes what is late, and says nothing.
@@ -127,6 +129,7 @@ impl Peer {
             offer: None,
             current: None,
             next: None,
+            passed: None,
             rival: None,
             former: None,
             answers: answers.collect(),
@@ -160,7 +163,7 @@ impl Peer {
     /// Nothing that was agreed or offered holds any more.
     pub(super) fn forget(&mut self) {
         (self.current, self.next, self.rival) = (None, None, None);
-        (self.former, self.offer) = (None, None);
+        (self.former, self.passed, self.offer) = (None, None, None);
     }
 
     pub(super) fn has_generation(&self, generation: Generation) -> bool {
@@ -180,6 +183,10 @@ impl Peer {
     pub(super) fn confirm(&mut self, mine: &PublicKey, theirs: &PublicKey) {
         if self.next.as_ref().is_some_and(|next| next.is(mine, theirs)) {
             self.former = std::mem::replace(&mut self.current, self.next.take());
+        } else if self.next.is_some()
+            && let Some(passed) = self.passed.take_if(|passed| passed.is(mine, theirs))
+        {
+            self.former = self.current.replace(passed);
         }
         for session in [&mut self.current, &mut self.rival].into_iter().flatten() {
             session.confirmed |= session.is(mine, theirs);

@@ -485,6 +485,91 @@ fn a_change_of_the_cluster_key_goes_unnoticed_by_traffic() {
     assert_eq!(greet(&mut two, &hello(&mut old, 2)), Err(DropReason::WrongKey(node(1))));
 }
 
+/// Two sides that change the cluster key, and what is on its way to each, in order.
+struct Changing {
+    sides: [Sessions; 2],
+    steps: [usize; 2],
+    lines: [VecDeque<Vec<u8>>; 2],
+    now: Instant,
+    seed: u16,
+}
+
+impl Changing {
+    /// The next step, unless the other side has not taken the last one.
+    fn step(&mut self, side: usize) {
+        let keys = [([1; 32], Some([9; 32])), ([9; 32], Some([1; 32])), ([9; 32], None)];
+        let step = self.steps[side];
+        if let Some(&(used, also)) = keys.get(step).filter(|_| step <= self.steps[1 - side]) {
+            self.sides[side].set_keys(&ClusterKey::from_bytes([1; 32]).changed(used, also));
+            self.steps[side] += 1;
+        }
+    }
+
+    fn speak(&mut self, side: usize, with_data: bool) {
+        let to = self.sides[1 - side].me.node;
+        if self.sides[side].greets(self.now, to) {
+            self.lines[1 - side].push_back(hello(&mut self.sides[side], to.get()));
+        }
+        if with_data {
+            self.lines[1 - side].push_back(data(&mut self.sides[side], to.get(), NET));
+        }
+    }
+
+    fn hear(&mut self, side: usize) {
+        let Some(bytes) = self.lines[side].pop_front() else { return };
+        let datagram = Datagram::parse(&bytes).unwrap();
+        let (me, from) = (&mut self.sides[side], datagram.header.from);
+        if datagram.header.kind != Kind::Hello {
+            open_at(self.now, me, NET, &bytes)
+                .unwrap_or_else(|why| panic!("seed {}: {why:?}", self.seed));
+        } else if let Ok(Greeted { answer: Some(answer), .. }) = me.greet(self.now, NET, &datagram)
+        {
+            let mut bytes = Vec::new();
+            if me.seal_answer(&mut bytes, NET, from, answer) {
+                self.lines[1 - side].push_back(bytes);
+            }
+        }
+    }
+
+    /// Both send a heartbeat, all arrives, and time passes.
+    fn pass(&mut self) {
+        self.speak(0, true);
+        self.speak(1, true);
+        while let Some(side) = self.lines.iter().position(|line| !line.is_empty()) {
+            self.hear(side);
+        }
+        self.now += AGREE_PAUSE / 4;
+    }
+}
+
+/// `wolfpack key rotate` takes its steps within milliseconds, in the middle of the hellos of the last one.
+#[test]
+fn quick_steps_of_the_cluster_key_lose_no_heartbeat() {
+    for seed in 0..800_u16 {
+        let (sides, now) = (joined().into(), NOW + AGREE_PAUSE);
+        let mut pair = Changing { sides, steps: [0; 2], lines: Default::default(), now, seed };
+        let mut dice = Entropy::new(Key::new(std::array::from_fn(|i| seed.to_le_bytes()[i % 2])));
+        for throw in [dice.draw(), dice.draw(), dice.draw()].iter().flat_map(|throws| **throws) {
+            let side = usize::from(throw & 1);
+            match throw >> 4 {
+                0 | 1 => pair.step(side),
+                2..6 => pair.speak(side, throw & 2 == 0),
+                6 => pair.pass(),
+                _ => pair.hear(side),
+            }
+        }
+        for side in [0, 1].repeat(16) {
+            pair.step(side);
+            pair.pass();
+        }
+        for side in &pair.sides {
+            let peer = side.peers.values().next().unwrap();
+            assert!(peer.greets_from() > Some(pair.now), "seed {seed}: the hellos end");
+            assert_eq!(peer.current.as_ref().unwrap().generation, side.psks[0].0, "seed {seed}");
+        }
+    }
+}
+
 #[test]
 fn an_evicted_node_is_refused_and_its_lives_never_return() {
     let (mut one, mut two) = joined();
