@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitStatus};
 use std::sync::atomic::{AtomicI32, Ordering};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
 
@@ -39,6 +39,15 @@ pub fn commit_number() -> Result<u64> {
     let text = output("git", &["rev-parse", "--short=12", "HEAD"])?;
     let hex = text.trim().get(..12);
     hex.and_then(|hex| u64::from_str_radix(hex, 16).ok()).context("git names no commit")
+}
+
+/// How long this process has run. It was cargo before, or the script of CI: their build counts.
+///
+/// # Errors
+/// `ps` is missing.
+pub fn age() -> Result<Duration> {
+    let seconds = output("ps", &["-o", "etimes=", "-p", &std::process::id().to_string()])?;
+    Ok(Duration::from_secs(seconds.trim().parse().context("the age of this process, by ps")?))
 }
 
 /// What a program prints, run in the repository's root.

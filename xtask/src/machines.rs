@@ -4,8 +4,8 @@
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, ensure};
-use wolfpack_lab::step::{commit_number, output};
+use anyhow::{Result, ensure};
+use wolfpack_lab::step::{age, commit_number, output};
 
 /// The scenarios, in nextest's language.
 pub(crate) const ALL: &str = "package(wolfpack-vmlab) and kind(test)";
@@ -87,12 +87,6 @@ pub(crate) fn play(times_usual: u32, run: impl Fn(&str) -> Result<()>) -> Result
     );
     ensure!(failed.is_empty(), "failed on virtual machines, see above: {}", failed.join(", "));
     Ok(())
-}
-
-/// How long this process has run. It was cargo before, or the script of CI: their build counts.
-fn age() -> Result<Duration> {
-    let seconds = output("ps", &["-o", "etimes=", "-p", &std::process::id().to_string()])?;
-    Ok(Duration::from_secs(seconds.trim().parse().context("the age of this process, by ps")?))
 }
 
 #[cfg(test)]

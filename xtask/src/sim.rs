@@ -9,8 +9,10 @@ use wolfpack_lab::step::{self, Steps, commit_number, target_dir};
 use crate::beside::Beside;
 
 const GATE_SEEDS: u64 = 3_000;
-/// It is over about when the tests are.
-const GATE_MINUTES: &str = "17";
+/// They end when the run, with its build, is so many minutes old: about when the tests do.
+const GATE_OVER_AT: u64 = 28;
+/// However slow the build was.
+const GATE_MINUTES_MIN: u64 = 10;
 
 /// What of the simulator is run.
 #[derive(Args, Debug)]
@@ -37,7 +39,8 @@ pub(crate) fn gate(steps: &mut Steps) -> Result<Beside> {
     let simulator = target_dir()?.join("wolfpack-sim");
     step::run(&simulator.to_string_lossy(), &["--mirror", "--seeds", &seeds])?;
     let failure = "the simulator failed: look for 'VIOLATION' above";
-    Beside::start(simulator, &["--seeds", &seeds, "--minutes", GATE_MINUTES], failure)
+    let minutes = GATE_OVER_AT.saturating_sub(step::age()?.as_secs() / 60).max(GATE_MINUTES_MIN);
+    Beside::start(simulator, &["--seeds", &seeds, "--minutes", &minutes.to_string()], failure)
 }
 
 /// Builds the simulator and runs the seeds, also of mirrored disks, the directed scenes, and a crash at every point
