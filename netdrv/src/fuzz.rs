@@ -1,4 +1,4 @@
-//! For `fuzz/` alone: the decoders, and what stands behind them, fed as a peer would.
+//! For `tests/fuzz/` alone: the decoders, and what stands behind them, fed as a peer would.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};

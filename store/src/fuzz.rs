@@ -1,4 +1,4 @@
-//! For `fuzz/` alone: the decoders of the store's files.
+//! For `tests/fuzz/` alone: the decoders of the store's files.
 
 /// Reads bytes as each of the files.
 pub fn files(data: &[u8]) {

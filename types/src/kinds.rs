@@ -1,5 +1,5 @@
 //! The built-in resource types: each has a file here with its schema and the rules of its properties, and a line in
-//! [`TYPES`]. What its resources do is in `resmon/src/kinds/`. All other code knows types by their [`TypeSchema`],
+//! [`TYPES`]. What its resources do is in `node/resmon/src/kinds/`. All other code knows types by their [`TypeSchema`],
 //! which plug-ins and agents have too.
 
 pub mod file_share;

@@ -53,7 +53,7 @@ fn collect(
         let (name, path) = (entry.file_name().to_string_lossy().into_owned(), entry.path());
         let read = || fs::read_to_string(&path).with_context(|| path.display().to_string());
         if entry.file_type()?.is_dir() {
-            // `fuzz/targets` is code; cargo puts what it builds into a `target` of each workspace.
+            // `tests/fuzz/targets` is code; cargo puts what it builds into a `target` of each workspace.
             let built = name == "target" || name.starts_with("target.") || name == "shared";
             if !name.starts_with('.') && !built {
                 collect(&path, packages, code)?;

@@ -1,7 +1,7 @@
 //! `cargo xtask fuzz`: every decoder of bytes from outside, fed with nonsense, one after the other.
 //!
-//! The targets are in `fuzz/` (a workspace of its own, nightly compiler). What they find is kept in
-//! `fuzz/artifacts/`, what they learn in `fuzz/corpus/`; neither is checked in. A finding becomes a
+//! The targets are in `tests/fuzz/` (a workspace of its own, nightly compiler). What they find is kept in
+//! `tests/fuzz/artifacts/`, what they learn in `tests/fuzz/corpus/`; neither is checked in. A finding becomes a
 //! test of the crate that it belongs to.
 
 use std::path::{Path, PathBuf};
@@ -22,7 +22,7 @@ pub(crate) struct Options {
 
 /// Runs the fuzzers at the lowest priority; the first finding ends the run.
 pub(crate) fn run(options: &Options) -> Result<()> {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../fuzz");
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/fuzz");
     let known = targets(&folder)?;
     if let Some(other) = options.targets.iter().find(|target| !known.contains(target)) {
         bail!("there is no target '{other}': there are {}", known.join(", "));
@@ -54,7 +54,7 @@ pub(crate) fn run(options: &Options) -> Result<()> {
         let status = wolfpack_lab::step::wait_for(command.current_dir(&folder));
         let status = status.context("cannot run cargo fuzz")?;
         if !status.success() {
-            bail!("{target}: a finding, see above and fuzz/artifacts/{target}/");
+            bail!("{target}: a finding, see above and tests/fuzz/artifacts/{target}/");
         }
     }
     Ok(())

@@ -1,7 +1,7 @@
 //! The project's commands: `cargo xtask demo`, `test`, `sim`, `bench`, `verify`, `fix`, `tidy`, `setup`.
 //!
 //! Each does its own set-up on a fresh Debian 12 and shows what it does. Nothing of the product is
-//! here: tests and scenarios are in `tests/`, benchmarks in `bench/`, the simulator in `sim/`.
+//! here: tests and scenarios are in `tests/`, benchmarks in `tests/bench/`, the simulator in `tests/sim/`.
 
 #![forbid(unsafe_code)]
 

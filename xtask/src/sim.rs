@@ -70,7 +70,7 @@ fn seeds(first: u64, count: u64) -> String {
     format!("{first}..{}", first.saturating_add(count))
 }
 
-/// From here on the simulator plays all that it can (`AWAY_FROM` in sim/src/draw.rs).
+/// From here on the simulator plays all that it can (`AWAY_FROM` in tests/sim/src/draw.rs).
 const LATE: u64 = 1 << 51;
 
 fn first_seed() -> Result<u64> {

@@ -26,16 +26,16 @@ const NAMES_TYPES: [(&str, &str); 9] = [
     ("types/src/kinds/", "their schemas"),
     ("types/src/kinds.rs", "the table of them"),
     ("types/src/properties/outside.rs", "advice: what to use instead of some commands"),
-    ("resmon/src/kinds/", "what their resources do"),
-    ("resmon/src/daemons.rs", "advice"),
-    ("resmon/src/storage/", "mounts and checks what is on a disk"),
-    ("cli/src/import.rs", "makes resources of what other clusters have"),
-    ("cli/src/import/", "the same"),
-    ("cli/src/validate/", "advice"),
+    ("node/resmon/src/kinds/", "what their resources do"),
+    ("node/resmon/src/daemons.rs", "advice"),
+    ("node/resmon/src/storage/", "mounts and checks what is on a disk"),
+    ("admin/cli/src/import.rs", "makes resources of what other clusters have"),
+    ("admin/cli/src/import/", "the same"),
+    ("admin/cli/src/validate/", "advice"),
 ];
 
 /// What is not part of the product creates resources of any type.
-const LABS: [&str; 4] = ["bench/", "sim/", "tests/", "xtask/"];
+const LABS: [&str; 2] = ["tests/", "xtask/"];
 
 /// Everything untidy below `root`, as `file:line: what`.
 ///
@@ -178,7 +178,9 @@ mod tests {
             found.into_iter().map(|(n, _)| n).collect::<Vec<_>>()
         };
         assert_eq!(named("core/src/resource.rs"), [2, 3]);
-        for file in ["core/src/resource/tests.rs", "core/tests/rig/mod.rs", "cli/src/import.rs"] {
+        for file in
+            ["core/src/resource/tests.rs", "core/tests/rig/mod.rs", "admin/cli/src/import.rs"]
+        {
             assert!(named(file).is_empty(), "{file}");
         }
     }

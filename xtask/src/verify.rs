@@ -47,7 +47,7 @@ pub(crate) fn scripts(steps: &mut Steps) -> Result<()> {
         "shellcheck",
         &["-Swarning", "-eSC2187"],
     )?;
-    run("tsc", &["-p", "api/src/console"])
+    run("tsc", &["-p", "admin/api/src/console"])
 }
 
 pub(crate) fn fix() -> Result<()> {

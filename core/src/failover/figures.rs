@@ -13,7 +13,7 @@ use super::tests::{NOW, Scene};
 use crate::database::Database;
 use crate::database::tests::{apply, assign, cluster, gid, group, life, node, preferred, resource};
 
-/// The shape of the cluster; `bench/src/policy/pacemaker.rs` has the same.
+/// The shape of the cluster; `tests/bench/src/policy/pacemaker.rs` has the same.
 const NODES: u8 = 64;
 const GROUPS: u16 = 1000;
 const RESOURCES: u16 = 10;
