@@ -116,14 +116,14 @@ mod tests {
     use wolfpack_types::{Guid, Seq};
 
     use super::*;
-    use crate::database::tests::{life, web};
+    use crate::database::tests::{instance, web};
 
     fn backup() -> Backup {
         let database = web(2);
         let header = BackupHeader {
             cluster: ClusterId(Guid(7)),
             cluster_name: "pack".into(),
-            by: life(1, 4),
+            by: instance(1, 4),
             wall_ms: 5,
             program: "0.1.0".into(),
             digest: database.digest(),

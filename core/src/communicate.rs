@@ -1,5 +1,5 @@
 //! The Communication Manager: which versions of the protocol the peers speak, and requests to a
-//! peer's core that have one answer, a deadline, and an end with the life that was asked.
+//! peer's core that have one answer, a deadline, and an end with the instance that was asked.
 //!
 //! Pure and small: sessions, order and repetition are the network driver's. Membership and updates
 //! do not go through [`Calls`]: their messages are answered by ballots and positions, which say more
@@ -14,13 +14,13 @@ use wolfpack_types::{Incarnation, Instant, NodeId, NodeInc, VersionRange};
 pub(crate) struct Versions {
     own: VersionRange,
     peers: BTreeMap<NodeId, (Incarnation, VersionRange)>,
-    /// Lives that were refused, said once each.
+    /// Instances that were refused, said once each.
     refused: BTreeSet<NodeInc>,
 }
 
 /// What a peer's versions mean for it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Standing {
+pub(crate) enum Compatibility {
     Understood,
     /// Nothing that it speaks is spoken here. `news`: this is the first time that it is said.
     Refused {
@@ -39,17 +39,17 @@ impl Versions {
         from: NodeInc,
         theirs: VersionRange,
         ours: VersionRange,
-    ) -> Standing {
+    ) -> Compatibility {
         if ours.common(theirs).is_none() {
             self.refused.retain(|who| who.node != from.node || who.inc == from.inc);
-            return Standing::Refused { news: self.refused.insert(from) };
+            return Compatibility::Refused { news: self.refused.insert(from) };
         }
         self.refused.retain(|who| who.node != from.node);
         self.peers.insert(from.node, (from.inc, theirs));
-        Standing::Understood
+        Compatibility::Understood
     }
 
-    /// This life is known to speak nothing that is spoken here.
+    /// This instance is known to speak nothing that is spoken here.
     pub(crate) fn refuses(&self, who: NodeInc) -> bool {
         self.refused.contains(&who)
     }
@@ -104,7 +104,7 @@ impl<T> Calls<T> {
         self.take(|open| now >= open.deadline)
     }
 
-    /// A life that may have been asked is over: it answers no more, and its successor knows nothing
+    /// An instance that may have been asked is over: it answers no more, and its successor knows nothing
     /// of the request.
     pub(crate) fn ended(&mut self, who: NodeInc) -> Vec<T> {
         self.take(|open| open.to.node == who.node && open.to.inc <= who.inc)
@@ -126,7 +126,7 @@ impl<T> Calls<T> {
 mod tests {
     use super::*;
 
-    fn life(node: u8, inc: u64) -> NodeInc {
+    fn instance(node: u8, inc: u64) -> NodeInc {
         NodeInc::new(NodeId::new(node).unwrap(), Incarnation(inc))
     }
 
@@ -137,20 +137,20 @@ mod tests {
     #[test]
     fn an_answer_counts_once_from_whom_was_asked_and_in_time() {
         let mut calls = Calls::new();
-        let a = calls.ask(life(2, 1), Instant(10), "a");
-        let b = calls.ask(life(3, 1), Instant(20), "b");
-        let c = calls.ask(life(2, 1), Instant(30), "c");
-        assert_eq!(calls.answered(a, life(3, 1)), None, "another answers");
-        assert_eq!(calls.answered(a, life(2, 2)), None, "another life answers");
-        assert_eq!(calls.answered(a, life(2, 1)), Some("a"));
-        assert_eq!(calls.answered(a, life(2, 1)), None, "twice");
+        let a = calls.ask(instance(2, 1), Instant(10), "a");
+        let b = calls.ask(instance(3, 1), Instant(20), "b");
+        let c = calls.ask(instance(2, 1), Instant(30), "c");
+        assert_eq!(calls.answered(a, instance(3, 1)), None, "another answers");
+        assert_eq!(calls.answered(a, instance(2, 2)), None, "another life answers");
+        assert_eq!(calls.answered(a, instance(2, 1)), Some("a"));
+        assert_eq!(calls.answered(a, instance(2, 1)), None, "twice");
         assert_eq!(calls.next_deadline(), Some(Instant(20)));
         assert_eq!(calls.expired(Instant(19)), [""; 0]);
         assert_eq!(calls.expired(Instant(20)), ["b"]);
-        assert_eq!(calls.answered(b, life(3, 1)), None, "too late");
-        assert_eq!(calls.ended(life(3, 9)), [""; 0]);
-        assert_eq!(calls.ended(life(2, 1)), ["c"]);
-        assert_eq!((calls.answered(c, life(2, 1)), calls.next_deadline()), (None, None));
+        assert_eq!(calls.answered(b, instance(3, 1)), None, "too late");
+        assert_eq!(calls.ended(instance(3, 9)), [""; 0]);
+        assert_eq!(calls.ended(instance(2, 1)), ["c"]);
+        assert_eq!((calls.answered(c, instance(2, 1)), calls.next_deadline()), (None, None));
     }
 
     #[test]
@@ -158,27 +158,39 @@ mod tests {
         let mut versions = Versions::new(range(2, 4));
         let all = || (1..=3).map(|n| NodeId::new(n).unwrap());
         assert_eq!(versions.level(all()), 4);
-        assert_eq!(versions.heard(life(2, 1), range(1, 3), range(2, 4)), Standing::Understood);
-        assert_eq!(versions.heard(life(3, 1), range(4, 9), range(2, 4)), Standing::Understood);
+        assert_eq!(
+            versions.heard(instance(2, 1), range(1, 3), range(2, 4)),
+            Compatibility::Understood
+        );
+        assert_eq!(
+            versions.heard(instance(3, 1), range(4, 9), range(2, 4)),
+            Compatibility::Understood
+        );
         assert_eq!(versions.level(all()), 3);
         // It is updated.
-        assert_eq!(versions.heard(life(2, 2), range(3, 5), range(2, 4)), Standing::Understood);
+        assert_eq!(
+            versions.heard(instance(2, 2), range(3, 5), range(2, 4)),
+            Compatibility::Understood
+        );
         assert_eq!(versions.level(all()), 4);
 
         assert_eq!(
-            versions.heard(life(2, 3), range(5, 6), range(2, 4)),
-            Standing::Refused { news: true }
+            versions.heard(instance(2, 3), range(5, 6), range(2, 4)),
+            Compatibility::Refused { news: true }
         );
         assert_eq!(
-            versions.heard(life(2, 3), range(5, 6), range(2, 4)),
-            Standing::Refused { news: false }
+            versions.heard(instance(2, 3), range(5, 6), range(2, 4)),
+            Compatibility::Refused { news: false }
         );
-        assert!(versions.refuses(life(2, 3)) && !versions.refuses(life(2, 2)));
+        assert!(versions.refuses(instance(2, 3)) && !versions.refuses(instance(2, 2)));
         assert_eq!(
-            versions.heard(life(2, 4), range(5, 6), range(2, 4)),
-            Standing::Refused { news: true }
+            versions.heard(instance(2, 4), range(5, 6), range(2, 4)),
+            Compatibility::Refused { news: true }
         );
-        assert_eq!(versions.heard(life(2, 5), range(4, 6), range(2, 4)), Standing::Understood);
-        assert!(!versions.refuses(life(2, 4)));
+        assert_eq!(
+            versions.heard(instance(2, 5), range(4, 6), range(2, 4)),
+            Compatibility::Understood
+        );
+        assert!(!versions.refuses(instance(2, 4)));
     }
 }

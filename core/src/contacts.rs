@@ -8,7 +8,7 @@
 //! third node, and once a view is installed the own database, which is current then, takes its place.
 //!
 //! The same for evictions: a node that was away when another was evicted would believe that machine, which has
-//! kept its keys. So members tell every life outside their view who is evicted.
+//! kept its keys. So members tell every instance outside their view who is evicted.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -30,7 +30,7 @@ pub(crate) struct Contacts {
     said: BTreeMap<NodeId, Node>,
     /// Whom others call evicted, while this node is in no view; and who was the first to say so.
     evicted: BTreeMap<NodeId, NodeId>,
-    /// Lives outside the view, and whom this member has called evicted to them.
+    /// Instances outside the view, and whom this member has called evicted to them.
     told: BTreeMap<NodeInc, BTreeSet<NodeId>>,
 }
 
@@ -104,7 +104,7 @@ impl Core {
         }
     }
 
-    /// A life is heard for the first time: it may have been away while others came.
+    /// An instance is heard for the first time: it may have been away while others came.
     pub(crate) fn tell_contacts(&mut self, to: NodeId) {
         let joined = self.database.nodes.values().filter(|n| n.contact.is_some() && !n.evicted);
         let nodes: Vec<Node> = joined.cloned().collect();
@@ -113,7 +113,7 @@ impl Core {
         }
     }
 
-    /// Lives outside the view hear from every member who is evicted, and who is no more: they may have been away
+    /// Instances outside the view hear from every member who is evicted, and who is no more: they may have been away
     /// at that time. An eviction counts once the votes of the node are gone.
     pub(crate) fn tell_evictions(&mut self, now: Instant) {
         let m = &self.membership;
@@ -125,10 +125,10 @@ impl Core {
         let gone: BTreeSet<NodeId> = m.evicted.keys().filter(gone).copied().collect();
         let outside = |who: &NodeInc| !view.has(*who) && !gone.contains(&who.node);
         let heard = m.peers.iter().filter(|(_, peer)| peer.reach == Reach::Up);
-        let lives: Vec<NodeInc> =
+        let instances: Vec<NodeInc> =
             heard.map(|(&n, peer)| NodeInc::new(n, peer.inc)).filter(outside).collect();
-        self.contacts.told.retain(|who, _| lives.contains(who));
-        for who in lives {
+        self.contacts.told.retain(|who, _| instances.contains(who));
+        for who in instances {
             let before = self.contacts.told.get(&who).cloned().unwrap_or_default();
             if before == gone {
                 continue;

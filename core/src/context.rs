@@ -55,7 +55,7 @@ impl Outbox {
     }
 }
 
-/// Since when this life runs, and the time on the wall, for stamps and for policies that speak of hours.
+/// Since when this instance runs, and the time on the wall, for stamps and for policies that speak of hours.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Clock {
     pub(crate) started: Instant,

@@ -61,10 +61,10 @@ use tree::Tree;
 
 /// Any one string of an object, in bytes.
 pub(crate) const STRING_BYTES_MAX: usize = 4096;
-/// Requests remembered per life of a node: more than any node can have in flight.
+/// Requests remembered per instance of a node: more than any node can have in flight.
 pub(crate) const REQUESTS_KEPT: usize = 128;
 
-/// The requests of one life of a node that have been carried out, by growing number: a list, because
+/// The requests of one instance of a node that have been carried out, by growing number: a list, because
 /// every update keeps a copy of it for the case that it is taken back.
 type Carried = (Incarnation, Vec<(u64, Seq)>);
 
@@ -115,7 +115,7 @@ pub enum Change {
     GroupChanged(GroupId),
     /// Made, deleted, or different in anything, its volatile state included.
     ResourceChanged(ResourceId),
-    /// A new ownership; `from` and `to` may be the same life.
+    /// A new ownership; `from` and `to` may be the same instance.
     OwnerChanged {
         group: GroupId,
         from: Option<NodeInc>,

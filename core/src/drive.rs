@@ -300,7 +300,7 @@ impl Core {
             self.stop_leading();
         }
         if let Some(view) = &self.membership.installed {
-            self.events.sync.view(now, view.leader(), view.lives());
+            self.events.sync.view(now, view.leader(), view.instances());
             self.failover.view_installed(&context!(self, now), view);
         }
         self.events.look_at_nodes();
@@ -373,7 +373,7 @@ impl Core {
         }
     }
 
-    /// Authority gained or lost; a lease that has ended while something runs ends this life.
+    /// Authority gained or lost; a lease that has ended while something runs ends this instance.
     fn authority(&mut self, now: Instant) {
         let authority = self.has_lease(now) && !self.exiting;
         if !authority && !self.manager.idle() && !self.exiting {

@@ -35,7 +35,7 @@ pub(crate) enum After {
         id: u64,
         number: u32,
     },
-    /// The store is put aside: this life ends.
+    /// The store is put aside: this instance ends.
     Retired,
     Nothing,
 }

@@ -52,7 +52,7 @@ impl Events {
         witness.hear(&config.events.recent);
         Self {
             me: me.node,
-            next: config.events.next.max(EventId::first_of_life(me.inc)),
+            next: config.events.next.max(EventId::first_of_instance(me.inc)),
             now,
             causes: Causes::default(),
             sync: Replicator::new(me, config.nodes.keys().copied(), &config.events.recent, now),

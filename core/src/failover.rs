@@ -1,8 +1,8 @@
 //! Which node is to own a group: the leader's plan, as a pure function of what it knows.
 //!
-//! It proposes; the locker commits; the resource managers act. It never takes a group from a life
+//! It proposes; the locker commits; the resource managers act. It never takes a group from an instance
 //! that may still run it (protocol P7): a lost owner is replaced only when it has released the
-//! group, is proven dead, has come back as a newer life, or its `not_before` has passed.
+//! group, is proven dead, has come back as a newer instance, or its `not_before` has passed.
 //! Where a group goes is [`placement`]'s; when it goes back, [`failback`]'s; who makes room for whom,
 //! [`room`]'s.
 
@@ -49,7 +49,7 @@ pub(crate) struct Situation<'a> {
     pub(crate) view: &'a View,
     /// Own time at which the last lease of a node outside the view, with margin, is over (P6).
     pub(crate) not_before: &'a BTreeMap<NodeId, Instant>,
-    /// Lives of which nothing runs any more, and who proved it.
+    /// Instances of which nothing runs any more, and who proved it.
     pub(crate) dead: &'a BTreeMap<NodeInc, Proof>,
     /// Members that want to leave: their groups go, none comes.
     pub(crate) leaving: &'a BTreeSet<NodeId>,
@@ -72,7 +72,7 @@ pub(crate) struct Plan {
     pub(crate) next: Option<Instant>,
     /// Lost owners of groups that are still waited for, and until when.
     pub(crate) waits: BTreeMap<NodeId, Instant>,
-    /// Their lives.
+    /// Their instances.
     pub(crate) lost: BTreeSet<NodeInc>,
     /// Groups that stay with a lost owner whose lease is over, until something proves its end.
     pub(crate) unproven: BTreeMap<GroupId, NodeInc>,
@@ -207,7 +207,7 @@ impl<'a> Planner<'a> {
         }
     }
 
-    /// The node is back, and what another daemon did there for its former life may have gone on: only a
+    /// The node is back, and what another daemon did there for its former instance may have gone on: only a
     /// start in the same place finds it.
     fn bring_home(&mut self, group: &'a Group, owner: NodeInc, cause: Cause) {
         if self.nodes().bars(group, owner.node).is_some() {
@@ -301,7 +301,7 @@ fn may_replace(s: &Situation<'_>, owner: NodeInc, outside: bool) -> Result<Cause
     if let Some(&proof) = s.dead.get(&owner).filter(|_| !outside) {
         return Ok(Cause::OwnerProvenDead { node, proof });
     }
-    // A member promises only after the leftovers of its former life are gone (P3).
+    // A member promises only after the leftovers of its former instance are gone (P3).
     if s.view.members.get(&node).is_some_and(|m| m.inc > owner.inc) {
         return Ok(Cause::OwnerRestarted { node });
     }

@@ -2,8 +2,8 @@
 //!
 //! It is one proof of death among others, sought while the lease of the lost owner runs out anyway,
 //! and required only where the end of the lease proves too little (`failover::outside`). Only the leader of an established view asks, so only a side that has the quorum;
-//! and only for a life that the view excludes, that owns groups, that is not heard any more and of
-//! which nobody has proven that it is over. A life is fenced once (again after a failure where
+//! and only for an instance that the view excludes, that owns groups, that is not heard any more and of
+//! which nobody has proven that it is over. An instance is fenced once (again after a failure where
 //! the proof is required), and a node [`OFTEN_MAX`] times within [`OFTEN`] at most: machines that boot into
 //! the same trouble are not ended in a circle.
 //!
@@ -31,9 +31,9 @@ pub(crate) const FENCE_AGAIN: Duration = Duration::from_secs(60);
 /// What this leader has asked for.
 #[derive(Debug, Default)]
 pub(crate) struct Fencing {
-    /// Lives that were asked for, with what came of it: never asked for again.
+    /// Instances that were asked for, with what came of it: never asked for again.
     asked: BTreeSet<NodeInc>,
-    /// Under way, and the lives that the success of the agents proves over.
+    /// Under way, and the instances that the success of the agents proves over.
     running: BTreeMap<NodeId, BTreeSet<NodeInc>>,
     /// When agents were started for a node.
     times: BTreeMap<NodeId, VecDeque<Instant>>,
@@ -65,7 +65,7 @@ impl Fencing {
     /// The plan waits for owners that are lost: those that can be are ended from outside meanwhile.
     pub(crate) fn seek(&mut self, cx: &mut Context<'_>, plan: &Plan) {
         let now = cx.now;
-        // One that this life has never heard may just be booting.
+        // One that this instance has never heard may just be booting.
         let silent = |node: &NodeId| {
             let peer = cx.membership.peers.get(node);
             peer.is_some_and(|p| p.reach == Reach::Unreachable)
@@ -81,21 +81,27 @@ impl Fencing {
                 lost.entry(who.node).or_default().insert(who);
             }
         }
-        for (node, lives) in lost {
+        for (node, instances) in lost {
             // Whoever is being ended is ended for good: a second agent would find it coming back.
             if !self.running.contains_key(&node) {
-                self.fence(cx, node, lives, plan);
+                self.fence(cx, node, instances, plan);
             }
         }
     }
 
-    fn fence(&mut self, cx: &mut Context<'_>, node: NodeId, lives: BTreeSet<NodeInc>, plan: &Plan) {
+    fn fence(
+        &mut self,
+        cx: &mut Context<'_>,
+        node: NodeId,
+        instances: BTreeSet<NodeInc>,
+        plan: &Plan,
+    ) {
         let now = cx.now;
-        let Some(&newest) = lives.last() else { return };
+        let Some(&newest) = instances.last() else { return };
         // As long as a second agent is of use.
         let until = plan.waits.get(&node).copied().unwrap_or(now + FENCE_AGAIN);
         let name = cx.name(node);
-        self.asked.extend(lives.iter().copied());
+        self.asked.extend(instances.iter().copied());
         if !self.again(now, node) {
             if self.said.insert(node) {
                 let text = format!(
@@ -115,21 +121,21 @@ impl Fencing {
             if plan.waits.contains_key(&node) { ", while its lease expires" } else { "" }
         );
         cx.event(Severity::Warning, EventKind::FenceStarted { node, agents }, text);
-        self.running.insert(node, lives);
+        self.running.insert(node, instances);
         cx.out.output(Output::Fence { who: newest, until });
     }
 
-    /// The agents have ended. Their success proves the lives over that were lost when they were
-    /// asked, which are returned; of a later life of the node it says nothing.
+    /// The agents have ended. Their success proves the instances over that were lost when they were
+    /// asked, which are returned; of a later instance of the node it says nothing.
     pub(crate) fn ended(
         &mut self,
         cx: &mut Context<'_>,
         node: NodeId,
         report: &FenceReport,
     ) -> BTreeSet<NodeInc> {
-        let Some(lives) = self.running.remove(&node) else { return BTreeSet::new() };
+        let Some(instances) = self.running.remove(&node) else { return BTreeSet::new() };
         if report.succeeded() {
-            return lives;
+            return instances;
         }
         let text = format!("node {} could not be fenced: {report}", cx.name(node));
         let kind = EventKind::FenceFailed { node, tried: report.tried.clone() };
@@ -139,7 +145,7 @@ impl Fencing {
         if let Some(times) = self.times.get_mut(&node) {
             times.pop_back();
         }
-        if !cx.config.rules.holds(Rule::FenceSucceeded) { lives } else { BTreeSet::new() }
+        if !cx.config.rules.holds(Rule::FenceSucceeded) { instances } else { BTreeSet::new() }
     }
 
     /// Says once of each group that it waits for a proof, for whom, and what helps.

@@ -1,5 +1,5 @@
-//! The flight recorder's format: everything that one life of a core was told, and a digest of every
-//! answer, so that `wolfpack-sim replay` can run the life again and say where it takes another turn.
+//! The flight recorder's format: everything that one instance of a core was told, and a digest of every
+//! answer, so that `wolfpack-sim replay` can run the instance again and say where it takes another turn.
 //!
 //! Pure: bytes in, bytes out. The service writes them to a file, the simulator reads them; nobody
 //! else depends on them. A file is
@@ -33,7 +33,7 @@ const HEADER: u8 = 1;
 const STEP: u8 = 2;
 const END: u8 = 3;
 
-/// What a life started with.
+/// What an instance started with.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Header {
     /// Version of the package that recorded.
@@ -64,7 +64,7 @@ pub struct Step {
 pub enum Frame {
     Header(Box<Header>),
     Step(Box<Step>),
-    /// The recording ended on purpose, and why (the file is full, the life is over).
+    /// The recording ended on purpose, and why (the file is full, the instance is over).
     End(String),
 }
 

@@ -43,7 +43,7 @@ pub enum Input {
     },
     Register(RegisterEvent),
     Monitor(MonitorEvent),
-    /// Nothing of this life of a node runs any more, and this proves it.
+    /// Nothing of this instance of a node runs any more, and this proves it.
     Dead {
         who: NodeInc,
         proof: Proof,
@@ -96,21 +96,21 @@ pub enum Input {
     },
     /// The guard says how this node's watchdog timer is.
     Watchdog(#[serde(with = "crate::flight::json")] WatchdogState),
-    /// The running cluster is to make way for this backup ([`Self::Restore`] follows in the next life).
+    /// The running cluster is to make way for this backup ([`Self::Restore`] follows in the next instance).
     StopForRestore {
         id: u64,
         backup: Box<Backup>,
         dead: BTreeSet<NodeId>,
         foreign: bool,
     },
-    /// What an earlier life ended with ([`ExitReason::StartsOver`]): a restored cluster descends from these forces.
+    /// What an earlier instance ended with ([`ExitReason::StartsOver`]): a restored cluster descends from these forces.
     Lineage(Vec<Force>),
 }
 
 /// One thing to do.
 #[derive(Clone, PartialEq, Debug, Serialize)]
 pub enum Output {
-    /// Send to the life of the node that is there now.
+    /// Send to the instance of the node that is there now.
     Send {
         to: NodeId,
         message: PeerMessage,
@@ -141,7 +141,7 @@ pub enum Output {
     /// fail. At the start the witness of the configuration is open, and this comes only if the
     /// views speak of another one (told apart by `id`).
     OpenWitness(Option<WitnessSpec>),
-    /// This life is over.
+    /// This instance is over.
     Exit(ExitReason),
     /// The copy that [`Input::Backup`] asked for, to be written where its asker wants it. The asker
     /// is answered when that is done.
@@ -149,10 +149,10 @@ pub enum Output {
         id: u64,
         backup: Box<Backup>,
     },
-    /// This life of an evicted node does not go though it was told to: its session is to be dropped
-    /// and the life refused for good. A later life of the node may come.
+    /// This instance of an evicted node does not go though it was told to: its session is to be dropped
+    /// and the instance refused for good. A later instance of the node may come.
     Expel(NodeInc),
-    /// The machine of this lost life is to be ended by its agents, in order, until one succeeds;
+    /// The machine of this lost instance is to be ended by its agents, in order, until one succeeds;
     /// answered by [`Input::Fenced`]. After `until` (own time) the proof is not needed any more, and
     /// no further agent is started.
     Fence {
@@ -176,10 +176,10 @@ pub enum Output {
     Objects(Vec<ObjectChange>),
 }
 
-/// Why a life ends. The service ends its resources through the guard, then itself.
+/// Why an instance ends. The service ends its resources through the guard, then itself.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum ExitReason {
-    /// An established view excluded it: start a new life.
+    /// An established view excluded it: start a new instance.
     Excluded,
     /// It left cleanly; all peers that could be told were told.
     Left,
@@ -188,7 +188,7 @@ pub enum ExitReason {
     /// No durability.
     StoreFailed(String),
     /// The own clock stood still for longer than the lease allows, or the guard has ended
-    /// everything: this life may own nothing any more.
+    /// everything: this instance may own nothing any more.
     Fenced(String),
     /// The node was evicted: it stays down until an administrator adds it again.
     Evicted,
@@ -233,7 +233,7 @@ pub struct CoreConfig {
 /// Where the event log goes on.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct EventStart {
-    /// The number after the last one in the log of this node; a new life begins at the first number
+    /// The number after the last one in the log of this node; a new instance begins at the first number
     /// of its own if that is higher.
     pub next: u64,
     /// Wall clock at the start, milliseconds since 1970; 0: not known yet.

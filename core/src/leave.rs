@@ -28,7 +28,7 @@ pub(crate) struct Leave {
     all: bool,
     /// And they put their databases aside, for a restore.
     starts_over: bool,
-    /// The lives that leave together.
+    /// The instances that leave together.
     together: BTreeSet<NodeInc>,
     /// This service is told to stop: it goes, needed or not.
     stops: bool,
@@ -49,7 +49,7 @@ impl Leave {
     }
 }
 
-fn lives(view: &View) -> impl Iterator<Item = NodeInc> {
+fn instances(view: &View) -> impl Iterator<Item = NodeInc> {
     view.members.iter().map(|(&node, member)| NodeInc::new(node, member.inc))
 }
 
@@ -81,8 +81,8 @@ impl Core {
             return;
         }
         let view = self.membership.installed.as_ref();
-        let together: BTreeSet<NodeInc> = view.iter().flat_map(|v| lives(v)).collect();
-        self.membership.leaving.extend(together.iter().map(|life| life.node));
+        let together: BTreeSet<NodeInc> = view.iter().flat_map(|v| instances(v)).collect();
+        self.membership.leaving.extend(together.iter().map(|instance| instance.node));
         let text = match starts_over {
             true => {
                 "an administrator is restoring a backup: all groups go offline, and all nodes restart"
@@ -138,7 +138,8 @@ impl Core {
         }
         let (stops, starts_over) = (leave.stops, leave.starts_over);
         let view = self.membership.installed.as_ref();
-        let nobody_new = view.is_some_and(|view| lives(view).all(|l| leave.together.contains(&l)));
+        let nobody_new =
+            view.is_some_and(|view| instances(view).all(|l| leave.together.contains(&l)));
         let leads = view.is_some_and(|view| view.leader() == self.config.me.node);
         let done = if view.is_some() && self.told_authority && !all {
             self.manager.handed_over(&self.database, leads)
@@ -183,12 +184,12 @@ impl Core {
         self.running_by(|by| !idle && if all { view.has(by) && with(by) } else { by == me })
     }
 
-    /// How many resources run that these lives have told of, and the longest time that one of them may take
+    /// How many resources run that these instances have told of, and the longest time that one of them may take
     /// to end in order.
-    pub(crate) fn running_by(&self, lives: impl Fn(NodeInc) -> bool) -> (usize, Duration) {
+    pub(crate) fn running_by(&self, instances: impl Fn(NodeInc) -> bool) -> (usize, Duration) {
         let runs = |r: &&Resource| {
             let ended = matches!(r.state, ResourceState::Offline | ResourceState::Failed);
-            !ended && r.state_by.is_some_and(&lives)
+            !ended && r.state_by.is_some_and(&instances)
         };
         self.database.resources.values().filter(runs).fold((0, Duration::ZERO), |(n, most), r| {
             (n + 1, most.max(Duration::from_millis(r.policy.pending_timeout_ms.into())))
@@ -219,7 +220,7 @@ impl Core {
         self.nodes.unwanted |= evicted(self.config.me.node) && !evicted(node);
     }
 
-    /// A life that started evicted, and was taken into a view for its vote or its database, goes like one that was
+    /// An instance that started evicted, and was taken into a view for its vote or its database, goes like one that was
     /// evicted as a member. Nobody else can leave a leader out.
     fn leave_if_spare(&mut self, now: Instant) {
         let current = |view: &View| self.database.seq() >= view.base_seq;

@@ -15,12 +15,12 @@
 mod administration;
 mod answer;
 pub mod backup;
+mod catch_up;
 pub mod checkpoint;
 mod communicate;
 mod contacts;
 mod context;
 mod control;
-mod copy;
 mod database;
 mod drive;
 mod durable;
@@ -30,10 +30,10 @@ mod fencing;
 pub mod flight;
 mod io;
 mod leave;
-mod legal;
 mod level;
 mod log;
 mod membership;
+mod message_checks;
 mod networks;
 mod nodes;
 mod observe;
@@ -58,10 +58,10 @@ pub use database::{Applied, Change, Database};
 pub use io::{CoreConfig, EventStart, ExitReason, Input, Output};
 pub use observe::{Glance, Observation};
 
+use catch_up::Copies;
 use communicate::Versions;
 use contacts::Contacts;
 use context::{Clock, Outbox};
-use copy::Copies;
 use durable::Durable;
 use events::Events;
 use failover::Failover;
@@ -77,7 +77,7 @@ use resource::ResourceManager;
 use update::Updates;
 use watch::Watches;
 
-/// The core of one node, for one life: its managers, each with its own state, and what they share.
+/// The core of one node, for one instance: its managers, each with its own state, and what they share.
 #[derive(Debug)]
 pub struct Core {
     config: CoreConfig,
@@ -112,7 +112,7 @@ pub struct Core {
 }
 
 impl Core {
-    /// A new life, with what the store holds.
+    /// A new instance, with what the store holds.
     #[must_use]
     pub fn new(mut config: CoreConfig, now: Instant) -> Self {
         let loaded = config.loaded.clone();
@@ -158,7 +158,7 @@ impl Core {
         core
     }
 
-    /// Replaces the database by a snapshot. One that cannot be read ends this life: going on
+    /// Replaces the database by a snapshot. One that cannot be read ends this instance: going on
     /// without its own database would be going on without durability.
     fn load_database(&mut self, now: Instant, snapshot: &Snapshot) {
         match Database::from_snapshot(snapshot) {
@@ -182,7 +182,7 @@ impl Core {
         self.exit(ExitReason::StoreFailed(error.to_owned()));
     }
 
-    /// This life is over: nothing more is started.
+    /// This instance is over: nothing more is started.
     fn exit(&mut self, reason: ExitReason) {
         if !self.exiting {
             self.exiting = true;

@@ -14,15 +14,15 @@ use wolfpack_types::{Instant, NodeId, NodeInc};
 use crate::membership::RegroupRequest;
 use crate::{Core, ExitReason, Output};
 
-/// How often a life of an evicted node is told so, a lease apart, before it is refused.
+/// How often an instance of an evicted node is told so, a lease apart, before it is refused.
 const EVICTED_TOLD_MAX: u8 = 3;
 
 /// What other nodes were told, and refused.
 #[derive(Debug, Default)]
 pub(crate) struct Nodes {
-    /// Lives that are out, and when they were told so last.
+    /// Instances that are out, and when they were told so last.
     told: BTreeMap<NodeInc, Instant>,
-    /// How often lives of evicted nodes were told what they are.
+    /// How often instances of evicted nodes were told what they are.
     evicted: BTreeMap<NodeInc, u8>,
     /// Messages refused, by reason.
     illegal: BTreeMap<Illegal, u64>,
@@ -88,7 +88,7 @@ impl Core {
         self.exit(ExitReason::Evicted);
     }
 
-    /// Tells evicted nodes that knock what they are. A life that goes on speaking all the same loses
+    /// Tells evicted nodes that knock what they are. An instance that goes on speaking all the same loses
     /// its session. (Not at once: without a session it could not be told, and would wait for ever.)
     pub(crate) fn tell_evicted(&mut self, now: Instant) {
         let m = &self.membership;
@@ -239,7 +239,7 @@ pub(crate) mod tests {
         NodeId::new(i).unwrap()
     }
 
-    fn life(i: u8, inc: u64) -> NodeInc {
+    fn instance(i: u8, inc: u64) -> NodeInc {
         NodeInc::new(node(i), Incarnation(inc))
     }
 
@@ -247,7 +247,7 @@ pub(crate) mod tests {
     pub(crate) fn core() -> Core {
         let votes = VoteTable { nodes: BTreeMap::from([(node(1), 1)]), witness: 0 };
         let config = CoreConfig {
-            me: life(1, 1),
+            me: instance(1, 1),
             cluster: ClusterId(Guid(1)),
             nodes: (1..=2).map(|i| (node(i), format!("n{i}"))).collect(),
             networks: vec!["private".into()],
@@ -297,7 +297,7 @@ pub(crate) mod tests {
 
     #[test]
     fn a_node_that_starts_believes_nobody_that_its_own_database_calls_evicted() {
-        let (mut core, from) = (core(), life(2, 5));
+        let (mut core, from) = (core(), instance(2, 5));
         let me = core.config.me;
         let mut view = core.membership.installed.take().unwrap();
         view.members.insert(from.node, Member { inc: from.inc, store: StoreId(Guid(2)) });
@@ -337,11 +337,11 @@ pub(crate) mod tests {
         assert_eq!(nacks.count(), 1);
         // Another node follows it.
         core.config.nodes.insert(node(3), "n3".into());
-        core.handle(START, heard(life(3, 1), Standing { installed: ballot, ..standing }));
+        core.handle(START, heard(instance(3, 1), Standing { installed: ballot, ..standing }));
         assert!(all(&core, Ok(())));
     }
 
-    /// What the life gets in so many leases: told, and refused.
+    /// What the instance gets in so many leases: told, and refused.
     fn gets(core: &mut Core, now: &mut Instant, who: NodeInc, leases: u32) -> (usize, usize) {
         let (mut told, mut refused) = (0, 0);
         for _ in 0..leases {
@@ -353,8 +353,8 @@ pub(crate) mod tests {
                         assert_eq!((to, you), (who.node, who));
                         told += 1;
                     }
-                    Output::Expel(life) => {
-                        assert_eq!(life, who);
+                    Output::Expel(instance) => {
+                        assert_eq!(instance, who);
                         refused += 1;
                     }
                     _ => {}
@@ -365,18 +365,18 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn an_evicted_life_that_does_not_go_is_refused_and_the_next_is_told_first() {
+    fn an_evicted_instance_that_does_not_go_is_refused_and_the_next_is_told_first() {
         let (mut core, mut now) = (core(), START);
-        hears(&mut core, life(2, 5), Reach::Unreachable);
-        assert_eq!(gets(&mut core, &mut now, life(2, 5), 9), (0, 0), "it may be frozen");
-        hears(&mut core, life(2, 5), Reach::Up);
-        assert_eq!(gets(&mut core, &mut now, life(2, 5), 3), (3, 0));
-        assert_eq!(gets(&mut core, &mut now, life(2, 5), 1), (0, 1));
-        hears(&mut core, life(2, 6), Reach::Up);
-        assert_eq!(gets(&mut core, &mut now, life(2, 6), 4), (3, 1));
+        hears(&mut core, instance(2, 5), Reach::Unreachable);
+        assert_eq!(gets(&mut core, &mut now, instance(2, 5), 9), (0, 0), "it may be frozen");
+        hears(&mut core, instance(2, 5), Reach::Up);
+        assert_eq!(gets(&mut core, &mut now, instance(2, 5), 3), (3, 0));
+        assert_eq!(gets(&mut core, &mut now, instance(2, 5), 1), (0, 1));
+        hears(&mut core, instance(2, 6), Reach::Up);
+        assert_eq!(gets(&mut core, &mut now, instance(2, 6), 4), (3, 1));
         // Added again, it is left in peace.
         core.database.nodes.get_mut(&node(2)).unwrap().evicted = false;
         core.node_changed(now, node(2));
-        assert_eq!(gets(&mut core, &mut now, life(2, 6), 4), (0, 0));
+        assert_eq!(gets(&mut core, &mut now, instance(2, 6), 4), (0, 0));
     }
 }

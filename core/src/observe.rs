@@ -26,7 +26,7 @@ pub struct Observation {
     pub leader: bool,
     /// The committed owners.
     pub owners: BTreeMap<GroupId, Option<NodeInc>>,
-    /// Groups that this life may run now (P6: authority).
+    /// Groups that this instance may run now (P6: authority).
     pub authority: BTreeSet<GroupId>,
     pub exiting: bool,
     /// Messages of peers that were refused, by reason.
@@ -41,7 +41,7 @@ pub struct Glance {
     pub installed: Option<Ballot>,
     pub commit_seq: Seq,
     pub digest: u64,
-    /// Groups that this life may run now (P6: authority).
+    /// Groups that this instance may run now (P6: authority).
     pub authority: BTreeSet<GroupId>,
 }
 

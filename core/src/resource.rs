@@ -1,7 +1,7 @@
 //! The resource manager of one node: brings what runs here in line with what the database wants
-//! of this life.
+//! of this instance.
 //!
-//! Groups that this life owns are brought online in dependency order and offline in reverse;
+//! Groups that this instance owns are brought online in dependency order and offline in reverse;
 //! failures are restarted, then moved; a group that moves is released once nothing of it runs. It
 //! starts nothing without authority (P6), and ends at once what it does not own. It talks to
 //! monitors and to the locker by outputs alone; the core drives it. What ends everything at lease
@@ -159,7 +159,7 @@ pub(crate) struct ResourceManager {
     last_call: u64,
     authority: bool,
     leaving: bool,
-    /// The guard has ended everything: this life starts nothing any more.
+    /// The guard has ended everything: this instance starts nothing any more.
     ended: bool,
     /// Monitors that have died and do not run again yet.
     monitors_down: BTreeSet<u32>,
@@ -181,7 +181,7 @@ pub(crate) struct ResourceManager {
 }
 
 impl ResourceManager {
-    /// A new life owns nothing and runs nothing. `seed` is for random placement.
+    /// A new instance owns nothing and runs nothing. `seed` is for random placement.
     pub(crate) const fn new(me: NodeInc, seed: u64) -> Self {
         Self {
             me,
@@ -253,7 +253,7 @@ impl ResourceManager {
         self.locals.values().all(|l| l.phase.is_down())
     }
 
-    /// Nothing runs here and no group waits for this life any more: time to leave. Who `leads` is
+    /// Nothing runs here and no group waits for this instance any more: time to leave. Who `leads` is
     /// waited for until it has given those groups away for which there is a place.
     pub(crate) fn handed_over(&self, database: &Database, leads: bool) -> bool {
         let goes = |g: &Group| !g.released && !self.has_strays(database, g.id);
@@ -261,14 +261,14 @@ impl ResourceManager {
         self.idle() && !database.groups.values().any(|g| g.owner == Some(self.me) && waits(g))
     }
 
-    /// A former life of this node may have left something of the group running that only a start here finds:
+    /// A former instance of this node may have left something of the group running that only a start here finds:
     /// the group stays until then.
     fn has_strays(&self, database: &Database, group: GroupId) -> bool {
         let found = |id| self.locals.get(&id).is_some_and(|l| l.worked.is_some());
         database.strays(group).any(|id| !found(id))
     }
 
-    /// This life has offered to release the group: it starts nothing of it any more, even if it
+    /// This instance has offered to release the group: it starts nothing of it any more, even if it
     /// does not learn that the release is committed.
     pub(crate) fn offered(&self, group: GroupId) -> bool {
         self.offers.contains_key(&group)

@@ -56,7 +56,7 @@ pub(crate) struct Facts<'a> {
     pub(crate) commit_seq: Seq,
     /// What the cluster speaks.
     pub(crate) protocol: u16,
-    /// Lives heard, by node.
+    /// Instances heard, by node.
     pub(crate) heard: &'a BTreeMap<NodeId, Incarnation>,
     pub(crate) reach: &'a BTreeMap<NodeId, Reach>,
     pub(crate) paths: &'a BTreeMap<(NodeId, NetworkId), bool>,
@@ -204,14 +204,14 @@ pub(crate) fn marked(node: Option<&Node>, state: NodeState) -> NodeState {
     }
 }
 
-/// The state of a node: as a member of the view in this life, as heard in that one, alive or not.
+/// The state of a node: as a member of the view in this instance, as heard in that one, alive or not.
 pub(crate) fn state_of(
     member: Option<Incarnation>,
     heard: Option<Incarnation>,
     alive: bool,
 ) -> NodeState {
     match (member, heard) {
-        // A newer life than the member's knocks at the door.
+        // A newer instance than the member's knocks at the door.
         (Some(inc), Some(now)) if now > inc && alive => NodeState::Joining,
         (Some(_), _) => NodeState::Up,
         (None, Some(_)) if alive => NodeState::Joining,

@@ -52,7 +52,7 @@ pub(crate) struct Updates {
     /// The locker's part, while this node leads.
     leading: Option<Leading>,
     asker: Asker,
-    /// Updates up to here were committed before this life's first view.
+    /// Updates up to here were committed before this instance's first view.
     history_end: Seq,
 }
 
@@ -62,7 +62,7 @@ impl Updates {
         self.leading.as_ref().map(|l| l.ballot)
     }
 
-    /// What was committed up to here is history for this life: it tells nobody of it.
+    /// What was committed up to here is history for this instance: it tells nobody of it.
     pub(crate) fn catch_up(&mut self, to: Seq) {
         self.history_end = self.history_end.max(to);
     }
@@ -389,7 +389,7 @@ impl Core {
         let m = &self.membership;
         let accepted = m.queued.accepted.as_ref().map_or(Ballot::ZERO, |v| v.ballot);
         let current = m.queued.promised == ballot && accepted == ballot;
-        // A later life of a member has the same store, but it is no member of that view.
+        // A later instance of a member has the same store, but it is no member of that view.
         let member = m.queued.accepted.as_ref().is_some_and(|v| v.has(self.config.me));
         if !current || !member || ballot.node() != Some(from.node) || self.log.last() != prev {
             return;
@@ -414,7 +414,7 @@ impl Core {
         self.send(to, PeerMessage::Appended { ballot, last });
     }
 
-    /// Whether this very life is a member of the installed view.
+    /// Whether this very instance is a member of the installed view.
     fn is_member(&self, who: NodeInc) -> bool {
         self.membership.installed.as_ref().is_some_and(|v| v.has(who))
     }

@@ -1,6 +1,6 @@
 //! Change notification: clients that watch keys of the tree, each told of every change there.
 //!
-//! A watch ends when its client hangs up ([`crate::Input::Unwatch`]), or with this life.
+//! A watch ends when its client hangs up ([`crate::Input::Unwatch`]), or with this instance.
 
 use std::collections::BTreeMap;
 

@@ -22,7 +22,7 @@ fn n(i: u8) -> NodeId {
     NodeId::new(i).unwrap()
 }
 
-fn life(i: u8, inc: u64) -> NodeInc {
+fn instance(i: u8, inc: u64) -> NodeInc {
     NodeInc::new(n(i), Incarnation(inc))
 }
 
@@ -42,7 +42,7 @@ impl Bench {
         let votes = VoteTable { nodes: (1..=3).map(|i| (n(i), 1)).collect(), witness: 0 };
         let record = Record { store: store(1), incarnation: Incarnation(1), ..Record::default() };
         let config = CoreConfig {
-            me: life(1, 1),
+            me: instance(1, 1),
             cluster: ClusterId(Guid(1)),
             nodes: (1..=3).map(|i| (n(i), format!("n{i}"))).collect(),
             networks: vec!["private".into()],
@@ -82,7 +82,7 @@ impl Bench {
                     }
                     Output::Send { to, message } if self.helpful => {
                         if let Some(message) = help(to, &message) {
-                            inputs.insert(0, Input::Peer { from: life(to.get(), 1), message });
+                            inputs.insert(0, Input::Peer { from: instance(to.get(), 1), message });
                         }
                     }
                     _ => {}
@@ -97,7 +97,7 @@ impl Bench {
             let standing = Standing { store: store(i), ..Standing::default() };
             let row = (1..=3).map(n).filter(|&x| x != n(i)).collect();
             let networks = wolfpack_types::networks::NetworkRows::default();
-            let notice = HeartbeatNotice::Heard { from: life(i, 1), standing, row, networks };
+            let notice = HeartbeatNotice::Heard { from: instance(i, 1), standing, row, networks };
             self.step(Input::Heartbeat(notice));
         }
         if created {
@@ -141,8 +141,8 @@ fn ballot() -> impl Strategy<Value = Ballot> {
     (force, counter, 1_u8..=4).prop_map(|(f, c, i)| Ballot::new(f, c, n(i)))
 }
 
-fn a_life() -> impl Strategy<Value = NodeInc> {
-    (1_u8..=4, 0_u64..3).prop_map(|(i, inc)| life(i, inc))
+fn an_instance() -> impl Strategy<Value = NodeInc> {
+    (1_u8..=4, 0_u64..3).prop_map(|(i, inc)| instance(i, inc))
 }
 
 fn members() -> impl Strategy<Value = Members> {
@@ -205,7 +205,7 @@ fn promise() -> impl Strategy<Value = PeerMessage> {
     let ages = prop::collection::btree_map((1_u8..=4).prop_map(n), any::<u32>(), 0..3);
     let bounds = prop::collection::btree_map((1_u8..=4).prop_map(n), any::<i64>(), 0..3);
     let view = prop::option::of(view());
-    (ballot(), a_life(), view, (ballot(), 0_u64..5), ballot(), any::<bool>(), ages, bounds)
+    (ballot(), an_instance(), view, (ballot(), 0_u64..5), ballot(), any::<bool>(), ages, bounds)
         .prop_map(|(ballot, who, accepted, (at, seq), established, fresh, ages, bounds)| {
             PeerMessage::Promise(Box::new(Promise {
                 ballot,
@@ -249,7 +249,7 @@ fn message() -> impl Strategy<Value = PeerMessage> {
         1 => (ballot(), seq()).prop_map(|(ballot, commit_seq)| {
             PeerMessage::Established { ballot, commit_seq }
         }),
-        1 => (a_life(), ballot()).prop_map(|(you, because)| PeerMessage::Restart {
+        1 => (an_instance(), ballot()).prop_map(|(you, because)| PeerMessage::Restart {
             you, because, cause: None,
         }),
         2 => (ballot(), ballot(), seq(), entries()).prop_map(|(ballot, at, seq, entries)| {
@@ -263,13 +263,13 @@ fn message() -> impl Strategy<Value = PeerMessage> {
         1 => (ballot(), entry()).prop_map(|(ballot, e)| PeerMessage::Volatile {
             ballot, number: 1, update: e.update, cause: None,
         }),
-        1 => (a_life(), entry()).prop_map(|(from, e)| PeerMessage::Request {
+        1 => (an_instance(), entry()).prop_map(|(from, e)| PeerMessage::Request {
             id: RequestId { from, number: 1 }, update: e.update, cause: None,
         }),
-        1 => a_life().prop_map(|who| PeerMessage::Leaving { who, cause: None }),
+        1 => an_instance().prop_map(|who| PeerMessage::Leaving { who, cause: None }),
         1 => ballot().prop_map(|ballot| PeerMessage::Resign { ballot, cause: None }),
-        1 => a_life().prop_map(|who| PeerMessage::Exit { who, cause: None }),
-        1 => a_life().prop_map(|you| PeerMessage::Evicted { you }),
+        1 => an_instance().prop_map(|who| PeerMessage::Exit { who, cause: None }),
+        1 => an_instance().prop_map(|you| PeerMessage::Evicted { you }),
     ]
 }
 
@@ -278,8 +278,8 @@ proptest! {
     #[test]
     fn arbitrary_messages_in_arbitrary_states_do_no_harm(
         created in any::<bool>(),
-        // Of one's own ballots and life, to get past the first checks more often.
-        steps in prop::collection::vec((a_life(), message(), 0_u64..400, any::<bool>()), 1..60),
+        // Of one's own ballots and instance, to get past the first checks more often.
+        steps in prop::collection::vec((an_instance(), message(), 0_u64..400, any::<bool>()), 1..60),
     ) {
         let mut bench = Bench::new();
         bench.prepare(created);
@@ -328,17 +328,21 @@ fn a_refusal_has_a_reason_and_is_counted() {
         patience: 0,
         cause: None,
     };
-    say(life(2, 1), prepare(future, &members), Illegal::FutureBallot);
-    say(life(4, 1), prepare(future, &members), Illegal::UnknownNode);
+    say(instance(2, 1), prepare(future, &members), Illegal::FutureBallot);
+    say(instance(4, 1), prepare(future, &members), Illegal::UnknownNode);
     let of_two = Ballot::new(Force::default(), 9, n(2));
-    say(life(3, 1), prepare(of_two, &members), Illegal::NotTheCoordinator);
-    say(life(2, 1), prepare(of_two, &Members::new()), Illegal::NotAMember);
-    say(life(2, 0), prepare(of_two, &members), Illegal::DeadLife);
-    say(life(2, 1), PeerMessage::Accepted { ballot: installed }, Illegal::PastBallot);
-    say(life(2, 1), PeerMessage::Exit { who: life(3, 1), cause: None }, Illegal::NotTheSender);
+    say(instance(3, 1), prepare(of_two, &members), Illegal::NotTheCoordinator);
+    say(instance(2, 1), prepare(of_two, &Members::new()), Illegal::NotAMember);
+    say(instance(2, 0), prepare(of_two, &members), Illegal::DeadLife);
+    say(instance(2, 1), PeerMessage::Accepted { ballot: installed }, Illegal::PastBallot);
+    say(
+        instance(2, 1),
+        PeerMessage::Exit { who: instance(3, 1), cause: None },
+        Illegal::NotTheSender,
+    );
     let established = PeerMessage::Established { ballot: of_two, commit_seq: Seq(1) };
-    say(life(2, 1), established, Illegal::FutureBallot);
-    say(life(2, 1), PeerMessage::Evicted { you: life(1, 0) }, Illegal::NotThisLife);
+    say(instance(2, 1), established, Illegal::FutureBallot);
+    say(instance(2, 1), PeerMessage::Evicted { you: instance(1, 0) }, Illegal::NotThisLife);
 }
 
 fn bench_members() -> Members {

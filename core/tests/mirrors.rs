@@ -11,7 +11,7 @@ use wolfpack_types::api::{ClusterStatus, Reply, Request};
 use wolfpack_types::event::EventKind;
 use wolfpack_types::forecast::Supposition;
 use wolfpack_types::mirror::{
-    CopyState, Good, MINOR_FIRST, Mirror, Origin, PLAN_VALUE, Plan, Replica, Report, Standing,
+    CopyState, Good, MINOR_FIRST, Mirror, MirrorRecord, Origin, PLAN_VALUE, Plan, Replica, Report,
     Volume, report_value, set,
 };
 use wolfpack_types::tree::{Transaction, TreeOp};
@@ -34,7 +34,7 @@ fn write(ops: impl Into<Vec<TreeOp>>) -> Request {
 }
 
 fn record(rig: &mut Rig, good: Good) {
-    done(rig, write(Standing { version: 1, good, choice: None, since_s: 5 }.to_tree("data")));
+    done(rig, write(MirrorRecord { version: 1, good, choice: None, since_s: 5 }.to_tree("data")));
 }
 
 fn report(rig: &mut Rig, i: u8, state: CopyState, differing_bytes: u64) {

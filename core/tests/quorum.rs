@@ -187,7 +187,7 @@ fn runner(rig: &Rig) -> Option<u8> {
     runs.map(|(id, _)| id.get())
 }
 
-/// A group that runs on a node: when its lease ends, its life does.
+/// A group that runs on a node: when its lease ends, its instance does.
 fn run_something(rig: &mut Rig, i: u8) {
     create_group(rig, i, "web");
     let resource = Request::ResourceCreate {

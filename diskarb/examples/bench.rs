@@ -94,13 +94,13 @@ fn table(rows: &[Row]) -> String {
     out
 }
 
-/// Each owner is a life of its own, so that every take-over meets the mark of another.
+/// Each owner is an instance of its own, so that every take-over meets the mark of another.
 fn claim(exclusion: Exclusion, node: u8, holder: Holder) -> Result<(Naming, Claim)> {
     let node = NodeId::new(node)?;
     let naming = Naming { cluster: CLUSTER, node, purpose: Purpose::Data };
-    let life = NodeInc::new(node, Incarnation(1));
+    let instance = NodeInc::new(node, Incarnation(1));
     let times = Times::STANDARD;
-    Ok((naming, Claim { cluster: CLUSTER, life, exclusion, holder, times }))
+    Ok((naming, Claim { cluster: CLUSTER, instance, exclusion, holder, times }))
 }
 
 fn take(disk: &str, exclusion: Exclusion, node: u8, holder: Holder) -> Result<DataDisk> {

@@ -184,7 +184,7 @@ impl DataDisk {
         let (requests, inbox) = bounded(QUEUE);
         let (alive, ended) = bounded(0);
         let handle = DiskHandle { requests, held: Arc::clone(&held), ended, capacity };
-        let keeper = Keeper { bench, held, inbox, on_event: Box::new(on_event), _alive: alive };
+        let keeper = DiskThread { bench, held, inbox, on_event: Box::new(on_event), _alive: alive };
         let thread = std::thread::Builder::new().name("data-disk".into());
         let thread = thread.spawn(move || keeper.run()).map_err(|e| TakeError::Io {
             disk: disk.to_owned(),
@@ -313,11 +313,11 @@ enum Ask {
     Release,
 }
 
-/// A claim by the words of old: RESERVE, no life to name.
+/// A claim by the words of old: RESERVE, no instance to name.
 fn by_reserve(naming: &Naming, times: &Times, holder: Holder) -> Claim {
     Claim {
         cluster: naming.cluster,
-        life: NodeInc::new(naming.node, Incarnation(0)),
+        instance: NodeInc::new(naming.node, Incarnation(0)),
         exclusion: Exclusion::Reserve,
         holder,
         times: *times,
@@ -479,7 +479,7 @@ impl Bench {
 }
 
 /// The disk thread.
-struct Keeper {
+struct DiskThread {
     bench: Bench,
     held: Arc<AtomicBool>,
     inbox: Receiver<Request>,
@@ -488,7 +488,7 @@ struct Keeper {
     _alive: Sender<()>,
 }
 
-impl Keeper {
+impl DiskThread {
     fn run(mut self) {
         let why = loop {
             let next = self.bench.next();

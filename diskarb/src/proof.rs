@@ -401,9 +401,14 @@ impl Bench {
     /// A place without a disk yet. `number` tells benches of one node apart.
     #[must_use]
     pub fn new(name: &str, naming: Naming, number: u64) -> Self {
-        // No life ever has these incarnations: all ones but for the number.
-        let life = NodeInc::new(naming.node, Incarnation(0xff_ffff_ff00 | (number & 0xff)));
-        Self { name: name.to_owned(), naming, key: PrKey::new(naming.cluster, life), open: None }
+        // No instance ever has these incarnations: all ones but for the number.
+        let instance = NodeInc::new(naming.node, Incarnation(0xff_ffff_ff00 | (number & 0xff)));
+        Self {
+            name: name.to_owned(),
+            naming,
+            key: PrKey::new(naming.cluster, instance),
+            open: None,
+        }
     }
 
     fn open(&mut self, spec: &DiskSpec, id: Option<&DiskId>) -> ProofAnswer {

@@ -6,11 +6,11 @@
 //!                    │ disk thread│ ◀──outcome──             opens the disk, up to 3 s, while the
 //!  core ◀──notice─── └────────────┘ ◀──new device── ◀─────── disk thread answers "not reachable"
 //! ```
-//! **When former lives are dead.** At most one service runs on a node (it holds a lock), so the
-//! process of a former life was reaped, or the machine was rebooted: it sends nothing any more. Its
-//! session, if the target still has one, is ended by the first login of this life, which has the
+//! **When former instances are dead.** At most one service runs on a node (it holds a lock), so the
+//! process of a former instance was reaped, or the machine was rebooted: it sends nothing any more. Its
+//! session, if the target still has one, is ended by the first login of this instance, which has the
 //! same initiator name and ISID; after that login and [`NEXUS_QUARANTINE`] no command of a former
-//! life can be executed. (A disk of the kernel: a process is reaped only when its SG_IO has
+//! instance can be executed. (A disk of the kernel: a process is reaped only when its SG_IO has
 //! returned.) The same argument makes a timed-out command dead whose session was dropped.
 //!
 //! **A share** has no session that could be dropped: a call that does not return is waited for, and
@@ -73,7 +73,7 @@ pub struct WitnessPlace {
 }
 
 /// What the thread is told.
-enum Told {
+enum Order {
     Command(RegisterCommand),
     /// From now on this witness, or none.
     Open(Option<Box<WitnessPlace>>),
@@ -84,7 +84,7 @@ enum Told {
 /// The running thread. Dropping it stops it.
 #[derive(Debug)]
 pub struct RegisterThread {
-    commands: Option<Sender<Told>>,
+    commands: Option<Sender<Order>>,
     thread: Option<JoinHandle<()>>,
 }
 
@@ -136,21 +136,21 @@ impl RegisterThread {
 
     /// Hands over a command of the core; its answer comes as a notice.
     pub fn command(&self, command: RegisterCommand) {
-        self.tell(Told::Command(command));
+        self.tell(Order::Command(command));
     }
 
     /// Commands go to this witness from now on, or to none (then they fail). What the former one is
     /// doing comes to its end first; nothing more is begun there.
     pub fn open(&self, place: Option<WitnessPlace>) {
-        self.tell(Told::Open(place.map(Box::new)));
+        self.tell(Order::Open(place.map(Box::new)));
     }
 
     /// The keys of the register that is open are these from now on.
     pub fn set_keys(&self, keys: Vec<WitnessKey>) {
-        self.tell(Told::Keys(keys));
+        self.tell(Order::Keys(keys));
     }
 
-    fn tell(&self, told: Told) {
+    fn tell(&self, told: Order) {
         if let Some(commands) = &self.commands {
             // The thread ends only after this handle's sender is gone.
             let _ = commands.send(told);
@@ -175,18 +175,18 @@ impl Drop for RegisterThread {
 }
 
 /// Without a witness: commands fail. Returns what is to be opened, or nothing at the end.
-fn closed(notify: &Notify, inbox: &Receiver<Told>) -> Option<Option<Box<WitnessPlace>>> {
+fn closed(notify: &Notify, inbox: &Receiver<Order>) -> Option<Option<Box<WitnessPlace>>> {
     loop {
         match inbox.recv() {
-            Ok(Told::Command(command)) => {
+            Ok(Order::Command(command)) => {
                 if let Some(id) = command.id() {
                     let why = RegisterFailure::Io("no witness is open here".into());
                     let event = RegisterEvent::Failed { id, why };
                     notify.tell(RegisterNotice::Event(event));
                 }
             }
-            Ok(Told::Open(place)) => return Some(place),
-            Ok(Told::Keys(_)) => {}
+            Ok(Order::Open(place)) => return Some(place),
+            Ok(Order::Keys(_)) => {}
             Err(_) => return None,
         }
     }
@@ -248,7 +248,7 @@ struct Driver {
     /// What the disk says of itself, once the register was found on it.
     known: Option<DiskId>,
     notify: Notify,
-    inbox: Receiver<Told>,
+    inbox: Receiver<Order>,
     path: Path,
     pause: Duration,
     /// The loss was said; why.
@@ -262,7 +262,7 @@ struct Driver {
 }
 
 impl Driver {
-    fn new(place: WitnessPlace, notify: Notify, inbox: Receiver<Told>) -> Self {
+    fn new(place: WitnessPlace, notify: Notify, inbox: Receiver<Order>) -> Self {
         let WitnessPlace { cluster, register: config, disk } = place;
         let naming = Naming { cluster, node: config.me.node, purpose: Purpose::Witness };
         Self {
@@ -305,11 +305,11 @@ impl Driver {
             };
             select! {
                 recv(self.inbox) -> command => match command {
-                    Ok(Told::Command(command)) => {
+                    Ok(Order::Command(command)) => {
                         self.register.handle(now(), Input::Command(command));
                     }
-                    Ok(Told::Keys(keys)) => self.register.handle(now(), Input::Keys(keys)),
-                    Ok(Told::Open(place)) => {
+                    Ok(Order::Keys(keys)) => self.register.handle(now(), Input::Keys(keys)),
+                    Ok(Order::Open(place)) => {
                         self.let_go();
                         if let Path::Stalled { device, .. } = self.path
                             && !device.ends_with_session()
@@ -550,7 +550,7 @@ impl Driver {
         (self.lost, self.unready) = (None, false);
         self.tell(RegisterNotice::DiskBack { disk: self.shown() });
         self.register.handle(now(), how);
-        self.register.handle(now(), Input::FormerLivesDead);
+        self.register.handle(now(), Input::FormerInstancesDead);
         if let Some(id) = self.undead.take() {
             self.register.handle(now(), Input::Dead { id });
         }

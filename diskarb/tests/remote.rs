@@ -26,12 +26,12 @@ const REGISTER: ClusterId = ClusterId(sealed(CLUSTER.0));
 const PATIENCE: Duration = Duration::from_secs(60);
 const WRAPPING: [u8; 32] = [3; 32];
 
-fn life(n: u8) -> NodeInc {
+fn instance(n: u8) -> NodeInc {
     NodeInc::new(NodeId::new(n).unwrap(), Incarnation(1))
 }
 
-fn members(lives: &[NodeInc]) -> Members {
-    lives.iter().map(|l| (l.node, Member { inc: l.inc, store: StoreId(Guid(1)) })).collect()
+fn members(instances: &[NodeInc]) -> Members {
+    instances.iter().map(|l| (l.node, Member { inc: l.inc, store: StoreId(Guid(1)) })).collect()
 }
 
 fn serve(directory: &Path, port: u16) -> Server {
@@ -40,11 +40,12 @@ fn serve(directory: &Path, port: u16) -> Server {
 }
 
 fn naming(purpose: Purpose) -> Naming {
-    Naming { cluster: CLUSTER, node: life(1).node, purpose }
+    Naming { cluster: CLUSTER, node: instance(1).node, purpose }
 }
 
 fn claim() -> Claim {
-    let seal = NewSeal { secret: [4; 32].into(), node: life(1).node, wrapping: WRAPPING.into() };
+    let seal =
+        NewSeal { secret: [4; 32].into(), node: instance(1).node, wrapping: WRAPPING.into() };
     Claim { seal: Some(seal), ..Claim::of(REGISTER) }
 }
 
@@ -113,7 +114,7 @@ fn two_nodes_vote_at_a_witness_on_another_machine_which_restarts() {
     assert_eq!(prepare(None).unwrap(), Prepared::Written);
     assert_eq!(prepare(None).unwrap(), Prepared::Already);
     assert!(matches!(prepare(Some(REGISTER)), Err(PrepareError::InUse { .. })));
-    let (la, lb) = (life(1), life(2));
+    let (la, lb) = (instance(1), instance(2));
     let (mut a, mut b) = (Voter::start(&line, la), Voter::start(&line, lb));
     let ballot = |counter, by: NodeInc| Ballot::new(Force::default(), counter, by.node);
     let both = members(&[la, lb]);

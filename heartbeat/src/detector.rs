@@ -1,6 +1,6 @@
 //! The detector of one node: when to say what to whom, and what to make of what is heard.
 //!
-//! It keeps two promises that the safety of the cluster rests on (P6). No acknowledgement of a life
+//! It keeps two promises that the safety of the cluster rests on (P6). No acknowledgement of an instance
 //! outside the mask leaves after [`HeartbeatNotice::MaskInForce`]; and the `last_ack` reported there
 //! is not before the send time of any heartbeat that was ever acknowledged. Both hold by the order
 //! of the outputs: what was queued before the notice is in `last_ack` already.
@@ -60,7 +60,7 @@ pub struct Detector {
 }
 
 impl Detector {
-    /// A new life. It acknowledges nobody until told a mask.
+    /// A new instance. It acknowledges nobody until told a mask.
     #[must_use]
     pub fn new(config: DetectorConfig, now: Instant) -> Self {
         let me = config.me.node;
@@ -268,8 +268,8 @@ impl Detector {
                 .is_some_and(|trip| trip.smoothed <= self.config.times.heartbeat / 8);
             self.company |= near && !heartbeat.probe;
         }
-        let life = NodeInc::new(from, heartbeat.inc);
-        if row_changed || heard.new_life && self.acknowledges(life) {
+        let instance = NodeInc::new(from, heartbeat.inc);
+        if row_changed || heard.new_instance && self.acknowledges(instance) {
             self.say_soon();
         }
         if heard.paused {
@@ -282,7 +282,7 @@ impl Detector {
         }
     }
 
-    /// What a heartbeat grants to this life.
+    /// What a heartbeat grants to this instance.
     fn take_grants(&mut self, from: NodeId, heartbeat: &Heartbeat) {
         let me = self.config.me;
         // A clock that this node has not reached yet was never sent by it.
@@ -327,7 +327,7 @@ impl Detector {
             }
             HeartbeatCommand::Note { id } => {
                 let living = self.peers.values().filter_map(Peer::living);
-                let newest = living.map(|(who, life)| (who, life.newest)).collect();
+                let newest = living.map(|(who, instance)| (who, instance.newest)).collect();
                 self.notice(HeartbeatNotice::Noted { id, newest });
             }
             HeartbeatCommand::SetProxyGrants(grants) => {
@@ -477,8 +477,9 @@ impl Detector {
         let row: NodeSet = heard.map(|peer| peer.node).collect();
         let Some(peer) = self.peers.get(&to) else { return };
         let acknowledged = peer.living().filter(|(who, _)| self.acknowledges(*who));
-        let ack = acknowledged
-            .map(|(_, life)| (Ack { inc: life.inc, clock: life.newest }, life.received));
+        let ack = acknowledged.map(|(_, instance)| {
+            (Ack { inc: instance.inc, clock: instance.newest }, instance.received)
+        });
         if let Some((_, received)) = ack
             && let Some(last) = self.last_ack.get_mut(&to)
         {

@@ -14,7 +14,7 @@ use wolfpack_types::{Instant, Times};
 /// Heartbeats remembered as come or missed.
 const HISTORY: u8 = 64;
 
-/// One path, since the peer's present life was first heard on it.
+/// One path, since the peer's present instance was first heard on it.
 #[derive(Clone, Debug)]
 pub(crate) struct Figures {
     /// Highest count received, and the clocks of that heartbeat: the peer's, and the own.
@@ -44,7 +44,7 @@ impl Figures {
         }
     }
 
-    /// A new life of the peer counts from the beginning.
+    /// A new instance of the peer counts from the beginning.
     pub(crate) fn reset(&mut self) {
         let mut gaps = std::mem::take(&mut self.gaps);
         gaps.clear();
@@ -116,9 +116,9 @@ impl Figures {
         Some(Echo { clock, held_ns })
     }
 
-    /// The peer says which heartbeat of this life it has, and how long it held that.
+    /// The peer says which heartbeat of this instance it has, and how long it held that.
     pub(crate) fn round_trip(&mut self, now: Instant, started: Instant, echo: Echo) {
-        // A clock of another life, or one that this node has not reached, measures nothing.
+        // A clock of another instance, or one that this node has not reached, measures nothing.
         if echo.clock < started || echo.clock > now {
             return;
         }
@@ -269,7 +269,7 @@ mod tests {
     }
 
     #[test]
-    fn a_round_trip_is_without_the_time_held_and_of_this_life_alone() {
+    fn a_round_trip_is_without_the_time_held_and_of_this_instance_alone() {
         let mut f = Figures::new();
         let now = START + ms(500);
         let echo = |ago: u64, held: u32| Echo { clock: now.before(ms(ago)), held_ns: held };

@@ -27,7 +27,7 @@ pub use detector::Detector;
 /// How the detector is set up.
 #[derive(Clone, Debug)]
 pub struct DetectorConfig {
-    /// This node in this life.
+    /// This node in this instance.
     pub me: NodeInc,
     /// The times of the cluster.
     pub times: Times,

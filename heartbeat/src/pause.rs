@@ -40,7 +40,7 @@ impl Highest {
     }
 }
 
-/// Watches the clock of one life of a peer.
+/// Watches the clock of one instance of a peer.
 #[derive(Clone, Debug)]
 pub(crate) struct PauseWatch {
     /// None: all of this half window is `fresh` still.
@@ -57,7 +57,7 @@ pub(crate) struct PauseWatch {
 }
 
 impl PauseWatch {
-    /// The first heartbeat of a life.
+    /// The first heartbeat of an instance.
     pub(crate) fn new(now: Instant, clock: Instant) -> Self {
         let current = Some(Highest { offset: offset(now, clock), at: now });
         Self {

@@ -1,4 +1,4 @@
-//! What is known of one peer: its paths, its present life, how it looks.
+//! What is known of one peer: its paths, its present instance, how it looks.
 //!
 //! ```text
 //!                       heard                        silent D/2 on all paths
@@ -52,9 +52,9 @@ impl Path {
     }
 }
 
-/// The present life of a peer.
+/// The present instance of a peer.
 #[derive(Clone, Debug)]
-pub(crate) struct Life {
+pub(crate) struct Instance {
     pub(crate) inc: Incarnation,
     /// Newest of its clocks received, and the own time of that.
     pub(crate) newest: Instant,
@@ -68,8 +68,8 @@ pub(crate) struct Life {
 /// What a received heartbeat brought.
 #[derive(Debug, Default)]
 pub(crate) struct Heard {
-    /// First of its life: earlier lives are gone.
-    pub(crate) new_life: bool,
+    /// First of its instance: earlier instances are gone.
+    pub(crate) new_instance: bool,
     /// It showed that the own clock had stood still.
     pub(crate) paused: bool,
     pub(crate) notices: Vec<HeartbeatNotice>,
@@ -80,8 +80,8 @@ pub(crate) struct Heard {
 pub(crate) struct Peer {
     pub(crate) node: NodeId,
     pub(crate) paths: BTreeMap<NetworkId, Path>,
-    pub(crate) life: Option<Life>,
-    /// The newest life that is known to be over.
+    pub(crate) instance: Option<Instance>,
+    /// The newest instance that is known to be over.
     dead: Option<Incarnation>,
     /// None until the first report.
     pub(crate) reach: Option<Reach>,
@@ -103,7 +103,7 @@ impl Peer {
         Self {
             node,
             paths: networks.iter().map(|&network| (network, path())).collect(),
-            life: None,
+            instance: None,
             dead: None,
             reach: None,
             suspected_at: now,
@@ -111,16 +111,16 @@ impl Peer {
         }
     }
 
-    /// Whether a heartbeat of this life counts.
+    /// Whether a heartbeat of this instance counts.
     pub(crate) fn admits(&self, inc: Incarnation) -> bool {
         self.dead.is_none_or(|dead| inc > dead)
-            && self.life.as_ref().is_none_or(|life| inc >= life.inc)
+            && self.instance.as_ref().is_none_or(|instance| inc >= instance.inc)
     }
 
-    /// The present life, unless it is known to be over.
-    pub(crate) fn living(&self) -> Option<(NodeInc, &Life)> {
-        let life = self.life.as_ref().filter(|life| self.admits(life.inc))?;
-        Some((NodeInc::new(self.node, life.inc), life))
+    /// The present instance, unless it is known to be over.
+    pub(crate) fn living(&self) -> Option<(NodeInc, &Instance)> {
+        let instance = self.instance.as_ref().filter(|instance| self.admits(instance.inc))?;
+        Some((NodeInc::new(self.node, instance.inc), instance))
     }
 
     /// Heard within T_detect on some path.
@@ -173,7 +173,7 @@ impl Peer {
 
     /// Takes over what a heartbeat says of its sender.
     fn learn(&mut self, now: Instant, hb: &Heartbeat, times: &Times, heard: &mut Heard) {
-        let fresh = || Life {
+        let fresh = || Instance {
             inc: hb.inc,
             newest: hb.clock,
             received: now,
@@ -182,30 +182,30 @@ impl Peer {
             networks: hb.networks,
             pause: PauseWatch::new(now, hb.clock),
         };
-        match self.life.as_mut().filter(|life| life.inc == hb.inc) {
+        match self.instance.as_mut().filter(|instance| instance.inc == hb.inc) {
             None => {
-                self.life = Some(fresh());
-                heard.new_life = true;
+                self.instance = Some(fresh());
+                heard.new_instance = true;
                 self.paths.values_mut().for_each(|path| path.figures.reset());
             }
-            Some(life) => {
-                if let Some(behind) = life.pause.observe(now, hb.clock, times) {
+            Some(instance) => {
+                if let Some(behind) = instance.pause.observe(now, hb.clock, times) {
                     heard.paused = true;
                     heard.notices.push(HeartbeatNotice::Paused { behind });
                 }
-                if hb.clock <= life.newest {
+                if hb.clock <= instance.newest {
                     // The same round on another path, or overtaken: it has nothing new to say.
                     return;
                 }
-                life.newest = hb.clock;
-                life.received = now;
-                let known = (life.standing, life.row, life.networks);
+                instance.newest = hb.clock;
+                instance.received = now;
+                let known = (instance.standing, instance.row, instance.networks);
                 if known == (hb.standing, hb.row, hb.networks) {
                     return;
                 }
-                life.standing = hb.standing;
-                life.row = hb.row;
-                life.networks = hb.networks;
+                instance.standing = hb.standing;
+                instance.row = hb.row;
+                instance.networks = hb.networks;
             }
         }
         heard.notices.push(HeartbeatNotice::Heard {
@@ -235,7 +235,7 @@ impl Peer {
         })
     }
 
-    /// This life is over. Reports it as unreachable if it is the present one, or none was heard.
+    /// This instance is over. Reports it as unreachable if it is the present one, or none was heard.
     pub(crate) fn declare_dead(
         &mut self,
         now: Instant,
@@ -318,8 +318,8 @@ impl Peer {
             self.next_probe.is_none() || self.reach == Some(Reach::Suspected),
             "only a suspected peer is probed"
         );
-        if let Some(life) = &self.life {
-            assert!(life.received <= now, "received in the future");
+        if let Some(instance) = &self.instance {
+            assert!(instance.received <= now, "received in the future");
         }
     }
 }

@@ -42,7 +42,7 @@ enum Step {
         probe: bool,
     },
     Mask {
-        lives: Vec<(u8, u64)>,
+        instances: Vec<(u8, u64)>,
     },
     Terms {
         tables: Vec<(Vec<u8>, u8)>,
@@ -74,7 +74,7 @@ fn step() -> impl Strategy<Value = Step> {
             .prop_map(|(from, network, inc, age, seq, acked_age, probe)| Step::Beat {
                 from, network, inc, age, seq, acked_age, probe
             }),
-        1 => proptest::collection::vec((id.clone(), 1..4u64), 0..5).prop_map(|lives| Step::Mask { lives }),
+        1 => proptest::collection::vec((id.clone(), 1..4u64), 0..5).prop_map(|instances| Step::Mask { instances }),
         1 => (proptest::collection::vec((proptest::collection::vec(0..3u8, 4), 0..3u8), 0..3), any::<bool>())
             .prop_map(|(tables, register)| Step::Terms { tables, register }),
         1 => (0..6000u64).prop_map(|age| Step::Register { age }),
@@ -92,7 +92,7 @@ struct Model {
     granted: BTreeMap<NodeId, Instant>,
     register: Option<Instant>,
     incs: BTreeMap<NodeId, Incarnation>,
-    /// (sender's life, its clock) -> own receive times.
+    /// (sender's instance, its clock) -> own receive times.
     received: BTreeMap<(NodeInc, Instant), Instant>,
     /// Receive time of the newest heartbeat acknowledged, by node.
     acked: BTreeMap<NodeId, Instant>,
@@ -103,20 +103,20 @@ struct Model {
 impl Model {
     /// Tries every instant at which a grant ends: the latest with a majority in every table.
     fn lease_holds(&self, at: Instant, own: Instant, times: &Times) -> bool {
-        let lives = |grant: Instant| at < grant;
+        let instances = |grant: Instant| at < grant;
         !self.terms.tables.is_empty()
             && self.terms.tables.iter().all(|table| {
                 let mut nodes: BTreeSet<NodeId> = self
                     .granted
                     .iter()
-                    .filter(|&(_, &clock)| lives(clock + times.lease))
+                    .filter(|&(_, &clock)| instances(clock + times.lease))
                     .map(|(&node, _)| node)
                     .collect();
-                if lives(own + times.lease) {
+                if instances(own + times.lease) {
                     nodes.insert(node(1));
                 }
                 let register = self.terms.register_counts
-                    && self.register.is_some_and(|sent| lives(sent + times.register_lease));
+                    && self.register.is_some_and(|sent| instances(sent + times.register_lease));
                 table.exceeds_half(nodes, register)
             })
     }
@@ -181,9 +181,10 @@ impl Run {
                     },
                 }
             }
-            Step::Mask { lives } => {
+            Step::Mask { instances } => {
                 self.mask_id += 1;
-                let mask = lives.iter().map(|&(n, inc)| NodeInc::new(node(n), Incarnation(inc)));
+                let mask =
+                    instances.iter().map(|&(n, inc)| NodeInc::new(node(n), Incarnation(inc)));
                 Input::Command(HeartbeatCommand::SetMask { id: self.mask_id, mask: mask.collect() })
             }
             Step::Terms { tables, register } => {
@@ -224,8 +225,8 @@ impl Run {
                     return;
                 }
                 model.incs.insert(*from, heartbeat.inc);
-                let life = NodeInc::new(*from, heartbeat.inc);
-                model.received.entry((life, heartbeat.clock)).or_insert(self.now);
+                let instance = NodeInc::new(*from, heartbeat.inc);
+                model.received.entry((instance, heartbeat.clock)).or_insert(self.now);
                 if let Some(ack) =
                     heartbeat.acks.get(&node(1)).filter(|ack| ack.clock >= model.floor)
                 {
@@ -238,7 +239,7 @@ impl Run {
             Input::Command(HeartbeatCommand::RegisterGrant { sent }) if *sent >= model.floor => {
                 model.register = model.register.max(Some(*sent));
             }
-            // The dead are heard no more; the model takes them for a life just below the next.
+            // The dead are heard no more; the model takes them for an instance just below the next.
             Input::Command(HeartbeatCommand::DeclareDead(who)) if who.node != node(1) => {
                 let newest = model.incs.entry(who.node).or_default();
                 *newest = Incarnation(newest.0.max(who.inc.0 + 1));
@@ -253,9 +254,9 @@ impl Run {
                 Output::Transmit { to, heartbeat, .. } => {
                     for (who, ack) in heartbeat.acks.iter() {
                         prop_assert_eq!(who, *to);
-                        let life = NodeInc::new(who, ack.inc);
-                        prop_assert!(self.model.mask.contains(&life), "ack outside the mask");
-                        let received = self.model.received.get(&(life, ack.clock));
+                        let instance = NodeInc::new(who, ack.inc);
+                        prop_assert!(self.model.mask.contains(&instance), "ack outside the mask");
+                        let received = self.model.received.get(&(instance, ack.clock));
                         let received = *received.expect("acknowledged what was heard");
                         let newest = self.model.acked.entry(who).or_insert(received);
                         *newest = received.max(*newest);

@@ -30,13 +30,13 @@ fn node(n: u8) -> NodeId {
     NodeId::new(n).unwrap()
 }
 
-fn life(n: u8, inc: u64) -> NodeInc {
+fn instance(n: u8, inc: u64) -> NodeInc {
     NodeInc::new(node(n), Incarnation(inc))
 }
 
 fn config(peers: &[u8], rules: Rules) -> DetectorConfig {
     DetectorConfig {
-        me: life(1, 7),
+        me: instance(1, 7),
         times: Times::STANDARD,
         paths: peers.iter().map(|&n| (node(n), BTreeSet::from([A, B]))).collect(),
         rules,
@@ -338,7 +338,7 @@ fn only_lives_in_the_mask_are_acknowledged() {
     lab.pass(ms(350));
     assert_eq!(lab.acks_sent(), [], "no mask, no acknowledgement");
     lab.take();
-    let mask = BTreeSet::from([life(2, 3), life(3, 5)]);
+    let mask = BTreeSet::from([instance(2, 3), instance(3, 5)]);
     lab.command(HeartbeatCommand::SetMask { id: 1, mask });
     assert!(!lab.sent().is_empty(), "newly possible acknowledgements are sent at once");
     let acks = lab.acks_sent();
@@ -355,7 +355,7 @@ fn an_acknowledgement_goes_to_its_receiver_alone() {
     let mut lab = Lab::new(&[2, 3]);
     lab.hear(2, 3);
     lab.hear(3, 4);
-    let mask = BTreeSet::from([life(2, 3), life(3, 4)]);
+    let mask = BTreeSet::from([instance(2, 3), instance(3, 4)]);
     lab.command(HeartbeatCommand::SetMask { id: 1, mask });
     lab.pass(ms(200));
     for (_, _, to, heartbeat) in lab.sent() {
@@ -367,12 +367,12 @@ fn an_acknowledgement_goes_to_its_receiver_alone() {
 #[test]
 fn last_ack_is_the_receive_time_of_the_newest_acknowledged() {
     let mut lab = Lab::new(&[2]);
-    assert_eq!(lab.last_ack(&[life(2, 3)])[&node(2)], START, "at first the own start");
+    assert_eq!(lab.last_ack(&[instance(2, 3)])[&node(2)], START, "at first the own start");
     lab.pass(ms(130));
     lab.hear(2, 3);
     lab.pass(ms(10));
-    // Heard, and acknowledged at once, since it is the first of its life.
-    assert_eq!(lab.last_ack(&[life(2, 3)])[&node(2)], START + ms(130));
+    // Heard, and acknowledged at once, since it is the first of its instance.
+    assert_eq!(lab.last_ack(&[instance(2, 3)])[&node(2)], START + ms(130));
     lab.hear(2, 3);
     assert_eq!(
         lab.last_ack(&[])[&node(2)],
@@ -387,7 +387,7 @@ fn last_ack_is_the_receive_time_of_the_newest_acknowledged() {
 fn the_mask_is_confirmed_after_what_was_acknowledged_before() {
     let mut lab = Lab::new(&[2]);
     lab.hear(2, 3);
-    let last = lab.last_ack(&[life(2, 3)]);
+    let last = lab.last_ack(&[instance(2, 3)]);
     assert_eq!(last[&node(2)], START);
     assert_eq!(last.keys().copied().collect::<Vec<_>>(), [node(1), node(2)]);
 }
@@ -414,12 +414,12 @@ fn a_higher_incarnation_replaces_and_a_lower_is_ignored() {
     lab.hear(2, 4);
     assert_eq!(lab.reaches().last().unwrap().2, Reach::Suspected, "the former life is no sign");
     lab.command(HeartbeatCommand::Note { id: 4 });
-    let noted = HeartbeatNotice::Noted { id: 4, newest: BTreeMap::from([(life(2, 5), START)]) };
+    let noted = HeartbeatNotice::Noted { id: 4, newest: BTreeMap::from([(instance(2, 5), START)]) };
     assert!(lab.notices().contains(&noted));
 }
 
 #[test]
-fn heard_is_said_when_life_standing_or_row_is_new() {
+fn heard_is_said_when_instance_standing_or_row_is_new() {
     let mut lab = Lab::new(&[2]);
     let heard = |lab: &Lab| {
         lab.notices().iter().filter(|n| matches!(n, HeartbeatNotice::Heard { .. })).count()
@@ -489,13 +489,13 @@ fn a_hint_probes_that_path_only_and_decides_nothing() {
 }
 
 #[test]
-fn a_life_declared_dead_is_unreachable_at_once_and_heard_no_more() {
+fn an_instance_declared_dead_is_unreachable_at_once_and_heard_no_more() {
     let mut lab = Lab::new(&[2]);
     lab.hear(2, 3);
     lab.take();
-    lab.command(HeartbeatCommand::DeclareDead(life(2, 2)));
+    lab.command(HeartbeatCommand::DeclareDead(instance(2, 2)));
     assert_eq!(lab.reaches(), [], "an earlier life");
-    lab.command(HeartbeatCommand::DeclareDead(life(2, 3)));
+    lab.command(HeartbeatCommand::DeclareDead(instance(2, 3)));
     assert_eq!(lab.reaches(), [(START, node(2), Reach::Unreachable)]);
     lab.hear(2, 3);
     assert_eq!(lab.reaches().len(), 1);
@@ -565,7 +565,7 @@ fn the_register_counts_only_by_the_terms_and_never_beyond_the_own_vote() {
 }
 
 #[test]
-fn a_proxy_grant_counts_from_the_leader_under_the_accepted_ballot_for_this_life() {
+fn a_proxy_grant_counts_from_the_leader_under_the_accepted_ballot_for_this_instance() {
     let disk_alone = table(&[(1, 0), (2, 0), (3, 0)], 1);
     let good = ProxyGrant { ballot: ballot(5, 2), inc: Incarnation(7), clock: START };
     let granting =
@@ -653,7 +653,7 @@ fn figures_are_of_each_path_alone() {
     let on = |net| report.paths.iter().find(|p| p.network == net).unwrap();
     assert_eq!((on(A).received, on(A).lost, on(A).loss_permille(), on(A).up), (3, 2, 400, true));
     assert_eq!((on(B).received, on(B).lost, on(B).up), (0, 0, false));
-    // A new life counts anew.
+    // A new instance counts anew.
     lab.hear_on(A, 2, Heartbeat { seq: 900, ..beat(4, lab.now) });
     let report = figures(&mut lab);
     assert_eq!((report.paths[0].received, report.paths[0].lost), (1, 0));

@@ -36,7 +36,7 @@ pub enum WatchEvent {
     LinkUp {
         interface: String,
     },
-    /// Somebody took the address from its interface, or its coarse life time ran out.
+    /// Somebody took the address from its interface, or its coarse instance time ran out.
     AddressRemoved {
         ip: IpAddr,
     },

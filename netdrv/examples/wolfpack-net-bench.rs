@@ -7,7 +7,7 @@
 //! mode=flood    sends messages to all peers as fast as they take them
 //! mode=ring     sends a message to all peers, waits for all answers, again
 //! mode=answer   the other end of both
-//!               life=N is its incarnation: peers do not hear a second program with that of the first
+//!               instance=N is its incarnation: peers do not hear a second program with that of the first
 //! mode=crowd    many nodes (id=FIRST last=LAST) in one process
 //! mode=garbage  no node: datagrams that are none, to=ADDRESS rate=PER_SECOND
 //! ```

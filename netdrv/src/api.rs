@@ -17,7 +17,7 @@ use crate::{ClusterKey, NodeKey};
 /// How the driver is set up. Peers may come later ([`crate::Driver::meet`]).
 #[derive(Clone, Debug)]
 pub struct DriverConfig {
-    /// This node, in this life; the incarnation must be above that of all earlier lives.
+    /// This node, in this instance; the incarnation must be above that of all earlier instances.
     pub me: NodeInc,
     pub key: ClusterKey,
     pub times: Times,
@@ -100,12 +100,12 @@ pub const DELAY_BUCKETS: usize = 24;
 pub enum DriverEvent {
     /// The failure detector's notices, leases included.
     Heartbeat(HeartbeatNotice),
-    /// A session with this life of a peer: from now on its heartbeats and messages arrive, and
-    /// messages to it can be sent. Messages that waited for an earlier life are dropped.
+    /// A session with this instance of a peer: from now on its heartbeats and messages arrive, and
+    /// messages to it can be sent. Messages that waited for an earlier instance are dropped.
     Session(NodeInc),
-    /// A message of this life of a peer, once, in the order in which it was sent.
+    /// A message of this instance of a peer, once, in the order in which it was sent.
     Message { from: NodeInc, bytes: Vec<u8> },
-    /// Proof that nothing of this life runs any more (P7).
+    /// Proof that nothing of this instance runs any more (P7).
     Dead { who: NodeInc, proof: Proof },
     /// Datagrams refused, counted since the last event of that network and reason (at most one
     /// event each ten seconds).
@@ -141,12 +141,12 @@ pub enum DropReason {
     Misdirected,
     /// No session with the sender yet: usual for a moment after a start, therefore no event.
     NoSession,
-    /// Of another session than the one in force: of an earlier life of either side.
+    /// Of another session than the one in force: of an earlier instance of either side.
     OtherSession(NodeId),
     /// Its counter was seen before.
     Replayed(NodeId),
-    /// From a life that a later one has replaced.
-    OldLife(NodeId),
+    /// From an instance that a later one has replaced.
+    OldInstance(NodeId),
     /// Another machine runs with this peer's number and incarnation: a clone.
     Clone { node: NodeId, inc: Incarnation },
     /// Authentic, but its body makes no sense: the peer's program differs or is broken.
@@ -168,7 +168,7 @@ pub enum DropKind {
     NoSession,
     OtherSession,
     Replayed,
-    OldLife,
+    OldInstance,
     Clone,
     Malformed,
     Expelled,
@@ -187,7 +187,7 @@ impl DropKind {
         Self::NoSession,
         Self::OtherSession,
         Self::Replayed,
-        Self::OldLife,
+        Self::OldInstance,
         Self::Clone,
         Self::Malformed,
         Self::Expelled,
@@ -207,7 +207,7 @@ impl DropKind {
             Self::NoSession => ("no-session", "without a session (normal after a start)"),
             Self::OtherSession => ("other-session", "from an earlier session: late or replayed"),
             Self::Replayed => ("replayed", "duplicate of an earlier packet"),
-            Self::OldLife => ("old-life", "from an earlier instance of a node"),
+            Self::OldInstance => ("old-life", "from an earlier instance of a node"),
             Self::Clone => ("clone", "from a second machine with the identity of a node"),
             Self::Malformed => ("malformed", "authentic, but not understood by this release"),
             Self::Expelled => ("expelled", "from a node that was evicted"),
@@ -230,7 +230,7 @@ impl DropReason {
             Self::NoSession => DropKind::NoSession,
             Self::OtherSession(_) => DropKind::OtherSession,
             Self::Replayed(_) => DropKind::Replayed,
-            Self::OldLife(_) => DropKind::OldLife,
+            Self::OldInstance(_) => DropKind::OldInstance,
             Self::Clone { .. } => DropKind::Clone,
             Self::Malformed(_) => DropKind::Malformed,
             Self::Expelled(_) => DropKind::Expelled,
@@ -270,7 +270,7 @@ impl fmt::Display for DropReason {
                 write!(f, "from an earlier session with node {node} (late or replayed)")
             }
             Self::Replayed(node) => write!(f, "duplicate of a packet from node {node}"),
-            Self::OldLife(node) => write!(f, "from an earlier instance of node {node}"),
+            Self::OldInstance(node) => write!(f, "from an earlier instance of node {node}"),
             Self::Clone { node, inc } => write!(
                 f,
                 "a second machine runs as node {node} in incarnation {}, perhaps from a cloned \

@@ -18,7 +18,7 @@ use crate::packet::{Datagram, FormError, Header, Kind, Protection, VERSION, clus
 use crate::seal::SealKey;
 use crate::stream::Receiver;
 use crate::stream::wire::{Body, Frame};
-use crate::{ClusterKey, NodeKey, testament};
+use crate::{ClusterKey, NodeKey, all_terminated};
 
 /// Streams that are put together at once, at most.
 const STREAMS_MAX: usize = 1024;
@@ -33,8 +33,8 @@ pub struct Dissector {
     sessions: BTreeMap<u32, [Key; 2]>,
     /// By sender, receiver and class.
     streams: BTreeMap<(NodeId, NodeId, Class), Receiver>,
-    /// The salts of lives, by their hellos: streams end with them.
-    lives: BTreeMap<NodeId, [u8; 16]>,
+    /// The salts of instances, by their hellos: streams end with them.
+    instances: BTreeMap<NodeId, [u8; 16]>,
     space: Vec<u8>,
 }
 
@@ -99,7 +99,7 @@ impl Dissector {
         }
         match datagram.header.kind {
             Kind::Hello => self.hello(&mut text, &datagram),
-            Kind::AllTerminated => self.testament(&mut text, &datagram),
+            Kind::AllTerminated => self.all_terminated(&mut text, &datagram),
             Kind::Heartbeat | Kind::Stream => self.session(&mut text, &datagram),
         }
         text
@@ -129,7 +129,8 @@ impl Dissector {
             text.push_str("\n  invalid body");
             return;
         };
-        if self.lives.insert(header.from, hello.salt).is_some_and(|before| before != hello.salt) {
+        if self.instances.insert(header.from, hello.salt).is_some_and(|before| before != hello.salt)
+        {
             self.streams.retain(|&(from, to, _), _| from != header.from && to != header.from);
         }
         let short = |bytes: &[u8]| hex::encode(&bytes[..8]).to_string();
@@ -147,20 +148,20 @@ impl Dissector {
         );
     }
 
-    fn testament(&self, text: &mut String, datagram: &Datagram<'_>) {
+    fn all_terminated(&self, text: &mut String, datagram: &Datagram<'_>) {
         let inc = datagram.header.counter;
         let _ = write!(text, "\n  incarnation {inc} has stopped completely");
         let Some(key) = &self.cluster else { return };
         let header = &datagram.header;
         let keys = header.to.map_or_else(
-            || Some(testament::guard_keys(key)),
+            || Some(all_terminated::guard_keys(key)),
             |to| {
                 let own = NodeKey::derived(key, header.from);
                 let shared = own.agree(&NodeKey::derived(key, to).public())?;
-                Some(testament::pair_keys(key, (header.from, to), &shared))
+                Some(all_terminated::pair_keys(key, (header.from, to), &shared))
             },
         );
-        let good = keys.is_some_and(|keys| testament::open(datagram, &keys).is_some());
+        let good = keys.is_some_and(|keys| all_terminated::open(datagram, &keys).is_some());
         text.push_str(match (good, header.to) {
             (true, _) => "; authentic",
             (false, None) => "; not authentic under this key",
@@ -289,7 +290,7 @@ mod tests {
     fn the_guards_word_is_told_and_checked() {
         let key = ClusterKey::from_bytes([5; 32]);
         let who = NodeInc::new(NodeId::new(3).unwrap(), Incarnation(9));
-        let bytes = testament::seal(&key, who);
+        let bytes = all_terminated::seal(&key, who);
         let mut without = Dissector::new();
         let text = without.describe(&bytes);
         assert!(text.contains("all terminated from node 3 to all"), "{text}");

@@ -32,7 +32,7 @@ pub(crate) enum Command {
     Keys(ClusterKey),
     Level(u16),
     Expel { node: NodeId, expelled: bool },
-    ExpelLife(NodeInc),
+    ExpelInstance(NodeInc),
     Meet(NewPeer),
 }
 
@@ -47,7 +47,7 @@ pub struct NewPeer {
 /// What both sides see at once.
 #[derive(Debug)]
 pub(crate) struct Shared {
-    /// All that there could be: who is none has no life.
+    /// All that there could be: who is none has no instance.
     pub(crate) peers: BTreeMap<NodeId, SharedPeer>,
     /// When the core was alive last.
     pub(crate) core_alive: AtomicU64,
@@ -66,20 +66,20 @@ pub(crate) struct SharedPeer {
     /// Bytes that wait for it, of each class.
     queued: [AtomicUsize; 2],
     /// Its incarnation plus one; 0 without a session.
-    life: AtomicU64,
+    instance: AtomicU64,
 }
 
 impl SharedPeer {
-    pub(crate) fn set_life(&self, inc: Incarnation) {
-        self.life.store(inc.0.saturating_add(1), Ordering::Release);
+    pub(crate) fn set_instance(&self, inc: Incarnation) {
+        self.instance.store(inc.0.saturating_add(1), Ordering::Release);
     }
 
-    fn life(&self) -> Option<Incarnation> {
-        self.life.load(Ordering::Acquire).checked_sub(1).map(Incarnation)
+    fn instance(&self) -> Option<Incarnation> {
+        self.instance.load(Ordering::Acquire).checked_sub(1).map(Incarnation)
     }
 
-    pub(crate) fn end_life(&self) {
-        self.life.store(0, Ordering::Release);
+    pub(crate) fn end_instance(&self) {
+        self.instance.store(0, Ordering::Release);
     }
 
     pub(crate) fn release(&self, class: Class, bytes: usize) {
@@ -231,8 +231,8 @@ impl Driver {
         self.give(Command::Heartbeat(command));
     }
 
-    /// Queues a message for the life of the peer that there is a session with. It arrives once, in
-    /// order with the others of its class, or that life ends.
+    /// Queues a message for the instance of the peer that there is a session with. It arrives once, in
+    /// order with the others of its class, or that instance ends.
     ///
     /// # Errors
     /// No such peer, no session, a message too long, or too much waiting already.
@@ -241,14 +241,14 @@ impl Driver {
         if bytes.len() > MESSAGE_BYTES_MAX {
             return Err(SendError::TooLong { size: bytes.len(), max: MESSAGE_BYTES_MAX });
         }
-        let life = peer.life().ok_or(SendError::NoSession(to))?;
+        let instance = peer.instance().ok_or(SendError::NoSession(to))?;
         let cost = cost(bytes.len());
         let queued = peer.queued(class).fetch_add(cost, Ordering::AcqRel);
         if queued + cost > QUEUE_BYTES_MAX {
             peer.release(class, cost);
             return Err(SendError::Full { node: to, queued });
         }
-        if self.give(Command::Send { to: NodeInc::new(to, life), class, bytes }) {
+        if self.give(Command::Send { to: NodeInc::new(to, instance), class, bytes }) {
             Ok(())
         } else {
             peer.release(class, cost);
@@ -277,16 +277,16 @@ impl Driver {
         }
     }
 
-    /// Whether everything that comes from this node is to be refused (it was evicted). Lives of it
+    /// Whether everything that comes from this node is to be refused (it was evicted). Instances of it
     /// that were known are refused for good, also when it is a node again.
     pub fn expel(&self, node: NodeId, expelled: bool) {
         self.give(Command::Expel { node, expelled });
     }
 
-    /// This life of an evicted node, and those before it, are to be refused for good: the session
-    /// ends. A later life gets one, so that it can be told what it is, or join when it was added.
-    pub fn expel_life(&self, who: NodeInc) {
-        self.give(Command::ExpelLife(who));
+    /// This instance of an evicted node, and those before it, are to be refused for good: the session
+    /// ends. A later instance gets one, so that it can be told what it is, or join when it was added.
+    pub fn expel_instance(&self, who: NodeInc) {
+        self.give(Command::ExpelInstance(who));
     }
 
     /// From now on this is a peer, too. A former one of the same number is forgotten, with all that

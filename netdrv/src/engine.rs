@@ -20,7 +20,7 @@ use crate::packet::{self, BODY_BYTES_MAX, Datagram, FormError, Header, Kind, VER
 use crate::seal::MacKey;
 use crate::session::{Opened, Sessions};
 use crate::stream::Stream;
-use crate::{ClusterKey, DriverConfig, DriverEvent, DropReason, NewPeer, testament};
+use crate::{ClusterKey, DriverConfig, DriverEvent, DropReason, NewPeer, all_terminated};
 
 /// One thing for the loop to do.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -48,7 +48,7 @@ pub(crate) enum Output {
 
 /// Buffers kept for later datagrams.
 const SPARE_MAX: usize = 320;
-/// Lives of one peer whose end was told already; more only if it dies more often while we live.
+/// Instances of one peer whose end was told already; more only if it dies more often while we live.
 const TESTAMENTS_MAX: usize = 64;
 
 /// The streams to all peers, and when they are to be looked at: with 64 nodes of which nobody says
@@ -118,7 +118,7 @@ pub(crate) struct Engine {
     streams: Streams,
     /// Paths that the failure detector takes for up.
     up: BTreeSet<(NodeId, NetworkId)>,
-    /// Lives whose end was told.
+    /// Instances whose end was told.
     ended: BTreeMap<NodeId, BTreeSet<NodeInc>>,
     drops: Drops,
     hello_period: Duration,
@@ -135,7 +135,7 @@ pub(crate) struct Engine {
 }
 
 impl Engine {
-    /// A driver in a new life; `seed` is random and never used before.
+    /// A driver in a new instance; `seed` is random and never used before.
     pub(crate) fn new(config: &DriverConfig, seed: Key, now: Instant) -> Self {
         let mut paths: BTreeMap<NodeId, BTreeSet<NetworkId>> = BTreeMap::new();
         let mut addresses: BTreeMap<NetworkId, BTreeMap<IpAddr, NodeId>> = BTreeMap::new();
@@ -158,7 +158,7 @@ impl Engine {
             priorities: config.networks.iter().map(|n| (n.id, n.priority)).collect(),
             limits: BTreeMap::new(),
             sessions: Sessions::new(config.me, &config.key, &config.security, seed, &paths, now),
-            guards: testament::guard_keys(&config.key),
+            guards: all_terminated::guard_keys(&config.key),
             level: VersionRange::FIRST,
             detector: Detector::new(detector, now),
             streams: Streams::default(),
@@ -226,33 +226,33 @@ impl Engine {
         }
         let mut space = std::mem::take(&mut self.body);
         let opened = self.sessions.open(now, network, &datagram, &mut space);
-        let heard = opened.and_then(|Opened { life, begins, body }| {
+        let heard = opened.and_then(|Opened { instance, begins, body }| {
             if begins {
-                self.begin(now, life);
+                self.begin(now, instance);
             }
-            self.listen(now, network, life, kind, body)
+            self.listen(now, network, instance, kind, body)
         });
         self.body = space;
         heard
     }
 
-    /// What a life of a peer says in a session.
+    /// What an instance of a peer says in a session.
     fn listen(
         &mut self,
         now: Instant,
         network: NetworkId,
-        life: NodeInc,
+        instance: NodeInc,
         kind: Kind,
         body: &[u8],
     ) -> Result<(), DropReason> {
-        let from = life.node;
+        let from = instance.node;
         let malformed = DropReason::Malformed(from);
         match kind {
-            Kind::Heartbeat => self.hear(now, network, life, body)?,
+            Kind::Heartbeat => self.hear(now, network, instance, body)?,
             Kind::Stream => {
                 let Some(stream) = self.streams.get_mut(&from) else { return Ok(()) };
                 stream.on_datagram(now, network, body, self.hold).map_err(|_| malformed)?;
-                self.deliver(life);
+                self.deliver(instance);
             }
             Kind::Hello | Kind::AllTerminated => {}
         }
@@ -277,16 +277,16 @@ impl Engine {
         &mut self,
         now: Instant,
         network: NetworkId,
-        life: NodeInc,
+        instance: NodeInc,
         body: &[u8],
     ) -> Result<(), DropReason> {
-        let malformed = DropReason::Malformed(life.node);
+        let malformed = DropReason::Malformed(instance.node);
         let heartbeat: Heartbeat = codec::decode("heartbeat", body).map_err(|_| malformed)?;
-        if heartbeat.inc != life.inc {
+        if heartbeat.inc != instance.inc {
             return Err(malformed);
         }
         self.heard = true;
-        self.detector.handle(now, Input::Received { network, from: life.node, heartbeat });
+        self.detector.handle(now, Input::Received { network, from: instance.node, heartbeat });
         Ok(())
     }
 
@@ -295,7 +295,7 @@ impl Engine {
         let who = match datagram.header.to {
             Some(to) if to != self.me.node => return Err(DropReason::Misdirected),
             Some(_) => self.sessions.open_testament(datagram),
-            None => testament::open(datagram, &self.guards),
+            None => all_terminated::open(datagram, &self.guards),
         };
         let who = who.ok_or(forged)?;
         if datagram.header.to.is_none() && self.level >= VersionRange::SECOND {
@@ -304,7 +304,7 @@ impl Engine {
             return Ok(());
         }
         if !self.paths.contains_key(&who.node) {
-            // Also the end of an earlier life of this node, coming back to it.
+            // Also the end of an earlier instance of this node, coming back to it.
             return Err(DropReason::UnknownSender);
         }
         let told = self.ended.entry(who.node).or_default();
@@ -327,8 +327,8 @@ impl Engine {
     ) -> Result<(), DropReason> {
         let from = datagram.header.from;
         let greeted = self.sessions.greet(now, network, datagram)?;
-        if let Some(life) = greeted.established {
-            self.begin(now, life);
+        if let Some(instance) = greeted.established {
+            self.begin(now, instance);
         }
         if let Some(answer) = greeted.answer {
             let mut bytes = self.buffer();
@@ -339,9 +339,9 @@ impl Engine {
         Ok(())
     }
 
-    /// A session with a life begins: what waited for an earlier one is dropped.
-    fn begin(&mut self, now: Instant, life: NodeInc) {
-        let node = life.node;
+    /// A session with an instance begins: what waited for an earlier one is dropped.
+    fn begin(&mut self, now: Instant, instance: NodeInc) {
+        let node = instance.node;
         self.end_stream(node);
         let networks = self.paths.get(&node).into_iter().flatten();
         let first = |network| self.priorities.get(network).copied().unwrap_or(u8::MAX);
@@ -355,7 +355,7 @@ impl Engine {
             }
         }
         self.streams.insert(node, stream);
-        self.outputs.push_back(Output::Event(DriverEvent::Session(life)));
+        self.outputs.push_back(Output::Event(DriverEvent::Session(instance)));
         self.detector.handle(now, Input::Introduced { node });
     }
 
@@ -371,7 +371,7 @@ impl Engine {
     /// Other generations of the cluster key; sessions are replaced one by one.
     pub(crate) fn set_keys(&mut self, key: &ClusterKey) {
         self.sessions.set_keys(key);
-        self.guards = testament::guard_keys(key);
+        self.guards = all_terminated::guard_keys(key);
     }
 
     /// What the cluster speaks, by this node's own database.
@@ -414,9 +414,9 @@ impl Engine {
         }
     }
 
-    /// This life of a peer is refused for good, and its session ends.
-    pub(crate) fn expel_life(&mut self, who: NodeInc) {
-        if self.sessions.expel_life(who) {
+    /// This instance of a peer is refused for good, and its session ends.
+    pub(crate) fn expel_instance(&mut self, who: NodeInc) {
+        if self.sessions.expel_instance(who) {
             self.end_stream(who.node);
             self.outputs.push_back(Output::Ended(who.node));
         }
@@ -440,9 +440,9 @@ impl Engine {
         self.drain_detector();
     }
 
-    /// Queues a message for a life of a peer; dropped if that life is over.
+    /// Queues a message for an instance of a peer; dropped if that instance is over.
     pub(crate) fn send(&mut self, to: NodeInc, class: Class, bytes: Vec<u8>) {
-        let current = self.sessions.life(to.node) == Some(to);
+        let current = self.sessions.instance(to.node) == Some(to);
         match self.streams.get_mut(&to.node).filter(|_| current) {
             Some(stream) => stream.send(class, bytes),
             None => {
@@ -531,7 +531,7 @@ impl Engine {
         self.spare.pop().unwrap_or_default()
     }
 
-    /// To everyone who may not know this life yet.
+    /// To everyone who may not know this instance yet.
     fn say_hello(&mut self, now: Instant) {
         for (&to, networks) in &self.paths {
             if !self.sessions.greets(now, to) {
@@ -612,8 +612,8 @@ impl Engine {
             if resumed == Some(Err(crate::stream::Malformed)) {
                 tracing::warn!(node = node.get(), "sent messages that make no sense");
             }
-            if let Some(life) = self.sessions.life(node) {
-                self.deliver(life);
+            if let Some(instance) = self.sessions.instance(node) {
+                self.deliver(instance);
             }
         }
     }

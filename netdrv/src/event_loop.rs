@@ -328,7 +328,7 @@ impl Loop {
                 Command::Send { to, class, bytes } => self.engine.send(to, class, bytes),
                 Command::Keys(key) => self.engine.set_keys(&key),
                 Command::Level(level) => self.engine.set_level(level),
-                Command::ExpelLife(who) => self.engine.expel_life(who),
+                Command::ExpelInstance(who) => self.engine.expel_instance(who),
                 Command::Expel { node, expelled } => self.engine.expel(node, expelled),
                 Command::Meet(peer) => {
                     self.links.meet(&peer);
@@ -367,10 +367,10 @@ impl Loop {
                     self.engine.recycle(bytes);
                 }
                 Output::Event(event) => {
-                    if let DriverEvent::Session(life) = &event
-                        && let Some(peer) = self.shared.peers.get(&life.node)
+                    if let DriverEvent::Session(instance) = &event
+                        && let Some(peer) = self.shared.peers.get(&instance.node)
                     {
-                        peer.set_life(life.inc);
+                        peer.set_instance(instance.inc);
                     }
                     if let DriverEvent::Heartbeat(HeartbeatNotice::Lease { end }) = event {
                         if let Some(event) = self.told_lease.news(now, end) {
@@ -388,7 +388,7 @@ impl Loop {
                 }
                 Output::Ended(node) => {
                     if let Some(peer) = self.shared.peers.get(&node) {
-                        peer.end_life();
+                        peer.end_instance();
                     }
                 }
                 Output::KeyLog(line) => {

@@ -116,10 +116,17 @@ fn strangers() -> &'static (Sessions, Vec<u8>, Sessions) {
     static STRANGERS: OnceLock<(Sessions, Vec<u8>, Sessions)> = OnceLock::new();
     STRANGERS.get_or_init(|| {
         let paths = |n| BTreeMap::from([(node(n), BTreeSet::from([NET]))]);
-        let life = |n| NodeInc::new(node(n), Incarnation(3));
+        let instance = |n| NodeInc::new(node(n), Incarnation(3));
         let sessions = |me: u8, peer, seed| {
             let security = Security::default();
-            Sessions::new(life(me), &key(), &security, Key::new([seed; 32]), &paths(peer), START)
+            Sessions::new(
+                instance(me),
+                &key(),
+                &security,
+                Key::new([seed; 32]),
+                &paths(peer),
+                START,
+            )
         };
         let (mut one, two) = (sessions(1, 2, 1), sessions(2, 1, 2));
         let mut out = Vec::new();

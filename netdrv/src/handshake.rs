@@ -1,4 +1,4 @@
-//! The handshake of two lives: what a hello says, and the keys that two hellos make.
+//! The handshake of two instances: what a hello says, and the keys that two hellos make.
 //!
 //! The keys come from four Diffie-Hellman secrets (ephemeral and static, as in the pattern KK of the
 //! Noise framework, but without roles, because both sides start at once), the cluster key as a
@@ -17,7 +17,7 @@ use crate::key::{Generation, Key, derive};
 use crate::packet::{FormError, Reader};
 use crate::seal::{MacKey, SealKey};
 
-/// Random bytes that name a life, for one life only.
+/// Random bytes that name an instance, for one instance only.
 pub(crate) type Salt = [u8; 16];
 
 /// The key of the hellos between two nodes.
@@ -166,7 +166,7 @@ impl Entropy {
 /// One side of an agreement: what its hello said, and its static key.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Side {
-    pub(crate) life: NodeInc,
+    pub(crate) instance: NodeInc,
     pub(crate) salt: Salt,
     pub(crate) offer: PublicKey,
     pub(crate) fixed: PublicKey,
@@ -176,8 +176,8 @@ pub(crate) struct Side {
 
 impl Side {
     fn write(&self, transcript: &mut Sha256) {
-        transcript.update([self.life.node.get()]);
-        transcript.update(self.life.inc.0.to_le_bytes());
+        transcript.update([self.instance.node.get()]);
+        transcript.update(self.instance.inc.0.to_le_bytes());
         transcript.update(self.salt);
         transcript.update(self.offer.0);
         transcript.update(self.fixed.0);
@@ -209,7 +209,7 @@ pub(crate) struct Agreement {
     pub(crate) keys: [Key; 2],
 }
 
-/// The session of two lives: both sides come to the same one. The lower node is named first.
+/// The session of two instances: both sides come to the same one. The lower node is named first.
 /// None: an offer that would give the secret away.
 pub(crate) fn agree(
     cluster: ClusterId,
@@ -217,7 +217,7 @@ pub(crate) fn agree(
     theirs: &Side,
     secrets: &Secrets<'_>,
 ) -> Option<Agreement> {
-    let i_am_low = mine.life.node < theirs.life.node;
+    let i_am_low = mine.instance.node < theirs.instance.node;
     let ordered = |a, b| if i_am_low { (a, b) } else { (b, a) };
     let (low, high) = ordered(mine, theirs);
     let mut transcript = Sha256::new();

@@ -1,7 +1,7 @@
 //! The channel by which a machine joins a cluster whose key it does not have yet.
 //!
 //! Both ends hold the secret of a token that an administrator carried from the one to the other. They
-//! agree on keys as two lives do ([`crate::handshake`]): with the token's secret in the place of the
+//! agree on keys as two instances do ([`crate::handshake`]): with the token's secret in the place of the
 //! cluster key, ephemeral keys, and the machines' static keys, which each learns of the other here. So
 //! only who has the token is understood, on either side, and what was said stays secret when the token
 //! becomes known later.
@@ -45,7 +45,7 @@ pub enum End {
 
 impl End {
     /// The handshake names its sides by nodes.
-    fn life(self) -> NodeInc {
+    fn instance(self) -> NodeInc {
         let number = if self == Self::Host { 1 } else { 2 };
         NodeInc::new(NodeId::new(number).expect("a small number"), Incarnation(0))
     }
@@ -139,7 +139,7 @@ impl Caller {
         salt.copy_from_slice(&theirs[..16]);
         let suite = Suite { level: SecurityLevel::Encrypt, cipher: Cipher::ChaCha20Poly1305 };
         let side = |end: End, salt, offer, fixed| Side {
-            life: end.life(),
+            instance: end.instance(),
             salt,
             offer,
             fixed,

@@ -15,6 +15,7 @@
 //! `event_loop`, `links` and `socket` translate between it and the kernel, and decide nothing. System
 //! calls without a safe wrapper are in `sys` alone. See `docs/internals/network.md`.
 
+pub mod all_terminated;
 mod api;
 pub mod clock;
 pub mod digits;
@@ -46,7 +47,6 @@ mod socket;
 mod stats;
 mod stream;
 mod sys;
-pub mod testament;
 
 pub use api::{
     DELAY_BUCKETS, DriverConfig, DriverError, DriverEvent, DriverNetwork, DriverStats, DropKind,

@@ -1,6 +1,6 @@
 //! Sessions: who may speak, and that nobody speaks twice.
 //!
-//! Two lives agree on session keys by hello datagrams; every other datagram is sealed under them and
+//! Two instances agree on session keys by hello datagrams; every other datagram is sealed under them and
 //! counted.
 //!
 //! ```text
@@ -13,12 +13,12 @@
 //! An offer is an ephemeral key, made anew for every session, so a recorded hello never has the right
 //! echo, and a recorded datagram never the right key. Nothing is computed but an authentication code
 //! before the echo is right: strangers and repetitions cost next to nothing, and no memory. Until
-//! both sides have the session, hellos go on with every heartbeat. A session of two lives is
+//! both sides have the session, hellos go on with every heartbeat. A session of two instances is
 //! replaced by another of the same two in time (rekeying): the old one speaks until the new one is
 //! known to both.
 //!
-//! A session with *another* life takes the place of the present one when a datagram of it was opened:
-//! a hello needs no more than this node's own keys, a datagram needs the peer's. A life that really
+//! A session with *another* instance takes the place of the present one when a datagram of it was opened:
+//! a hello needs no more than this node's own keys, a datagram needs the peer's. An instance that really
 //! began has nothing else to speak under, so that costs one heartbeat.
 //!
 //! Pure: the seed is given, time is a parameter.
@@ -39,18 +39,18 @@ use crate::packet::{
 };
 use crate::replay::ReplayWindow;
 use crate::seal::MacKey;
-use crate::{ClusterKey, DropReason, NodeKey, Security, testament};
+use crate::{ClusterKey, DropReason, NodeKey, Security, all_terminated};
 
 use peer::{GRACE, Offer, Peer, Session};
 
-/// Agreements with one life, at most one in this time: a man in the middle that feeds back recorded
+/// Agreements with one instance, at most one in this time: a man in the middle that feeds back recorded
 /// hellos makes both sides rekey, and no faster.
 const AGREE_PAUSE: Duration = Duration::from_secs(1);
 
 /// What a hello led to.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Greeted {
-    /// A session with this life has begun; one with an earlier life has ended.
+    /// A session with this instance has begun; one with an earlier instance has ended.
     pub(crate) established: Option<NodeInc>,
     /// To be sent back on the same path at once.
     pub(crate) answer: Option<Answer>,
@@ -60,8 +60,8 @@ pub(crate) struct Greeted {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Opened<'a> {
     /// Who said it.
-    pub(crate) life: NodeInc,
-    /// With this datagram that life takes the place of another.
+    pub(crate) instance: NodeInc,
+    /// With this datagram that instance takes the place of another.
     pub(crate) begins: bool,
     pub(crate) body: &'a [u8],
 }
@@ -86,7 +86,7 @@ fn hello_keys(
     key.generations().map(|(name, key)| (name, hello_key(key, me, peer, shared))).collect()
 }
 
-/// The sessions of this life with all its peers.
+/// The sessions of this instance with all its peers.
 #[derive(Debug)]
 #[cfg_attr(feature = "fuzz", derive(Clone))]
 pub(crate) struct Sessions {
@@ -149,7 +149,7 @@ impl Sessions {
         self.psks = key.generations().map(|(name, key)| (name, psk(key))).collect();
         for (&node, peer) in &mut self.peers {
             peer.hello = hello_keys(key, self.me.node, node, &peer.shared);
-            peer.guard = testament::pair_keys(key, (node, self.me.node), &peer.shared);
+            peer.guard = all_terminated::pair_keys(key, (node, self.me.node), &peer.shared);
         }
         self.key = key.clone();
     }
@@ -176,7 +176,7 @@ impl Sessions {
         let shared = self.fixed.agree(&fixed).unwrap_or_else(|| self.entropy.draw());
         let mut peer = Peer::new(fixed, shared, networks, now);
         peer.hello = hello_keys(&self.key, self.me.node, node, &peer.shared);
-        peer.guard = testament::pair_keys(&self.key, (node, self.me.node), &peer.shared);
+        peer.guard = all_terminated::pair_keys(&self.key, (node, self.me.node), &peer.shared);
         self.peers.insert(node, peer);
     }
 
@@ -186,7 +186,7 @@ impl Sessions {
     }
 
     /// This machine stood still, and may have been set back in memory: what it had agreed and offered may
-    /// have been used since, and be known to whoever recorded it. The lives go on under new keys.
+    /// have been used since, and be known to whoever recorded it. The instances go on under new keys.
     pub(crate) fn resumed(&mut self) {
         for peer in self.peers.values_mut() {
             (peer.next, peer.passed, peer.rival) = (None, None, None);
@@ -200,7 +200,7 @@ impl Sessions {
 
     /// Whose end the guard of a peer proves, that speaks to this node alone.
     pub(crate) fn open_testament(&self, datagram: &Datagram<'_>) -> Option<NodeInc> {
-        testament::open(datagram, &self.peers.get(&datagram.header.from)?.guard)
+        all_terminated::open(datagram, &self.peers.get(&datagram.header.from)?.guard)
     }
 
     /// Whether a peer is to be refused for good, whatever keys it has; its session ends.
@@ -208,19 +208,19 @@ impl Sessions {
         if let Some(peer) = self.peers.get_mut(&node) {
             peer.expelled = expelled;
             if expelled {
-                let life = peer.current.as_ref().map(|current| current.life.inc);
-                peer.floor = peer.floor.max(life);
+                let instance = peer.current.as_ref().map(|current| current.instance.inc);
+                peer.floor = peer.floor.max(instance);
                 peer.forget();
             }
         }
     }
 
-    /// Refuses this life of a peer, and those before it, for good; later ones may come. Whether a
+    /// Refuses this instance of a peer, and those before it, for good; later ones may come. Whether a
     /// session ended with it.
-    pub(crate) fn expel_life(&mut self, who: NodeInc) -> bool {
+    pub(crate) fn expel_instance(&mut self, who: NodeInc) -> bool {
         let Some(peer) = self.peers.get_mut(&who.node) else { return false };
         peer.floor = peer.floor.max(Some(who.inc));
-        let over = peer.current.as_ref().is_some_and(|current| current.life.inc <= who.inc);
+        let over = peer.current.as_ref().is_some_and(|current| current.instance.inc <= who.inc);
         if over {
             peer.forget();
         }
@@ -231,9 +231,9 @@ impl Sessions {
         self.tag
     }
 
-    /// The life that there is a session with.
-    pub(crate) fn life(&self, node: NodeId) -> Option<NodeInc> {
-        Some(self.peers.get(&node)?.current.as_ref()?.life)
+    /// The instance that there is a session with.
+    pub(crate) fn instance(&self, node: NodeId) -> Option<NodeInc> {
+        Some(self.peers.get(&node)?.current.as_ref()?.instance)
     }
 
     /// Whether hellos are to be sent to this peer now.
@@ -362,22 +362,23 @@ impl Sessions {
         }
         let hello = Hello::decode(datagram.body).map_err(|_| DropReason::Malformed(from))?;
         if peer.floor.is_some_and(|floor| hello.inc <= floor) {
-            return Err(DropReason::OldLife(from));
+            return Err(DropReason::OldInstance(from));
         }
         // One that has not spoken yet has no more to show than this hello.
         if let Some(current) = peer.current.as_ref().filter(|current| current.used.is_some()) {
-            if hello.inc < current.life.inc {
-                return Err(DropReason::OldLife(from));
+            if hello.inc < current.instance.inc {
+                return Err(DropReason::OldInstance(from));
             }
-            if hello.inc == current.life.inc && hello.salt != current.salt {
+            if hello.inc == current.instance.inc && hello.salt != current.salt {
                 return Err(DropReason::Clone { node: from, inc: hello.inc });
             }
         }
         let generation = self.psks[0].0;
-        let same_life = peer.current.as_ref().is_some_and(|current| current.salt == hello.salt);
+        let same_instance = peer.current.as_ref().is_some_and(|current| current.salt == hello.salt);
         let mut may_answer = || {
             let allowances = peer.answers.get_mut(&network);
-            hello.wants_answer && allowances.is_some_and(|a| a[usize::from(same_life)].take(now))
+            hello.wants_answer
+                && allowances.is_some_and(|a| a[usize::from(same_instance)].take(now))
         };
         let known = [&peer.current, &peer.next, &peer.rival].into_iter().flatten();
         let same = |s: &&Session| hello.echo == Some(s.mine) && s.theirs == hello.offer;
@@ -390,7 +391,7 @@ impl Sessions {
             }
             return Ok(Greeted { established: None, answer });
         }
-        // My present offer in it: its sender has heard this life of mine just now.
+        // My present offer in it: its sender has heard this instance of mine just now.
         let offered_back = peer.offer.as_ref().is_some_and(|o| hello.echo == Some(o.key.public()));
         if !offered_back {
             // Late, or recorded: the session of this offer is in use on both sides.
@@ -411,9 +412,9 @@ impl Sessions {
         if [&peer.current, &peer.next, &peer.rival].into_iter().flatten().any(recent) {
             return Ok(Greeted { established: None, answer: None });
         }
-        let life = NodeInc::new(from, hello.inc);
+        let instance = NodeInc::new(from, hello.inc);
         let mut session =
-            self.agree(now, life, theirs, &hello).ok_or(DropReason::Malformed(from))?;
+            self.agree(now, instance, theirs, &hello).ok_or(DropReason::Malformed(from))?;
         session.confirmed = hello.agreed;
         // Not rationed: an offer is given back once.
         let answer = hello.wants_answer.then_some(session.answer());
@@ -421,9 +422,9 @@ impl Sessions {
         if peer.current.is_none() {
             // Somebody has to speak first.
             (peer.current, peer.renew) = (Some(session), false);
-            return Ok(Greeted { established: Some(life), answer });
+            return Ok(Greeted { established: Some(instance), answer });
         }
-        if same_life {
+        if same_instance {
             let mine = session.mine;
             (peer.passed, peer.renew) = (peer.next.replace(session), false);
             if hello.agreed {
@@ -439,11 +440,11 @@ impl Sessions {
     fn agree(
         &mut self,
         now: Instant,
-        life: NodeInc,
+        instance: NodeInc,
         generation: Generation,
         hello: &Hello,
     ) -> Option<Session> {
-        let peer = self.peers.get_mut(&life.node)?;
+        let peer = self.peers.get_mut(&instance.node)?;
         let offer = peer.offer.take()?;
         let psk = |name| self.psks.iter().find(|(n, _)| *n == name).map(|(_, key)| key);
         let secrets = Secrets {
@@ -454,7 +455,7 @@ impl Sessions {
             their_generation: psk(generation)?,
         };
         let mine = Side {
-            life: self.me,
+            instance: self.me,
             salt: self.salt,
             offer: offer.key.public(),
             fixed: self.fixed.public(),
@@ -462,7 +463,7 @@ impl Sessions {
             suite: self.suite,
         };
         let theirs = Side {
-            life,
+            instance,
             salt: hello.salt,
             offer: hello.offer,
             fixed: peer.fixed,
@@ -471,10 +472,10 @@ impl Sessions {
         };
         let Agreement { tag, send, receive, keys } = agree(self.cluster, &mine, &theirs, &secrets)?;
         if let Some(log) = &mut self.key_log {
-            log.push_back(key_log_line(tag, self.me.node, life.node, &keys));
+            log.push_back(key_log_line(tag, self.me.node, instance.node, &keys));
         }
         Some(Session {
-            life,
+            instance,
             salt: hello.salt,
             mine: mine.offer,
             theirs: hello.offer,
@@ -492,7 +493,7 @@ impl Sessions {
         })
     }
 
-    /// Checks a datagram of a session that came in on `network`: whose life sent it, and what it
+    /// Checks a datagram of a session that came in on `network`: whose instance sent it, and what it
     /// says. Says so once for each datagram. The caller has compared tag and receiver. `space` is
     /// for the readable body; its former content is lost.
     pub(crate) fn open<'s>(
@@ -525,7 +526,7 @@ impl Sessions {
         }
         let body = datagram.open(&session.receive, space).ok_or(DropReason::Forged(from))?;
         window.admit(header.counter);
-        let (life, mine, theirs) = (session.life, session.mine, session.theirs);
+        let (instance, mine, theirs) = (session.instance, session.mine, session.theirs);
         let first = session.used.is_none();
         session.used.get_or_insert(now);
         let rival = peer.rival.take_if(|rival| first && rival.is(&mine, &theirs));
@@ -533,11 +534,11 @@ impl Sessions {
         if begins {
             (peer.current, peer.next, peer.passed, peer.former) = (rival, None, None, None);
         } else if first {
-            // Who speaks first is the one; a later life may still come.
-            peer.rival.take_if(|rival| rival.life.inc <= life.inc);
+            // Who speaks first is the one; a later instance may still come.
+            peer.rival.take_if(|rival| rival.instance.inc <= instance.inc);
         }
         peer.confirm(&mine, &theirs);
-        Ok(Opened { life, begins, body })
+        Ok(Opened { instance, begins, body })
     }
 }
 

@@ -1,4 +1,4 @@
-//! Reliable, ordered messages between two lives: pieces, acknowledgements, retransmission, path
+//! Reliable, ordered messages between two instances: pieces, acknowledgements, retransmission, path
 //! choice.
 //!
 //! Each class of messages is a stream of bytes of its own: its messages one after the other. Pieces of
@@ -6,7 +6,7 @@
 //! receiver acknowledges everything up to a place and the ranges that it has beyond it, and gives back
 //! the sender's mark of the newest datagram, so that a round trip is measured even of what was sent
 //! twice, and what the newest has overtaken is known to be lost. What is not acknowledged in a round
-//! trip and some is sent again, over the next path. A stream lives and dies with its two lives;
+//! trip and some is sent again, over the next path. A stream lives and dies with its two instances;
 //! nothing of it outlasts either.
 //!
 //! Pure: driven by `engine`.
@@ -64,7 +64,7 @@ struct Lane {
     receiver: Receiver,
 }
 
-/// Everything between this life and one life of a peer.
+/// Everything between this instance and one instance of a peer.
 #[derive(Debug)]
 #[cfg_attr(feature = "fuzz", derive(Clone))]
 pub(crate) struct Stream {

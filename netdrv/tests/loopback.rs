@@ -9,7 +9,7 @@ use std::time::{Duration, Instant as StdInstant};
 use crossbeam_channel::{Receiver, bounded, unbounded};
 use wolfpack_netdrv::{
     ClusterKey, Driver, DriverConfig, DriverError, DriverEvent, DriverNetwork, DropReason,
-    EventLoop, MESSAGE_BYTES_MAX, Security, SendError, start, testament,
+    EventLoop, MESSAGE_BYTES_MAX, Security, SendError, all_terminated, start,
 };
 use wolfpack_types::event::Proof;
 use wolfpack_types::heartbeat::{HeartbeatCommand, HeartbeatNotice, LeaseTerms, Reach};
@@ -24,7 +24,7 @@ fn node(n: u8) -> NodeId {
     NodeId::new(n).unwrap()
 }
 
-fn life(n: u8, inc: u64) -> NodeInc {
+fn instance(n: u8, inc: u64) -> NodeInc {
     NodeInc::new(node(n), Incarnation(inc))
 }
 
@@ -161,8 +161,8 @@ impl Node {
 
 fn pair(loopback: &Loopback) -> (Node, Node) {
     // Real-time where it is allowed, and a warning where not, on one side.
-    let one = Node::start(DriverConfig { realtime: true, ..loopback.config(life(1, 1), 2) });
-    let two = Node::start(loopback.config(life(2, 1), 2));
+    let one = Node::start(DriverConfig { realtime: true, ..loopback.config(instance(1, 1), 2) });
+    let two = Node::start(loopback.config(instance(2, 1), 2));
     one.until_reach(2, Reach::Up);
     two.until_reach(1, Reach::Up);
     (one, two)
@@ -181,22 +181,24 @@ fn messages_of_all_sizes_arrive_in_order_in_both_directions(event_loop: EventLoo
         two.send(1, pattern(size, seed + 100));
     }
     for (seed, &size) in sizes.iter().enumerate() {
-        assert!(two.until_message() == (life(1, 1), pattern(size, seed)), "{size} bytes");
-        assert!(one.until_message() == (life(2, 1), pattern(size, seed + 100)), "{size} bytes");
+        assert!(two.until_message() == (instance(1, 1), pattern(size, seed)), "{size} bytes");
+        assert!(one.until_message() == (instance(2, 1), pattern(size, seed + 100)), "{size} bytes");
     }
 }
 
-fn a_stopped_node_becomes_unreachable_and_its_next_life_is_heard(event_loop: EventLoop) {
+fn a_stopped_node_becomes_unreachable_and_its_next_instance_is_heard(event_loop: EventLoop) {
     let loopback = Loopback::new(event_loop);
     let (one, two) = pair(&loopback);
     two.driver.stop();
     one.until_reach(2, Reach::Suspected);
     one.until_reach(2, Reach::Unreachable);
-    let two = Node::start(loopback.config(life(2, 2), 2));
-    one.until("the next life", |event| (*event == DriverEvent::Session(life(2, 2))).then_some(()));
+    let two = Node::start(loopback.config(instance(2, 2), 2));
+    one.until("the next life", |event| {
+        (*event == DriverEvent::Session(instance(2, 2))).then_some(())
+    });
     one.until_reach(2, Reach::Up);
     one.send(2, b"welcome back".to_vec());
-    assert_eq!(two.until_message(), (life(1, 1), b"welcome back".to_vec()));
+    assert_eq!(two.until_message(), (instance(1, 1), b"welcome back".to_vec()));
 }
 
 fn acknowledgements_make_a_lease_and_its_end_is_published(event_loop: EventLoop) {
@@ -207,7 +209,7 @@ fn acknowledgements_make_a_lease_and_its_end_is_published(event_loop: EventLoop)
         tables: vec![both],
         ..LeaseTerms::default()
     }));
-    two.driver.command(HeartbeatCommand::SetMask { id: 3, mask: [life(1, 1)].into() });
+    two.driver.command(HeartbeatCommand::SetMask { id: 3, mask: [instance(1, 1)].into() });
     two.until("the mask in force", |event| {
         let in_force = HeartbeatNotice::MaskInForce { id: 3, last_ack: BTreeMap::new() };
         match (event, in_force) {
@@ -230,9 +232,9 @@ fn acknowledgements_make_a_lease_and_its_end_is_published(event_loop: EventLoop)
 
 fn another_key_is_refused_and_said(event_loop: EventLoop) {
     let loopback = Loopback::new(event_loop);
-    let one = Node::start(loopback.config(life(1, 1), 2));
+    let one = Node::start(loopback.config(instance(1, 1), 2));
     let other = ClusterKey::from_bytes([43; 32]);
-    let two = Node::start(DriverConfig { key: other, ..loopback.config(life(2, 1), 2) });
+    let two = Node::start(DriverConfig { key: other, ..loopback.config(instance(2, 1), 2) });
     let (reason, count) = one.until_dropped(|_| true);
     assert_eq!(reason, DropReason::WrongKey(node(2)));
     assert!(count >= 1);
@@ -256,13 +258,13 @@ fn eavesdrop(loopback: &Loopback, n: u8) -> UdpSocket {
 fn captured_datagrams_are_refused_when_they_come_again(event_loop: EventLoop) {
     let loopback = Loopback::new(event_loop);
     // A man in the middle: node 2's traffic to node 1 passes through him on network 0.
-    let config = loopback.config(life(2, 1), 2);
+    let config = loopback.config(instance(2, 1), 2);
     let mut diverted = config.clone();
     let middle = loopback.address(NETS[0], 33);
     diverted.networks.truncate(1);
     diverted.networks[0].peers.insert(node(1), middle);
     let ear = eavesdrop(&loopback, 33);
-    let one = Node::start(loopback.config(life(1, 1), 2));
+    let one = Node::start(loopback.config(instance(1, 1), 2));
     let two = Node::start(diverted);
     let target = SocketAddr::new(loopback.address(NETS[0], 1), loopback.port);
     let mut captured = Vec::new();
@@ -308,33 +310,33 @@ fn the_guards_word_makes_a_peer_unreachable_at_once(event_loop: EventLoop) {
     let (one, _two) = pair(&loopback);
     let target = SocketAddr::new(loopback.address(NETS[1], 1), loopback.port);
     let guard = UdpSocket::bind((loopback.address(NETS[1], 2), 0)).unwrap();
-    let forged = testament::seal(&ClusterKey::from_bytes([9; 32]), life(2, 1));
+    let forged = all_terminated::seal(&ClusterKey::from_bytes([9; 32]), instance(2, 1));
     guard.send_to(&forged, target).unwrap();
     assert_eq!(one.until_dropped(|_| true).0, DropReason::WrongKey(node(2)));
-    let word = testament::seal(&key(), life(2, 1));
+    let word = all_terminated::seal(&key(), instance(2, 1));
     for _ in 0..3 {
         guard.send_to(&word, target).unwrap();
     }
-    let dead = DriverEvent::Dead { who: life(2, 1), proof: Proof::AllTerminated };
+    let dead = DriverEvent::Dead { who: instance(2, 1), proof: Proof::AllTerminated };
     one.until("the proof", |event| (*event == dead).then_some(()));
     one.until_reach(2, Reach::Unreachable);
 }
 
 fn a_second_driver_on_the_same_port_is_refused_in_words(event_loop: EventLoop) {
     let loopback = Loopback::new(event_loop);
-    let _one = Node::start(loopback.config(life(1, 1), 2));
+    let _one = Node::start(loopback.config(instance(1, 1), 2));
     let (notify, _events) = bounded(2);
-    let error = start(loopback.config(life(1, 2), 2), Box::new(|_| {}), notify).unwrap_err();
+    let error = start(loopback.config(instance(1, 2), 2), Box::new(|_| {}), notify).unwrap_err();
     assert!(matches!(error, DriverError::PortInUse { .. }), "{error}");
     assert!(error.to_string().contains("another wolfpackd"), "{error}");
 }
 
 fn a_missing_interface_is_one_path_down_and_said(event_loop: EventLoop) {
     let loopback = Loopback::new(event_loop);
-    let mut config = loopback.config(life(1, 1), 2);
+    let mut config = loopback.config(instance(1, 1), 2);
     config.networks[0].interface = "wp-not-there".into();
     let one = Node::start(config);
-    let two = Node::start(loopback.config(life(2, 1), 2));
+    let two = Node::start(loopback.config(instance(2, 1), 2));
     one.until("the failure", |event| match event {
         DriverEvent::BindFailed { network: NetworkId(0), error } => {
             assert!(error.contains("wp-not-there"), "{error}");
@@ -349,7 +351,7 @@ fn a_missing_interface_is_one_path_down_and_said(event_loop: EventLoop) {
 
 fn what_cannot_be_sent_is_refused(event_loop: EventLoop) {
     let loopback = Loopback::new(event_loop);
-    let one = Node::start(loopback.config(life(1, 1), 2));
+    let one = Node::start(loopback.config(instance(1, 1), 2));
     // To itself; and to a number that no node has yet, which a joining one may get.
     for (to, why) in [(1, SendError::UnknownNode(node(1))), (9, SendError::NoSession(node(9)))] {
         assert_eq!(one.driver.send(node(to), Class::Control, vec![]), Err(why));
@@ -374,11 +376,13 @@ fn a_peer_that_takes_nothing_fills_a_bounded_queue(event_loop: EventLoop) {
     };
     assert!(matches!(full, SendError::Full { .. }), "{full}");
     assert_eq!(taken, 31);
-    // The next life starts with an empty queue.
-    let two = Node::start(loopback.config(life(2, 2), 2));
-    one.until("the next life", |event| (*event == DriverEvent::Session(life(2, 2))).then_some(()));
+    // The next instance starts with an empty queue.
+    let two = Node::start(loopback.config(instance(2, 2), 2));
+    one.until("the next life", |event| {
+        (*event == DriverEvent::Session(instance(2, 2))).then_some(())
+    });
     one.send(2, b"first".to_vec());
-    assert_eq!(two.until_message(), (life(1, 1), b"first".to_vec()));
+    assert_eq!(two.until_message(), (instance(1, 1), b"first".to_vec()));
     for _ in 0..20 {
         one.send(2, vec![0; 1 << 20]);
     }
@@ -387,8 +391,8 @@ fn a_peer_that_takes_nothing_fills_a_bounded_queue(event_loop: EventLoop) {
 fn a_slow_core_loses_no_message(event_loop: EventLoop) {
     let loopback = Loopback::new(event_loop);
     let (notify, events) = bounded(2);
-    let two = start(loopback.config(life(2, 1), 2), Box::new(|_| {}), notify).unwrap();
-    let one = Node::start(loopback.config(life(1, 1), 2));
+    let two = start(loopback.config(instance(2, 1), 2), Box::new(|_| {}), notify).unwrap();
+    let one = Node::start(loopback.config(instance(1, 1), 2));
     for n in 0..500usize {
         one.send(2, pattern(n, n));
     }
@@ -411,7 +415,7 @@ fn a_slow_core_loses_no_message(event_loop: EventLoop) {
 #[test]
 fn a_queue_of_events_without_a_place_to_spare_is_refused() {
     for places in [0, 1] {
-        let config = Loopback::new(EventLoop::Epoll).config(life(1, 1), 2);
+        let config = Loopback::new(EventLoop::Epoll).config(instance(1, 1), 2);
         let (notify, _events) = bounded(places);
         let error = start(config, Box::new(|_| {}), notify).unwrap_err();
         assert!(error.to_string().contains("needs two places"), "{error}");
@@ -421,8 +425,8 @@ fn a_queue_of_events_without_a_place_to_spare_is_refused() {
 fn a_core_that_hangs_silences_the_heartbeats(event_loop: EventLoop) {
     let loopback = Loopback::new(event_loop);
     let times = Times { hang_timeout: Duration::from_millis(300), ..Times::STANDARD };
-    let one = Node::start(loopback.config(life(1, 1), 2));
-    let two = Node::start(DriverConfig { times, ..loopback.config(life(2, 1), 2) });
+    let one = Node::start(loopback.config(instance(1, 1), 2));
+    let two = Node::start(DriverConfig { times, ..loopback.config(instance(2, 1), 2) });
     // A core that turns, on however busy a machine, until the other node has heard of it.
     let heard_of = || {
         std::thread::scope(|scope| {
@@ -449,8 +453,8 @@ fn a_flood_of_garbage_makes_nobody_suspected(event_loop: EventLoop) {
     let (one, two) = pair(&loopback);
     let target = SocketAddr::new(loopback.address(NETS[0], 1), loopback.port);
     // Of another cluster; of this one, but from an address that no peer has; of nobody.
-    let other = testament::seal(&ClusterKey::from_bytes([9; 32]), life(2, 1));
-    let mut stranger = testament::seal(&key(), life(2, 1));
+    let other = all_terminated::seal(&ClusterKey::from_bytes([9; 32]), instance(2, 1));
+    let mut stranger = all_terminated::seal(&key(), instance(2, 1));
     stranger[5] = 2;
     let kinds = [other, stranger, b"nothing that has a meaning, and longer than a header".to_vec()];
     let stop = AtomicU64::new(0);
@@ -514,7 +518,7 @@ macro_rules! under_both_loops {
 
 under_both_loops!(
     messages_of_all_sizes_arrive_in_order_in_both_directions,
-    a_stopped_node_becomes_unreachable_and_its_next_life_is_heard,
+    a_stopped_node_becomes_unreachable_and_its_next_instance_is_heard,
     acknowledgements_make_a_lease_and_its_end_is_published,
     another_key_is_refused_and_said,
     captured_datagrams_are_refused_when_they_come_again,

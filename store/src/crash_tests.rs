@@ -408,13 +408,13 @@ fn a_crash_while_a_store_is_put_aside_ends_in_the_old_retired_or_the_new_one() {
 #[test]
 fn every_start_raises_the_incarnation() {
     let dir = tempfile::tempdir().unwrap();
-    let lives: Vec<_> = (0..3).map(|_| open(dir.path()).1.record.incarnation.0).collect();
+    let instances: Vec<_> = (0..3).map(|_| open(dir.path()).1.record.incarnation.0).collect();
     // By one, or to what the clock says.
-    assert!(lives.windows(2).all(|pair| pair[1] > pair[0]), "{lives:?}");
+    assert!(instances.windows(2).all(|pair| pair[1] > pair[0]), "{instances:?}");
     // A lost store: the next one takes no number that the first has used.
     std::thread::sleep(std::time::Duration::from_secs(3));
     let next = tempfile::tempdir().unwrap();
-    assert!(open(next.path()).1.record.incarnation.0 > lives[2]);
+    assert!(open(next.path()).1.record.incarnation.0 > instances[2]);
 }
 
 #[test]
@@ -501,9 +501,9 @@ fn steps_that_do_not_fit_are_refused() {
     assert!(gap.contains("update 8 for the log, which goes on with 7"), "{gap}");
     refused(apply(7));
     refused(apply(2));
-    let old_life = refused(Persist::Record(record.clone()));
+    let old_instance = refused(Persist::Record(record.clone()));
     let said = format!("incarnation {}", record.incarnation.0);
-    assert!(old_life.contains(&said), "{old_life}");
+    assert!(old_instance.contains(&said), "{old_instance}");
     let (mut store, loaded) = open(dir.path());
     let cut = Persist::Accept {
         record: with_view(&loaded.record, 2),

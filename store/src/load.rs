@@ -194,7 +194,7 @@ fn create(files: &mut dyn Files, retired: Option<Incarnation>) -> Result<Vec<u8>
 
 /// Where the incarnations of a new store begin: the seconds since 2026.
 ///
-/// A store may replace a lost one of the same node, and no life may ever be taken for an earlier one
+/// A store may replace a lost one of the same node, and no instance may ever be taken for an earlier one
 /// of the same number: its proven death, its old messages and its slots would be taken for the new
 /// one's. As a service does not start more often than once a second for long, the clock is ahead of
 /// every count that began with it. Should the clock be wrong, the guard and the peers refuse the old

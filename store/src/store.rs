@@ -257,7 +257,7 @@ impl Store {
         self.entries.last().map_or(self.position.seq, |e| e.seq)
     }
 
-    /// P2: store and incarnation are fixed for a life.
+    /// P2: store and incarnation are fixed for an instance.
     fn check_identity(&self, new: &Record) -> Result<(), StoreError> {
         let old = &self.body.record;
         if (new.store, new.incarnation) == (old.store, old.incarnation) {

@@ -448,7 +448,7 @@ impl Node {
         Ok(at)
     }
 
-    /// All events that its service has logged, over all its lives, oldest first. Lines that are
+    /// All events that its service has logged, over all its instances, oldest first. Lines that are
     /// not whole (a power cut tears the last one) are left out.
     #[must_use]
     pub fn events(&self) -> Vec<StampedEvent> {

@@ -1,11 +1,11 @@
-//! The flight recorder of real services: the lives of a failover run again in a core without network,
+//! The flight recorder of real services: the instances of a failover run again in a core without network,
 //! disk or clock, and take the same turns.
 
 use wolfpack_lab::lab::{LabOptions, PATIENCE};
 use wolfpack_lab::scenarios::{GROUP, Stage};
 use wolfpack_sim::replay::replay;
 
-/// The first parts of the lives that a node has recorded, oldest first.
+/// The first parts of the instances that a node has recorded, oldest first.
 fn recordings(stage: &Stage<'_>, node: &str) -> Vec<(String, Vec<u8>)> {
     let dir = stage.lab.node(node).dir().join("state/flight");
     let mut found: Vec<(String, Vec<u8>)> = std::fs::read_dir(dir)
@@ -36,17 +36,17 @@ fn a_recorded_failover_runs_again_without_a_difference() {
         let (_, end) = stage.lab.node(node).stop_cleanly(PATIENCE).unwrap();
         assert_eq!(end.how, "exit status: 0");
     }
-    // The life of a that lost its power, a's next one, and b's only one.
-    for (node, lives) in [("a", 2), ("b", 1)] {
+    // The instance of a that lost its power, a's next one, and b's only one.
+    for (node, instances) in [("a", 2), ("b", 1)] {
         let recordings = recordings(&stage, node);
-        assert_eq!(recordings.len(), lives, "lives of node {node}");
+        assert_eq!(recordings.len(), instances, "lives of node {node}");
         for (n, (name, bytes)) in recordings.iter().enumerate() {
             let report = replay(bytes, true).unwrap();
             eprintln!("{node}: {name}: {} steps in {:?}", report.steps, report.span);
             assert_eq!(report.difference, None, "{node}: {name}");
             assert!(report.steps > 50, "{node}: {name} has {} steps only", report.steps);
             assert_eq!(report.damage, None, "{node}: {name}");
-            let clean = n + 1 == lives;
+            let clean = n + 1 == instances;
             assert_eq!(report.end.is_some(), clean, "{node}: {name}: {:?}", report.end);
             let moved = report.lines.iter().any(|l| l.contains(GROUP) && l.contains("was lost"));
             assert!(moved || node == "a", "the story of {node}: {:#?}", report.lines);

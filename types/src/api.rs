@@ -470,7 +470,7 @@ pub struct ClusterStatus {
     /// Nodes that updates wait for, as the locker sees it (empty elsewhere).
     #[serde(default)]
     pub stuck: Vec<StuckNode>,
-    /// Messages of other nodes that this life did not act upon, by reason. A few of those that are
+    /// Messages of other nodes that this instance did not act upon, by reason. A few of those that are
     /// late belong to every regroup.
     #[serde(default)]
     pub refused: BTreeMap<Illegal, u64>,

@@ -29,7 +29,7 @@ pub enum Cause {
     ResourceFailed {
         resource: String,
     },
-    /// The owner started a new life.
+    /// The owner started a new instance.
     OwnerRestarted {
         node: NodeId,
     },

@@ -251,7 +251,7 @@ pub fn size(bytes: u64) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::mirror::{MINOR_FIRST, Origin, Plan, Standing, Volume};
+    use crate::mirror::{MINOR_FIRST, MirrorRecord, Origin, Plan, Volume};
 
     #[test]
     fn record_reports_and_members_make_one_judgement() {
@@ -277,7 +277,7 @@ mod tests {
                 copies: [copy(1), copy(2)],
                 comparisons: 0,
             };
-            let standing = Standing { version: 1, good, choice: None, since_s: 5 };
+            let standing = MirrorRecord { version: 1, good, choice: None, since_s: 5 };
             let (name, reports) = ("data".into(), states.map(report));
             let mirror = Mirror { name, plan, standing, blank: None, reports };
             let status = MirrorStatus::of(&mirror, |n| format!("n{n}"), |n| up.contains(&n.get()));

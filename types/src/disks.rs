@@ -228,17 +228,17 @@ impl<'de> Deserialize<'de> for DiskId {
     }
 }
 
-/// The key under which a life of a node is registered at a disk: cluster (16 bits), node (8),
+/// The key under which an instance of a node is registered at a disk: cluster (16 bits), node (8),
 /// incarnation (40) (P4). Never 0, since nodes count from 1.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct PrKey(pub u64);
 
 impl PrKey {
-    /// The key of a life.
+    /// The key of an instance.
     #[must_use]
-    pub const fn new(cluster: ClusterId, life: NodeInc) -> Self {
-        let inc = life.inc.0 & 0xff_ffff_ffff;
-        Self((Self::cluster_part(cluster) << 48) | ((life.node.get() as u64) << 40) | inc)
+    pub const fn new(cluster: ClusterId, instance: NodeInc) -> Self {
+        let inc = instance.inc.0 & 0xff_ffff_ffff;
+        Self((Self::cluster_part(cluster) << 48) | ((instance.node.get() as u64) << 40) | inc)
     }
 
     const fn cluster_part(cluster: ClusterId) -> u64 {
@@ -248,10 +248,10 @@ impl PrKey {
         ((folded ^ (folded >> 16)) & 0xffff) as u64
     }
 
-    /// The life that it may be of, if it may be one of this cluster's: another cluster has the same
+    /// The instance that it may be of, if it may be one of this cluster's: another cluster has the same
     /// 16 bits once in 65,536, and a stranger's key may be any number.
     #[must_use]
-    pub fn life_in(self, cluster: ClusterId) -> Option<NodeInc> {
+    pub fn instance_in(self, cluster: ClusterId) -> Option<NodeInc> {
         if self.0 >> 48 != Self::cluster_part(cluster) {
             return None;
         }
@@ -437,13 +437,13 @@ mod tests {
     #[test]
     fn a_key_says_of_whom_it_is() {
         let cluster = ClusterId(Guid(0xfeed_0000_1234_0000_0000_0000_0000_0001));
-        let life = NodeInc::new(NodeId::new(64).unwrap(), Incarnation(0x12_3456_789a));
-        let key = PrKey::new(cluster, life);
-        assert_eq!(key.life_in(cluster), Some(life));
+        let instance = NodeInc::new(NodeId::new(64).unwrap(), Incarnation(0x12_3456_789a));
+        let key = PrKey::new(cluster, instance);
+        assert_eq!(key.instance_in(cluster), Some(instance));
         assert_ne!(key.0, 0);
-        assert_eq!(key.life_in(ClusterId(Guid(0xfeed))), None);
+        assert_eq!(key.instance_in(ClusterId(Guid(0xfeed))), None);
         let nobody = PrKey(key.0 & !(0xff << 40));
-        assert_eq!(nobody.life_in(cluster), None, "there is no node 0");
+        assert_eq!(nobody.instance_in(cluster), None, "there is no node 0");
     }
 
     #[test]

@@ -214,7 +214,7 @@ pub enum EventKind {
         #[serde(default, skip_serializing_if = "Option::is_none")]
         error: Option<String>,
     },
-    /// A node is another than it was. None: this life of the service did not know it before.
+    /// A node is another than it was. None: this instance of the service did not know it before.
     NodeState {
         node: NodeId,
         state: NodeState,

@@ -16,7 +16,7 @@ use crate::{
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Heartbeat {
     pub inc: Incarnation,
-    /// Counts the heartbeats of this life, on this path.
+    /// Counts the heartbeats of this instance, on this path.
     pub seq: u64,
     /// The sender's clock when it sent this.
     pub clock: Instant,
@@ -45,7 +45,7 @@ pub struct Echo {
     pub held_ns: u32,
 }
 
-/// An acknowledgement of one life of a peer.
+/// An acknowledgement of one instance of a peer.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Ack {
     pub inc: Incarnation,
@@ -67,7 +67,7 @@ pub struct ProxyGrant {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct Standing {
     pub installed: Ballot,
-    /// None while the node is fresh (never accepted a view with itself in it, in this life).
+    /// None while the node is fresh (never accepted a view with itself in it, in this instance).
     pub accepted: Option<Ballot>,
     pub commit_seq: Seq,
     pub store: StoreId,
@@ -91,7 +91,7 @@ pub struct LeaseTerms {
 /// Core to failure detector.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum HeartbeatCommand {
-    /// Acknowledge these lives only, from now on. Answered by [`HeartbeatNotice::MaskInForce`].
+    /// Acknowledge these instances only, from now on. Answered by [`HeartbeatNotice::MaskInForce`].
     SetMask { id: u64, mask: BTreeSet<NodeInc> },
     /// What the next heartbeats say; a change of it is sent at once.
     SetStanding(Standing),
@@ -103,7 +103,7 @@ pub enum HeartbeatCommand {
     Note { id: u64 },
     /// The proxy grants to send to members from now on.
     SetProxyGrants(BTreeMap<NodeId, ProxyGrant>),
-    /// This life of a peer is known to be over: take it for silent now.
+    /// This instance of a peer is known to be over: take it for silent now.
     DeclareDead(NodeInc),
     /// Say what was measured. Answered by [`HeartbeatNotice::Figures`].
     Report { id: u64 },
@@ -124,7 +124,7 @@ pub enum Reach {
 /// Failure detector to core.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum HeartbeatNotice {
-    /// A peer's life, standing or row is new.
+    /// A peer's instance, standing or row is new.
     Heard { from: NodeInc, standing: Standing, row: NodeSet, networks: NetworkRows },
     /// A peer's reachability changed; `silence` since its last sign of life.
     Reach { node: NodeId, reach: Reach, silence: Duration },
@@ -133,7 +133,7 @@ pub enum HeartbeatNotice {
     /// The mask is in force; no acknowledgement outside it leaves any more. `last_ack` is the own
     /// time of the last acknowledgement to each node, read after that.
     MaskInForce { id: u64, last_ack: BTreeMap<NodeId, Instant> },
-    /// Answer to [`HeartbeatCommand::Note`]: newest clock of each life heard.
+    /// Answer to [`HeartbeatCommand::Note`]: newest clock of each instance heard.
     Noted { id: u64, newest: BTreeMap<NodeInc, Instant> },
     /// The own lease ends then (own clock); [`Instant::ZERO`]: there is none.
     Lease { end: Instant },

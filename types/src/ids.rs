@@ -5,7 +5,7 @@ use std::str::FromStr;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
-/// A node's number: given once when the node is added, fixed for its life (1 to 64).
+/// A node's number: given once when the node is added, fixed for its instance (1 to 64).
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "u8", into = "u8")]
 pub struct NodeId(u8);
@@ -70,13 +70,13 @@ impl fmt::Debug for NodeId {
     }
 }
 
-/// One life of a node's cluster service; durably increased at every start, never reused.
+/// One instance of a node's cluster service; durably increased at every start, never reused.
 #[derive(
     Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Debug, Serialize, Deserialize,
 )]
 pub struct Incarnation(pub u64);
 
-/// A node in one of its lives.
+/// A node in one of its instances.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct NodeInc {
     pub node: NodeId,
@@ -213,19 +213,19 @@ impl fmt::Display for Seq {
     }
 }
 
-/// Names one request of one life of a node, so that a retry is not carried out twice (P8).
+/// Names one request of one instance of a node, so that a retry is not carried out twice (P8).
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
 pub struct RequestId {
     pub from: NodeInc,
     pub number: u64,
 }
 
-/// Numbers that one life has for itself. They make numbers grow over lives even if the end of the
+/// Numbers that one instance has for itself. They make numbers grow over instances even if the end of the
 /// log is lost with the machine.
-const NUMBERS_PER_LIFE: u64 = 1_000_000;
+const NUMBERS_PER_INSTANCE: u64 = 1_000_000;
 
 /// The identity of an event: the node that logged it, and its number there. Numbers grow over the
-/// lives of a node; those of a new life begin at its incarnation times a million. Written `2:17`.
+/// lives of a node; those of a new instance begin at its incarnation times a million. Written `2:17`.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct EventId {
     pub node: NodeId,
@@ -239,10 +239,10 @@ impl EventId {
         Self { node, number }
     }
 
-    /// The first number of a life, whatever the log has kept of the former one.
+    /// The first number of an instance, whatever the log has kept of the former one.
     #[must_use]
-    pub const fn first_of_life(inc: Incarnation) -> u64 {
-        inc.0.saturating_mul(NUMBERS_PER_LIFE).saturating_add(1)
+    pub const fn first_of_instance(inc: Incarnation) -> u64 {
+        inc.0.saturating_mul(NUMBERS_PER_INSTANCE).saturating_add(1)
     }
 }
 

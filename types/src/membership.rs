@@ -246,11 +246,11 @@ pub enum Illegal {
     UnknownNode,
     /// The sender was evicted from the cluster.
     EvictedNode,
-    /// The sender's life is proven over, or a newer life of it is known.
+    /// The sender's instance is proven over, or a newer instance of it is known.
     DeadLife,
-    /// It speaks of another life than the sender's.
+    /// It speaks of another instance than the sender's.
     NotTheSender,
-    /// It speaks of a life of this node that is not this one.
+    /// It speaks of an instance of this node that is not this one.
     NotThisLife,
     /// The ballot is not the sender's, and only its coordinator may say this.
     NotTheCoordinator,
@@ -258,7 +258,7 @@ pub enum Illegal {
     PastBallot,
     /// The ballot is above anything that could have brought this message about.
     FutureBallot,
-    /// The sender, or this life, is not among the members that it concerns.
+    /// The sender, or this instance, is not among the members that it concerns.
     NotAMember,
     /// No attempt or stage waits for it.
     ImpossibleStage,

@@ -26,7 +26,7 @@ pub const PORT_FIRST: u16 = 7400;
 
 /// The value that has the [`Plan`].
 pub const PLAN_VALUE: &str = "Plan";
-/// The value that has the [`Standing`].
+/// The value that has the [`MirrorRecord`].
 pub const STANDING_VALUE: &str = "Standing";
 /// The value that names the file system which is still to be made. No resource gets the disk while it exists.
 pub const BLANK_VALUE: &str = "Blank";
@@ -179,9 +179,9 @@ pub enum Choice {
 }
 
 /// The record of which copy is good. It is only ever replaced on condition that it is unchanged
-/// ([`Standing::unchanged`]).
+/// ([`MirrorRecord::unchanged`]).
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct Standing {
+pub struct MirrorRecord {
     /// Rises with each record, also with one that says the same: a record that is late then fails.
     pub version: u64,
     pub good: Good,
@@ -191,7 +191,7 @@ pub struct Standing {
     pub since_s: u64,
 }
 
-impl Standing {
+impl MirrorRecord {
     /// The record after this one.
     #[must_use]
     pub fn then(&self, good: Good, choice: Option<Choice>, wall_s: u64) -> Self {
@@ -274,7 +274,7 @@ pub struct Report {
 pub struct Mirror {
     pub name: String,
     pub plan: Plan,
-    pub standing: Standing,
+    pub standing: MirrorRecord,
     /// See [`BLANK_VALUE`].
     pub blank: Option<String>,
     /// In the order of [`Plan::copies`]; none: its node has not said anything yet.
@@ -378,7 +378,7 @@ mod tests {
             copies: [copy(1), copy(2)],
             comparisons: 0,
         };
-        let standing = Standing { version: 1, good: Good::Both, choice: None, since_s: 5 };
+        let standing = MirrorRecord { version: 1, good: Good::Both, choice: None, since_s: 5 };
         let report = Report { id: 1, made: true, ..Report::default() };
         let stored = |plan: &Plan| {
             let reports = ["Report1", "Report2"].map(|value| set("data", value, &report));

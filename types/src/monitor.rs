@@ -241,7 +241,7 @@ impl EntryPoint {
 /// Service to guard (monitor 0). With `StartMonitor` the guard answers with a socket for it.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum GuardCommand {
-    /// A service of this life takes over; refused while things of a former life run. Carries the
+    /// A service of this instance takes over; refused while things of a former instance run. Carries the
     /// descriptor of the shared section back.
     Attach {
         version: u16,
@@ -251,12 +251,12 @@ pub enum GuardCommand {
     StartMonitor {
         number: u32,
     },
-    /// Everything of this life is to be ended now (clean leave or exclusion).
+    /// Everything of this instance is to be ended now (clean leave or exclusion).
     TerminateAll {
         why: String,
     },
     /// The cluster key file, or that of the nodes that joined later, has changed and was found good:
-    /// what the guard says of ended lives is said under the key, and to the nodes, of now.
+    /// what the guard says of ended instances is said under the key, and to the nodes, of now.
     ReloadKey,
     /// SIGKILL to a monitor that hangs as a whole; its end is said as any other.
     EndMonitor {
@@ -311,7 +311,7 @@ pub enum GuardEvent {
         number: u32,
         how: String,
     },
-    /// Nothing of this life runs (`left` is empty), or what could not be ended.
+    /// Nothing of this instance runs (`left` is empty), or what could not be ended.
     Terminated {
         me: NodeInc,
         why: String,

@@ -130,7 +130,7 @@ pub struct InterfaceVerdict {
 /// Gaps remembered per path.
 pub const GAPS_MAX: usize = 16;
 
-/// What was measured on one path to a peer since its present life was first heard. Spans are of the
+/// What was measured on one path to a peer since its present instance was first heard. Spans are of the
 /// own clock or of differences on the peer's: clocks are never compared.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct PathFigures {
@@ -193,7 +193,7 @@ pub struct Gap {
 pub struct Delays {
     /// The worst of the last one to two minutes.
     pub worst: Duration,
-    /// The worst of this life.
+    /// The worst of this instance.
     pub worst_ever: Duration,
     /// What the times allow: a third of T_detect.
     pub allowed: Duration,

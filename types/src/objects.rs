@@ -94,12 +94,12 @@ pub struct Group {
     /// Who alone may run it. Changes only as P7 allows.
     pub owner: Option<NodeInc>,
     /// Position of the update that named the owner; zero before the first. An ownership is this
-    /// position: the same life may own a group twice.
+    /// position: the same instance may own a group twice.
     pub owned_since: Seq,
     pub policy: GroupPolicy,
     /// A move under way.
     pub moving: Option<Move>,
-    /// The owner's life has said that nothing of the group runs, and no new owner is named yet.
+    /// The owner's instance has said that nothing of the group runs, and no new owner is named yet.
     pub released: bool,
     /// Failures that moved it, with the wall clock in milliseconds: the failover threshold counts
     /// them over its period.

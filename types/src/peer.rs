@@ -55,7 +55,7 @@ pub enum PeerMessage {
         ballot: Ballot,
         commit_seq: Seq,
     },
-    /// You were excluded by an established view: start a new life.
+    /// You were excluded by an established view: start a new instance.
     Restart {
         you: NodeInc,
         because: Ballot,
@@ -107,7 +107,7 @@ pub enum PeerMessage {
         ballot: Ballot,
         cause: Option<EventId>,
     },
-    /// A clean leave: everything of this life is stopped (sent *after* that).
+    /// A clean leave: everything of this instance is stopped (sent *after* that).
     Exit {
         who: NodeInc,
         cause: Option<EventId>,
@@ -182,7 +182,7 @@ pub enum CopyMessage {
     },
 }
 
-/// Which of the ordered streams between two lives carries a message.
+/// Which of the ordered streams between two instances carries a message.
 ///
 /// Order holds within a class only. Regroup and updates lean on it (an Accept is followed by the
 /// appends of its ballot), so whatever the core compares with either is [`Class::Control`].
@@ -226,7 +226,7 @@ pub struct Promise {
     /// Highest ballot known to be established.
     pub established: Ballot,
     pub installed: Ballot,
-    /// Never accepted a view with this life in it.
+    /// Never accepted a view with this instance in it.
     pub fresh: bool,
     /// The store is new and no view has included it yet: counts in no majority (P2, invariant 19).
     pub learner: bool,

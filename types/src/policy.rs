@@ -172,15 +172,15 @@ pub const LOSSES_MAX: usize = 3;
 const LOSSES_WITHIN_MS: u64 = 3_600_000;
 const QUARANTINE_MS: u64 = 7_200_000;
 
-/// Losses of a node that owned groups: its lives that ended without a word, and when (wall clock).
+/// Losses of a node that owned groups: its instances that ended without a word, and when (wall clock).
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct Losses(Vec<(Incarnation, u64)>);
 
 impl Losses {
-    /// Notes the loss of a life, once.
-    pub fn note(&mut self, life: Incarnation, wall_ms: u64) {
-        if self.0.iter().all(|(known, _)| *known != life) {
-            self.0.push((life, wall_ms));
+    /// Notes the loss of an instance, once.
+    pub fn note(&mut self, instance: Incarnation, wall_ms: u64) {
+        if self.0.iter().all(|(known, _)| *known != instance) {
+            self.0.push((instance, wall_ms));
             let surplus = self.0.len().saturating_sub(LOSSES_MAX);
             self.0.drain(..surplus);
         }
@@ -434,9 +434,9 @@ mod tests {
     fn a_node_that_comes_and_goes_is_not_trusted_for_a_while() {
         let minute = 60_000;
         let mut losses = Losses::default();
-        for life in [1, 1, 2, 3] {
+        for instance in [1, 1, 2, 3] {
             assert!(!losses.are_too_many(0));
-            losses.note(Incarnation(life), life * 10 * minute);
+            losses.note(Incarnation(instance), instance * 10 * minute);
         }
         assert!(losses.are_too_many(31 * minute));
         assert!(losses.are_too_many(149 * minute));

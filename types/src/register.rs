@@ -35,7 +35,7 @@ pub struct Slot {
     pub cluster: ClusterId,
     pub node: NodeId,
     pub inc: Incarnation,
-    /// Counts the writes of this life.
+    /// Counts the writes of this instance.
     pub wseq: u64,
     /// Highest ballot promised here, and its proposed members.
     pub mbal: Ballot,
@@ -53,7 +53,7 @@ pub struct Slot {
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum RegisterCommand {
     /// Win the exclusion (challenge, if somebody else holds it), carry the own slots over if this
-    /// life has not yet written, then write `mbal = ballot` and read all.
+    /// instance has not yet written, then write `mbal = ballot` and read all.
     Promise { id: u64, ballot: Ballot, members: Members },
     /// Checkpoint into the own region, then write `bal`, `view` and read all. `entries` continue
     /// `snapshot`.
@@ -105,7 +105,7 @@ pub enum RegisterEvent {
     Appended {
         id: u64,
     },
-    /// `sent`: own time at which the renewal's first command was sent. `excluded`: the lives of
+    /// `sent`: own time at which the renewal's first command was sent. `excluded`: the instances of
     /// members of the view (self included) that some slot excludes.
     Renewed {
         id: u64,

@@ -28,7 +28,7 @@ pub enum Rule {
     RenewalFromSending,
     /// A restarted node carries its slots over (P4).
     CarrySlot,
-    /// A restarted node writes its slot when no command of its former life can be alive (P4).
+    /// A restarted node writes its slot when no command of its former instance can be alive (P4).
     Drain,
     /// A later view with the witness does not revive the register's grant for an older one (P4).
     GrantStaysEnded,

@@ -36,7 +36,7 @@ pub struct Record {
 /// One durable step. Steps are carried out in order; each is whole or not at all after a crash.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum Persist {
-    /// Replace the record pair (its `store` and `incarnation` never change within a life).
+    /// Replace the record pair (its `store` and `incarnation` never change within an instance).
     Record(Record),
     /// One transaction: the log is cut after `after` (or replaced by `snapshot`, which also
     /// replaces the database), continued with `entries`; the record takes its new value.
@@ -47,7 +47,7 @@ pub enum Persist {
     /// the next checkpoint, since the log has it.
     Apply { seq: Seq, ballot: Ballot, rows: Vec<(String, Option<Vec<u8>>)> },
     /// The store is not to be trusted: the next start puts it aside and makes a new one (P2: the
-    /// node is a learner then). The last step of a life.
+    /// node is a learner then). The last step of an instance.
     Retire,
     /// A database that comes in pieces, beside the one that is there.
     Copy(CopyStep),

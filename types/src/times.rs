@@ -63,7 +63,7 @@ pub struct Times {
     pub reserve_renew: Duration,
     /// What a challenger waits beyond 2R between LUN reset and RESERVE.
     pub challenge_margin: Duration,
-    /// Longest life of a disk command before the disk thread gives up waiting for it.
+    /// Longest instance of a disk command before the disk thread gives up waiting for it.
     pub command_timeout: Duration,
     /// A member that cannot acknowledge an update within this is removed, T_upd.
     pub update_timeout: Duration,

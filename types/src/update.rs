@@ -64,9 +64,9 @@ pub enum Update {
         cause: Cause,
         decision: Decision,
     },
-    /// The owner (this life) has ended everything of the group. P7: 'offline' committed.
+    /// The owner (this instance) has ended everything of the group. P7: 'offline' committed.
     /// `since` names the ownership that it ends: a repetition that comes late must not release a
-    /// later ownership of the same life.
+    /// later ownership of the same instance.
     GroupOffline {
         group: GroupId,
         by: NodeInc,

@@ -109,13 +109,13 @@ pub struct View {
 }
 
 impl View {
-    /// Whether this life of the node is a member.
+    /// Whether this instance of the node is a member.
     #[must_use]
     pub fn has(&self, who: NodeInc) -> bool {
         same_members(&self.members, who)
     }
 
-    /// Whether any life of the node is a member.
+    /// Whether any instance of the node is a member.
     #[must_use]
     pub fn has_node(&self, node: NodeId) -> bool {
         self.members.contains_key(&node)
@@ -143,8 +143,8 @@ impl View {
         self.witness.as_ref().map(|w| w.id) == spec.map(|w| w.id)
     }
 
-    /// The members with their lives.
-    pub fn lives(&self) -> impl Iterator<Item = NodeInc> + '_ {
+    /// The members with their instances.
+    pub fn instances(&self) -> impl Iterator<Item = NodeInc> + '_ {
         self.members.iter().map(|(&node, m)| NodeInc::new(node, m.inc))
     }
 }

@@ -36,7 +36,7 @@ pub enum Loss {
 
 /// Whether a register may be used.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Standing {
+pub enum Availability {
     Served,
     /// Until one of these nodes is back: they wrote last before the start.
     Waits(Vec<NodeId>),
@@ -103,7 +103,7 @@ impl Memory {
 
     /// A node opens a session, and shows what it has seen last. `term` is the number of the term that may
     /// begin now. If [`Self::changed_since`] says so, the memory must be durable before the node is answered.
-    pub fn greet(&mut self, node: NodeId, mark: Option<Mark>, term: u64) -> Standing {
+    pub fn greet(&mut self, node: NodeId, mark: Option<Mark>, term: u64) -> Availability {
         let knows = mark.map(|mark| self.compare(node, mark));
         if knows == Some(Knows::More) {
             self.lose(Loss::SetBack);
@@ -120,16 +120,16 @@ impl Memory {
 
     /// Whether it is used at present.
     #[must_use]
-    pub fn standing(&self) -> Standing {
+    pub fn standing(&self) -> Availability {
         if let Some(loss) = self.record.loss {
-            return Standing::Lost(loss);
+            return Availability::Lost(loss);
         }
         let missing = self.record.writers & !self.heard;
         if self.served || missing == 0 {
-            return Standing::Served;
+            return Availability::Served;
         }
         let nodes = (1..=NodeId::MAX).filter_map(|n| NodeId::new(n).ok());
-        Standing::Waits(nodes.filter(|&node| missing & bit(node) != 0).collect())
+        Availability::Waits(nodes.filter(|&node| missing & bit(node) != 0).collect())
     }
 
     /// An administrator says that nothing is missing.
@@ -265,20 +265,20 @@ mod tests {
     #[test]
     fn after_a_start_who_knows_the_last_write_is_believed_at_once() {
         let mut memory = Memory::new(1);
-        assert_eq!(memory.greet(n(1), None, 2), Standing::Served);
+        assert_eq!(memory.greet(n(1), None, 2), Availability::Served);
         let early = written(&mut memory, &[1, 2]);
         let late = written(&mut memory, &[1]);
         let kept = Memory::from_bytes(&memory.to_bytes()).unwrap();
         assert_eq!(kept, memory.restarted());
         // 2 has missed the last one, and 1 may have written more.
         let mut memory = kept.clone();
-        assert_eq!(memory.greet(n(2), Some(early), 2), Standing::Waits(vec![n(1)]));
-        assert_eq!(memory.greet(n(1), Some(late), 2), Standing::Served);
-        assert_eq!(memory.greet(n(2), Some(early), 3), Standing::Served);
+        assert_eq!(memory.greet(n(2), Some(early), 2), Availability::Waits(vec![n(1)]));
+        assert_eq!(memory.greet(n(1), Some(late), 2), Availability::Served);
+        assert_eq!(memory.greet(n(2), Some(early), 3), Availability::Served);
         assert_eq!(memory.mark(), Mark { term: 2, writes: 3 });
         // The answer to its own last write did not reach 1.
         let mut memory = kept;
-        assert_eq!(memory.greet(n(1), Some(early), 2), Standing::Served);
+        assert_eq!(memory.greet(n(1), Some(early), 2), Availability::Served);
     }
 
     #[test]
@@ -286,18 +286,18 @@ mod tests {
         let mut memory = Memory::new(1);
         written(&mut memory, &[1, 2]);
         let mut memory = memory.restarted();
-        assert_eq!(memory.greet(n(3), None, 2), Standing::Waits(vec![n(1), n(2)]));
-        assert_eq!(memory.greet(n(2), None, 2), Standing::Waits(vec![n(1)]));
+        assert_eq!(memory.greet(n(3), None, 2), Availability::Waits(vec![n(1), n(2)]));
+        assert_eq!(memory.greet(n(2), None, 2), Availability::Waits(vec![n(1)]));
         let mut trusted = memory.clone();
         trusted.trust(2);
-        assert_eq!(trusted.greet(n(2), None, 3), Standing::Served);
-        assert_eq!(memory.greet(n(1), None, 2), Standing::Served);
+        assert_eq!(trusted.greet(n(2), None, 3), Availability::Served);
+        assert_eq!(memory.greet(n(1), None, 2), Availability::Served);
         // Who wrote before still counts while nobody has written since.
         let mut memory = memory.restarted();
-        assert_eq!(memory.greet(n(1), None, 3), Standing::Waits(vec![n(2)]));
+        assert_eq!(memory.greet(n(1), None, 3), Availability::Waits(vec![n(2)]));
         memory.trust(3);
         written(&mut memory, &[1]);
-        assert_eq!(memory.restarted().greet(n(1), None, 4), Standing::Served);
+        assert_eq!(memory.restarted().greet(n(1), None, 4), Availability::Served);
     }
 
     #[test]
@@ -307,12 +307,12 @@ mod tests {
         let copy = memory.clone();
         let new = written(&mut memory, &[2]);
         let mut back = copy.restarted();
-        assert_eq!(back.greet(n(1), Some(old), 7), Standing::Served);
-        assert_eq!(back.greet(n(2), Some(new), 8), Standing::Lost(Loss::SetBack));
+        assert_eq!(back.greet(n(1), Some(old), 7), Availability::Served);
+        assert_eq!(back.greet(n(2), Some(new), 8), Availability::Lost(Loss::SetBack));
         back.trust(9);
-        assert_eq!(back.greet(n(1), Some(old), 9), Standing::Lost(Loss::SetBack));
+        assert_eq!(back.greet(n(1), Some(old), 9), Availability::Lost(Loss::SetBack));
         let mut kept = Memory::from_bytes(&back.to_bytes()).unwrap();
-        assert_eq!(kept.greet(n(1), None, 9), Standing::Lost(Loss::SetBack));
+        assert_eq!(kept.greet(n(1), None, 9), Availability::Lost(Loss::SetBack));
     }
 
     #[test]
@@ -325,7 +325,7 @@ mod tests {
         second.trust(3);
         let seen = written(&mut first, &[1]);
         written(&mut second, &[2, 2, 2]);
-        assert_eq!(second.greet(n(1), Some(seen), 4), Standing::Lost(Loss::SetBack));
+        assert_eq!(second.greet(n(1), Some(seen), 4), Availability::Lost(Loss::SetBack));
     }
 
     #[test]
@@ -338,7 +338,7 @@ mod tests {
             written(&mut memory, &[2]);
         }
         assert!(memory.to_bytes().len() <= BYTES_MAX);
-        assert_eq!(memory.greet(n(1), Some(seen), 300), Standing::Served);
+        assert_eq!(memory.greet(n(1), Some(seen), 300), Availability::Served);
     }
 
     proptest! {
@@ -355,11 +355,11 @@ mod tests {
             for (number, (step, node)) in (2_u64..).zip(steps) {
                 let who = usize::from(node);
                 let standing = memory.greet(n(node), seen[who].map(|(mark, _)| mark), number);
-                if let (Standing::Served, Some((_, id))) = (&standing, seen[who]) {
+                if let (Availability::Served, Some((_, id))) = (&standing, seen[who]) {
                     prop_assert!(here.contains(&id), "write {id} is forgotten");
                 }
                 match step {
-                    0 | 1 if standing == Standing::Served => {
+                    0 | 1 if standing == Availability::Served => {
                         memory.wrote(n(node));
                         here.push(number);
                         seen[who] = Some((memory.mark(), number));

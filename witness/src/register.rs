@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use wolfpack_netdrv::join::{TokenName, TokenSecret, token_name};
 use wolfpack_types::NodeId;
 
-use crate::memory::{Loss, Standing};
+use crate::memory::{Availability, Loss};
 use crate::store::{Store, Trouble};
 use crate::wire::{Answer, Open, Request};
 
@@ -115,15 +115,15 @@ impl Register {
     }
 
     /// What is wrong with it, and what to do.
-    fn why_not(&self, standing: &Standing) -> Option<String> {
+    fn why_not(&self, standing: &Availability) -> Option<String> {
         let name = &self.name;
         let again = format!(
             "run 'wolfpack-witness remove {name}' and 'wolfpack-witness invite {name}' there, then 'wolfpack quorum \
              set --witness' with the new line"
         );
         Some(match standing {
-            Standing::Served => return None,
-            Standing::Waits(nodes) => {
+            Availability::Served => return None,
+            Availability::Waits(nodes) => {
                 let nodes: Vec<String> = nodes.iter().map(NodeId::to_string).collect();
                 format!(
                     "its machine was restarted, and it waits for node {}, which used it last. If that node is lost \
@@ -132,10 +132,10 @@ impl Register {
                     nodes.join(" and node ")
                 )
             }
-            Standing::Lost(Loss::SetBack) => {
+            Availability::Lost(Loss::SetBack) => {
                 format!("it was set back to an older state and is not used any more: {again}")
             }
-            Standing::Lost(Loss::Copied) => {
+            Availability::Lost(Loss::Copied) => {
                 format!("it is a copy from another machine or a backup and is not used: {again}")
             }
         })
@@ -228,7 +228,7 @@ impl Register {
         let store = &mut inner.store;
         store.memory.trust(random());
         match store.memory.standing() {
-            Standing::Served => store.commit().map_err(in_words),
+            Availability::Served => store.commit().map_err(in_words),
             standing => Err(self.why_not(&standing).unwrap_or_default()),
         }
     }

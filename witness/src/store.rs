@@ -321,7 +321,7 @@ mod tests {
     use wolfpack_types::NodeId;
 
     use super::*;
-    use crate::memory::Standing;
+    use crate::memory::Availability;
 
     fn create(path: &Path) -> Store {
         Store::create(path, Zeroizing::new([3; 16]), 10, 1, vec!["a".into(), "b:5".into()]).unwrap()
@@ -419,7 +419,7 @@ mod tests {
         drop(create(&path));
         fs::copy(&path, &copy).unwrap();
         let standing = |path| Store::open(path).unwrap().memory.standing();
-        assert_eq!(standing(&copy), Standing::Lost(Loss::Copied));
-        assert_ne!(standing(&path), Standing::Lost(Loss::Copied));
+        assert_eq!(standing(&copy), Availability::Lost(Loss::Copied));
+        assert_ne!(standing(&path), Availability::Lost(Loss::Copied));
     }
 }

@@ -158,7 +158,7 @@ async fn open(opening: &Opening) -> Result<(Far, Opened), Opened> {
 
 /// What is read of a problem.
 #[derive(Deserialize)]
-struct Told {
+struct ProblemBody {
     #[serde(rename = "type")]
     kind: String,
     detail: String,
@@ -166,7 +166,7 @@ struct Told {
     advice: String,
 }
 
-impl Told {
+impl ProblemBody {
     fn refusal(self) -> ErrorReply {
         let kind = match self.kind.rsplit(':').next().unwrap_or_default() {
             "unknown" => ErrorKind::Unknown,
@@ -212,7 +212,7 @@ impl Far {
         let well = response.status() == StatusCode::OK;
         let body = response.into_body().collect().await.map_err(io::Error::other)?.to_bytes();
         if !well {
-            let told: Told = serde_json::from_slice(&body)?;
+            let told: ProblemBody = serde_json::from_slice(&body)?;
             // Who just tries to log in needs more than to be told to.
             let advice = told.advice.clone();
             return Ok(Err(ErrorReply { advice, ..told.refusal() }));
@@ -247,7 +247,7 @@ impl Far {
         let mut body = response.into_body();
         if !well {
             let body = body.collect().await.map_err(io::Error::other)?.to_bytes();
-            let refusal = serde_json::from_slice::<Told>(&body)?.refusal();
+            let refusal = serde_json::from_slice::<ProblemBody>(&body)?.refusal();
             return say(user, &Reply::Error(refusal));
         }
         let mut between = true;
@@ -366,7 +366,7 @@ mod tests {
     fn problems_are_refusals_as_on_a_node() {
         let told = |kind: &str| {
             let kind = format!("urn:wolfpack:problem:{kind}");
-            Told { kind, detail: "x".into(), advice: "y".into() }.refusal()
+            ProblemBody { kind, detail: "x".into(), advice: "y".into() }.refusal()
         };
         assert_eq!(told("unknown").kind, ErrorKind::Unknown);
         assert_eq!(

@@ -3,9 +3,9 @@
 //!
 //! Each finding says what was looked at, how it is, and what to do. Looking is in `look`, judging here.
 
+mod checks;
 mod firewall;
 mod interface;
-mod look;
 mod mirrors;
 mod readiness;
 mod rights;
@@ -71,7 +71,7 @@ impl Topic {
 
 /// Carries out the command.
 pub(crate) fn run(session: &Session, output: &mut Output) -> Result<(), Failure> {
-    let findings = look::all(session);
+    let findings = checks::all(session);
     let worst = findings.iter().map(|f| f.grade).max().unwrap_or(Grade::Good);
     output.local(&json!({ "reply": "validation", "findings": findings }), &in_words(&findings))?;
     if worst < Grade::Bad {

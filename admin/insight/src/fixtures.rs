@@ -11,7 +11,7 @@ use wolfpack_types::event::{About, Event, EventId, EventKind, Severity, StampedE
 use wolfpack_types::heartbeat::Reach;
 use wolfpack_types::membership::{QuorumType, Stage};
 use wolfpack_types::mirror::{
-    CopyState, Good, Mirror, Origin, Plan, Replica, Report, Standing, Volume,
+    CopyState, Good, Mirror, MirrorRecord, Origin, Plan, Replica, Report, Volume,
 };
 use wolfpack_types::objects::{GroupState, ResourceState, Wanted};
 use wolfpack_types::{GroupId, Incarnation, NodeId, NodeInc};
@@ -105,7 +105,7 @@ pub(crate) fn mirror(good: Good, states: [CopyState; 2]) -> Mirror {
     Mirror {
         name: "data".into(),
         plan: Plan { minor: 400, bytes, rate_bytes: 100 << 20, secret, copies, comparisons: 0 },
-        standing: Standing { version: 3, good, choice: None, since_s: 1_795_199_000 },
+        standing: MirrorRecord { version: 3, good, choice: None, since_s: 1_795_199_000 },
         blank: None,
         reports: [report(1, states[0]), report(2, states[1])],
     }

@@ -21,7 +21,7 @@ impl Story {
     /// Puts events, in any order, into the one in which they happened.
     #[must_use]
     pub fn new(mut events: Vec<StampedEvent>) -> Self {
-        join_lives(&mut events);
+        join_instances(&mut events);
         let mut order: Vec<&StampedEvent> = events.iter().collect();
         timeline(&mut order);
         let events: Vec<StampedEvent> = order.into_iter().cloned().collect();
@@ -72,9 +72,9 @@ impl Story {
     }
 }
 
-/// A new life of a service knows nothing of the former one. So that a story begins where it did, the start
-/// of a life follows from what ended the one before, and that others hear the node again from the start.
-fn join_lives(events: &mut [StampedEvent]) {
+/// A new instance of a service knows nothing of the former one. So that a story begins where it did, the start
+/// of an instance follows from what ended the one before, and that others hear the node again from the start.
+fn join_instances(events: &mut [StampedEvent]) {
     events.sort_by_key(|e| e.id);
     let mut starts: Vec<(String, u64, EventId)> = Vec::new();
     let mut end: Option<EventId> = None;
@@ -160,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_life_follows_from_the_end_of_the_former_one() {
+    fn a_new_instance_follows_from_the_end_of_the_former_one() {
         let me = NodeInc::new(node_id(1), Incarnation(7));
         let own = |number, ms, kind| {
             let e = event((number, 0), ms, kind, "");

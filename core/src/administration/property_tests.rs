@@ -10,7 +10,9 @@ use wolfpack_types::update::{Refusal, Update};
 
 use super::translate;
 use crate::database::Database;
-use crate::database::tests::{apply, apply_at, assign, gid, group, life, node, resource, rid, web};
+use crate::database::tests::{
+    apply, apply_at, assign, gid, group, instance, node, resource, rid, web,
+};
 
 fn pairs(pairs: &[(&str, &str)]) -> BTreeMap<String, String> {
     pairs.iter().map(|&(k, v)| (k.into(), v.into())).collect()
@@ -140,7 +142,7 @@ fn what_makes_no_sense_is_refused_in_words() {
 #[test]
 fn dependencies_change_without_cycles_and_without_stopping_what_runs() {
     let mut db = web(2);
-    assign(&mut db, 1, life(1, 1), Cause::Administrator);
+    assign(&mut db, 1, instance(1, 1), Cause::Administrator);
     let asked = update(&db, &resource_set(&[("depends_on", "disk|ip")]));
     apply(&mut db, asked);
     let app = &db.resources[&rid(3)];
@@ -161,10 +163,10 @@ fn dependencies_change_without_cycles_and_without_stopping_what_runs() {
     assert!(refusal(&mut db, &of("app", "sql")).contains("'sql' is in another group"));
     // It runs, and what it is to depend on does not.
     apply(&mut db, Update::CreateResource(Resource { group: gid(2), ..resource(8, "lake", &[]) }));
-    assign(&mut db, 2, life(1, 1), Cause::Administrator);
+    assign(&mut db, 2, instance(1, 1), Cause::Administrator);
     let online = |resource| Update::ResourceState {
         resource,
-        by: life(1, 1),
+        by: instance(1, 1),
         state: ResourceState::Online,
         why: String::new(),
     };
@@ -179,7 +181,7 @@ fn dependencies_change_without_cycles_and_without_stopping_what_runs() {
 #[test]
 fn groups_and_resources_get_other_names() {
     let mut db = web(2);
-    assign(&mut db, 1, life(1, 1), Cause::Administrator);
+    assign(&mut db, 1, instance(1, 1), Cause::Administrator);
     apply(&mut db, Update::CreateGroup(group(2, "db")));
     let group = |from: &str, to: &str| Request::GroupRename { group: from.into(), to: to.into() };
     let resource =
@@ -197,7 +199,7 @@ fn groups_and_resources_get_other_names() {
     assert!(refusal(&mut db, &group("www", "a b")).contains("'a b' cannot name"));
     // A disk that is in use is known to the machine by its names.
     let (state, why) = (ResourceState::Online, String::new());
-    db.apply_volatile(&Update::ResourceState { resource: rid(1), by: life(1, 1), state, why });
+    db.apply_volatile(&Update::ResourceState { resource: rid(1), by: instance(1, 1), state, why });
     assert!(refusal(&mut db, &resource("disk", "data")).contains("take it offline first"));
     assert!(refusal(&mut db, &group("www", "web")).contains("take it offline first"));
     assert!(db.check(&update(&db.clone(), &resource("site", "app"))).is_ok());
@@ -233,15 +235,15 @@ fn resources_change_their_group_together_offline_and_on_one_node() {
     let early = translate(&db, &BTreeSet::new(), &to("db"), 1).unwrap_err();
     assert!(early.what.contains("'wolfpack cluster upgrade'"), "{early}");
     apply(&mut db, crate::level::first(2).unwrap());
-    assign(&mut db, 1, life(1, 1), Cause::Administrator);
-    assign(&mut db, 2, life(1, 2), Cause::Administrator);
+    assign(&mut db, 1, instance(1, 1), Cause::Administrator);
+    assign(&mut db, 2, instance(1, 2), Cause::Administrator);
     assert!(refusal(&mut db, &to("web")).contains("is already in group 'web'"));
     assert!(refusal(&mut db, &to("db")).contains("not on the same node"), "another life");
-    assign(&mut db, 2, life(1, 1), Cause::Administrator);
+    assign(&mut db, 2, instance(1, 1), Cause::Administrator);
     let offline = update(&db, &Request::GroupOffline { group: "web".into() });
     apply(&mut db, offline);
     for state in [ResourceState::Online, ResourceState::Failed, ResourceState::Offline] {
-        let (by, why) = (life(1, 1), String::new());
+        let (by, why) = (instance(1, 1), String::new());
         db.apply_volatile(&Update::ResourceState { resource: rid(3), by, state, why });
         let asked = update(&db, &to("db"));
         assert_eq!(db.check(&asked).is_ok(), state == ResourceState::Offline, "{state}");

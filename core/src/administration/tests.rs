@@ -10,7 +10,7 @@ use wolfpack_types::update::{Refusal, Update};
 
 use super::{refused, translate};
 use crate::database::Database;
-use crate::database::tests::{apply, assign, cluster, gid, life, node, preferred, rid, web};
+use crate::database::tests::{apply, assign, cluster, gid, instance, node, preferred, rid, web};
 
 fn up() -> BTreeSet<NodeId> {
     [node(1), node(2), node(3)].into()
@@ -112,9 +112,9 @@ fn deletions_name_what_goes() {
 #[test]
 fn what_has_failed_is_deleted_by_one_command() {
     let mut db = web(2);
-    assign(&mut db, 1, life(1, 1), Cause::Created);
+    assign(&mut db, 1, instance(1, 1), Cause::Created);
     let mut fails = |why: &str| {
-        let (resource, by, why) = (rid(3), life(1, 1), why.to_owned());
+        let (resource, by, why) = (rid(3), instance(1, 1), why.to_owned());
         let state = ResourceState::Failed;
         db.apply_volatile(&Update::ResourceState { resource, by, state, why });
         db.clone()
@@ -150,7 +150,7 @@ fn a_group_moves_to_the_best_node_or_the_named_one() {
         error(&db, &go(None)),
         (ErrorKind::Busy, "group 'web' has no owner yet; try again".into())
     );
-    assign(&mut db, 1, life(1, 1), Cause::Created);
+    assign(&mut db, 1, instance(1, 1), Cause::Created);
     assert_eq!(update(&db, &go(Some("n2"))), moved(2));
     db.groups.get_mut(&gid(1)).unwrap().policy = preferred(&[1, 3, 2]);
     assert_eq!(update(&db, &go(None)), moved(3), "the highest that is not the owner");

@@ -1,4 +1,4 @@
-//! The life of checkpoints against a real database, and files as a map.
+//! The instance of checkpoints against a real database, and files as a map.
 
 use std::collections::BTreeMap;
 

@@ -390,7 +390,7 @@ impl Database {
         }
     }
 
-    /// P7: offline counts only from the owner's life and for its present ownership; an assignment
+    /// P7: offline counts only from the owner's instance and for its present ownership; an assignment
     /// replaces only the ownership that its proposer saw.
     fn possible_ownership(&self, update: &Update) -> Result<(), Refusal> {
         let late = |what: &str| Err(Refusal::Busy(format!("too late: {what}")));
@@ -440,7 +440,7 @@ impl Database {
         }
     }
 
-    /// Whether an update of the volatile class counts: a state only from the owner's life.
+    /// Whether an update of the volatile class counts: a state only from the owner's instance.
     pub(super) fn possible_volatile(&self, update: &Update) -> Result<(), Refusal> {
         match update {
             Update::ResourceState { resource, by, why, .. } => {
@@ -482,7 +482,7 @@ impl Database {
         }
     }
 
-    /// Whether this life owns the group at this position of the log.
+    /// Whether this instance owns the group at this position of the log.
     pub(crate) fn owns(&self, me: NodeInc, group: GroupId) -> bool {
         self.groups.get(&group).is_some_and(|g| g.owner == Some(me))
     }

@@ -10,14 +10,14 @@ use wolfpack_types::tree::Transaction;
 use wolfpack_types::update::{LogEntry, Object, PropertyChange, Update};
 use wolfpack_types::{NodeInc, RequestId, Seq};
 
-use super::tests::{ballot, cluster, gid, group, life, node, resource, rid};
+use super::tests::{ballot, cluster, gid, group, instance, node, resource, rid};
 use super::{Database, Undo};
 
 const NODES: u8 = 3;
 
-fn any_life() -> impl Strategy<Value = NodeInc> {
+fn any_instance() -> impl Strategy<Value = NodeInc> {
     // One node that is not configured.
-    (1..=NODES + 1, 1_u64..3).prop_map(|(n, i)| life(n, i))
+    (1..=NODES + 1, 1_u64..3).prop_map(|(n, i)| instance(n, i))
 }
 
 fn any_cause() -> impl Strategy<Value = Cause> {
@@ -87,12 +87,12 @@ fn ownership() -> impl Strategy<Value = Update> {
             cause,
             decision: Default::default()
         }),
-        (0..4_u128, any_life(), 0..40_u64).prop_map(|(g, by, since)| Update::GroupOffline {
+        (0..4_u128, any_instance(), 0..40_u64).prop_map(|(g, by, since)| Update::GroupOffline {
             group: gid(g),
             by,
             since: Seq(since)
         }),
-        (0..4_u128, any_life(), any_cause(), 0..40_u64).prop_map(|(g, owner, cause, after)| {
+        (0..4_u128, any_instance(), any_cause(), 0..40_u64).prop_map(|(g, owner, cause, after)| {
             // Zero often enough that first assignments happen.
             let after = Seq(if after < 25 { 0 } else { after });
             Update::AssignOwner { group: gid(g), owner, cause, decision: Default::default(), after }
@@ -106,7 +106,7 @@ fn ownership() -> impl Strategy<Value = Update> {
         (0..4_u128, 0..40_u64, proptest::option::of(0..4_u128)).prop_map(|(g, since, by)| {
             Update::PreemptGroup { group: gid(g), since: Seq(since), by: by.map(gid) }
         }),
-        (0..6_u128, any_life()).prop_map(|(r, by)| Update::ResourceState {
+        (0..6_u128, any_instance()).prop_map(|(r, by)| Update::ResourceState {
             resource: rid(r),
             by,
             state: ResourceState::Online,
@@ -131,7 +131,7 @@ fn any_update() -> impl Strategy<Value = Update> {
 
 fn any_request() -> impl Strategy<Value = Option<RequestId>> {
     proptest::option::of(
-        (any_life(), 0..20_u64).prop_map(|(from, number)| RequestId { from, number }),
+        (any_instance(), 0..20_u64).prop_map(|(from, number)| RequestId { from, number }),
     )
 }
 
@@ -167,7 +167,7 @@ proptest! {
             }
             for id in 0..6 {
                 let state = ResourceState::Failed;
-                for by in [life(1, 1), life(2, 1)] {
+                for by in [instance(1, 1), instance(2, 1)] {
                     let why = String::new();
                     b.apply_volatile(&Update::ResourceState { resource: rid(id), by, state, why });
                 }

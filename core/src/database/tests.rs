@@ -26,7 +26,7 @@ pub(crate) fn node(id: u8) -> NodeId {
     NodeId::new(id).unwrap()
 }
 
-pub(crate) fn life(id: u8, inc: u64) -> NodeInc {
+pub(crate) fn instance(id: u8, inc: u64) -> NodeInc {
     NodeInc::new(node(id), Incarnation(inc))
 }
 
@@ -170,23 +170,25 @@ fn state(db: &mut Database, id: u128, by: NodeInc, state: ResourceState) -> Vec<
 #[test]
 fn a_release_counts_only_from_the_owner_and_for_its_present_ownership() {
     let mut db = web(2);
-    assign(&mut db, 1, life(1, 5), Cause::Created);
+    assign(&mut db, 1, instance(1, 5), Cause::Created);
     let since = db.groups[&gid(1)].owned_since;
     let offline = |by, since| Update::GroupOffline { group: gid(1), by, since };
-    for wrong in
-        [offline(life(2, 5), since), offline(life(1, 4), since), offline(life(1, 5), Seq(1))]
-    {
+    for wrong in [
+        offline(instance(2, 5), since),
+        offline(instance(1, 4), since),
+        offline(instance(1, 5), Seq(1)),
+    ] {
         let applied = apply_at(&mut db, 0, wrong);
         assert!(matches!(applied.outcome, Err(Refusal::Busy(_))));
         assert_eq!((applied.rows, applied.changes), (vec![], vec![]));
         assert!(!db.groups[&gid(1)].released);
     }
-    apply(&mut db, offline(life(1, 5), since));
+    apply(&mut db, offline(instance(1, 5), since));
     assert!(db.groups[&gid(1)].released);
     // Moved away and back: the repetition of the old release is about another ownership.
-    assign(&mut db, 1, life(2, 1), Cause::Administrator);
-    assign(&mut db, 1, life(1, 5), Cause::Administrator);
-    assert!(apply_at(&mut db, 0, offline(life(1, 5), since)).outcome.is_err());
+    assign(&mut db, 1, instance(2, 1), Cause::Administrator);
+    assign(&mut db, 1, instance(1, 5), Cause::Administrator);
+    assert!(apply_at(&mut db, 0, offline(instance(1, 5), since)).outcome.is_err());
     assert!(!db.groups[&gid(1)].released);
 }
 
@@ -200,16 +202,16 @@ fn an_assignment_decided_twice_takes_effect_once() {
         decision: Decision::default(),
         after: Seq(0),
     };
-    apply(&mut db, twice(life(1, 1)));
-    assert!(apply_at(&mut db, 0, twice(life(2, 1))).outcome.is_err());
-    assert_eq!(db.groups[&gid(1)].owner, Some(life(1, 1)));
+    apply(&mut db, twice(instance(1, 1)));
+    assert!(apply_at(&mut db, 0, twice(instance(2, 1))).outcome.is_err());
+    assert_eq!(db.groups[&gid(1)].owner, Some(instance(1, 1)));
 }
 
 #[test]
 fn a_new_owner_starts_clean() {
     let mut db = web(2);
-    assign(&mut db, 1, life(1, 1), Cause::Created);
-    assert_eq!(state(&mut db, 3, life(1, 1), ResourceState::Online).len(), 1);
+    assign(&mut db, 1, instance(1, 1), Cause::Created);
+    assert_eq!(state(&mut db, 3, instance(1, 1), ResourceState::Online).len(), 1);
     apply(
         &mut db,
         Update::MoveGroup {
@@ -219,11 +221,11 @@ fn a_new_owner_starts_clean() {
             decision: Decision::default(),
         },
     );
-    let changes = assign(&mut db, 1, life(2, 9), Cause::Administrator);
+    let changes = assign(&mut db, 1, instance(2, 9), Cause::Administrator);
     assert_eq!(
         changes,
         [
-            Change::OwnerChanged { group: gid(1), from: Some(life(1, 1)), to: life(2, 9) },
+            Change::OwnerChanged { group: gid(1), from: Some(instance(1, 1)), to: instance(2, 9) },
             Change::ResourceChanged(rid(3)),
         ]
     );
@@ -236,23 +238,23 @@ fn a_new_owner_starts_clean() {
 #[test]
 fn a_state_counts_only_from_the_owner() {
     let mut db = web(2);
-    assert_eq!(state(&mut db, 1, life(1, 1), ResourceState::Online), []);
-    assign(&mut db, 1, life(1, 2), Cause::Created);
-    assert_eq!(state(&mut db, 1, life(1, 1), ResourceState::Online), []);
-    assert_eq!(state(&mut db, 1, life(2, 2), ResourceState::Online), []);
+    assert_eq!(state(&mut db, 1, instance(1, 1), ResourceState::Online), []);
+    assign(&mut db, 1, instance(1, 2), Cause::Created);
+    assert_eq!(state(&mut db, 1, instance(1, 1), ResourceState::Online), []);
+    assert_eq!(state(&mut db, 1, instance(2, 2), ResourceState::Online), []);
     assert_eq!(
-        state(&mut db, 1, life(1, 2), ResourceState::Online),
+        state(&mut db, 1, instance(1, 2), ResourceState::Online),
         [Change::ResourceChanged(rid(1))]
     );
-    assert_eq!(db.resources[&rid(1)].state_by, Some(life(1, 2)));
+    assert_eq!(db.resources[&rid(1)].state_by, Some(instance(1, 2)));
 }
 
 #[test]
 fn volatile_state_is_in_no_row_and_no_digest() {
     let mut db = web(2);
-    assign(&mut db, 1, life(1, 1), Cause::Created);
+    assign(&mut db, 1, instance(1, 1), Cause::Created);
     let (digest, rows) = (db.digest(), db.snapshot());
-    state(&mut db, 1, life(1, 1), ResourceState::Online);
+    state(&mut db, 1, instance(1, 1), ResourceState::Online);
     assert_eq!((db.digest(), db.snapshot()), (digest, rows));
 }
 
@@ -260,7 +262,7 @@ fn volatile_state_is_in_no_row_and_no_digest() {
 fn a_group_state_follows_precedence() {
     use ResourceState::{Failed, Offline, Online, OnlinePending};
     let mut db = web(2);
-    let me = life(1, 1);
+    let me = instance(1, 1);
     assign(&mut db, 1, me, Cause::Created);
     assert_eq!(db.group_state(gid(1)), GroupState::Offline);
     for (states, expected) in [
@@ -284,7 +286,7 @@ fn a_group_state_follows_precedence() {
 #[test]
 fn moves_because_of_failures_are_counted_over_the_period() {
     let mut db = web(2);
-    assign(&mut db, 1, life(1, 1), Cause::Created);
+    assign(&mut db, 1, instance(1, 1), Cause::Created);
     let failed = || Update::MoveGroup {
         group: gid(1),
         to: node(2),
@@ -325,7 +327,7 @@ fn moves_because_of_failures_are_counted_over_the_period() {
 }
 
 #[test]
-fn requests_are_remembered_per_life() {
+fn requests_are_remembered_per_instance() {
     let mut db = cluster(2);
     let ask = |db: &mut Database, from, number: u64| {
         let request = Some(RequestId { from, number });
@@ -334,20 +336,20 @@ fn requests_are_remembered_per_life() {
         let seq = db.seq.next();
         db.apply(&LogEntry { ballot: ballot(1), seq, wall_ms: 0, request, update, cause: None })
     };
-    let applied = ask(&mut db, life(1, 1), 1);
+    let applied = ask(&mut db, instance(1, 1), 1);
     assert_eq!(applied.rows.len(), 2, "the group and the requests");
-    let first = RequestId { from: life(1, 1), number: 1 };
+    let first = RequestId { from: instance(1, 1), number: 1 };
     assert_eq!(db.seen(first), Some(Seq(2)));
-    let again = ask(&mut db, life(1, 1), 1);
+    let again = ask(&mut db, instance(1, 1), 1);
     assert_eq!((again.outcome, again.rows, again.changes), (Ok(()), vec![], vec![]));
     assert_eq!((db.seen(first), db.groups.len()), (Some(Seq(2)), 1), "carried out once");
     for number in 2..=u64::try_from(REQUESTS_KEPT).unwrap() + 1 {
-        ask(&mut db, life(1, 1), number);
+        ask(&mut db, instance(1, 1), number);
     }
     assert_eq!(db.seen(first), None, "only so many are kept");
-    ask(&mut db, life(1, 2), 1);
-    assert_eq!(db.seen(RequestId { from: life(1, 1), number: 9 }), None, "that life is over");
-    ask(&mut db, life(1, 1), 500);
+    ask(&mut db, instance(1, 2), 1);
+    assert_eq!(db.seen(RequestId { from: instance(1, 1), number: 9 }), None, "that life is over");
+    ask(&mut db, instance(1, 1), 500);
     assert_eq!(db.requests[&node(1)].1.len(), 1, "an old life's request displaces nothing");
 }
 
@@ -386,7 +388,7 @@ fn a_batch_is_carried_out_whole_or_not_at_all() {
 #[test]
 fn deleting_asks_for_order_and_rest() {
     let mut db = web(2);
-    assign(&mut db, 1, life(1, 1), Cause::Created);
+    assign(&mut db, 1, instance(1, 1), Cause::Created);
     let busy = |db: &Database, update: &Update| db.clone().check(update).unwrap_err().to_string();
     assert_eq!(
         busy(&db, &Update::DeleteGroup(gid(1))),
@@ -401,12 +403,12 @@ fn deleting_asks_for_order_and_rest() {
         "resource 'app' is wanted online; take it offline first"
     );
     apply(&mut db, Update::SetGroupWanted { group: gid(1), wanted: Wanted::Offline });
-    state(&mut db, 3, life(1, 1), ResourceState::OfflinePending);
+    state(&mut db, 3, instance(1, 1), ResourceState::OfflinePending);
     assert_eq!(
         busy(&db, &Update::DeleteResource(rid(3))),
         "resource 'app' is offline-pending; take it offline first"
     );
-    state(&mut db, 3, life(1, 1), ResourceState::Offline);
+    state(&mut db, 3, instance(1, 1), ResourceState::Offline);
     for id in [3, 2, 1] {
         assert_eq!(db.check(&Update::DeleteResource(rid(id))), Ok(()));
         apply(&mut db, Update::DeleteResource(rid(id)));
@@ -429,7 +431,7 @@ fn the_locker_refuses_what_makes_no_sense() {
     refuse(&db, Update::CreateGroup(group(9, "web")), "group 'web' already exists");
     refuse(&db, Update::CreateGroup(group(9, "a b")), "cannot name a group");
     refuse(&db, Update::CreateGroup(group(9, &"x".repeat(1 << 20))), "cannot name a group");
-    let owned = Group { owner: Some(life(1, 1)), ..group(9, "mail") };
+    let owned = Group { owner: Some(instance(1, 1)), ..group(9, "mail") };
     refuse(&db, Update::CreateGroup(owned), "neither owner nor history");
     let stranger = Group { policy: preferred(&[9]), ..group(9, "mail") };
     refuse(&db, Update::CreateGroup(stranger), "node '9' does not exist");
@@ -456,7 +458,7 @@ fn the_locker_refuses_what_makes_no_sense() {
         decision: Decision::default(),
     };
     refuse(&db, go(node(2)), "no owner yet");
-    assign(&mut db, 1, life(1, 1), Cause::Created);
+    assign(&mut db, 1, instance(1, 1), Cause::Created);
     refuse(&db, go(node(1)), "is already on node 'n1'");
     refuse(&db, Update::FailResource(rid(1)), "only an online resource can fail");
     assert_eq!(db.check(&go(node(2))), Ok(()));
@@ -477,7 +479,7 @@ fn a_full_database_takes_no_more() {
 #[test]
 fn an_administrator_forgives_failures() {
     let mut db = web(2);
-    assign(&mut db, 1, life(1, 1), Cause::Created);
+    assign(&mut db, 1, instance(1, 1), Cause::Created);
     let fail = failure(&db, 3, "broke");
     apply(&mut db, fail.clone());
     assert!(apply_at(&mut db, 0, fail.clone()).outcome.is_err(), "it has failed already");
@@ -499,7 +501,7 @@ fn an_administrator_forgives_failures() {
     apply(&mut db, fail.clone());
     apply(&mut db, Update::SetGroupWanted { group: gid(1), wanted: Wanted::Offline });
     assert_eq!(db.groups[&gid(1)].failed, None, "it is offline, as wanted");
-    assign(&mut db, 1, life(2, 1), Cause::Administrator);
+    assign(&mut db, 1, instance(2, 1), Cause::Administrator);
     let late = apply_at(&mut db, 0, fail).outcome;
     assert!(late.is_err(), "said of another ownership");
 }

@@ -1,6 +1,6 @@
 //! Resources change their group.
 //!
-//! Both groups must have the same owner, and neither may be on its way: then the life that would know of anything that
+//! Both groups must have the same owner, and neither may be on its way: then the instance that would know of anything that
 //! still runs of a resource stays responsible for it, and no second node comes into play without P7.
 
 use std::collections::BTreeSet;

@@ -46,7 +46,7 @@ pub(crate) struct Causes {
     started: Option<EventId>,
     /// This node's clean leave.
     leave: Option<EventId>,
-    /// Why this life ends.
+    /// Why this instance ends.
     end: Option<EventId>,
     paths: BTreeMap<NetworkId, EventId>,
     reach: BTreeMap<NodeId, (Mark, Reach)>,

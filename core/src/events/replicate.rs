@@ -1,4 +1,4 @@
-//! The Event Log Replication Manager: events of this node go to the others in batches, and a life
+//! The Event Log Replication Manager: events of this node go to the others in batches, and an instance
 //! that comes into a view asks for those that it missed.
 //!
 //! Best effort, and last in line: a batch goes out when it is full or 50 ms old, one at a time with a
@@ -8,7 +8,7 @@
 //!
 //! ```text
 //!  own events --> kept --- full, 50 ms old, or somebody came ---> EventBatch to every other member
-//!  first view of this life: EventFetch{after} --> the leader; EventBatch{call, more} ... until done
+//!  first view of this instance: EventFetch{after} --> the leader; EventBatch{call, more} ... until done
 //!  a batch that does not continue what is here: EventFetch --> its sender, likewise
 //! ```
 
@@ -32,7 +32,7 @@ const BATCH_AGE: Duration = Duration::from_millis(50);
 const BATCH_PAUSE: Duration = Duration::from_millis(100);
 /// After the last batch: an empty one, by which who missed that one notices.
 const REMINDER: Duration = Duration::from_secs(60);
-/// Own events of former lives that are sent once more: the end of a life was in a hurry.
+/// Own events of former instances that are sent once more: the end of an instance was in a hurry.
 const AGAIN_MAX: usize = BATCH_EVENTS_MAX;
 /// An answer takes at most so long; then another member is asked.
 const FETCH_PATIENCE: Duration = Duration::from_secs(5);
@@ -95,7 +95,7 @@ pub(crate) struct Replicator {
     lost: u64,
     members: BTreeMap<NodeId, Incarnation>,
     leader: Option<NodeId>,
-    /// What a fetch of this life starts from; none once it has begun.
+    /// What a fetch of this instance starts from; none once it has begun.
     missing: Option<BTreeMap<NodeId, u64>>,
     fetches: Calls<Fetch>,
     out: VecDeque<ReplicationOutput>,
@@ -107,7 +107,7 @@ impl Replicator {
         self.nodes.insert(node);
     }
 
-    /// A new life, with what the log has kept.
+    /// A new instance, with what the log has kept.
     pub(crate) fn new(
         me: NodeInc,
         nodes: impl IntoIterator<Item = NodeId>,
@@ -200,7 +200,7 @@ impl Replicator {
         }
     }
 
-    /// A life is over: it answers nothing.
+    /// An instance is over: it answers nothing.
     pub(crate) fn ended(&mut self, now: Instant, who: NodeInc) {
         for fetch in self.fetches.ended(who) {
             self.fetch(now, fetch);

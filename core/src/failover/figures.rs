@@ -11,7 +11,9 @@ use wolfpack_types::update::Update;
 
 use super::tests::{NOW, Scene};
 use crate::database::Database;
-use crate::database::tests::{apply, assign, cluster, gid, group, life, node, preferred, resource};
+use crate::database::tests::{
+    apply, assign, cluster, gid, group, instance, node, preferred, resource,
+};
 
 /// The shape of the cluster; `tests/bench/src/policy/pacemaker.rs` has the same.
 const NODES: u8 = 64;
@@ -38,7 +40,7 @@ fn large() -> Database {
             apply(&mut db, Update::CreateResource(Resource { group: gid(id), ..made }));
         }
         apply(&mut db, Update::SetGroupWanted { group: gid(id), wanted: Wanted::Online });
-        assign(&mut db, id, life(owners[0], 1), Cause::Created);
+        assign(&mut db, id, instance(owners[0], 1), Cause::Created);
     }
     db
 }

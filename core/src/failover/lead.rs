@@ -46,8 +46,8 @@ impl Failover {
 
     /// A view is installed.
     pub(crate) fn view_installed(&mut self, cx: &Context<'_>, view: &View) {
-        // No life of the view before: the whole cluster was down.
-        if !view.lives().any(|who| view.former.contains(&who)) {
+        // No instance of the view before: the whole cluster was down.
+        if !view.instances().any(|who| view.former.contains(&who)) {
             let dead = &cx.membership.dead;
             let before = view.former.iter().filter(|who| !dead.contains_key(who));
             self.expected = before.map(|who| (who.node, cx.now)).collect();
@@ -142,7 +142,7 @@ impl Core {
     }
 }
 
-/// What becomes of a group, said once, when it happens: what a new life only catches up with is history.
+/// What becomes of a group, said once, when it happens: what a new instance only catches up with is history.
 pub(crate) fn tell_ownership(cx: &mut Context<'_>, change: &Change) {
     let config = cx.config;
     let of = |node: NodeId| config.node_name(node).to_owned();

@@ -18,7 +18,7 @@ use wolfpack_types::{GroupId, Instant, NodeId, NodeInc, ResourceId, VersionRange
 use crate::Core;
 use crate::database::Database;
 
-/// By the number of each node: its newest life whose watchdog works.
+/// By the number of each node: its newest instance whose watchdog works.
 const WATCHDOGS: &str = "Watchdogs";
 /// By the number of each node: the numbers of those that it has fencing agents for.
 const FENCING: &str = "Fencing";
@@ -47,7 +47,7 @@ impl Database {
     }
 
     /// The resource that keeps a group with its lost owner after the end of the lease: nothing proves that
-    /// it has ended. `known` is what is proven of that life.
+    /// it has ended. `known` is what is proven of that instance.
     pub(crate) fn unproven(
         &self,
         group: GroupId,
@@ -57,7 +57,7 @@ impl Database {
         let (resource, how) = self.outside(group)?;
         let over = match (known, how) {
             (Some(Proof::Fenced), _) => true,
-            // What a former life left unseen is no concern of the one that has ended.
+            // What a former instance left unseen is no concern of the one that has ended.
             (Some(Proof::Exit), _) => self.strays(group).next().is_none(),
             // The guard saw all processes end that it knows of.
             (Some(Proof::AllTerminated), how) => how == Outside::Stopped,
@@ -70,7 +70,7 @@ impl Database {
         (!over && !evicted).then_some(resource)
     }
 
-    /// What a former life of the owner may have left running, unseen: the group does not leave before it was
+    /// What a former instance of the owner may have left running, unseen: the group does not leave before it was
     /// online here once.
     pub(crate) fn strays(&self, group: GroupId) -> impl Iterator<Item = ResourceId> {
         let because = self.groups.get(&group).map(|g| &g.because);
@@ -81,14 +81,14 @@ impl Database {
     }
 
     /// Whether the guard may end a resource of the group and leave what another daemon does for it: then the
-    /// end of a former life of the same node proves nothing either.
+    /// end of a former instance of the same node proves nothing either.
     pub(crate) fn leaves_strays(&self, group: GroupId) -> bool {
         self.outside(group).is_some_and(|(_, how)| how == Outside::Unseen)
     }
 
     fn has_watchdog(&self, who: NodeInc) -> bool {
-        let life = self.content(WATCHDOGS, &who.node.to_string());
-        matches!(life, Some(TreeValue::Qword(life)) if *life == who.inc.0)
+        let instance = self.content(WATCHDOGS, &who.node.to_string());
+        matches!(instance, Some(TreeValue::Qword(instance)) if *instance == who.inc.0)
     }
 
     /// Whether another node has a fencing agent for this one.
@@ -173,7 +173,7 @@ impl Core {
         all.map(|r| r.id)
     }
 
-    /// Tells the others what proves this life over, and which of them this node can end.
+    /// Tells the others what proves this instance over, and which of them this node can end.
     pub(crate) fn tell_proofs(&mut self, now: Instant) {
         let database = &self.database;
         let matters = database.functional_level() >= VersionRange::SECOND

@@ -12,7 +12,7 @@ use wolfpack_types::update::{Object, PropertyChange, Update};
 use super::tests::{NOW, Scene};
 use crate::database::Database;
 use crate::database::tests::{
-    apply, assign, cluster, gid, group, life, node, plug_in, resource, rid,
+    apply, assign, cluster, gid, group, instance, node, plug_in, resource, rid,
 };
 
 fn agent(name: &str) -> Resource {
@@ -32,7 +32,7 @@ fn running(level: u16, resource: Resource) -> Database {
     crate::level::first(level).into_iter().for_each(|update| drop(apply(&mut db, update)));
     apply(&mut db, Update::CreateGroup(Group { wanted: Wanted::Online, ..group(1, "vm") }));
     apply(&mut db, Update::CreateResource(resource));
-    assign(&mut db, 1, life(1, 1), Cause::Created);
+    assign(&mut db, 1, instance(1, 1), Cause::Created);
     db
 }
 
@@ -46,11 +46,11 @@ fn say(db: &mut Database, key: &str, by: u8, value: TreeValue) {
 fn moves(db: &Database, proof: Option<Proof>) -> bool {
     let mut scene = Scene::new(db.clone(), &[(2, 1), (3, 1)]);
     scene.not_before.insert(node(1), NOW);
-    scene.dead.extend(proof.map(|proof| (life(1, 1), proof)));
+    scene.dead.extend(proof.map(|proof| (instance(1, 1), proof)));
     let plan = scene.plan(NOW);
-    let waits = BTreeMap::from([(gid(1), life(1, 1))]);
+    let waits = BTreeMap::from([(gid(1), instance(1, 1))]);
     assert_eq!(plan.updates.is_empty(), plan.unproven == waits, "moved, or said to wait: {plan:?}");
-    assert!(plan.updates.len() == 1 || plan.lost.contains(&life(1, 1)), "agents may help");
+    assert!(plan.updates.len() == 1 || plan.lost.contains(&instance(1, 1)), "agents may help");
     !plan.updates.is_empty()
 }
 
@@ -61,13 +61,13 @@ fn a_virtual_machine_leaves_a_lost_node_only_on_proof() {
     for proof in [Proof::AllTerminated, Proof::Exit, Proof::Fenced] {
         assert!(moves(&db, Some(proof)), "{proof}");
     }
-    // A watchdog resets the machine unless the guard comes to its end; that of a former life does not count.
+    // A watchdog resets the machine unless the guard comes to its end; that of a former instance does not count.
     say(&mut db, "Watchdogs", 1, TreeValue::Qword(0));
     assert!(!moves(&db, None));
-    assert_eq!(db.would_wait(gid(1), life(1, 1)).unwrap().name, "guest");
+    assert_eq!(db.would_wait(gid(1), instance(1, 1)).unwrap().name, "guest");
     say(&mut db, "Watchdogs", 1, TreeValue::Qword(1));
     assert!(moves(&db, None));
-    assert!(db.would_wait(gid(1), life(1, 1)).is_none());
+    assert!(db.would_wait(gid(1), instance(1, 1)).is_none());
 }
 
 #[test]
@@ -78,9 +78,9 @@ fn that_a_client_has_ended_proves_nothing_of_its_container() {
     assert!(moves(&db, Some(Proof::Fenced)));
     // A fencing agent of another node would prove it; that of the node itself would not.
     say(&mut db, "Fencing", 1, TreeValue::MultiSz(vec!["1".into()]));
-    assert!(db.would_wait(gid(1), life(1, 1)).is_some());
+    assert!(db.would_wait(gid(1), instance(1, 1)).is_some());
     say(&mut db, "Fencing", 2, TreeValue::MultiSz(vec!["1".into(), "3".into()]));
-    assert!(db.would_wait(gid(1), life(1, 1)).is_none());
+    assert!(db.would_wait(gid(1), instance(1, 1)).is_none());
 }
 
 /// The guard cannot call its functions, so only the end of the machine ends what it had another daemon do.
@@ -109,7 +109,7 @@ fn what_may_still_run_on_a_lost_node_cannot_be_forgotten() {
     let kind = plug_in(&mut db, traits);
     let made = Resource { kind, properties: BTreeMap::new(), ..resource(2, "x", &[]) };
     apply(&mut db, Update::CreateResource(made));
-    assign(&mut db, 1, life(3, 1), Cause::Created);
+    assign(&mut db, 1, instance(3, 1), Cause::Created);
     let mut core = crate::nodes::tests::core();
     core.database = db;
     let set = |name: &str, value: &str| Update::SetProperties {
@@ -137,7 +137,7 @@ fn what_may_still_run_on_a_lost_node_cannot_be_forgotten() {
     }
 }
 
-/// Where the group goes when node 1 is back as a new life.
+/// Where the group goes when node 1 is back as a new instance.
 fn after_a_restart(db: &Database) -> Option<Update> {
     let mut scene = Scene::new(db.clone(), &[(1, 2), (2, 1), (3, 1)]);
     scene.not_before.insert(node(1), NOW);
@@ -156,7 +156,7 @@ fn only_the_node_that_was_back_finds_the_container_that_went_on() {
     // It was on its way when the node was lost.
     let (to, cause) = (node(2), Cause::Administrator);
     apply(&mut db, Update::MoveGroup { group: gid(1), to, cause, decision: Default::default() });
-    assert_eq!(goes(after_a_restart(&db)), Some(life(1, 2)));
+    assert_eq!(goes(after_a_restart(&db)), Some(instance(1, 2)));
     apply(&mut db, Update::SetNodePaused { node: node(1), paused: true, drain: false });
     assert_eq!(goes(after_a_restart(&db)), None);
     // Its agent ends a virtual machine before the node comes back.
@@ -190,10 +190,10 @@ fn a_request_after_the_loss_proves_nothing_of_what_runs() {
 }
 
 #[test]
-fn a_service_that_has_ended_proves_nothing_of_what_its_former_life_left() {
+fn a_service_that_has_ended_proves_nothing_of_what_its_former_instance_left() {
     let mut db = running(2, application("docker run nginx"));
     assert!(moves(&db, Some(Proof::Exit)));
-    assign(&mut db, 1, life(1, 1), Cause::OwnerRestarted { node: node(1) });
+    assign(&mut db, 1, instance(1, 1), Cause::OwnerRestarted { node: node(1) });
     assert_eq!(db.strays(gid(1)).collect::<Vec<_>>(), [rid(1)]);
     assert!(!moves(&db, Some(Proof::Exit)));
     assert!(moves(&db, Some(Proof::Fenced)));

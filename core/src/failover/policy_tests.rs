@@ -321,8 +321,8 @@ impl World {
                 self.not_before.insert(node, self.now);
             }
             "proven-dead" => {
-                let life = self.goes(node).expect("it is up");
-                self.dead.insert(life, Proof::Fenced);
+                let instance = self.goes(node).expect("it is up");
+                self.dead.insert(instance, Proof::Fenced);
             }
             "frozen" => {
                 self.goes(node).expect("it is up");

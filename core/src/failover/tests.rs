@@ -18,7 +18,8 @@ use super::{
 };
 use crate::database::Database;
 use crate::database::tests::{
-    apply, assign, ballot, cluster, gid, group, life, node, preferred as preferred_owners, resource,
+    apply, assign, ballot, cluster, gid, group, instance, node, preferred as preferred_owners,
+    resource,
 };
 
 fn view(members: &[(u8, u64)]) -> View {
@@ -100,7 +101,7 @@ impl Scene {
     }
 }
 
-/// Group 1, owned by life 1 of `owner` (0: nobody).
+/// Group 1, owned by instance 1 of `owner` (0: nobody).
 fn owned(nodes: u8, owner: u8, preferred: &[u8]) -> Database {
     let mut db = cluster(nodes);
     apply(
@@ -108,7 +109,7 @@ fn owned(nodes: u8, owner: u8, preferred: &[u8]) -> Database {
         Update::CreateGroup(Group { policy: preferred_owners(preferred), ..group(1, "web") }),
     );
     if owner > 0 {
-        assign(&mut db, 1, life(owner, 1), Cause::Created);
+        assign(&mut db, 1, instance(owner, 1), Cause::Created);
     }
     db
 }
@@ -123,37 +124,37 @@ fn a_lost_owner_is_waited_for() {
     assert_eq!(s.plan(NOW), Plan::default(), "no bound is known: never");
     s.not_before.insert(node(1), LATER);
     let waits = BTreeMap::from([(node(1), LATER)]);
-    let lost = BTreeSet::from([life(1, 1)]);
+    let lost = BTreeSet::from([instance(1, 1)]);
     assert_eq!(
         s.plan(NOW),
         Plan { updates: vec![], next: Some(LATER), waits, lost, ..Plan::default() }
     );
     let cause = Cause::OwnerLost { node: node(1), view: "4.1".into() };
-    assert_eq!(s.assigned(LATER), (life(2, 1), cause.clone()));
+    assert_eq!(s.assigned(LATER), (instance(2, 1), cause.clone()));
     s.rules = Rules::without([Rule::OwnerWait]);
-    assert_eq!(s.assigned(NOW), (life(2, 1), cause), "the broken rule shows");
+    assert_eq!(s.assigned(NOW), (instance(2, 1), cause), "the broken rule shows");
 }
 
 #[test]
-fn proof_release_and_a_newer_life_end_the_wait() {
+fn proof_release_and_a_newer_instance_end_the_wait() {
     let mut s = Scene::new(owned(2, 1, &[]), &[(2, 1)]);
     s.not_before.insert(node(1), LATER);
-    s.dead.insert(life(1, 2), Proof::Exit);
+    s.dead.insert(instance(1, 2), Proof::Exit);
     assert_eq!(s.plan(NOW).updates, [], "another life's proof is none");
-    s.dead.insert(life(1, 1), Proof::AllTerminated);
+    s.dead.insert(instance(1, 1), Proof::AllTerminated);
     let cause = Cause::OwnerProvenDead { node: node(1), proof: Proof::AllTerminated };
-    assert_eq!(s.assigned(NOW), (life(2, 1), cause));
+    assert_eq!(s.assigned(NOW), (instance(2, 1), cause));
 
     s.dead.clear();
     s.view = view(&[(1, 2), (2, 1)]);
     let cause = Cause::OwnerRestarted { node: node(1) };
-    assert_eq!(s.assigned(NOW), (life(1, 2), cause.clone()), "it was at home there");
+    assert_eq!(s.assigned(NOW), (instance(1, 2), cause.clone()), "it was at home there");
     s.group().policy.preferred = vec![node(2)];
-    assert_eq!(s.assigned(NOW), (life(2, 1), cause), "but the list knows better");
+    assert_eq!(s.assigned(NOW), (instance(2, 1), cause), "but the list knows better");
 
     s.view = view(&[(2, 1)]);
     s.group().released = true;
-    assert_eq!(s.assigned(NOW), (life(2, 1), Cause::OwnerLeft { node: node(1) }));
+    assert_eq!(s.assigned(NOW), (instance(2, 1), Cause::OwnerLeft { node: node(1) }));
 }
 
 #[test]
@@ -174,11 +175,11 @@ fn a_released_group_goes_where_it_was_sent_if_that_is_up() {
     s.group().moving =
         Some(Move { to: node(3), cause: Cause::Administrator, decision: Default::default() });
     s.group().released = true;
-    assert_eq!(s.assigned(NOW), (life(3, 1), Cause::Administrator));
+    assert_eq!(s.assigned(NOW), (instance(3, 1), Cause::Administrator));
     s.view = view(&[(1, 1), (2, 1)]);
-    assert_eq!(s.assigned(NOW), (life(2, 1), Cause::Administrator));
+    assert_eq!(s.assigned(NOW), (instance(2, 1), Cause::Administrator));
     s.view = view(&[(1, 1)]);
-    assert_eq!(s.assigned(NOW), (life(1, 1), Cause::Administrator), "rather back than nowhere");
+    assert_eq!(s.assigned(NOW), (instance(1, 1), Cause::Administrator), "rather back than nowhere");
     s.leaving = set(&[1]);
     assert_eq!(s.plan(NOW).updates, []);
 }
@@ -189,18 +190,18 @@ fn a_group_arrives_where_it_was_sent_though_its_owner_is_lost() {
     s.not_before.insert(node(1), NOW);
     s.group().moving =
         Some(Move { to: node(3), cause: Cause::Administrator, decision: Default::default() });
-    assert_eq!(s.assigned(NOW), (life(3, 1), Cause::Administrator));
+    assert_eq!(s.assigned(NOW), (instance(3, 1), Cause::Administrator));
     s.view = view(&[(2, 1)]);
     let lost = Cause::OwnerLost { node: node(1), view: "4.1".into() };
-    assert_eq!(s.assigned(NOW), (life(2, 1), lost), "that node is lost, too");
+    assert_eq!(s.assigned(NOW), (instance(2, 1), lost), "that node is lost, too");
 }
 
 #[test]
 fn a_new_group_starts_at_the_top_of_its_list() {
     let s = Scene::new(owned(3, 0, &[3, 2]), &[(1, 1), (2, 7)]);
-    assert_eq!(s.assigned(NOW), (life(2, 7), Cause::Created));
+    assert_eq!(s.assigned(NOW), (instance(2, 7), Cause::Created));
     let s = Scene::new(owned(3, 0, &[]), &[(2, 7)]);
-    assert_eq!(s.assigned(NOW), (life(2, 7), Cause::Created));
+    assert_eq!(s.assigned(NOW), (instance(2, 7), Cause::Created));
     let mut s = Scene::new(owned(3, 0, &[]), &[(2, 7)]);
     s.leaving = set(&[2]);
     assert_eq!(s.plan(NOW), Plan::default());
@@ -347,7 +348,7 @@ fn any_scene() -> impl Strategy<Value = Scene> {
                 if owner == 0 {
                     continue;
                 }
-                assign(&mut db, id, life(owner, inc), Cause::Created);
+                assign(&mut db, id, instance(owner, inc), Cause::Created);
                 let group = db.groups.get_mut(&gid(id)).unwrap();
                 group.released = released;
                 group.moving = moving.map(|to| Move {
@@ -360,7 +361,7 @@ fn any_scene() -> impl Strategy<Value = Scene> {
             let mut scene = Scene::new(db, &members);
             scene.not_before =
                 not_before.into_iter().map(|(n, at)| (node(n), Instant(at))).collect();
-            scene.dead = dead.into_iter().map(|(n, i)| (life(n, i), Proof::Exit)).collect();
+            scene.dead = dead.into_iter().map(|(n, i)| (instance(n, i), Proof::Exit)).collect();
             scene.leaving = leaving.into_iter().map(node).collect();
             let long_ago = |(&n, m): (&NodeId, &Member)| {
                 (n, Returned { inc: m.inc, at: Instant::ZERO, seq: Seq(u64::MAX) })
@@ -375,7 +376,7 @@ proptest! {
 
     /// Protocol P7, said the other way round.
     #[test]
-    fn no_group_is_taken_from_a_life_that_may_run_it(scene in any_scene()) {
+    fn no_group_is_taken_from_an_instance_that_may_run_it(scene in any_scene()) {
         let plan = scene.plan(NOW);
         let mut planned = BTreeSet::new();
         for update in &plan.updates {

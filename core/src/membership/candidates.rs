@@ -15,10 +15,10 @@ impl Core {
     pub(crate) fn alive(&self) -> BTreeSet<NodeId> {
         let m = &self.membership;
         let usable = |node: NodeId, p: &Peer| {
-            let life = NodeInc::new(node, p.inc);
+            let instance = NodeInc::new(node, p.inc);
             p.reach == Reach::Up
-                && !m.dead.contains_key(&life)
-                && !m.patience.is_suspended(life)
+                && !m.dead.contains_key(&instance)
+                && !m.patience.is_suspended(instance)
                 && self.admissible(node)
                 && !self.is_far(node, p.standing.commit_seq)
         };

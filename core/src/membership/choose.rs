@@ -87,7 +87,7 @@ pub(crate) enum NoChoice {
     OnlyShare(Box<View>),
     /// Two of the views reported descend from different forces.
     Forked,
-    /// This life was excluded by V*: it must end.
+    /// This instance was excluded by V*: it must end.
     MustRestart(NodeInc),
     /// Nobody has ever accepted a view: there is no cluster yet.
     NeverCreated,
@@ -172,8 +172,8 @@ impl Question<'_> {
         view.members.iter().all(|(node, m)| promised(node).is_some_and(|p| p.store == m.store))
     }
 
-    /// A member of this view still has an earlier one, with the same life in it. An established view between the two
-    /// would have been accepted by that life, or have excluded it for good: so there is none.
+    /// A member of this view still has an earlier one, with the same instance in it. An established view between the two
+    /// would have been accepted by that instance, or have excluded it for good: so there is none.
     fn directly_before(&self, view: &View) -> bool {
         self.promises.values().filter(|p| view.has(p.who)).any(|p| {
             p.accepted.as_ref().is_some_and(|v| v.has(p.who) && v.ballot.force == view.ballot.force)
@@ -295,7 +295,7 @@ fn enough(
 
 /// Who may be in the new view; everybody asked must be among them.
 fn former(q: &Question<'_>, base: &View) -> Result<BTreeSet<NodeInc>, NoChoice> {
-    let mut former: BTreeSet<NodeInc> = base.lives().collect();
+    let mut former: BTreeSet<NodeInc> = base.instances().collect();
     if q.dead(base) && q.rules.holds(Rule::DeadViewExcludesNone) {
         former.extend(base.former.iter().copied());
     }
@@ -498,7 +498,7 @@ mod tests {
     }
 
     #[test]
-    fn an_excluded_life_is_told_to_restart() {
+    fn an_excluded_instance_is_told_to_restart() {
         let old = view(b(1, 1), &[1, 2, 3], table(&[1, 2, 3], 0), false);
         let new = view(b(2, 1), &[1, 3], table(&[1, 2, 3], 0), false);
         let promises = BTreeMap::from([
@@ -564,7 +564,7 @@ mod tests {
     fn whom_a_dead_view_excluded_may_come_back() {
         let old = view(b(1, 1), &[1, 2, 3], table(&[1, 2, 3], 0), false);
         let mut new = view(b(2, 1), &[1, 3], table(&[1, 2, 3], 0), false);
-        new.former = old.lives().collect();
+        new.former = old.instances().collect();
         // 3 is in the new view and promises without having accepted it: the new view is dead.
         let promises = BTreeMap::from([
             promise(1, Some(new), (b(1, 1), 5)),

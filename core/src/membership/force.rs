@@ -17,7 +17,7 @@ use super::Membership;
 use super::attempt::{Forcing, Proposal};
 use super::choose::Purpose;
 use crate::database::Database;
-use crate::legal::FORCES_MAX;
+use crate::message_checks::FORCES_MAX;
 use crate::{Core, ExitReason, Output};
 
 /// An administrator is told after this that it did not come about.

@@ -7,7 +7,7 @@ use wolfpack_types::{Ballot, Instant, NodeInc, NodeSet, StoreId, VersionRange};
 
 use super::Peer;
 use crate::Core;
-use crate::communicate::Standing;
+use crate::communicate::Compatibility;
 
 impl Core {
     /// A peer is heard: the first time, or with something new in its heartbeats.
@@ -53,11 +53,11 @@ impl Core {
         self.note_fork(from.node);
     }
 
-    /// Whether this life of a peer speaks what is spoken here; one that does not is no peer: it is
+    /// Whether this instance of a peer speaks what is spoken here; one that does not is no peer: it is
     /// in no view of this node's making, and what it sends is not read.
     fn understood(&mut self, from: NodeInc, theirs: VersionRange) -> bool {
         let ours = self.spoken();
-        let Standing::Refused { news } = self.versions.heard(from, theirs, ours) else {
+        let Compatibility::Refused { news } = self.versions.heard(from, theirs, ours) else {
             return true;
         };
         self.membership.peers.remove(&from.node);

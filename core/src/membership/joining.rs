@@ -50,7 +50,7 @@ impl Exits {
 impl Membership {
     /// A view was installed that leaves out members of the former one.
     pub(crate) fn note_exits(&mut self, now: Instant, former: &View, view: &View) {
-        for who in former.lives().filter(|who| !view.has_node(who.node)) {
+        for who in former.instances().filter(|who| !view.has_node(who.node)) {
             if self.dead.contains_key(&who) || self.leaving.contains(&who.node) {
                 continue;
             }
@@ -157,7 +157,7 @@ impl Core {
 
     /// The own database, which may be old, calls the node evicted; but whom it does not call so says
     /// otherwise: that the node was let in again, or that it leads a later view than is known here. What
-    /// this life has accepted, and a later view that was found with others, came from such ones alone.
+    /// this instance has accepted, and a later view that was found with others, came from such ones alone.
     fn is_vouched_for(&self, node: NodeId) -> bool {
         let m = &self.membership;
         let accepted = m.accepted_ballot();
@@ -169,7 +169,7 @@ impl Core {
             || self.is_being_added(node)
     }
 
-    /// The own log lets it in again, though this life does not know yet whether that was committed. If it was, the
+    /// The own log lets it in again, though this instance does not know yet whether that was committed. If it was, the
     /// node may lead by now, with nobody else to vouch for it.
     pub(crate) fn is_being_added(&self, node: NodeId) -> bool {
         let added = self.log.back_to(self.database.seq()).find_map(|entry| match entry.update {

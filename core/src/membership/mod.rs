@@ -50,7 +50,7 @@ use force::Forced;
 use joining::Exits;
 use patience::Patience;
 use regroup::{NoQuorum, Want};
-use standing::Told;
+use standing::DriverSettings;
 
 /// A node that was left out may come back after this.
 const T_STABLE: Duration = Duration::from_secs(10);
@@ -100,13 +100,13 @@ pub(crate) struct Membership {
     pub(crate) carried_ack: BTreeMap<NodeId, Instant>,
     /// Own times up to which earlier views bound leases at the register.
     pub(crate) carried_bound: BTreeMap<NodeId, Instant>,
-    /// Highest ballot of a view without witness that this life ever accepted.
+    /// Highest ballot of a view without witness that this instance ever accepted.
     pub(crate) no_witness_since: Ballot,
     pub(crate) not_before: BTreeMap<NodeId, Instant>,
     pub(crate) lease_end: Instant,
     /// Something else than a loss asks for a new view.
     pub(crate) requested: Option<RegroupRequest>,
-    /// Lives of which nothing runs, proven.
+    /// Instances of which nothing runs, proven.
     pub(crate) dead: BTreeMap<NodeInc, Proof>,
     /// Members that want to leave.
     pub(crate) leaving: BTreeSet<NodeId>,
@@ -126,7 +126,7 @@ pub(crate) struct Membership {
     forks: BTreeSet<NodeId>,
     /// Members that were evicted, and since when this node knows.
     pub(crate) evicted: BTreeMap<NodeId, Instant>,
-    told: Told,
+    told: DriverSettings,
 }
 
 /// A Prepare whose mask is not yet in force or whose promise is not yet durable.
@@ -194,7 +194,7 @@ impl Membership {
             inherited: Vec::new(),
             forks: BTreeSet::new(),
             evicted: BTreeMap::new(),
-            told: Told::default(),
+            told: DriverSettings::default(),
         }
     }
 
@@ -227,7 +227,7 @@ impl Membership {
         self.record.accepted.as_ref().map_or(Ballot::ZERO, |v| v.ballot)
     }
 
-    /// Never accepted a view with this life in it.
+    /// Never accepted a view with this instance in it.
     pub(crate) fn is_fresh(&self, me: NodeInc) -> bool {
         self.installed.is_none() && !self.record.accepted.as_ref().is_some_and(|v| v.has(me))
     }

@@ -46,9 +46,9 @@ pub(crate) struct Patience {
     fruitless: Again,
     /// Ballots that a living view refused.
     refused: Again,
-    /// Lives that are left out of the next views though they are heard.
+    /// Instances that are left out of the next views though they are heard.
     suspended: BTreeMap<NodeInc, Again>,
-    /// How many attempts in a row each life has left unanswered.
+    /// How many attempts in a row each instance has left unanswered.
     silent: BTreeMap<NodeInc, u32>,
     /// Own attempts that were not answered in time since the last view, or since somebody came.
     unanswered: u32,
@@ -129,7 +129,7 @@ impl Patience {
         self.lost_joins += u32::from(joins_lost);
     }
 
-    /// Leaves this life out of the next views for T_stable, and longer each time: every attempt to let in who
+    /// Leaves this instance out of the next views for T_stable, and longer each time: every attempt to let in who
     /// does not answer holds up the members.
     pub(crate) fn suspend(&mut self, who: NodeInc, now: Instant) {
         self.suspended.entry(who).or_default().failed(now, T_STABLE, 1);
@@ -151,7 +151,7 @@ impl Patience {
         }
     }
 
-    /// A node is heard that was not, or another life of it.
+    /// A node is heard that was not, or another instance of it.
     pub(crate) fn somebody_came(&mut self) {
         self.fruitless = Again::default();
         self.unanswered = 0;
@@ -247,8 +247,8 @@ impl Core {
         let wait = if refused {
             self.membership.patience.refused(now);
             self.refused_by(from.node);
-            let lives = |p: &Peer| p.standing.installed > Ballot::default();
-            if !self.membership.peers.get(&from.node).is_some_and(lives) {
+            let instances = |p: &Peer| p.standing.installed > Ballot::default();
+            if !self.membership.peers.get(&from.node).is_some_and(instances) {
                 // It is in no view either, and does not believe this node: the others go without it.
                 self.membership.patience.suspend(from, now);
             }

@@ -36,11 +36,11 @@ pub(crate) struct Want {
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) enum Reason {
-    /// No view with this life in it is installed.
+    /// No view with this instance in it is installed.
     NotInstalled,
     /// A newer view was accepted, or a ballot promised, and nothing came of it.
     Unfinished,
-    /// Members are silent, or live a new life.
+    /// Members are silent, or live a new instance.
     Loss(BTreeSet<NodeInc>),
     Requested(RegroupRequest),
     /// Nodes are to be let in.
@@ -192,10 +192,10 @@ impl Core {
         drop.then_some(Reason::DropWitness)
     }
 
-    /// Members of the view that are silent, dead, or live a new life.
+    /// Members of the view that are silent, dead, or live a new instance.
     fn gone(&self, now: Instant, view: &View) -> BTreeSet<NodeInc> {
         let m = &self.membership;
-        view.lives()
+        view.instances()
             .filter(|who| who.node != self.config.me.node)
             .filter(|who| {
                 m.dead.contains_key(who)

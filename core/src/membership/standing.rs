@@ -10,7 +10,7 @@ use crate::{Core, Output};
 
 /// What the driver was told last.
 #[derive(Debug, Default)]
-pub(super) struct Told {
+pub(super) struct DriverSettings {
     /// The number of the newest mask.
     mask: u64,
     standing: Standing,
@@ -18,14 +18,14 @@ pub(super) struct Told {
 }
 
 impl Core {
-    /// accepted.members and promised.M and the M of the Prepare in hand; empty if this life is not
+    /// accepted.members and promised.M and the M of the Prepare in hand; empty if this instance is not
     /// in both of the first two. Only an accept widens it.
     pub(crate) fn mask(&self) -> BTreeSet<NodeInc> {
         let me = self.config.me;
         let m = &self.membership;
         let Some(view) = &m.record.accepted else { return BTreeSet::new() };
         let mut mask: BTreeSet<NodeInc> = view
-            .lives()
+            .instances()
             .filter(|&who| wolfpack_types::same_members(&m.record.promised_members, who))
             // On its way to the store, perhaps superseded by a Prepare in hand: it counts as well.
             .filter(|&who| wolfpack_types::same_members(&m.queued.promised_members, who))
@@ -93,7 +93,7 @@ impl Core {
         LeaseTerms { tables, accepted: accepted.ballot, register_counts, witness }
     }
 
-    /// A view with this life in it is installed and the lease holds (P6, without the owner).
+    /// A view with this instance in it is installed and the lease holds (P6, without the owner).
     pub(crate) fn has_lease(&self, now: Instant) -> bool {
         let me = self.config.me;
         self.membership.installed.as_ref().is_some_and(|v| v.has(me))

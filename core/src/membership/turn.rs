@@ -66,7 +66,7 @@ impl Core {
     fn some_member_is_suspected(&self) -> bool {
         let m = &self.membership;
         m.installed.as_ref().is_some_and(|v| {
-            v.lives().any(|who| {
+            v.instances().any(|who| {
                 !m.dead.contains_key(&who)
                     && m.peers
                         .get(&who.node)
@@ -84,12 +84,12 @@ impl Core {
             return 0;
         }
         let leader = m.installed.as_ref().map(View::leader);
-        // A new life of a member, or a node that comes, coordinates nothing yet.
+        // A new instance of a member, or a node that comes, coordinates nothing yet.
         let member = |n: NodeId| {
             let inc =
                 if n == me { Some(self.config.me.inc) } else { m.peers.get(&n).map(|p| p.inc) };
-            let life = inc.map(|inc| NodeInc::new(n, inc));
-            life.is_some_and(|life| m.installed.as_ref().is_none_or(|v| v.has(life)))
+            let instance = inc.map(|inc| NodeInc::new(n, inc));
+            instance.is_some_and(|instance| m.installed.as_ref().is_none_or(|v| v.has(instance)))
         };
         let mut order: Vec<NodeId> = set.iter().copied().collect();
         order.sort_by_key(|&n| (m.leaving.contains(&n), !member(n), Some(n) != leader, n));

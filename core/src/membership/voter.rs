@@ -239,7 +239,7 @@ impl Core {
         self.commit_to(now, commit);
     }
 
-    /// Installs the accepted view, if this life is in it and it is not installed yet.
+    /// Installs the accepted view, if this instance is in it and it is not installed yet.
     pub(crate) fn install(&mut self, now: Instant) {
         let me = self.config.me;
         let m = &mut self.membership;
@@ -260,9 +260,9 @@ impl Core {
         m.want = None;
         m.requested = None;
         m.no_quorum.is_over();
-        // A life that has come since takes groups. One that is leaving says so again.
+        // An instance that has come since takes groups. One that is leaving says so again.
         let stays = |who: NodeInc| who == me || former.as_ref().is_some_and(|f| f.has(who));
-        m.leaving.retain(|&n| view.lives().any(|who| who.node == n && stays(who)));
+        m.leaving.retain(|&n| view.instances().any(|who| who.node == n && stays(who)));
         m.queued.established = m.queued.established.max(ballot);
         let step = Persist::Record(m.queued.clone());
         self.persist(step, After::Established { ballot });
@@ -289,7 +289,7 @@ impl Core {
         self.view_installed(now);
     }
 
-    /// An established view excludes this life.
+    /// An established view excludes this instance.
     pub(crate) fn on_restart(&mut self, you: NodeInc, because: Ballot) {
         if you != self.config.me || because <= self.membership.accepted_ballot() {
             return;

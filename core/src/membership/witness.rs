@@ -542,7 +542,7 @@ impl Core {
                 if view.witness_in || view.leader() == me.node {
                     self.renew(now, view);
                 } else if self.witness_is_remote() {
-                    // The first command of a life, and of a session, needs many answers one after the other. That
+                    // The first command of an instance, and of a session, needs many answers one after the other. That
                     // must not be when this node takes over. And whoever has not used it for the time of a lease
                     // has to wait then.
                     self.witness.next_renew = now + self.config.times.register_lease / 2;

@@ -14,7 +14,7 @@ pub(super) struct Desired {
     pub(super) order: Vec<ResourceId>,
     /// To be online here, all they depend on included.
     pub(super) online: BTreeSet<ResourceId>,
-    /// Of groups that this life does not own: to be ended at once.
+    /// Of groups that this instance does not own: to be ended at once.
     pub(super) foreign: BTreeSet<ResourceId>,
     pub(super) dependents: BTreeMap<ResourceId, Vec<ResourceId>>,
 }

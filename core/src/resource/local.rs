@@ -77,7 +77,7 @@ impl Phase {
 
 /// What was proposed last.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Told {
+pub(super) struct ReportedState {
     pub(super) state: ResourceState,
     pub(super) why: String,
     pub(super) at: Instant,
@@ -117,7 +117,7 @@ pub(super) struct Local {
     pub(super) unfit: bool,
     /// When to propose (again) what becomes of the group.
     pub(super) escalate_at: Instant,
-    pub(super) told: Option<Told>,
+    pub(super) told: Option<ReportedState>,
     pub(super) restart_threshold: u32,
     pub(super) restart_period: Duration,
     pub(super) restart_delay: Duration,

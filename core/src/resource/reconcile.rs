@@ -9,7 +9,7 @@ use wolfpack_types::update::Update;
 use wolfpack_types::{Instant, ResourceId};
 
 use super::desired::Desired;
-use super::local::{Local, Phase, Told};
+use super::local::{Local, Phase, ReportedState};
 use super::words::shorten;
 use super::{BACKSTOP, Here, NO_CALL, Offer, REPEAT, ResourceManager, ResourceOutput, spec};
 use crate::database::state_of;
@@ -137,7 +137,7 @@ impl ResourceManager {
         }
     }
 
-    /// Something that is deleted, or (that should never happen) of a group that this life does not own.
+    /// Something that is deleted, or (that should never happen) of a group that this instance does not own.
     fn end_foreign(&mut self, now: Instant, here: &Here<'_>, id: ResourceId) {
         let Some(local) = self.locals.get(&id) else { return };
         if matches!(local.phase, Phase::Terminating { .. }) {
@@ -402,7 +402,7 @@ impl ResourceManager {
                 continue;
             }
             let why = why.into_owned();
-            local.told = Some(Told { state, why: why.clone(), at: now });
+            local.told = Some(ReportedState { state, why: why.clone(), at: now });
             self.output.push_back(ResourceOutput::Propose(Update::ResourceState {
                 resource: id,
                 by: self.me,

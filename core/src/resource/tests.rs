@@ -11,7 +11,7 @@ use wolfpack_types::{Instant, NodeId, NodeInc, ResourceId, Rules};
 
 use super::{Here, ResourceInput, ResourceManager, ResourceOutput};
 use crate::database::Database;
-use crate::database::tests::{apply, apply_at, assign, cluster, gid, group, life, node, rid};
+use crate::database::tests::{apply, apply_at, assign, cluster, gid, group, instance, node, rid};
 use crate::database::tests::{resource, web};
 
 mod deleted;
@@ -38,7 +38,7 @@ pub(super) struct Rig {
 pub(super) const ME: (u8, u64) = (1, 4);
 
 pub(super) fn me() -> NodeInc {
-    life(ME.0, ME.1)
+    instance(ME.0, ME.1)
 }
 
 impl Rig {
@@ -58,7 +58,7 @@ impl Rig {
         rig
     }
 
-    /// Group `web` is given to this life.
+    /// Group `web` is given to this instance.
     fn with_web(cause: Cause) -> (Self, Vec<String>) {
         let mut rig = Self::new(web(2));
         let changes = assign(&mut rig.db, 1, me(), cause);
@@ -318,7 +318,7 @@ fn a_group_that_moves_is_released_when_nothing_of_it_runs() {
     assert_eq!(rig.pass(1_000), ["release web"]);
     assert_eq!(rig.apply_proposals(), [""; 0]);
     assert!(rig.db.groups[&gid(1)].released);
-    // Named again, the same life runs it again.
+    // Named again, the same instance runs it again.
     let changes = assign(&mut rig.db, 1, me(), Cause::Administrator);
     assert_eq!(rig.feed(ResourceInput::Database(&changes))[..2], ["online disk", "online ip"]);
 }
@@ -376,9 +376,9 @@ fn without_authority_nothing_starts() {
 }
 
 #[test]
-fn another_life_of_this_node_is_not_me() {
+fn another_instance_of_this_node_is_not_me() {
     let mut rig = Rig::new(web(2));
-    let changes = assign(&mut rig.db, 1, life(ME.0, ME.1 - 1), Cause::Created);
+    let changes = assign(&mut rig.db, 1, instance(ME.0, ME.1 - 1), Cause::Created);
     assert_eq!(rig.feed(ResourceInput::Database(&changes)), [""; 0]);
 }
 

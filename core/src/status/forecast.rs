@@ -57,11 +57,11 @@ fn node_fails(facts: &Facts<'_>, database: &Database, node: NodeId, wait_ms: u64
     let mut forecast = Forecast { quorum_holds, unready, wait_ms, ..Forecast::default() };
     // Where it is no member, nothing runs there.
     let Some(mut view) = facts.view.filter(|v| v.has_node(node)).cloned() else { return forecast };
-    let life = view.members.remove(&node).map(|member| NodeInc::new(node, member.inc));
+    let instance = view.members.remove(&node).map(|member| NodeInc::new(node, member.inc));
     // Its agents are taken to succeed.
-    let fenced = life.filter(|_| database.is_fenced(node));
+    let fenced = instance.filter(|_| database.is_fenced(node));
     let dead: BTreeMap<NodeInc, Proof> =
-        fenced.map(|life| (life, Proof::Fenced)).into_iter().collect();
+        fenced.map(|instance| (instance, Proof::Fenced)).into_iter().collect();
     let none = BTreeMap::new();
     // As it is once the lease of the lost node is over.
     let over = BTreeMap::from([(node, facts.now)]);
@@ -107,7 +107,7 @@ fn node_fails(facts: &Facts<'_>, database: &Database, node: NodeId, wait_ms: u64
     let leaving = BTreeSet::new();
     let nodes = Nodes::new(database, &members, &leaving, NO_CLOCK);
     for group in left.into_values() {
-        let stays = life.and_then(|life| database.would_wait(group.id, life));
+        let stays = instance.and_then(|instance| database.would_wait(group.id, instance));
         let why = match nodes.choose(group, Need::Loss { from: node }, 0) {
             Ok(_) if let Some(resource) = stays => {
                 let why = format!(

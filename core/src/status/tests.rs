@@ -16,7 +16,7 @@ use wolfpack_types::{
 
 use super::{Facts, cluster, groups, nodes, quorum, resources};
 use crate::database::Database;
-use crate::database::tests::{apply, assign, ballot, failure, life, node, rid, web};
+use crate::database::tests::{apply, assign, ballot, failure, instance, node, rid, web};
 
 const NOW: Instant = Instant(10_000_000_000);
 
@@ -69,7 +69,7 @@ impl Scene {
     fn facts(&self) -> Facts<'_> {
         Facts {
             brief: false,
-            me: life(1, 1),
+            me: instance(1, 1),
             now: NOW,
             cluster: ClusterId(Guid(7)),
             state: ServiceState::Member,
@@ -104,14 +104,14 @@ impl Scene {
     }
 }
 
-/// `web` online on life 1 of `owner`.
+/// `web` online on instance 1 of `owner`.
 fn running(owner: u8) -> Database {
     let mut db = web(2);
-    assign(&mut db, 1, life(owner, 1), Cause::Administrator);
+    assign(&mut db, 1, instance(owner, 1), Cause::Administrator);
     for id in [1, 2, 3] {
         db.apply_volatile(&Update::ResourceState {
             resource: rid(id),
-            by: life(owner, 1),
+            by: instance(owner, 1),
             state: ResourceState::Online,
             why: String::new(),
         });
@@ -249,7 +249,7 @@ fn nodes_up_down_and_joining() {
     assert_eq!(paths, [("private", true), ("public", false)]);
     assert_eq!(list[2].paths[0].network, "network 5");
     assert_eq!(list[0].reach, None);
-    // A member that comes back in a newer life has yet to join.
+    // A member that comes back in a newer instance has yet to join.
     s.heard.insert(node(2), Incarnation(2));
     assert_eq!(nodes(&s.facts())[1].state, NodeState::Joining);
 }

@@ -1,7 +1,7 @@
 //! The asker's side of a global update: numbers requests, asks the locker, asks the next one again,
 //! and answers the administrator.
 //!
-//! The database remembers the last [`REQUESTS_KEPT`] requests of a life, so no request is ever asked
+//! The database remembers the last [`REQUESTS_KEPT`] requests of an instance, so no request is ever asked
 //! that is further than that ahead of the oldest one without an answer: what the database has
 //! forgotten was answered, and a repetition is always recognised (P8).
 

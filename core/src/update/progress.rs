@@ -151,7 +151,7 @@ impl Core {
     }
 
     /// The leader says that this node's database is wrong: nobody can say what else is. The store
-    /// is put aside, and the next life begins with a new one, as a learner (P2, P8).
+    /// is put aside, and the next instance begins with a new one, as a learner (P2, P8).
     pub(crate) fn on_differs(&mut self, from: NodeInc, ballot: Ballot, seq: Seq) {
         let installed = self.membership.installed.as_ref().is_some_and(|v| v.ballot == ballot);
         if !installed || ballot.node() != Some(from.node) {

@@ -36,14 +36,14 @@ pub(crate) fn n(i: u8) -> NodeId {
     NodeId::new(i).unwrap()
 }
 
-/// What a node keeps over its lives.
+/// What a node keeps over its instances.
 #[derive(Clone, Default)]
 struct Disk {
     record: Record,
     rows: BTreeMap<String, Vec<u8>>,
     at: (wolfpack_types::Ballot, Seq),
     log: Vec<LogEntry>,
-    /// The next life begins with a new store.
+    /// The next instance begins with a new store.
     retired: bool,
     copy: BTreeMap<String, Vec<u8>>,
 }
@@ -101,7 +101,7 @@ pub(crate) struct Node {
     pub(crate) me: NodeInc,
     pub(crate) core: Core,
     detector: Detector,
-    /// Logged by this life.
+    /// Logged by this instance.
     pub(crate) events: Vec<StampedEvent>,
     /// Of other nodes, as they came here.
     pub(crate) others: Vec<StampedEvent>,
@@ -128,7 +128,7 @@ pub(crate) struct Rig {
     /// What a node speaks whose release is another one.
     pub(crate) releases: BTreeMap<NodeId, VersionRange>,
     pub(crate) nodes: BTreeMap<NodeId, Node>,
-    /// Every event of every life, in the order in which they happened.
+    /// Every event of every instance, in the order in which they happened.
     pub(crate) history: Vec<StampedEvent>,
     wire: VecDeque<(NodeInc, NodeId, Parcel)>,
     cut: BTreeSet<(NodeId, NodeId)>,
@@ -186,7 +186,7 @@ impl Rig {
         rig
     }
 
-    /// Starts a new life of a node.
+    /// Starts a new instance of a node.
     pub(crate) fn start(&mut self, i: u8) {
         let disk = self.disks.entry(n(i)).or_default();
         if disk.retired {

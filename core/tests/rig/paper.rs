@@ -9,7 +9,7 @@ use wolfpack_types::store::Snapshot;
 use wolfpack_types::update::LogEntry;
 use wolfpack_types::{Ballot, ClusterId, Guid, Instant, Members, NodeInc, Seq, View, same_members};
 
-/// One register: the slots of all lives and, on a disk, their logs.
+/// One register: the slots of all instances and, on a disk, their logs.
 #[derive(Default)]
 pub(crate) struct Paper {
     share: bool,
@@ -33,7 +33,7 @@ impl Paper {
     }
 
     fn own(&mut self, me: NodeInc) -> &mut Slot {
-        // A new life carries over what its former ones wrote.
+        // A new instance carries over what its former ones wrote.
         let former = self.slots.values().filter(|s| s.node == me.node).max_by_key(|s| s.mbal);
         let carried = former.cloned().map(|s| Slot { inc: me.inc, ..s });
         if let Some(old) = carried.as_ref().filter(|_| !self.slots.contains_key(&me))
@@ -155,7 +155,7 @@ impl Paper {
             RegisterCommand::Accept { .. } => RegisterEvent::Accepted { id, sent: now },
             RegisterCommand::Append { .. } => RegisterEvent::Appended { id },
             RegisterCommand::Renew { view, .. } => {
-                let excluded = view.lives().filter(|w| self.excluded(&view, *w)).collect();
+                let excluded = view.instances().filter(|w| self.excluded(&view, *w)).collect();
                 RegisterEvent::Renewed { id, sent: now, excluded }
             }
             RegisterCommand::ReadLog { slot, .. } => {

@@ -1,4 +1,4 @@
-//! The arbiter of a data disk (protocol P4, P7): pure. Takes the disk for one life of a node, defends
+//! The arbiter of a data disk (protocol P4, P7): pure. Takes the disk for one instance of a node, defends
 //! it every R, and says when it is lost.
 //!
 //! ```text
@@ -52,7 +52,7 @@ pub enum Holder {
 #[derive(Clone, Debug)]
 pub struct Claim {
     pub cluster: ClusterId,
-    pub life: NodeInc,
+    pub instance: NodeInc,
     /// `Auto` is not known here: it was found out when the disk was added.
     pub exclusion: Exclusion,
     pub holder: Holder,
@@ -100,7 +100,7 @@ pub enum Flow {
 /// What became of the disk.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Event {
-    /// It is this life's; the gate may open (after the lease was looked at once more).
+    /// It is this instance's; the gate may open (after the lease was looked at once more).
     Held,
     /// It could not be taken.
     Failed(Failure),
@@ -177,7 +177,7 @@ impl Arbiter {
     /// Begins to take the disk: the first commands are outputs already.
     #[must_use]
     pub fn new(now: Instant, claim: Claim) -> Self {
-        let key = PrKey::new(claim.cluster, claim.life);
+        let key = PrKey::new(claim.cluster, claim.instance);
         let method = match claim.exclusion {
             Exclusion::Persistent => Method::Persistent(Persistent::default()),
             Exclusion::Reserve => Method::Reserve(Reserve::default()),

@@ -219,17 +219,19 @@ impl Persistent {
     }
 
     fn who(common: &Common, key: PrKey) -> String {
-        match key.life_in(common.claim.cluster) {
-            Some(life) => format!("node {} (instance {}, key {key})", life.node, life.inc.0),
+        match key.instance_in(common.claim.cluster) {
+            Some(instance) => {
+                format!("node {} (instance {}, key {key})", instance.node, instance.inc.0)
+            }
             None => format!("another cluster or program (key {key})"),
         }
     }
 
     /// The first look, before anything is changed.
     fn looked(&mut self, common: &mut Common, authority: bool, keys: &Keys) {
-        let me = common.claim.life;
-        let lives = keys.keys.iter().filter_map(|k| k.life_in(common.claim.cluster));
-        if let Some(later) = lives.into_iter().find(|l| l.node == me.node && l.inc > me.inc) {
+        let me = common.claim.instance;
+        let instances = keys.keys.iter().filter_map(|k| k.instance_in(common.claim.cluster));
+        if let Some(later) = instances.into_iter().find(|l| l.node == me.node && l.inc > me.inc) {
             return self.give_up(
                 common,
                 Failure::Unusable(format!(
@@ -345,7 +347,7 @@ impl Persistent {
             self.victims = foreign;
             return self.ask(common, Step::Holder, PrIn::Reservation);
         }
-        let stranger = open.iter().any(|k| k.life_in(common.claim.cluster).is_none());
+        let stranger = open.iter().any(|k| k.instance_in(common.claim.cluster).is_none());
         let wait = common.challenge_wait();
         let wait = if stranger { wait.max(STRANGER_WAIT) } else { wait };
         self.against = open;
@@ -353,11 +355,11 @@ impl Persistent {
         self.wait(common, wait);
     }
 
-    /// Whether the key's owner need not be given time: a former life of this node, or a node of this
+    /// Whether the key's owner need not be given time: a former instance of this node, or a node of this
     /// cluster where the cluster has said that former owners are gone (P7).
     fn may_take_at_once(common: &Common, key: PrKey) -> bool {
-        key.life_in(common.claim.cluster).is_some_and(|life| {
-            life.node == common.claim.life.node || common.claim.holder == Holder::Former
+        key.instance_in(common.claim.cluster).is_some_and(|instance| {
+            instance.node == common.claim.instance.node || common.claim.holder == Holder::Former
         })
     }
 

@@ -12,7 +12,7 @@ use super::{Arbiter, Claim, Event, Flow, Holder, Input, Output};
 
 pub(super) const CLUSTER: ClusterId = ClusterId(Guid(0xfeed));
 
-pub(super) fn life(n: u8, inc: u64) -> NodeInc {
+pub(super) fn instance(n: u8, inc: u64) -> NodeInc {
     NodeInc::new(NodeId::new(n).unwrap(), Incarnation(inc))
 }
 
@@ -220,7 +220,7 @@ impl Rig {
 
     pub(super) fn claim(&mut self, who: NodeInc, holder: Holder) {
         let (cluster, exclusion) = (CLUSTER, self.exclusion);
-        let claim = Claim { cluster, life: who, exclusion, holder, times: Times::STANDARD };
+        let claim = Claim { cluster, instance: who, exclusion, holder, times: Times::STANDARD };
         let arbiter = Arbiter::new(self.now, claim);
         let nexus = u64::from(who.node.get()) << 8 | who.inc.0;
         let contender = Contender {
@@ -256,7 +256,7 @@ impl Rig {
         }
     }
 
-    /// Carries out the command in flight of a life; false if there is none.
+    /// Carries out the command in flight of an instance; false if there is none.
     pub(super) fn carry_out(&mut self, who: NodeInc) -> bool {
         self.give(who, Input::Deadline);
         let nexus = self.contender(who).nexus;
@@ -267,7 +267,7 @@ impl Rig {
         true
     }
 
-    /// Runs one life until it has nothing in flight.
+    /// Runs one instance until it has nothing in flight.
     pub(super) fn settle(&mut self, who: NodeInc) {
         for _ in 0..200 {
             if !self.carry_out(who) {
@@ -282,8 +282,8 @@ impl Rig {
         let end = self.now + span;
         while self.now < end {
             self.now += Duration::from_millis(50);
-            let lives: Vec<NodeInc> = self.contenders.keys().copied().collect();
-            for who in lives {
+            let instances: Vec<NodeInc> = self.contenders.keys().copied().collect();
+            for who in instances {
                 self.settle(who);
             }
         }

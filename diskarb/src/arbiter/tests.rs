@@ -8,7 +8,7 @@ use wolfpack_types::disk::{DiskOp, DiskOutcome, PrOut};
 use wolfpack_types::disks::PrKey;
 use wolfpack_types::register::{ChallengeStage, Exclusion};
 
-use super::rig::{Rig, key, life};
+use super::rig::{Rig, instance, key};
 use super::{Event, Failure, Holder, Input};
 
 const LONG: Duration = Duration::from_secs(20);
@@ -16,7 +16,7 @@ const LONG: Duration = Duration::from_secs(20);
 fn owner(simple: bool) -> (Rig, wolfpack_types::NodeInc) {
     let mut rig = Rig::new(Exclusion::Persistent);
     rig.unit.simple = simple;
-    let a = life(1, 4);
+    let a = instance(1, 4);
     rig.claim(a, Holder::Unknown);
     rig.settle(a);
     assert!(rig.held(a), "{:?}", rig.last(a));
@@ -41,7 +41,7 @@ fn a_free_disk_is_taken_held_and_given_up() {
 #[test]
 fn a_new_owner_preempts_a_former_one_which_never_comes_back_by_itself() {
     let (mut rig, a) = owner(false);
-    let b = life(2, 9);
+    let b = instance(2, 9);
     rig.contender(a).authority = false;
     rig.claim(b, Holder::Former);
     rig.settle(b);
@@ -56,7 +56,7 @@ fn a_new_owner_preempts_a_former_one_which_never_comes_back_by_itself() {
 #[test]
 fn a_living_owner_defends_against_who_does_not_know_it_and_a_dead_one_loses() {
     let (mut rig, a) = owner(false);
-    let b = life(2, 9);
+    let b = instance(2, 9);
     rig.claim(b, Holder::Unknown);
     rig.pass(LONG);
     let failed = Event::Failed(Failure::Defended("node 1 (instance 4, key ".to_owned()));
@@ -64,7 +64,7 @@ fn a_living_owner_defends_against_who_does_not_know_it_and_a_dead_one_loses() {
     assert!(by.contains("node 1"), "{by}");
     assert!(rig.held(a) && rig.contenders[&a].events.contains(&Event::Defended { key: key(b) }));
     rig.contenders.remove(&a);
-    let c = life(2, 10);
+    let c = instance(2, 10);
     rig.claim(c, Holder::Unknown);
     rig.pass(LONG);
     assert!(rig.held(c), "{:?}", rig.last(c));
@@ -76,7 +76,7 @@ fn a_strangers_key_is_challenged_even_when_a_former_owner_is_gone() {
     let mut rig = Rig::new(Exclusion::Persistent);
     rig.unit.registered.insert(99, PrKey(0xdead));
     rig.unit.reservation = Some((99, 5));
-    let a = life(1, 1);
+    let a = instance(1, 1);
     rig.claim(a, Holder::Former);
     rig.pass(Duration::from_secs(5));
     assert!(!rig.held(a), "it has seven seconds to defend");
@@ -115,10 +115,10 @@ fn what_a_target_forgot_is_taken_anew_under_the_lease_alone() {
     // Somebody was faster.
     let (mut rig, a) = owner(false);
     rig.unit.forget_everything();
-    rig.unit.registered.insert(99, key(life(2, 2)));
+    rig.unit.registered.insert(99, key(instance(2, 2)));
     rig.pass(Duration::from_secs(2));
     assert!(!rig.held(a));
-    assert_eq!(rig.unit.keys(), BTreeSet::from([key(life(2, 2))]));
+    assert_eq!(rig.unit.keys(), BTreeSet::from([key(instance(2, 2))]));
 }
 
 #[test]
@@ -147,7 +147,7 @@ fn a_new_path_and_a_forgotten_session_are_registered_before_they_are_used() {
 #[test]
 fn without_the_lease_nothing_is_changed_at_the_disk() {
     let (mut rig, a) = owner(false);
-    let b = life(2, 9);
+    let b = instance(2, 9);
     rig.claim(b, Holder::Former);
     rig.contender(b).authority = false;
     rig.settle(b);
@@ -157,9 +157,9 @@ fn without_the_lease_nothing_is_changed_at_the_disk() {
 }
 
 #[test]
-fn a_later_life_of_this_node_is_not_preempted() {
+fn a_later_instance_of_this_node_is_not_preempted() {
     let (mut rig, _) = owner(false);
-    let early = life(1, 3);
+    let early = instance(1, 3);
     rig.claim(early, Holder::Former);
     rig.settle(early);
     let Some(Event::Failed(Failure::Unusable(why))) = rig.last(early) else { panic!() };
@@ -183,7 +183,7 @@ fn a_path_that_is_gone_for_a_while_costs_nothing_and_for_long_the_disk() {
 fn a_unit_without_persistent_reservations_is_said_to_be_one() {
     let mut rig = Rig::new(Exclusion::Persistent);
     rig.unit.scsi2 = true;
-    let a = life(1, 1);
+    let a = instance(1, 1);
     rig.claim(a, Holder::Former);
     rig.settle(a);
     let Some(Event::Failed(why)) = rig.last(a) else { panic!() };
@@ -193,7 +193,7 @@ fn a_unit_without_persistent_reservations_is_said_to_be_one() {
 #[test]
 fn reserve_is_broken_by_who_may_and_defended_against_the_others() {
     let mut rig = Rig::new(Exclusion::Reserve);
-    let (a, b) = (life(1, 1), life(2, 1));
+    let (a, b) = (instance(1, 1), instance(2, 1));
     rig.claim(a, Holder::Unknown);
     rig.settle(a);
     rig.claim(b, Holder::Unknown);
@@ -209,7 +209,7 @@ fn reserve_is_broken_by_who_may_and_defended_against_the_others() {
 #[test]
 fn without_exclusion_the_disk_is_asked_and_one_slow_answer_costs_nothing() {
     let mut rig = Rig::new(Exclusion::None);
-    let (a, b) = (life(1, 1), life(1, 2));
+    let (a, b) = (instance(1, 1), instance(1, 2));
     rig.claim(a, Holder::Former);
     assert!(rig.held(a), "at once");
     for _ in 0..5 {
@@ -270,7 +270,7 @@ proptest! {
     #[test]
     fn who_holds_the_disk_is_registered_alone(acts in prop::collection::vec(act(), 0..120)) {
         let mut rig = Rig::new(Exclusion::Persistent);
-        let (a, b) = (life(1, 1), life(2, 1));
+        let (a, b) = (instance(1, 1), instance(2, 1));
         rig.claim(a, Holder::Unknown);
         let mut over = false;
         for act in acts {
@@ -340,7 +340,7 @@ fn a_registration_that_comes_late_has_no_writes_behind_it() {
         assert!(!rig.contenders[&a].flows, "nothing is behind it");
         // Its lease ends, and another node takes the disk; then the target carries out the REGISTER.
         rig.contender(a).authority = false;
-        let b = life(2, 9);
+        let b = instance(2, 9);
         rig.claim(b, Holder::Former);
         rig.settle(b);
         assert!(rig.held(b), "{:?}", rig.last(b));

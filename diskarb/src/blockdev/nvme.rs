@@ -61,7 +61,7 @@ impl Command {
     }
 
     /// Replaces whatever key this host is registered under. "Register" is refused to a host that has
-    /// another one (a former life's).
+    /// another one (a former instance's).
     pub(super) fn replace(new: u64, aptpl: bool) -> Self {
         let persist = if aptpl { PERSIST } else { 0 };
         Self::new(REGISTER, 2 | IGNORE_KEY | persist, [0, new])

@@ -47,10 +47,10 @@ impl ScsiDevice for Slow {
 
 #[test]
 fn a_question_that_is_answered_late_does_not_cost_the_disk() {
-    let life = NodeInc::new(NodeId::new(1).unwrap(), Incarnation(1));
+    let instance = NodeInc::new(NodeId::new(1).unwrap(), Incarnation(1));
     let (cluster, exclusion) = (ClusterId(Guid(1)), Exclusion::None);
     let times = Times { register_lease: Duration::from_secs(3600), ..Times::FAST };
-    let claim = Claim { cluster, life, exclusion, holder: Holder::Former, times };
+    let claim = Claim { cluster, instance, exclusion, holder: Holder::Former, times };
     let disk = Box::new(Slow::default());
     let valve: Valve = Box::new(|_| Ok(()));
     let mut bench = Bench::new(disk, claim, always(), valve, Duration::from_secs(60));
@@ -64,6 +64,6 @@ fn a_question_that_is_answered_late_does_not_cost_the_disk() {
     let (_requests, inbox) = bounded(1);
     let (alive, _ended) = bounded(0);
     let held = Arc::new(AtomicBool::new(true));
-    let mut keeper = Keeper { bench, held, inbox, on_event: Box::new(drop), _alive: alive };
+    let mut keeper = DiskThread { bench, held, inbox, on_event: Box::new(drop), _alive: alive };
     assert_eq!(keeper.read(0, 512).unwrap(), vec![0; 512]);
 }

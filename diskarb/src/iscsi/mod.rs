@@ -359,7 +359,7 @@ fn check_length(op: &DiskOp, data: Vec<u8>, block_size: u32) -> DiskOutcome {
     DiskOutcome::Good(data)
 }
 
-/// The session's identifier: the same in every life of the node, so that a new session replaces the
+/// The session's identifier: the same in every instance of the node, so that a new session replaces the
 /// former one (RFC 7143 section 6.3.5) instead of meeting its reservation; another for each purpose
 /// and unit, so that sessions side by side do not replace each other.
 fn isid(naming: &Naming, url: &Url) -> (u32, u16) {

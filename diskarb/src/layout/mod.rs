@@ -60,7 +60,7 @@ pub struct Station {
 }
 
 impl Station {
-    /// The station of a life.
+    /// The station of an instance.
     #[must_use]
     pub fn of(node: NodeId, inc: Incarnation) -> Self {
         Self { node, parity: u8::from(inc.0 % 2 == 1) }

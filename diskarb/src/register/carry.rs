@@ -1,5 +1,5 @@
-//! What reads bring: the superblock, the slots of all, and, once in a life, the own slots and log that
-//! are carried over into this life's slot and region.
+//! What reads bring: the superblock, the slots of all, and, once in an instance, the own slots and log that
+//! are carried over into this instance's slot and region.
 
 use std::collections::VecDeque;
 
@@ -95,7 +95,7 @@ impl Register {
             )));
         }
         let mut slot = self.own.slot.clone();
-        // This life has been here before: the witness was changed, and changed back.
+        // This instance has been here before: the witness was changed, and changed back.
         if let Some(same) = mine.iter().find(|s| s.inc == me.inc) {
             (slot.wseq, slot.renew) = (same.wseq, same.renew);
         }

@@ -6,7 +6,7 @@ use wolfpack_types::register::{Exclusion, RegisterEvent};
 use wolfpack_types::{NodeInc, Seq, View};
 
 use super::Input;
-use super::rig::{CLUSTER, Rig, ballot, life, view};
+use super::rig::{CLUSTER, Rig, ballot, instance, view};
 use crate::layout::{Layout, Station};
 
 fn layout() -> Layout {
@@ -26,7 +26,7 @@ fn next_body(rig: &Rig, me: NodeInc) -> u64 {
 }
 
 fn two() -> (Rig, NodeInc, NodeInc) {
-    let (a, b) = (life(1, 1), life(2, 1));
+    let (a, b) = (instance(1, 1), instance(2, 1));
     let mut rig = Rig::new(Exclusion::None);
     rig.start(a, &[]);
     rig.start(b, &[]);
@@ -35,9 +35,9 @@ fn two() -> (Rig, NodeInc, NodeInc) {
 
 /// So many members that the slot needs a body.
 fn large(counter: u64) -> View {
-    let mut lives: Vec<NodeInc> = (3..=16).map(|n| life(n, 1 << 40)).collect();
-    lives.push(life(1, 1));
-    view(ballot(counter, 1), &lives)
+    let mut instances: Vec<NodeInc> = (3..=16).map(|n| instance(n, 1 << 40)).collect();
+    instances.push(instance(1, 1));
+    view(ballot(counter, 1), &instances)
 }
 
 /// The last entry that `reader` finds in the log of `writer`, and the ballot of the log's view.
@@ -132,8 +132,8 @@ fn a_slot_write_of_unknown_fate_is_settled_before_its_bodies_are_written() {
 fn a_slot_that_never_reached_the_disk_is_written_before_a_checkpoint_is() {
     let (mut rig, a, b) = two();
     rig.form(a, &large(2), 0, 1);
-    let lives: Vec<NodeInc> = large(3).lives().collect();
-    rig.promise(a, ballot(3, 1), &lives);
+    let instances: Vec<NodeInc> = large(3).instances().collect();
+    rig.promise(a, ballot(3, 1), &instances);
     // The checkpoint of 3 is written, the body of its slot is not.
     rig.unit.fault_at = Some((next_body(&rig, a), DiskOutcome::Aborted));
     failed(&rig.accept(a, large(3), 0, 4));

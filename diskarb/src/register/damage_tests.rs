@@ -4,7 +4,7 @@ use wolfpack_types::register::{Exclusion, RegisterEvent, RegisterFailure};
 use wolfpack_types::{NodeInc, Seq};
 
 use super::Input;
-use super::rig::{CLUSTER, Rig, ballot, life, view};
+use super::rig::{CLUSTER, Rig, ballot, instance, view};
 use crate::layout::{Layout, Station};
 
 fn layout() -> Layout {
@@ -17,7 +17,7 @@ fn slot_of(who: NodeInc) -> u64 {
 
 fn two() -> (Rig, NodeInc, NodeInc) {
     let mut rig = Rig::new(Exclusion::None);
-    let (a, b) = (life(1, 1), life(2, 1));
+    let (a, b) = (instance(1, 1), instance(2, 1));
     rig.start(a, &[]);
     rig.start(b, &[]);
     (rig, a, b)
@@ -57,11 +57,11 @@ fn the_slot_of_another_is_named_and_never_taken_for_empty() {
 }
 
 #[test]
-fn a_new_life_does_not_forget_what_it_cannot_read() {
+fn a_new_instance_does_not_forget_what_it_cannot_read() {
     let (mut rig, a, _) = two();
     rig.form(a, &view(ballot(2, 1), &[a]), 10, 12);
     rig.unit.damaged.insert(slot_of(a));
-    let later = life(1, 2);
+    let later = instance(1, 2);
     rig.start(later, &[]);
     let failed = rig.promise(later, ballot(3, 1), &[later]);
     assert!(

@@ -38,7 +38,7 @@ pub(super) struct Job {
     pub log: Option<LoadedLog>,
 }
 
-/// What a new life takes over from the own slots.
+/// What a new instance takes over from the own slots.
 #[derive(Debug)]
 pub(super) struct Carry {
     pub slot: Slot,
@@ -302,18 +302,18 @@ impl Register {
     }
 }
 
-/// The lives of the view's members that some slot excludes: it promised or accepted above the view,
+/// The instances of the view's members that some slot excludes: it promised or accepted above the view,
 /// without them.
 fn excluded(view: &View, slots: &Slots) -> BTreeSet<NodeInc> {
-    let out = |life: NodeInc| {
+    let out = |instance: NodeInc| {
         slots.values().any(|slot| {
-            let promised = slot.mbal > view.ballot && !same_members(&slot.members, life);
+            let promised = slot.mbal > view.ballot && !same_members(&slot.members, instance);
             let accepted =
-                slot.view.as_ref().is_some_and(|v| v.ballot > view.ballot && !v.has(life));
+                slot.view.as_ref().is_some_and(|v| v.ballot > view.ballot && !v.has(instance));
             promised || accepted
         })
     };
-    view.lives().filter(|&life| out(life)).collect()
+    view.instances().filter(|&instance| out(instance)).collect()
 }
 
 /// A command that the core should not have given now.

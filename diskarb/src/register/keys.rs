@@ -1,7 +1,7 @@
 //! The secret of a sealed register: found in the nodes' key blocks, and kept in the own one under the cluster
 //! key that is in use.
 //!
-//! Each new session reads the key blocks, and so does each change of the cluster key. A life that knows the
+//! Each new session reads the key blocks, and so does each change of the cluster key. An instance that knows the
 //! secret needs none of them, and writes its own again.
 
 use std::ops::Range;
@@ -24,7 +24,7 @@ pub(super) struct Found {
 }
 
 impl Register {
-    /// Whether this life knows all that it takes to read and write.
+    /// Whether this instance knows all that it takes to read and write.
     pub(super) fn is_open(&self) -> bool {
         self.own.layout.is_some_and(|layout| layout.is_open())
     }

@@ -11,7 +11,7 @@
 //!                                                  stalled ──Dead──▶ next command of the core
 //! ```
 //! Invariants: never two commands in flight; own `mbal` and `bal` never decrease; no slot is written
-//! before the commands of former lives are dead and the own slots are carried over; nothing is written by
+//! before the commands of former instances are dead and the own slots are carried over; nothing is written by
 //! a session that has not seen the superblock of this register.
 
 mod carry;
@@ -80,8 +80,8 @@ pub enum Input {
     Dead {
         id: u64,
     },
-    /// No command of a former life of this node can be executed any more.
-    FormerLivesDead,
+    /// No command of a former instance of this node can be executed any more.
+    FormerInstancesDead,
     /// There is a new session to the disk: another disk may be at its place by now.
     Reopened,
     /// The same, and it may have been set back to an older state since this node used it last.
@@ -129,7 +129,7 @@ pub struct Register {
     flight: Flight,
     /// Number of the last disk command.
     commands: u64,
-    former_lives_dead: bool,
+    former_instances_dead: bool,
     /// The superblock was read by the session that is there, and the secret of a sealed register.
     recognised: bool,
     found: Found,
@@ -139,7 +139,7 @@ pub struct Register {
 }
 
 impl Register {
-    /// A new life: knows nothing of the disk yet.
+    /// A new instance: knows nothing of the disk yet.
     #[must_use]
     pub fn new(config: RegisterConfig) -> Self {
         let own = Own::new(config.me, config.cluster);
@@ -150,7 +150,7 @@ impl Register {
             job: None,
             flight: Flight::None,
             commands: 0,
-            former_lives_dead: false,
+            former_instances_dead: false,
             recognised: false,
             found: Found::default(),
             newest: Newest::default(),
@@ -170,7 +170,7 @@ impl Register {
                     self.flight = Flight::None;
                 }
             }
-            Input::FormerLivesDead => self.former_lives_dead = true,
+            Input::FormerInstancesDead => self.former_instances_dead = true,
             Input::Reopened => self.recognised = false,
             Input::ReopenedInDoubt => {
                 self.recognised = false;

@@ -1,6 +1,6 @@
-//! Slots never go back (P10.6). If all slots of a node are older than this life has read before, somebody has
+//! Slots never go back (P10.6). If all slots of a node are older than this instance has read before, somebody has
 //! put an old block back, or the whole disk was set back: what that node has promised since would be
-//! forgotten. (Of its two slots the one of its former life means nothing: it was carried over.)
+//! forgotten. (Of its two slots the one of its former instance means nothing: it was carried over.)
 
 use std::collections::BTreeMap;
 
@@ -10,7 +10,7 @@ use wolfpack_types::{Incarnation, NodeId};
 use super::Register;
 use super::stages::Outcome;
 
-/// The newest write of each node that this life has read: incarnation, and its number there.
+/// The newest write of each node that this instance has read: incarnation, and its number there.
 #[derive(Debug, Default)]
 pub(super) struct Newest(BTreeMap<NodeId, (Incarnation, u64)>);
 

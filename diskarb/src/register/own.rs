@@ -1,4 +1,4 @@
-//! What this life knows of its own slot and log region: the slot as it is meant to be, whether the
+//! What this instance knows of its own slot and log region: the slot as it is meant to be, whether the
 //! disk is known to hold it, and the log behind it.
 
 use std::collections::VecDeque;
@@ -12,7 +12,7 @@ use wolfpack_types::{Ballot, ClusterId, Members, NodeInc, Seq};
 
 use crate::layout::{Layout, SlotImage, Station};
 
-/// The log in the own region, as far as this life has written or carried it.
+/// The log in the own region, as far as this instance has written or carried it.
 #[derive(Clone, Debug)]
 pub(super) struct OwnLog {
     pub ballot: Ballot,
@@ -24,7 +24,7 @@ pub(super) struct OwnLog {
     pub snapshot: Snapshot,
     pub entries: Vec<LogEntry>,
     /// At most so many bytes has a checkpoint of snapshot and entries. It always fits into an area:
-    /// else the next life, of the other parity, could not carry the log over.
+    /// else the next instance, of the other parity, could not carry the log over.
     pub bytes: usize,
 }
 
@@ -126,7 +126,7 @@ impl Own {
         self.synced = true;
     }
 
-    /// The body that the former life's slot at this station names.
+    /// The body that the former instance's slot at this station names.
     pub(super) fn body_found(&mut self, which: Option<u8>) {
         self.body = which;
     }

@@ -6,7 +6,7 @@ use wolfpack_types::disk::DiskOutcome;
 use wolfpack_types::register::{Exclusion, RegisterEvent};
 use wolfpack_types::{Ballot, Incarnation, NodeInc};
 
-use super::rig::{Rig, ballot, life, view};
+use super::rig::{Rig, ballot, instance, view};
 use crate::layout::{Layout, Station};
 
 #[derive(Clone, Debug)]
@@ -84,7 +84,7 @@ proptest! {
     ) {
         let new = if sealed { Rig::sealed } else { Rig::new };
         let mut rig = new(Exclusion::None);
-        let mut sides = [1, 2].map(|n| Side { me: life(n, 1), promised: None, accepted: None });
+        let mut sides = [1, 2].map(|n| Side { me: instance(n, 1), promised: None, accepted: None });
         for side in &sides {
             rig.start(side.me, &[]);
         }
@@ -125,7 +125,7 @@ proptest! {
                     }
                 }
                 Act::Restart => {
-                    rig.lives.remove(&me);
+                    rig.instances.remove(&me);
                     let next = Incarnation(me.inc.0 + 1);
                     let me = NodeInc::new(me.node, next);
                     sides[who] = Side { me, promised: None, accepted: None };

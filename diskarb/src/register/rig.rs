@@ -1,4 +1,4 @@
-//! An in-memory unit (reservation, unit attentions, queued faults) and registers of several lives
+//! An in-memory unit (reservation, unit attentions, queued faults) and registers of several instances
 //! at it, for the tests.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -25,7 +25,7 @@ pub(super) fn node(n: u8) -> NodeId {
     NodeId::new(n).unwrap()
 }
 
-pub(super) fn life(n: u8, inc: u64) -> NodeInc {
+pub(super) fn instance(n: u8, inc: u64) -> NodeInc {
     NodeInc::new(node(n), Incarnation(inc))
 }
 
@@ -33,15 +33,15 @@ pub(super) fn ballot(counter: u64, n: u8) -> Ballot {
     Ballot::new(Force::default(), counter, node(n))
 }
 
-pub(super) fn members(lives: &[NodeInc]) -> Members {
+pub(super) fn members(instances: &[NodeInc]) -> Members {
     let member = |inc| Member { inc, store: StoreId(Guid(u128::MAX - 7)) };
-    lives.iter().map(|l| (l.node, member(l.inc))).collect()
+    instances.iter().map(|l| (l.node, member(l.inc))).collect()
 }
 
-pub(super) fn view(b: Ballot, lives: &[NodeInc]) -> View {
+pub(super) fn view(b: Ballot, instances: &[NodeInc]) -> View {
     View {
         ballot: b,
-        members: members(lives),
+        members: members(instances),
         former: BTreeSet::new(),
         witness_in: true,
         votes: VoteTable::default(),
@@ -158,15 +158,15 @@ impl Unit {
     }
 }
 
-/// Lives at one unit; each runs its commands to their end.
+/// Instances at one unit; each runs its commands to their end.
 #[derive(Debug)]
 pub(super) struct Rig {
     pub now: Instant,
     pub unit: Unit,
-    pub lives: BTreeMap<NodeInc, Register>,
+    pub instances: BTreeMap<NodeInc, Register>,
     pub exclusion: Exclusion,
     pub cluster: ClusterId,
-    /// The wrapping keys of lives that begin.
+    /// The wrapping keys of instances that begin.
     pub keys: Vec<WitnessKey>,
     pub views_only: bool,
     number: u64,
@@ -180,7 +180,7 @@ impl Rig {
         Self {
             now: Instant(1_000_000_000),
             unit: Unit::prepared(),
-            lives: BTreeMap::new(),
+            instances: BTreeMap::new(),
             exclusion,
             cluster: CLUSTER,
             keys: Vec::new(),
@@ -204,7 +204,7 @@ impl Rig {
         rig
     }
 
-    /// A life begins; its former lives are dead.
+    /// An instance begins; its former instances are dead.
     pub(super) fn start(&mut self, me: NodeInc, rules: &[Rule]) {
         let config = RegisterConfig {
             me,
@@ -216,18 +216,18 @@ impl Rig {
             keys: self.keys.clone(),
         };
         let mut register = Register::new(config);
-        register.handle(self.now, Input::FormerLivesDead);
-        self.lives.insert(me, register);
+        register.handle(self.now, Input::FormerInstancesDead);
+        self.instances.insert(me, register);
     }
 
     pub(super) fn give(&mut self, me: NodeInc, input: Input) {
-        self.lives.get_mut(&me).unwrap().handle(self.now, input);
+        self.instances.get_mut(&me).unwrap().handle(self.now, input);
     }
 
-    /// Carries out one output of a life; its event, if it is one.
+    /// Carries out one output of an instance; its event, if it is one.
     pub(super) fn step(&mut self, me: NodeInc) -> Option<Option<RegisterEvent>> {
-        let all: Vec<NodeInc> = self.lives.keys().copied().collect();
-        let register = self.lives.get_mut(&me).unwrap();
+        let all: Vec<NodeInc> = self.instances.keys().copied().collect();
+        let register = self.instances.get_mut(&me).unwrap();
         match register.poll_output()? {
             Output::Event(RegisterEvent::Challenge { stage }) => {
                 self.challenges.push(stage);
@@ -244,7 +244,7 @@ impl Rig {
         }
     }
 
-    /// Gives a command and runs the life until it answers.
+    /// Gives a command and runs the instance until it answers.
     pub(super) fn run(&mut self, me: NodeInc, command: RegisterCommand) -> RegisterEvent {
         self.sent.clear();
         self.give(me, Input::Command(command));
@@ -257,7 +257,7 @@ impl Rig {
                 Some(Some(event)) => return event,
                 Some(None) => {}
                 None => {
-                    let deadline = self.lives[&me].next_deadline();
+                    let deadline = self.instances[&me].next_deadline();
                     self.now = deadline.expect("the register neither answers nor waits");
                     self.give(me, Input::Deadline);
                 }
@@ -298,8 +298,8 @@ impl Rig {
 
     /// Promise and accept, both good.
     pub(super) fn form(&mut self, me: NodeInc, v: &View, base: u64, to: u64) {
-        let lives: Vec<NodeInc> = v.lives().collect();
-        let promised = self.promise(me, v.ballot, &lives);
+        let instances: Vec<NodeInc> = v.instances().collect();
+        let promised = self.promise(me, v.ballot, &instances);
         assert!(matches!(promised, RegisterEvent::Promised { .. }), "{promised:?}");
         let accepted = self.accept(me, v.clone(), base, to);
         assert!(matches!(accepted, RegisterEvent::Accepted { .. }), "{accepted:?}");

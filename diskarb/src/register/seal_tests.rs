@@ -6,7 +6,7 @@ use wolfpack_types::register::{Exclusion, RegisterEvent, RegisterFailure, Slot};
 use wolfpack_types::{ClusterId, Guid, NodeInc, Rule, Seq};
 
 use super::Input;
-use super::rig::{Rig, SEALED, ballot, entry, life, members, snapshot, view};
+use super::rig::{Rig, SEALED, ballot, entry, instance, members, snapshot, view};
 use crate::layout::{Layout, Station, WitnessKey};
 
 fn key(n: u8) -> WitnessKey {
@@ -21,10 +21,10 @@ fn slot_of(me: NodeInc) -> u64 {
     layout().slot_lba(Station::of(me.node, me.inc))
 }
 
-/// Two lives that have the cluster key.
+/// Two instances that have the cluster key.
 fn two() -> (Rig, NodeInc, NodeInc) {
     let mut rig = Rig::sealed(Exclusion::None);
-    let (a, b) = (life(1, 1), life(2, 1));
+    let (a, b) = (instance(1, 1), instance(2, 1));
     rig.start(a, &[]);
     rig.start(b, &[]);
     (rig, a, b)
@@ -55,14 +55,14 @@ fn the_nodes_of_the_cluster_read_it_and_nobody_else() {
     assert_eq!(entries.len(), 3);
     // Every checkpoint of the rig has a row of 40 equal bytes.
     assert!(!rig.unit.blocks.values().any(|block| block.windows(40).any(|w| w == [1; 40])));
-    // The next life, of the other parity, carries all of it over.
-    let next = life(1, 2);
+    // The next instance, of the other parity, carries all of it over.
+    let next = instance(1, 2);
     rig.start(next, &[]);
     promised(&rig.promise(next, ballot(4, 1), &[next]));
     let RegisterEvent::Log { entries, .. } = rig.read_log(b, next) else { panic!("no log") };
     assert_eq!(entries.len(), 3);
     rig.keys = vec![key(2)];
-    let stranger = life(3, 1);
+    let stranger = instance(3, 1);
     rig.start(stranger, &[]);
     refused(&rig.promise(stranger, ballot(5, 3), &[stranger]), "cluster key");
     assert!(rig.unit.writes.iter().all(|(who, _)| *who != stranger));
@@ -108,7 +108,7 @@ fn a_slot_that_was_forged_moved_or_cut_is_refused_until_its_node_writes_it() {
     }
     // Without the rule the forged ballot is the highest.
     rig.unit.blocks.insert(slot_of(b), forged(b));
-    let credulous = life(1, 2);
+    let credulous = instance(1, 2);
     rig.start(credulous, &[Rule::Seal]);
     let event = rig.promise(credulous, ballot(5, 1), &[credulous]);
     assert!(
@@ -117,10 +117,10 @@ fn a_slot_that_was_forged_moved_or_cut_is_refused_until_its_node_writes_it() {
     );
 }
 
-/// Sealed or not: what a life has read before does not come back older.
+/// Sealed or not: what an instance has read before does not come back older.
 #[test]
 fn an_older_slot_that_was_put_back_is_refused_until_its_node_writes_it() {
-    let plain = (Rig::new(Exclusion::None), life(1, 1), life(2, 1));
+    let plain = (Rig::new(Exclusion::None), instance(1, 1), instance(2, 1));
     for (mut rig, a, b) in [two(), plain] {
         for me in [a, b] {
             rig.start(me, &[]);
@@ -192,21 +192,21 @@ fn a_node_that_was_away_for_two_changes_of_the_cluster_key_comes_back() {
     }
     // The other one has the newest key only, and reads what it wrote before.
     rig.keys = vec![key(3)];
-    let next = life(1, 2);
+    let next = instance(1, 2);
     rig.start(next, &[]);
     promised(&rig.promise(next, ballot(4, 1), &[next]));
     assert!(matches!(rig.read_log(next, next), RegisterEvent::Log { .. }));
     // One key block that has gone bad hides no other.
     let (first, _) = layout().key_area().unwrap();
     rig.unit.damaged.insert(first);
-    let again = life(2, 2);
+    let again = instance(2, 2);
     rig.start(again, &[]);
     promised(&rig.promise(again, ballot(5, 2), &[again]));
 }
 
 /// All key blocks are gone: who knows the secret goes on, and the others learn it again.
 #[test]
-fn a_life_that_knows_the_secret_needs_no_key_block() {
+fn an_instance_that_knows_the_secret_needs_no_key_block() {
     let (mut rig, a, b) = two();
     let v = view(ballot(2, 1), &[a, b]);
     rig.form(a, &v, 0, 1);

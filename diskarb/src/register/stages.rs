@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!  Reserve ─good─▶ Prepare ─▶ [Superblock ▶ Drain ▶ Gather ▶ Carry ▶ Head 0,1 ▶ CarryLog ▶ CarryWrite]
-//!     │ conflict                                                     (once in a life)
+//!     │ conflict                                                     (once in an instance)
 //!     │                         Superblock ─sealed─▶ Keys ▶ Unlock     (in each session)
 //!     ▼
 //!  Reset ▶ Wait 2R+margin ▶ Reserve ─conflict─▶ Defended
@@ -55,7 +55,7 @@ pub(super) enum Stage {
     Release {
         tries: u8,
     },
-    /// Carries the own slots over, if this life has not done so.
+    /// Carries the own slots over, if this instance has not done so.
     Prepare,
     Superblock,
     /// Reads the key blocks of some nodes, counted from 0.
@@ -65,7 +65,7 @@ pub(super) enum Stage {
     KeepKey,
     /// Writes the own key block, which keeps this secret.
     KeyBlock(DiskOp, WitnessKey),
-    /// Until no command of a former life can be executed any more.
+    /// Until no command of a former instance can be executed any more.
     Drain,
     /// Reads all slots.
     Gather {
@@ -143,7 +143,7 @@ impl Stage {
 pub(super) type Outcome<T> = Result<T, RegisterFailure>;
 
 impl Register {
-    /// Begins the next stage of the job. False if it must wait (for time, or for former lives).
+    /// Begins the next stage of the job. False if it must wait (for time, or for former instances).
     pub(super) fn advance(&mut self, now: Instant) -> bool {
         let next = self.job.as_mut().and_then(|job| job.stages.pop_front());
         let Some(stage) = next else {
@@ -177,7 +177,7 @@ impl Register {
                 }
             }
             Stage::Drain => {
-                if !self.former_lives_dead && self.config.rules.holds(Rule::Drain) {
+                if !self.former_instances_dead && self.config.rules.holds(Rule::Drain) {
                     self.first([Stage::Drain]);
                     return Ok(false);
                 }

@@ -7,15 +7,15 @@ use wolfpack_types::register::{
 use wolfpack_types::store::Snapshot;
 use wolfpack_types::{Rule, Seq, View};
 
-use super::rig::{Rig, ballot, entry, life, members, view};
+use super::rig::{Rig, ballot, entry, instance, members, view};
 use super::{Input, Output};
 use crate::layout::{Layout, Station};
 
 const A: wolfpack_types::NodeInc = A1;
-const A1: wolfpack_types::NodeInc = const_life(1, 1);
-const B1: wolfpack_types::NodeInc = const_life(2, 1);
+const A1: wolfpack_types::NodeInc = const_instance(1, 1);
+const B1: wolfpack_types::NodeInc = const_instance(2, 1);
 
-const fn const_life(n: u8, inc: u64) -> wolfpack_types::NodeInc {
+const fn const_instance(n: u8, inc: u64) -> wolfpack_types::NodeInc {
     let Ok(node) = wolfpack_types::NodeId::new(n) else { panic!("a node") };
     wolfpack_types::NodeInc::new(node, wolfpack_types::Incarnation(inc))
 }
@@ -124,7 +124,7 @@ fn a_dead_holder_is_broken_and_a_living_one_wins() {
             members: members(&[A1]),
         }),
     );
-    while rig.lives[&A].next_deadline().is_none() {
+    while rig.instances[&A].next_deadline().is_none() {
         rig.step(A);
     }
     let v3 = view(ballot(3, 2), &[B1]);
@@ -139,14 +139,14 @@ fn a_holder_that_meets_another_challenges_once_and_counts_nothing() {
     let v = view(ballot(2, 1), &[A1, B1]);
     rig.form(A, &v, 0, 1);
     // A stranger (a dead session of its own, say) holds the unit.
-    rig.unit.holder = Some(life(9, 1));
+    rig.unit.holder = Some(instance(9, 1));
     let RegisterFailure::Io(why) = failure(rig.renew(A, v.clone())) else { panic!("not counted") };
     assert!(why.contains("regained"), "{why}");
     assert!(matches!(rig.renew(A, v.clone()), RegisterEvent::Renewed { .. }));
     // A living one: lost.
     rig.unit.holder = Some(B1);
     rig.give(A, Input::Command(RegisterCommand::Renew { id: 50, view: v }));
-    while rig.lives[&A].next_deadline().is_none() {
+    while rig.instances[&A].next_deadline().is_none() {
         rig.step(A);
     }
     rig.unit.holder = Some(B1);
@@ -174,7 +174,7 @@ fn unit_attention_means_ask_again_for_reserve_and_failure_for_the_rest() {
         rig.unit.faults.push_back((name, outcome.clone()));
         let why = failure(rig.renew(A, v.clone()));
         assert!(matches!(why, RegisterFailure::Io(_)), "{name} {outcome:?}: {why:?}");
-        assert!(rig.lives[&A].idle());
+        assert!(rig.instances[&A].idle());
     }
     assert!(matches!(rig.renew(A, v), RegisterEvent::Renewed { .. }));
 }
@@ -189,7 +189,7 @@ fn a_timed_out_command_blocks_everything_until_it_is_dead() {
     let command = RegisterCommand::Promise { id: 7, ballot: ballot(5, 1), members: members(&[A1]) };
     rig.give(A, Input::Command(command));
     assert!(rig.step(A).is_none(), "nothing is sent");
-    assert!(!rig.lives[&A].idle());
+    assert!(!rig.instances[&A].idle());
     rig.give(A, Input::Dead { id: 1 });
     assert!(rig.step(A).is_none(), "the death of another command says nothing");
     let stalled = (1..100).find(|&id| {
@@ -214,11 +214,11 @@ fn promise_supersedes_what_is_under_way_after_the_command_in_flight() {
     rig.give(A, Input::Command(RegisterCommand::Renew { id: 42, view: v }));
     rig.give(A, Input::Command(RegisterCommand::Cancel));
     while rig.step(A).is_some() {}
-    assert!(rig.lives[&A].idle());
+    assert!(rig.instances[&A].idle());
 }
 
 #[test]
-fn a_new_life_carries_over_what_its_former_lives_promised_and_accepted() {
+fn a_new_instance_carries_over_what_its_former_instances_promised_and_accepted() {
     let mut rig = Rig::new(Exclusion::None);
     rig.start(A1, &[]);
     let v = view(ballot(2, 1), &[A1]);
@@ -226,10 +226,10 @@ fn a_new_life_carries_over_what_its_former_lives_promised_and_accepted() {
     rig.append(A, v.ballot, 7);
     rig.promise(A, ballot(9, 1), &[A1]);
     for inc in 2..6 {
-        let me = life(1, inc);
-        rig.lives.clear();
+        let me = instance(1, inc);
+        rig.instances.clear();
         rig.start(me, &[]);
-        // A lower ballot than the former life's promise is refused by its own carried slot.
+        // A lower ballot than the former instance's promise is refused by its own carried slot.
         let counter = 8 + inc - 1;
         let low = rig.promise(me, ballot(counter - 1, 1), &[me]);
         assert_eq!(failure(low), RegisterFailure::Outbid { counter });
@@ -245,17 +245,17 @@ fn a_new_life_carries_over_what_its_former_lives_promised_and_accepted() {
 }
 
 #[test]
-fn without_carry_over_the_second_next_life_loses_the_promise() {
+fn without_carry_over_the_second_next_instance_loses_the_promise() {
     let mut rig = Rig::new(Exclusion::None);
     rig.start(A1, &[]);
     rig.promise(A, ballot(9, 1), &[A1]);
-    let a3 = life(1, 3);
+    let a3 = instance(1, 3);
     rig.start(a3, &[Rule::CarrySlot]);
     assert!(matches!(rig.promise(a3, ballot(4, 1), &[a3]), RegisterEvent::Promised { .. }));
 }
 
 #[test]
-fn nothing_is_written_while_commands_of_former_lives_may_live() {
+fn nothing_is_written_while_commands_of_former_instances_may_live() {
     let mut rig = Rig::new(Exclusion::None);
     let config = super::RegisterConfig {
         me: A1,
@@ -266,12 +266,12 @@ fn nothing_is_written_while_commands_of_former_lives_may_live() {
         rules: wolfpack_types::Rules::ALL,
         keys: Vec::new(),
     };
-    rig.lives.insert(A1, super::Register::new(config));
+    rig.instances.insert(A1, super::Register::new(config));
     let command = RegisterCommand::Promise { id: 1, ballot: ballot(2, 1), members: members(&[A1]) };
     rig.give(A1, Input::Command(command));
     while rig.step(A1).is_some() {}
     assert!(rig.unit.writes.is_empty());
-    rig.give(A1, Input::FormerLivesDead);
+    rig.give(A1, Input::FormerInstancesDead);
     assert!(matches!(rig.answer(A1), RegisterEvent::Promised { .. }));
 }
 
@@ -319,8 +319,8 @@ fn a_larger_disk_keeps_a_larger_database() {
     }
     let RegisterEvent::Log { snapshot, entries, .. } = rig.read_log(B1, A1) else { panic!("log") };
     assert_eq!((snapshot, entries.len()), (large(3), 5));
-    // The next life, of the other parity, carries all of it over.
-    let a2 = life(1, 2);
+    // The next instance, of the other parity, carries all of it over.
+    let a2 = instance(1, 2);
     rig.start(a2, &[]);
     assert!(matches!(rig.promise(a2, ballot(4, 1), &[a2]), RegisterEvent::Promised { .. }));
     let RegisterEvent::Log { snapshot, entries, .. } = rig.read_log(a2, a2) else { panic!("log") };
@@ -328,7 +328,7 @@ fn a_larger_disk_keeps_a_larger_database() {
 }
 
 #[test]
-fn a_log_never_outgrows_what_the_next_life_can_carry_over() {
+fn a_log_never_outgrows_what_the_next_instance_can_carry_over() {
     let mut rig = two(Exclusion::None);
     let v = view(ballot(2, 1), &[A1, B1]);
     rig.promise(A, v.ballot, &[A1, B1]);
@@ -345,8 +345,8 @@ fn a_log_never_outgrows_what_the_next_life_can_carry_over() {
         panic!("appended")
     };
     assert!(why.contains("new checkpoint"), "{why}");
-    // What was appended is there in the next life.
-    let a2 = life(1, 2);
+    // What was appended is there in the next instance.
+    let a2 = instance(1, 2);
     rig.start(a2, &[]);
     assert!(matches!(rig.promise(a2, ballot(4, 1), &[a2]), RegisterEvent::Promised { .. }));
     let RegisterEvent::Log { entries, .. } = rig.read_log(a2, a2) else { panic!("log") };
@@ -391,7 +391,7 @@ fn large_views_use_bodies_and_never_overwrite_the_one_in_use() {
     let mut rig = Rig::new(Exclusion::None);
     rig.start(A1, &[]);
     rig.start(B1, &[]);
-    let all: Vec<_> = (1..=16).map(|n| life(n, 1 << 40)).chain([]).collect();
+    let all: Vec<_> = (1..=16).map(|n| instance(n, 1 << 40)).chain([]).collect();
     let v = view(ballot(2, 1), &all);
     rig.form(A, &v, 0, 1);
     for round in 0..6 {
@@ -419,16 +419,16 @@ fn foreign_and_impossible_disks_are_refused() {
     assert!(matches!(&why, RegisterFailure::Corrupt(w) if w.contains("slot 3/0")), "{why:?}");
     rig.unit.blocks.remove(&5);
     rig.promise(A, ballot(2, 1), &[A1]);
-    let me = life(17, 1);
+    let me = instance(17, 1);
     rig.start(me, &[]);
     let why = failure(rig.promise(me, ballot(3, 17), &[me]));
     assert!(matches!(&why, RegisterFailure::Corrupt(w) if w.contains("16 nodes")), "{why:?}");
 }
 
 #[test]
-fn a_slot_of_a_later_life_of_this_node_is_refused() {
+fn a_slot_of_a_later_instance_of_this_node_is_refused() {
     let mut rig = Rig::new(Exclusion::None);
-    let later = life(1, 5);
+    let later = instance(1, 5);
     rig.start(later, &[]);
     rig.promise(later, ballot(2, 1), &[later]);
     rig.start(A1, &[]);
@@ -477,10 +477,10 @@ fn outcomes_of_commands_that_are_not_in_flight_are_ignored() {
     let mut rig = two(Exclusion::None);
     rig.give(A, Input::Done { id: 3, outcome: DiskOutcome::Good(vec![]) });
     rig.give(A, Input::Dead { id: 3 });
-    assert!(rig.lives[&A].idle());
+    assert!(rig.instances[&A].idle());
     let command = RegisterCommand::Promise { id: 1, ballot: ballot(2, 1), members: members(&[A1]) };
     rig.give(A, Input::Command(command));
-    let Some(Output::Disk { id, op }) = rig.lives.get_mut(&A).unwrap().poll_output() else {
+    let Some(Output::Disk { id, op }) = rig.instances.get_mut(&A).unwrap().poll_output() else {
         panic!("a read")
     };
     assert_eq!(op, DiskOp::Read { lba: 0, blocks: 1 });
@@ -512,8 +512,8 @@ fn who_comes_back_to_a_witness_that_may_be_set_back_waits_for_the_leases_of_othe
     assert!(excluded.contains(&A1), "nothing is renewed");
     rig.now += wolfpack_types::Times::drifted(lease);
     assert!(matches!(rig.promise(A, ballot(5, 1), &[A1]), RegisterEvent::Promised { .. }));
-    // A new life knows of nothing before.
-    let next = life(1, 2);
+    // A new instance knows of nothing before.
+    let next = instance(1, 2);
     rig.start(next, &[]);
     rig.give(next, Input::ReopenedInDoubt);
     assert!(matches!(failure(rig.promise(next, ballot(6, 1), &[next])), RegisterFailure::Io(_)));

@@ -173,11 +173,11 @@ fn a_disk_without_exclusion_answers_the_targets_pings_while_it_is_idle() {
     let update = ["--mode", "target", "--op", "update", "--tid", "1", "-n"];
     target.admin(&[&update[..], &["nop_count", "-v", "5"]].concat());
     target.admin(&[&update[..], &["nop_interval", "-v", "1"]].concat());
-    let life = NodeInc::new(NodeId::new(1).unwrap(), Incarnation(1));
+    let instance = NodeInc::new(NodeId::new(1).unwrap(), Incarnation(1));
     // tgt keeps an answer back until its next ping if the command came right behind an answer to one.
     let times = Times { command_timeout: PATIENCE, ..Times::FAST };
     let (exclusion, holder) = (Exclusion::None, Holder::Former);
-    let claim = Claim { cluster: CLUSTER, life, exclusion, holder, times };
+    let claim = Claim { cluster: CLUSTER, instance, exclusion, holder, times };
     let naming_a = naming(1, Purpose::Data);
     let (sender, events) = unbounded();
     let tell = move |event| drop(sender.send(event));

@@ -25,12 +25,12 @@ struct Owner {
     lease: Arc<AtomicBool>,
 }
 
-fn life(node: u8, inc: u64) -> NodeInc {
+fn instance(node: u8, inc: u64) -> NodeInc {
     NodeInc::new(NodeId::new(node).unwrap(), Incarnation(inc))
 }
 
 fn key(node: u8, inc: u64) -> PrKey {
-    PrKey::new(CLUSTER, life(node, inc))
+    PrKey::new(CLUSTER, instance(node, inc))
 }
 
 fn take(name: &str, node: u8, holder: Holder) -> Result<Owner, TakeError> {
@@ -43,7 +43,7 @@ fn take_by(name: &str, node: u8, holder: Holder, times: Times) -> Result<Owner, 
     let (asked, naming) = (Arc::clone(&lease), naming(node, Purpose::Data));
     let claim = Claim {
         cluster: CLUSTER,
-        life: life(node, 7),
+        instance: instance(node, 7),
         exclusion: Exclusion::Persistent,
         holder,
         times,

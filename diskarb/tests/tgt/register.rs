@@ -30,7 +30,7 @@ fn node(n: u8) -> NodeId {
     NodeId::new(n).unwrap()
 }
 
-fn life(n: u8, inc: u64) -> NodeInc {
+fn instance(n: u8, inc: u64) -> NodeInc {
     NodeInc::new(node(n), Incarnation(inc))
 }
 
@@ -38,15 +38,15 @@ fn ballot(counter: u64, n: u8) -> Ballot {
     Ballot::new(Force::default(), counter, node(n))
 }
 
-fn members(lives: &[NodeInc]) -> Members {
+fn members(instances: &[NodeInc]) -> Members {
     let member = |inc| Member { inc, store: StoreId::default() };
-    lives.iter().map(|l| (l.node, member(l.inc))).collect()
+    instances.iter().map(|l| (l.node, member(l.inc))).collect()
 }
 
-fn view(b: Ballot, lives: &[NodeInc]) -> View {
+fn view(b: Ballot, instances: &[NodeInc]) -> View {
     View {
         ballot: b,
-        members: members(lives),
+        members: members(instances),
         former: BTreeSet::new(),
         witness_in: true,
         votes: VoteTable::default(),
@@ -135,8 +135,8 @@ impl Node {
     }
 
     fn form(&mut self, v: &View) {
-        let lives: Vec<NodeInc> = v.lives().collect();
-        let promised = self.promise(v.ballot, &lives);
+        let instances: Vec<NodeInc> = v.instances().collect();
+        let promised = self.promise(v.ballot, &instances);
         assert!(matches!(promised, RegisterEvent::Promised { .. }), "{promised:?}");
         let (view, entries) = (v.clone(), vec![entry(v.ballot, 1)]);
         let rows = vec![("name".to_owned(), vec![7; 3000])];
@@ -190,8 +190,8 @@ fn a_larger_unit_keeps_a_larger_database() {
     let again = prepare_for(&mut *device, CLUSTER, Overwrite::No, 3 << 20).unwrap();
     assert_eq!((again.done, again.room), (Prepared::Already, ready.room));
     drop(device);
-    let mut a = Node::start(&disk, life(1, 1), Exclusion::None, Times::STANDARD);
-    let mut b = Node::start(&disk, life(2, 1), Exclusion::None, Times::STANDARD);
+    let mut a = Node::start(&disk, instance(1, 1), Exclusion::None, Times::STANDARD);
+    let mut b = Node::start(&disk, instance(2, 1), Exclusion::None, Times::STANDARD);
     let v = view(ballot(2, 1), &[a.me, b.me]);
     a.promise(v.ballot, &[a.me, b.me]);
     let rows = (0..48).map(|i| (format!("k{i:02}"), vec![i; 64 << 10])).collect();
@@ -203,7 +203,7 @@ fn a_larger_unit_keeps_a_larger_database() {
     assert!(matches!(a.append(v.ballot, 2), RegisterEvent::Appended { .. }));
     let promised = b.promise(ballot(3, 2), &[b.me]);
     assert!(matches!(promised, RegisterEvent::Promised { .. }), "{promised:?}");
-    b.give(|id| RegisterCommand::ReadLog { id, slot: life(1, 1) });
+    b.give(|id| RegisterCommand::ReadLog { id, slot: instance(1, 1) });
     let RegisterEvent::Log { snapshot: read, entries, .. } = b.answer() else { panic!("a log") };
     assert_eq!((read, entries.len()), (snapshot, 2));
 }
@@ -215,8 +215,8 @@ fn what_one_node_appends_the_other_reads_and_a_higher_promise_stops_it() {
     }
     let mut target = Target::start();
     let disk = witness(&mut target);
-    let mut a = Node::start(&disk, life(1, 1), Exclusion::None, Times::STANDARD);
-    let mut b = Node::start(&disk, life(2, 1), Exclusion::None, Times::STANDARD);
+    let mut a = Node::start(&disk, instance(1, 1), Exclusion::None, Times::STANDARD);
+    let mut b = Node::start(&disk, instance(2, 1), Exclusion::None, Times::STANDARD);
     let v = view(ballot(2, 1), &[a.me, b.me]);
     a.form(&v);
     for seq in 2..6 {
@@ -231,16 +231,16 @@ fn what_one_node_appends_the_other_reads_and_a_higher_promise_stops_it() {
     };
     assert!(written > before);
     assert_eq!((best.bal, best.last_seq), (v.ballot, Seq(5)));
-    b.give(|id| RegisterCommand::ReadLog { id, slot: life(1, 1) });
+    b.give(|id| RegisterCommand::ReadLog { id, slot: instance(1, 1) });
     let RegisterEvent::Log { snapshot, entries, .. } = b.answer() else { panic!("a log") };
     assert_eq!(snapshot.rows[0].1.len(), 3000);
     assert_eq!(entries.last().map(|e| e.seq), Some(Seq(5)));
     assert_eq!(failure(a.append(v.ballot, 6)), RegisterFailure::Outbid { counter: 3 });
     let RegisterEvent::Renewed { excluded, .. } = a.renew(&v) else { panic!("renewed") };
     assert!(excluded.contains(&a.me));
-    // A new life of the same node carries its slots over.
+    // A new instance of the same node carries its slots over.
     a.thread.stop();
-    let mut a = Node::start(&disk, life(1, 2), Exclusion::None, Times::STANDARD);
+    let mut a = Node::start(&disk, instance(1, 2), Exclusion::None, Times::STANDARD);
     let low = failure(a.promise(ballot(1, 1), &[a.me]));
     assert!(matches!(low, RegisterFailure::Outbid { .. }), "{low:?}");
     assert!(matches!(a.promise(ballot(4, 1), &[a.me]), RegisterEvent::Promised { .. }));
@@ -271,13 +271,13 @@ fn a_sealed_witness_changes_hands_and_shows_nothing() {
             RegisterConfig { me, cluster, exclusion, views_only, times, rules, keys },
         )
     };
-    let (mut a, mut b) = (start(life(1, 1)), start(life(2, 1)));
+    let (mut a, mut b) = (start(instance(1, 1)), start(instance(2, 1)));
     let v = view(ballot(2, 1), &[a.me, b.me]);
     a.form(&v);
     assert!(matches!(a.append(v.ballot, 2), RegisterEvent::Appended { .. }));
     let promised = b.promise(ballot(3, 2), &[b.me]);
     assert!(matches!(promised, RegisterEvent::Promised { best: Some(_), .. }), "{promised:?}");
-    b.give(|id| RegisterCommand::ReadLog { id, slot: life(1, 1) });
+    b.give(|id| RegisterCommand::ReadLog { id, slot: instance(1, 1) });
     let RegisterEvent::Log { snapshot, entries, .. } = b.answer() else { panic!("a log") };
     assert_eq!((snapshot.rows[0].1.len(), entries.len()), (3000, 2));
     // The snapshot has a row of 3000 equal bytes, which fill whole blocks.
@@ -292,8 +292,8 @@ fn a_dead_holder_is_broken_and_a_living_defender_wins() {
     }
     let mut target = Target::start();
     let disk = witness(&mut target);
-    let mut a = Node::start(&disk, life(1, 1), Exclusion::Reserve, Times::STANDARD);
-    let mut b = Node::start(&disk, life(2, 1), Exclusion::Reserve, Times::STANDARD);
+    let mut a = Node::start(&disk, instance(1, 1), Exclusion::Reserve, Times::STANDARD);
+    let mut b = Node::start(&disk, instance(2, 1), Exclusion::Reserve, Times::STANDARD);
     let v = view(ballot(2, 1), &[a.me, b.me]);
     a.form(&v);
     // A has its session but does not defend: as a machine that was cut from power.
@@ -336,7 +336,7 @@ fn a_reset_by_a_stranger_is_noticed_and_the_reservation_regained() {
     }
     let mut target = Target::start();
     let disk = witness(&mut target);
-    let mut a = Node::start(&disk, life(1, 1), Exclusion::Reserve, Times::FAST);
+    let mut a = Node::start(&disk, instance(1, 1), Exclusion::Reserve, Times::FAST);
     let v = view(ballot(2, 1), &[a.me]);
     a.form(&v);
     let mut stranger = open(&disk, &naming(9, Purpose::Admin)).unwrap();
@@ -363,7 +363,7 @@ fn a_lost_path_fails_at_once_and_comes_back() {
     }
     let mut target = Target::start();
     let disk = witness(&mut target);
-    let mut a = Node::start(&disk, life(1, 1), Exclusion::None, Times::STANDARD);
+    let mut a = Node::start(&disk, instance(1, 1), Exclusion::None, Times::STANDARD);
     let v = view(ballot(2, 1), &[a.me]);
     a.form(&v);
     target.cut_sessions();
@@ -380,7 +380,7 @@ fn a_path_that_is_lost_while_nothing_is_asked_is_noticed() {
     }
     let mut target = Target::start();
     let disk = witness(&mut target);
-    let mut a = Node::start(&disk, life(1, 1), Exclusion::None, Times::FAST);
+    let mut a = Node::start(&disk, instance(1, 1), Exclusion::None, Times::FAST);
     target.cut_sessions();
     a.wait_back(2);
     assert_eq!(a.lost, 1);
@@ -399,7 +399,7 @@ fn a_hanging_target_is_a_failure_and_nothing_is_sent_until_the_command_is_dead()
     }
     let mut target = Target::start();
     let disk = witness(&mut target);
-    let mut a = Node::start(&disk, life(1, 1), Exclusion::None, Times::FAST);
+    let mut a = Node::start(&disk, instance(1, 1), Exclusion::None, Times::FAST);
     let v = view(ballot(2, 1), &[a.me]);
     a.form(&v);
     target.freeze(true);
@@ -422,7 +422,7 @@ fn a_hanging_target_is_a_failure_and_nothing_is_sent_until_the_command_is_dead()
 fn an_unreachable_witness_is_said_and_commands_fail() {
     let (notify, notices) = unbounded();
     let config = RegisterConfig {
-        me: life(1, 1),
+        me: instance(1, 1),
         cluster: CLUSTER,
         exclusion: Exclusion::None,
         views_only: false,
@@ -442,7 +442,7 @@ fn an_unreachable_witness_is_said_and_commands_fail() {
     thread.command(RegisterCommand::Promise {
         id: 1,
         ballot: ballot(2, 1),
-        members: members(&[life(1, 1)]),
+        members: members(&[instance(1, 1)]),
     });
     let RegisterNotice::Event(event) = notices.recv_timeout(PATIENCE).unwrap() else {
         panic!("an event")

@@ -23,7 +23,7 @@ impl Cluster {
         let nodes = (1..=count).map(|n| {
             let peers = (1..=count).filter(|&peer| peer != n);
             let config = DetectorConfig {
-                me: life(n, 7),
+                me: instance(n, 7),
                 times,
                 paths: peers.map(|peer| (node(peer), BTreeSet::from([A]))).collect(),
                 rules: Rules::ALL,

@@ -1,6 +1,6 @@
 //! Hours of sessions and streams in seconds: three nodes over two networks that lose, repeat, delay,
 //! reorder and fall silent; nodes that restart; clocks that jump; keys that change. Every message
-//! arrives once and in the order of its class for each pair of lives, and memory stays bounded.
+//! arrives once and in the order of its class for each pair of instances, and memory stays bounded.
 //!
 //! `WOLFPACK_SOAK_HOURS` says how long (default: a minute), `WOLFPACK_SOAK_SEED` which
 //! run. The driver here is deterministic: a failure names its seed and can be looked at again.
@@ -32,13 +32,13 @@ fn first_key() -> ClusterKey {
     ClusterKey::from_bytes([5; 32])
 }
 
-/// One life of a node, as its core sees it.
-struct Life {
+/// One instance of a node, as its core sees it.
+struct Instance {
     engine: Engine,
     me: NodeInc,
-    /// Lives that it has sessions with.
+    /// Instances that it has sessions with.
     peers: BTreeMap<NodeId, NodeInc>,
-    /// Numbers of the messages sent to a life, and received from one, by class.
+    /// Numbers of the messages sent to an instance, and received from one, by class.
     sent: BTreeMap<(NodeInc, Class), u64>,
     received: BTreeMap<(NodeInc, Class), u64>,
     queued: BTreeMap<NodeId, usize>,
@@ -61,7 +61,7 @@ type Flying = (u8, u8, NetworkId, Vec<u8>);
 struct World {
     now: Instant,
     dice: ChaCha8Rng,
-    lives: BTreeMap<u8, Life>,
+    instances: BTreeMap<u8, Instance>,
     incarnations: [u64; NODES as usize],
     weather: [Weather; 2],
     flying: BTreeMap<(Instant, u64), Flying>,
@@ -80,7 +80,7 @@ impl World {
         let mut world = Self {
             now: Instant(1_000_000_000_000),
             dice: ChaCha8Rng::seed_from_u64(seed),
-            lives: BTreeMap::new(),
+            instances: BTreeMap::new(),
             incarnations: [0; NODES as usize],
             weather: [Weather::default(); 2],
             flying: BTreeMap::new(),
@@ -127,7 +127,7 @@ impl World {
         let mut seed = Key::new([0; 32]);
         self.dice.fill_bytes(seed.as_mut_slice());
         let ahead = Duration::from_secs(u64::from(self.roll(1000)));
-        let life = Life {
+        let instance = Instance {
             engine: Engine::new(&config, seed, self.now + ahead),
             me,
             peers: BTreeMap::new(),
@@ -137,7 +137,7 @@ impl World {
             ahead,
             hold: false,
         };
-        self.lives.insert(n, life);
+        self.instances.insert(n, instance);
     }
 
     /// Something happens: about once a second.
@@ -155,20 +155,20 @@ impl World {
                 let at = usize::try_from(self.roll(2)).unwrap();
                 self.weather[at] = weather;
             }
-            // A life ends without a word, and the next one begins.
+            // An instance ends without a word, and the next one begins.
             40..46 => {
                 self.restarts += 1;
                 self.start(n);
             }
             63..66 => {
                 let jump = Duration::from_millis(u64::from(self.roll(5000)));
-                let life = self.lives.get_mut(&n).unwrap();
-                life.ahead += jump;
+                let instance = self.instances.get_mut(&n).unwrap();
+                instance.ahead += jump;
             }
             46..63 => {
-                let life = self.lives.get_mut(&n).unwrap();
-                life.hold = !life.hold;
-                life.engine.set_hold(life.hold);
+                let instance = self.instances.get_mut(&n).unwrap();
+                instance.hold = !instance.hold;
+                instance.engine.set_hold(instance.hold);
             }
             // The cluster key is changed, step by step, on all nodes one after the other.
             66 => {
@@ -178,8 +178,8 @@ impl World {
                 let steps =
                     [step(old, Some([new; 32])), step(new, Some([old; 32])), step(new, None)];
                 for key in steps {
-                    for life in self.lives.values_mut() {
-                        life.engine.set_keys(&key);
+                    for instance in self.instances.values_mut() {
+                        instance.engine.set_keys(&key);
                     }
                     self.key = key;
                     for _ in 0..40 {
@@ -190,7 +190,7 @@ impl World {
             67..70 => {
                 let network = NETS[usize::try_from(self.roll(2)).unwrap()];
                 let bytes = 548 + usize::try_from(self.roll(900)).unwrap();
-                self.lives.get_mut(&n).unwrap().engine.set_mtu(network, None, bytes);
+                self.instances.get_mut(&n).unwrap().engine.set_mtu(network, None, bytes);
             }
             // A recording comes back.
             70..80 => {
@@ -214,7 +214,7 @@ impl World {
             if self.roll(4) != 0 {
                 continue;
             }
-            let peers: Vec<NodeInc> = self.lives[&n].peers.values().copied().collect();
+            let peers: Vec<NodeInc> = self.instances[&n].peers.values().copied().collect();
             for to in peers {
                 let class = Class::ALL[usize::try_from(self.roll(2)).unwrap()];
                 let many = 1 + self.roll(4);
@@ -225,18 +225,18 @@ impl World {
                         _ => self.roll(200),
                     };
                     let extra = usize::try_from(extra).unwrap();
-                    let life = self.lives.get_mut(&n).unwrap();
-                    let queued = life.queued.entry(to.node).or_default();
+                    let instance = self.instances.get_mut(&n).unwrap();
+                    let queued = instance.queued.entry(to.node).or_default();
                     if *queued + extra > QUEUE_MAX {
                         continue;
                     }
-                    let number = life.sent.entry((to, class)).or_default();
+                    let number = instance.sent.entry((to, class)).or_default();
                     *number += 1;
                     let mut bytes = number.to_le_bytes().to_vec();
                     bytes.push(if class == Class::Control { 0 } else { 1 });
                     bytes.resize(9 + extra, u8::try_from(*number % 251).unwrap());
                     *queued += crate::stream::cost(bytes.len());
-                    life.engine.send(to, class, bytes);
+                    instance.engine.send(to, class, bytes);
                 }
             }
         }
@@ -244,17 +244,19 @@ impl World {
 
     fn arrive(&mut self, from: u8, to: u8, network: NetworkId, bytes: &[u8]) {
         let now = self.now;
-        let life = self.lives.get_mut(&to).unwrap();
-        let _ = life.engine.receive(now + life.ahead, network, address(network, from), bytes);
+        let instance = self.instances.get_mut(&to).unwrap();
+        let _ =
+            instance.engine.receive(now + instance.ahead, network, address(network, from), bytes);
     }
 
     fn drain(&mut self, n: u8) {
-        while let Some(output) = self.lives.get_mut(&n).unwrap().engine.poll_output() {
+        while let Some(output) = self.instances.get_mut(&n).unwrap().engine.poll_output() {
             match output {
                 Output::Datagram { network, to, bytes } => self.fly(n, to.get(), network, bytes),
                 Output::Event(event) => self.hear(n, event),
                 Output::Released { node, bytes, .. } => {
-                    let queued = self.lives.get_mut(&n).unwrap().queued.entry(node).or_default();
+                    let queued =
+                        self.instances.get_mut(&n).unwrap().queued.entry(node).or_default();
                     *queued = queued.checked_sub(bytes).expect("released once");
                 }
                 Output::Lease(_) | Output::Ended(_) | Output::KeyLog(_) => {}
@@ -288,26 +290,27 @@ impl World {
     }
 
     fn hear(&mut self, n: u8, event: DriverEvent) {
-        let life = self.lives.get_mut(&n).unwrap();
+        let instance = self.instances.get_mut(&n).unwrap();
         match event {
             DriverEvent::Session(peer) => {
-                let before = life.peers.insert(peer.node, peer);
+                let before = instance.peers.insert(peer.node, peer);
                 assert!(before.is_none_or(|before| before.inc < peer.inc), "lives only go on");
             }
             DriverEvent::Message { from, bytes } => {
-                assert_eq!(life.peers.get(&from.node), Some(&from), "of a life that is known");
+                assert_eq!(instance.peers.get(&from.node), Some(&from), "of a life that is known");
                 let (number, rest) = bytes.split_first_chunk().unwrap();
                 let number = u64::from_le_bytes(*number);
                 let class = Class::ALL[usize::from(rest[0])];
                 let filled = u8::try_from(number % 251).unwrap();
                 assert!(rest[1..].iter().all(|&byte| byte == filled), "as it was sent");
-                let next = life.received.entry((from, class)).or_default();
+                let next = instance.received.entry((from, class)).or_default();
                 *next += 1;
-                assert_eq!(number, *next, "once and in order, from {from} to {}", life.me);
+                assert_eq!(number, *next, "once and in order, from {from} to {}", instance.me);
                 self.delivered += 1;
                 // Nothing that was never sent.
-                if let Some(sender) = self.lives.get(&from.node.get()).filter(|l| l.me == from) {
-                    let sent = sender.sent.get(&(self.lives[&n].me, class)).copied();
+                if let Some(sender) = self.instances.get(&from.node.get()).filter(|l| l.me == from)
+                {
+                    let sent = sender.sent.get(&(self.instances[&n].me, class)).copied();
                     assert!(sent >= Some(number), "{number} of {sent:?}");
                 }
             }
@@ -317,7 +320,7 @@ impl World {
                     DropReason::NoSession
                         | DropReason::OtherSession(_)
                         | DropReason::Replayed(_)
-                        | DropReason::OldLife(_)
+                        | DropReason::OldInstance(_)
                         | DropReason::WrongKey(_)
                 );
                 assert!(fine, "{reason:?}");
@@ -330,16 +333,18 @@ impl World {
         let end = self.now + span;
         while self.now < end {
             for n in 1..=NODES {
-                let life = self.lives.get_mut(&n).unwrap();
-                let own = self.now + life.ahead;
-                if life.engine.next_deadline().is_some_and(|at| at <= own) {
-                    life.engine.tick(own);
+                let instance = self.instances.get_mut(&n).unwrap();
+                let own = self.now + instance.ahead;
+                if instance.engine.next_deadline().is_some_and(|at| at <= own) {
+                    instance.engine.tick(own);
                 }
                 self.drain(n);
             }
-            let due = self.lives.values().filter_map(|life| {
-                let at = life.engine.next_deadline()?;
-                Some(Instant(at.0.saturating_sub(u64::try_from(life.ahead.as_nanos()).unwrap())))
+            let due = self.instances.values().filter_map(|instance| {
+                let at = instance.engine.next_deadline()?;
+                Some(Instant(
+                    at.0.saturating_sub(u64::try_from(instance.ahead.as_nanos()).unwrap()),
+                ))
             });
             let arrival = self.flying.keys().next().map(|key| key.0);
             let next = due.chain(arrival).chain([end]).min().unwrap();
@@ -353,33 +358,37 @@ impl World {
 
     fn look_at_memory(&self) {
         assert!(self.flying.len() < 100_000, "{} datagrams in the air", self.flying.len());
-        for life in self.lives.values() {
-            assert!(life.engine.spare.len() <= SPARE_MAX);
-            for stream in life.engine.streams.all.values() {
+        for instance in self.instances.values() {
+            assert!(instance.engine.spare.len() <= SPARE_MAX);
+            for stream in instance.engine.streams.all.values() {
                 assert!(stream.bytes_early() <= 2 * crate::stream::WINDOW_BYTES);
             }
         }
     }
 
-    /// Fair weather, nothing new: what was sent between lives that are still there arrives.
+    /// Fair weather, nothing new: what was sent between instances that are still there arrives.
     fn settle(&mut self) {
         self.weather = [Weather::default(); 2];
-        for life in self.lives.values_mut() {
-            life.hold = false;
-            life.engine.set_hold(false);
+        for instance in self.instances.values_mut() {
+            instance.hold = false;
+            instance.engine.set_hold(false);
         }
         self.pass(Duration::from_secs(30));
-        let lives: BTreeMap<NodeId, &Life> =
-            self.lives.values().map(|life| (life.me.node, life)).collect();
-        for life in lives.values() {
-            for (to, peer) in lives.iter().filter(|(to, _)| **to != life.me.node) {
-                assert_eq!(life.peers.get(to), Some(&peer.me), "a session with the present life");
+        let instances: BTreeMap<NodeId, &Instance> =
+            self.instances.values().map(|instance| (instance.me.node, instance)).collect();
+        for instance in instances.values() {
+            for (to, peer) in instances.iter().filter(|(to, _)| **to != instance.me.node) {
+                assert_eq!(
+                    instance.peers.get(to),
+                    Some(&peer.me),
+                    "a session with the present life"
+                );
                 for class in Class::ALL {
-                    let sent = life.sent.get(&(peer.me, class));
-                    let received = peer.received.get(&(life.me, class));
-                    assert_eq!(sent, received, "{} to {}, {class:?}", life.me, peer.me);
+                    let sent = instance.sent.get(&(peer.me, class));
+                    let received = peer.received.get(&(instance.me, class));
+                    assert_eq!(sent, received, "{} to {}, {class:?}", instance.me, peer.me);
                 }
-                assert_eq!(life.queued.get(to).copied().unwrap_or(0), 0, "all is acknowledged");
+                assert_eq!(instance.queued.get(to).copied().unwrap_or(0), 0, "all is acknowledged");
             }
         }
     }

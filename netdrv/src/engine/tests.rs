@@ -16,7 +16,7 @@ fn node(n: u8) -> NodeId {
     NodeId::new(n).unwrap()
 }
 
-fn life(n: u8, inc: u64) -> NodeInc {
+fn instance(n: u8, inc: u64) -> NodeInc {
     NodeInc::new(node(n), Incarnation(inc))
 }
 
@@ -67,7 +67,7 @@ struct Lab {
 
 impl Lab {
     fn new() -> Self {
-        let engine = |n, salt| Engine::new(&config(life(n, 3)), Key::new([salt; 32]), START);
+        let engine = |n, salt| Engine::new(&config(instance(n, 3)), Key::new([salt; 32]), START);
         Self {
             now: START,
             engines: [engine(1, 1), engine(2, 2)],
@@ -155,7 +155,7 @@ fn two_engines_find_each_other_within_two_periods() {
     lab.pass(Times::STANDARD.heartbeat * 2);
     for (n, events) in lab.events.iter().enumerate() {
         let peer = u8::try_from(2 - n).unwrap();
-        assert_eq!(events[0], DriverEvent::Session(life(peer, 3)));
+        assert_eq!(events[0], DriverEvent::Session(instance(peer, 3)));
         let up = |event: &DriverEvent| {
             matches!(event, DriverEvent::Heartbeat(HeartbeatNotice::Reach { reach: Reach::Up, .. }))
         };
@@ -171,7 +171,7 @@ fn two_engines_find_each_other_within_two_periods() {
 fn heartbeats_leave_together_with_those_of_the_peer() {
     let ms = Duration::from_millis;
     let mut lab = Lab::new();
-    lab.engines[1] = Engine::new(&config(life(2, 3)), Key::new([2; 32]), START + ms(30));
+    lab.engines[1] = Engine::new(&config(instance(2, 3)), Key::new([2; 32]), START + ms(30));
     lab.pass(ms(2000));
     let mut busy = 0;
     for _ in 0..2000 {
@@ -187,9 +187,9 @@ fn heartbeats_leave_together_with_those_of_the_peer() {
 fn messages_pass_and_are_held_back_while_the_core_is_behind() {
     let mut lab = Lab::talking();
     lab.engines[1].set_hold(true);
-    lab.engines[0].send(life(2, 3), Class::Control, b"one".to_vec());
-    lab.engines[0].send(life(2, 3), Class::Control, b"two".to_vec());
-    lab.engines[0].send(life(2, 2), Class::Control, b"to a former life".to_vec());
+    lab.engines[0].send(instance(2, 3), Class::Control, b"one".to_vec());
+    lab.engines[0].send(instance(2, 3), Class::Control, b"two".to_vec());
+    lab.engines[0].send(instance(2, 2), Class::Control, b"to a former life".to_vec());
     lab.pass(Duration::from_millis(300));
     let messages = |lab: &Lab| {
         let texts = lab.events[1].iter().filter_map(|event| match event {
@@ -202,7 +202,7 @@ fn messages_pass_and_are_held_back_while_the_core_is_behind() {
     lab.engines[1].set_hold(false);
     lab.pass(Duration::from_millis(300));
     let (one, two) = (b"one".to_vec(), b"two".to_vec());
-    assert_eq!(messages(&lab), [(life(1, 3), one), (life(1, 3), two)]);
+    assert_eq!(messages(&lab), [(instance(1, 3), one), (instance(1, 3), two)]);
 }
 
 #[test]
@@ -217,7 +217,7 @@ fn a_mute_engine_says_no_heartbeat() {
 #[test]
 fn everything_that_was_said_is_refused_when_it_comes_again() {
     let mut lab = Lab::talking();
-    lab.engines[0].send(life(2, 3), Class::Control, vec![7; 5000]);
+    lab.engines[0].send(instance(2, 3), Class::Control, vec![7; 5000]);
     lab.pass(Duration::from_millis(500));
     let said: Vec<Flying> = lab.flown.iter().filter(|f| f.from == 1).cloned().collect();
     let data = said.iter().filter(|f| f.bytes[5] != 1).count();
@@ -241,10 +241,10 @@ fn everything_that_was_said_is_refused_when_it_comes_again() {
 }
 
 #[test]
-fn what_was_said_to_a_former_life_is_refused_by_the_next() {
+fn what_was_said_to_a_former_instance_is_refused_by_the_next() {
     let mut lab = Lab::talking();
     let said: Vec<Flying> = lab.flown.iter().filter(|f| f.from == 1).cloned().collect();
-    lab.engines[1] = Engine::new(&config(life(2, 4)), Key::new([9; 32]), lab.now);
+    lab.engines[1] = Engine::new(&config(instance(2, 4)), Key::new([9; 32]), lab.now);
     for flying in &said {
         lab.give(1, flying);
     }
@@ -307,10 +307,10 @@ fn each_wrong_datagram_has_its_reason() {
 fn a_capture_is_told_in_words() {
     let mut lab = Lab::new();
     let logged = Security { key_log: Some("/unused".into()), ..Security::default() };
-    let config = DriverConfig { security: logged, ..config(life(1, 3)) };
+    let config = DriverConfig { security: logged, ..config(instance(1, 3)) };
     lab.engines[0] = Engine::new(&config, Key::new([1; 32]), START);
     lab.pass(Duration::from_millis(500));
-    lab.engines[0].send(life(2, 3), Class::Control, vec![1; 3000]);
+    lab.engines[0].send(instance(2, 3), Class::Control, vec![1; 3000]);
     lab.pass(Duration::from_millis(500));
     let tell = |log: Option<&str>, lab: &Lab| {
         let mut dissector = crate::dissect::Dissector::new();
@@ -365,13 +365,13 @@ fn refused_datagrams_leave_nothing_behind() {
 }
 
 #[test]
-fn the_guards_word_counts_once_for_each_life_and_only_for_peers() {
+fn the_guards_word_counts_once_for_each_instance_and_only_for_peers() {
     let key = ClusterKey::from_bytes([5; 32]);
     let mut lab = Lab::talking();
-    let word = |who| Flying { network: NETS[0], from: 1, bytes: testament::seal(&key, who) };
+    let word = |who| Flying { network: NETS[0], from: 1, bytes: all_terminated::seal(&key, who) };
     for _ in 0..3 {
-        lab.give(1, &word(life(1, 2)));
-        lab.give(1, &word(life(1, 3)));
+        lab.give(1, &word(instance(1, 2)));
+        lab.give(1, &word(instance(1, 3)));
     }
     lab.drain(1);
     let dead: Vec<_> = lab.events[1]
@@ -381,8 +381,8 @@ fn the_guards_word_counts_once_for_each_life_and_only_for_peers() {
             _ => None,
         })
         .collect();
-    assert_eq!(dead, [life(1, 2), life(1, 3)]);
-    let own = lab.refused(|lab| lab.give(1, &word(life(2, 2))));
+    assert_eq!(dead, [instance(1, 2), instance(1, 3)]);
+    let own = lab.refused(|lab| lab.give(1, &word(instance(2, 2))));
     assert_eq!(own, [(DropReason::UnknownSender, 1)]);
 }
 
@@ -399,7 +399,7 @@ fn the_guards_word_takes_the_keys_of_both_nodes() {
             peer_keys: [(node(u8::try_from(2 - n).unwrap()), public[1 - n])].into(),
             ..Security::default()
         };
-        let me = life(u8::try_from(n + 1).unwrap(), 3);
+        let me = instance(u8::try_from(n + 1).unwrap(), 3);
         let config = DriverConfig { security, ..config(me) };
         lab.engines[n] = Engine::new(&config, Key::new([7; 32]), START);
     }
@@ -411,14 +411,14 @@ fn the_guards_word_takes_the_keys_of_both_nodes() {
         lab.events[1].iter().any(|event| matches!(event, DriverEvent::Dead { .. }))
     };
     let word = |inc, own: Option<&crate::NodeKey>, to: u8, theirs| {
-        testament::seal_for(&key, life(1, inc), own, (node(to), theirs)).unwrap()
+        all_terminated::seal_for(&key, instance(1, inc), own, (node(to), theirs)).unwrap()
     };
     let theirs = Some(public[1]);
     // As released nodes say it, and as they hear it.
-    assert!(believed(&mut lab, testament::seal(&key, life(1, 1))));
+    assert!(believed(&mut lab, all_terminated::seal(&key, instance(1, 1))));
     assert!(believed(&mut lab, word(2, Some(&own[0]), 2, theirs)));
     lab.engines[1].set_level(VersionRange::SECOND);
-    assert!(!believed(&mut lab, testament::seal(&key, life(1, 3))));
+    assert!(!believed(&mut lab, all_terminated::seal(&key, instance(1, 3))));
     assert!(!believed(&mut lab, word(3, None, 2, theirs)), "without the key of the node");
     assert!(!believed(&mut lab, word(3, Some(&own[0]), 3, theirs)), "to another node");
     assert!(believed(&mut lab, word(3, Some(&own[0]), 2, theirs)));
@@ -428,14 +428,14 @@ fn the_guards_word_takes_the_keys_of_both_nodes() {
 #[test]
 fn a_pause_makes_new_sessions_and_loses_no_message() {
     let mut lab = Lab::talking();
-    lab.engines[0].send(life(2, 3), Class::Control, b"one".to_vec());
+    lab.engines[0].send(instance(2, 3), Class::Control, b"one".to_vec());
     lab.pass(Duration::from_secs(2));
     let name = |lab: &Lab| {
         let beat = lab.flown.iter().rev().find(|f| f.from == 1 && f.bytes[5] == 2).unwrap();
         beat.bytes[12..16].to_vec()
     };
     let before = name(&lab);
-    lab.engines[0].send(life(2, 3), Class::Control, b"two".to_vec());
+    lab.engines[0].send(instance(2, 3), Class::Control, b"two".to_vec());
     lab.engines[0].notice(HeartbeatNotice::Paused { behind: Duration::from_secs(9) });
     lab.pass(Duration::from_secs(2));
     assert_ne!(name(&lab), before);
@@ -458,7 +458,7 @@ proptest! {
     ) {
         let mut lab = Lab::talking();
         lab.cut = true;
-        lab.engines[0].send(life(2, 3), Class::Control, vec![7; 3000]);
+        lab.engines[0].send(instance(2, 3), Class::Control, vec![7; 3000]);
         lab.pass(Duration::from_millis(250));
         let unseen: Vec<_> = lab.flown.iter().rev().take(20).filter(|f| f.from == 1).collect();
         let mut flying = (*pick.get(&unseen)).clone();

@@ -13,9 +13,9 @@ use crate::key::{Generation, Key};
 use crate::replay::ReplayWindow;
 use crate::seal::{MacKey, SealKey};
 
-/// Answers to hellos that prove nothing new, per path and apart for the life that is known and for
+/// Answers to hellos that prove nothing new, per path and apart for the instance that is known and for
 /// others: at most a burst of this many, then one in each pause. A flood of recorded hellos is not
-/// made into a flood of answers, and those of the known life do not keep a new one out.
+/// made into a flood of answers, and those of the known instance do not keep a new one out.
 pub(super) const ANSWER_BURST: u32 = 8;
 pub(super) const ANSWER_PAUSE: Duration = Duration::from_millis(10);
 /// A session is replaced after this time, or this many datagrams: whichever comes first.
@@ -26,11 +26,11 @@ pub(super) const SESSION_AGE_MAX: Duration = Duration::from_secs(3 * 3600);
 /// How long datagrams of the former session are taken after the peer has used the present one.
 pub(super) const GRACE: Duration = Duration::from_secs(5);
 
-/// An agreement with one life of a peer.
+/// An agreement with one instance of a peer.
 #[derive(Debug)]
 #[cfg_attr(feature = "fuzz", derive(Clone))]
 pub(super) struct Session {
-    pub(super) life: NodeInc,
+    pub(super) instance: NodeInc,
     pub(super) salt: Salt,
     /// The two ephemeral keys: they name the session.
     pub(super) mine: PublicKey,
@@ -43,7 +43,7 @@ pub(super) struct Session {
     pub(super) born: Instant,
     /// The peer has it too.
     pub(super) confirmed: bool,
-    /// Its keys are not used any more; it still says which life is known.
+    /// Its keys are not used any more; it still says which instance is known.
     pub(super) over: bool,
     /// A datagram of it has arrived.
     pub(super) used: Option<Instant>,
@@ -94,21 +94,21 @@ pub(super) struct Peer {
     pub(super) guard: Vec<(Generation, MacKey)>,
     pub(super) offer: Option<Offer>,
     pub(super) current: Option<Session>,
-    /// Agreed, but the peer may not have it yet: one that replaces `current`, with the same life.
+    /// Agreed, but the peer may not have it yet: one that replaces `current`, with the same instance.
     pub(super) next: Option<Session>,
     /// What `next` was before another took its place. The peer was told of it, and may just have taken it up.
     pub(super) passed: Option<Session>,
-    /// Agreed with another life than that of `current`, which has not shown yet that it has the keys.
+    /// Agreed with another instance than that of `current`, which has not shown yet that it has the keys.
     pub(super) rival: Option<Session>,
     /// Replaced: takes what is late, and says nothing.
     pub(super) former: Option<Session>,
-    /// For hellos of other lives, and of the known one.
+    /// For hellos of other instances, and of the known one.
     pub(super) answers: BTreeMap<NetworkId, [Allowance; 2]>,
     /// A new session is wanted before the present one is old.
     pub(super) renew: bool,
     /// Not a node any more: whatever it says is refused.
     pub(super) expelled: bool,
-    /// Lives up to this one are over, whatever they say: the streams with them were given up.
+    /// Instances up to this one are over, whatever they say: the streams with them were given up.
     pub(super) floor: Option<Incarnation>,
 }
 

@@ -17,7 +17,7 @@ fn node(n: u8) -> NodeId {
     NodeId::new(n).unwrap()
 }
 
-fn life(n: u8, inc: u64) -> NodeInc {
+fn instance(n: u8, inc: u64) -> NodeInc {
     NodeInc::new(node(n), Incarnation(inc))
 }
 
@@ -32,7 +32,7 @@ fn side(me: NodeInc, seed: u8) -> Sessions {
 }
 
 fn pair() -> (Sessions, Sessions) {
-    (side(life(1, 5), 10), side(life(2, 8), 20))
+    (side(instance(1, 5), 10), side(instance(2, 8), 20))
 }
 
 fn hello(from: &mut Sessions, to: u8) -> Vec<u8> {
@@ -89,20 +89,20 @@ fn open_at(
     let mut space = Vec::new();
     let opened = to.open(now, network, &Datagram::parse(bytes).unwrap(), &mut space)?;
     assert_eq!(opened.body, b"alive");
-    Ok(opened.life)
+    Ok(opened.instance)
 }
 
 #[test]
 fn three_hellos_make_a_session_and_data_confirms_it() {
     let (mut one, mut two) = pair();
     let bytes = hello(&mut one, 2);
-    assert_eq!(exchange(&mut one, &mut two, bytes), [life(2, 8), life(1, 5)]);
+    assert_eq!(exchange(&mut one, &mut two, bytes), [instance(2, 8), instance(1, 5)]);
     assert!(one.greets(NOW, node(2)), "its word that it has the session may be lost");
     assert!(!two.greets(NOW, node(1)), "it was told that the other has the session");
     let bytes = data(&mut one, 2, NET);
-    assert_eq!(open(&mut two, NET, &bytes), Ok(life(1, 5)));
+    assert_eq!(open(&mut two, NET, &bytes), Ok(instance(1, 5)));
     let bytes = data(&mut two, 1, OTHER);
-    assert_eq!(open(&mut one, OTHER, &bytes), Ok(life(2, 8)));
+    assert_eq!(open(&mut one, OTHER, &bytes), Ok(instance(2, 8)));
     assert!(!one.greets(NOW, node(2)));
 }
 
@@ -113,11 +113,11 @@ fn a_session_is_one_however_the_hellos_cross() {
     exchange(&mut one, &mut two, from_one);
     assert_eq!(exchange(&mut two, &mut one, from_two), [], "nothing new");
     let bytes = data(&mut one, 2, NET);
-    assert_eq!(open(&mut two, NET, &bytes), Ok(life(1, 5)));
+    assert_eq!(open(&mut two, NET, &bytes), Ok(instance(1, 5)));
 }
 
 #[test]
-fn recorded_hellos_make_no_session_with_a_later_life() {
+fn recorded_hellos_make_no_session_with_a_later_instance() {
     let (mut one, mut two) = pair();
     let mut recorded = vec![hello(&mut one, 2)];
     let answer = greet(&mut two, &recorded[0]).unwrap().answer.unwrap();
@@ -128,7 +128,7 @@ fn recorded_hellos_make_no_session_with_a_later_life() {
     recorded.push(bytes);
     assert!(greet(&mut two, &recorded[1]).unwrap().established.is_some());
     // Node 2 starts anew; all that node 1 ever said comes again.
-    let mut two = side(life(2, 9), 21);
+    let mut two = side(instance(2, 9), 21);
     for bytes in &recorded {
         assert_eq!(greet(&mut two, bytes).unwrap().established, None);
     }
@@ -137,39 +137,39 @@ fn recorded_hellos_make_no_session_with_a_later_life() {
 }
 
 #[test]
-fn a_later_life_replaces_and_an_earlier_never_comes_back() {
+fn a_later_instance_replaces_and_an_earlier_never_comes_back() {
     let (mut one, mut two) = pair();
     let bytes = hello(&mut one, 2);
     exchange(&mut one, &mut two, bytes);
     let old_hello = hello(&mut one, 2);
     let old_data = data(&mut one, 2, NET);
-    let mut one = side(life(1, 6), 11);
+    let mut one = side(instance(1, 6), 11);
     let bytes = hello(&mut one, 2);
-    assert_eq!(exchange(&mut one, &mut two, bytes), [life(2, 8)], "it has yet to speak");
-    assert_eq!(two.life(node(1)), Some(life(1, 5)));
+    assert_eq!(exchange(&mut one, &mut two, bytes), [instance(2, 8)], "it has yet to speak");
+    assert_eq!(two.instance(node(1)), Some(instance(1, 5)));
     let bytes = data(&mut one, 2, NET);
     let (datagram, mut space) = (Datagram::parse(&bytes).unwrap(), Vec::new());
     let opened = two.open(NOW, NET, &datagram, &mut space).unwrap();
-    assert_eq!((opened.life, opened.begins), (life(1, 6), true));
-    assert_eq!(two.life(node(1)), Some(life(1, 6)));
-    assert_eq!(greet(&mut two, &old_hello), Err(DropReason::OldLife(node(1))));
+    assert_eq!((opened.instance, opened.begins), (instance(1, 6), true));
+    assert_eq!(two.instance(node(1)), Some(instance(1, 6)));
+    assert_eq!(greet(&mut two, &old_hello), Err(DropReason::OldInstance(node(1))));
     assert_eq!(open(&mut two, NET, &old_data), Err(DropReason::OtherSession(node(1))));
     let bytes = data(&mut one, 2, NET);
     let datagram = Datagram::parse(&bytes).unwrap();
     assert!(!two.open(NOW, NET, &datagram, &mut space).unwrap().begins, "once");
     let bytes = data(&mut two, 1, NET);
-    assert_eq!(open(&mut one, NET, &bytes), Ok(life(2, 8)));
+    assert_eq!(open(&mut one, NET, &bytes), Ok(instance(2, 8)));
 }
 
 /// Who has stolen the keys of node 2 can say hello to it in node 1's name, but has nothing to speak under.
 #[test]
 fn a_hello_alone_replaces_nobody() {
     let key = ClusterKey::from_bytes([1; 32]);
-    let real = || side_with(life(1, 5), 10, &key, &with_keys(11, node(2), 22));
+    let real = || side_with(instance(1, 5), 10, &key, &with_keys(11, node(2), 22));
     for speaks_before in [false, true] {
         for first in [false, true] {
             let mut one = real();
-            let mut two = side_with(life(2, 8), 20, &key, &with_keys(22, node(1), 11));
+            let mut two = side_with(instance(2, 8), 20, &key, &with_keys(22, node(1), 11));
             if !first {
                 let bytes = hello(&mut one, 2);
                 exchange(&mut one, &mut two, bytes);
@@ -178,7 +178,7 @@ fn a_hello_alone_replaces_nobody() {
                 let bytes = data(&mut one, 2, NET);
                 open(&mut two, NET, &bytes).unwrap();
             }
-            let mut thief = side_with(life(1, u64::MAX), 66, &key, &with_keys(33, node(2), 22));
+            let mut thief = side_with(instance(1, u64::MAX), 66, &key, &with_keys(33, node(2), 22));
             let stolen = two.peers[&node(1)].hello.clone();
             thief.peers.get_mut(&node(2)).unwrap().hello = stolen;
             let bytes = hello(&mut thief, 2);
@@ -188,8 +188,8 @@ fn a_hello_alone_replaces_nobody() {
                 exchange(&mut one, &mut two, bytes);
             }
             let bytes = data(&mut one, 2, NET);
-            assert_eq!(open(&mut two, NET, &bytes), Ok(life(1, 5)), "thief first: {first}");
-            assert_eq!(two.life(node(1)), Some(life(1, 5)));
+            assert_eq!(open(&mut two, NET, &bytes), Ok(instance(1, 5)), "thief first: {first}");
+            assert_eq!(two.instance(node(1)), Some(instance(1, 5)));
             assert!(!two.greets(NOW + GRACE, node(1)), "it does not greet for ever");
         }
     }
@@ -209,7 +209,7 @@ fn what_was_recorded_is_worth_nothing_to_a_machine_that_was_set_back() {
     greet(&mut two, &bytes).unwrap();
     let said = data(&mut two, 1, NET);
     for stirred in [false, true] {
-        let mut again = side(life(1, 5), 10);
+        let mut again = side(instance(1, 5), 10);
         if stirred {
             again.stir(Key::new([99; 32]));
         }
@@ -221,7 +221,7 @@ fn what_was_recorded_is_worth_nothing_to_a_machine_that_was_set_back() {
 }
 
 #[test]
-fn lives_go_on_under_new_keys_after_a_pause() {
+fn instances_go_on_under_new_keys_after_a_pause() {
     let (mut one, mut two) = joined();
     let recorded = data(&mut two, 1, NET);
     one.stir(Key::new([99; 32]));
@@ -235,9 +235,9 @@ fn lives_go_on_under_new_keys_after_a_pause() {
     let bytes = hello(&mut one, 2);
     assert_eq!(exchange_at(now, &mut one, &mut two, bytes), [], "the same lives");
     let bytes = data(&mut two, 1, NET);
-    assert_eq!(open_at(now, &mut one, NET, &bytes), Ok(life(2, 8)));
+    assert_eq!(open_at(now, &mut one, NET, &bytes), Ok(instance(2, 8)));
     let bytes = data(&mut one, 2, NET);
-    assert_eq!(open_at(now, &mut two, NET, &bytes), Ok(life(1, 5)));
+    assert_eq!(open_at(now, &mut two, NET, &bytes), Ok(instance(1, 5)));
     assert!(!one.greets(now, node(2)) && !two.greets(now, node(1)));
 }
 
@@ -247,7 +247,7 @@ fn a_session_ends_whoever_keeps_hellos_away() {
     let last = NOW + SESSION_AGE_MAX;
     let bytes = data(&mut one, 2, NET);
     let before = last.since(NOW) - Duration::from_nanos(1);
-    assert_eq!(open_at(NOW + before, &mut two, NET, &bytes), Ok(life(1, 5)));
+    assert_eq!(open_at(NOW + before, &mut two, NET, &bytes), Ok(instance(1, 5)));
     let bytes = data(&mut one, 2, NET);
     assert_eq!(open_at(last, &mut two, NET, &bytes), Err(DropReason::OtherSession(node(1))));
     assert!(one.greets(last, node(2)));
@@ -257,7 +257,7 @@ fn a_session_ends_whoever_keeps_hellos_away() {
     let bytes = hello(&mut one, 2);
     assert_eq!(exchange_at(last, &mut one, &mut two, bytes), [], "the same lives go on");
     let bytes = data(&mut two, 1, NET);
-    assert_eq!(open_at(last, &mut one, NET, &bytes), Ok(life(2, 8)));
+    assert_eq!(open_at(last, &mut one, NET, &bytes), Ok(instance(2, 8)));
 }
 
 #[test]
@@ -299,18 +299,18 @@ fn answers_are_rationed() {
 #[test]
 fn a_clone_is_refused_and_the_first_stays() {
     let (mut one, mut two) = joined();
-    let mut clone = side(life(1, 5), 99);
+    let mut clone = side(instance(1, 5), 99);
     let refused = DropReason::Clone { node: node(1), inc: Incarnation(5) };
     assert_eq!(greet(&mut two, &hello(&mut clone, 2)), Err(refused));
     let bytes = data(&mut one, 2, NET);
-    assert_eq!(open(&mut two, NET, &bytes), Ok(life(1, 5)));
+    assert_eq!(open(&mut two, NET, &bytes), Ok(instance(1, 5)));
 }
 
 #[test]
 fn a_strangers_hello_is_refused() {
     let (_, mut two) = pair();
     let key = ClusterKey::from_bytes([2; 32]);
-    let mut stranger = side_with(life(1, 5), 3, &key, &Security::default());
+    let mut stranger = side_with(instance(1, 5), 3, &key, &Security::default());
     let mut bytes = hello(&mut stranger, 2);
     assert_eq!(greet(&mut two, &bytes), Err(DropReason::WrongKey(node(1))));
     // Under a name that we know.
@@ -332,14 +332,14 @@ fn with_keys(own: u8, theirs: NodeId, key: u8) -> Security {
 #[test]
 fn a_node_key_tells_machines_apart() {
     let key = ClusterKey::from_bytes([1; 32]);
-    let mut one = side_with(life(1, 5), 10, &key, &with_keys(11, node(2), 22));
-    let mut two = side_with(life(2, 8), 20, &key, &with_keys(22, node(1), 11));
+    let mut one = side_with(instance(1, 5), 10, &key, &with_keys(11, node(2), 22));
+    let mut two = side_with(instance(2, 8), 20, &key, &with_keys(22, node(1), 11));
     let bytes = hello(&mut one, 2);
-    assert_eq!(exchange(&mut one, &mut two, bytes), [life(2, 8), life(1, 5)]);
-    let mut other = side_with(life(1, 6), 12, &key, &with_keys(33, node(2), 22));
+    assert_eq!(exchange(&mut one, &mut two, bytes), [instance(2, 8), instance(1, 5)]);
+    let mut other = side_with(instance(1, 6), 12, &key, &with_keys(33, node(2), 22));
     let bytes = hello(&mut other, 2);
     assert_eq!(greet(&mut two, &bytes), Err(DropReason::Forged(node(1))));
-    let mut none = side(life(1, 6), 13);
+    let mut none = side(instance(1, 6), 13);
     assert_eq!(greet(&mut two, &hello(&mut none, 2)), Err(DropReason::Forged(node(1))));
 }
 
@@ -353,14 +353,14 @@ fn the_stronger_level_is_taken_and_the_lower_nodes_cipher() {
             let first = Security { level, cipher, ..Security::default() };
             let second =
                 Security { level: other_level, cipher: other_cipher, ..Security::default() };
-            let mut one = side_with(life(1, 5), 10, &key, &first);
-            let mut two = side_with(life(2, 8), 20, &key, &second);
+            let mut one = side_with(instance(1, 5), 10, &key, &first);
+            let mut two = side_with(instance(2, 8), 20, &key, &second);
             let bytes = hello(&mut one, 2);
             exchange(&mut one, &mut two, bytes);
             let bytes = data(&mut one, 2, NET);
             let protection = Datagram::parse(&bytes).unwrap().header.protection;
             assert_eq!(protection, Protection::Sealed(level.max(other_level), cipher));
-            assert_eq!(open(&mut two, NET, &bytes), Ok(life(1, 5)));
+            assert_eq!(open(&mut two, NET, &bytes), Ok(instance(1, 5)));
         }
     }
 }
@@ -392,13 +392,13 @@ fn an_old_session_is_replaced_while_traffic_goes_on() {
     let (from_one, from_two) = (data(&mut one, 2, NET), data(&mut two, 1, NET));
     assert_eq!(name(&from_one), name(&late));
     assert_ne!(name(&from_two), name(&late));
-    assert_eq!(open_at(now, &mut two, NET, &from_one), Ok(life(1, 5)), "under the former");
-    assert_eq!(open_at(now, &mut one, NET, &from_two), Ok(life(2, 8)));
+    assert_eq!(open_at(now, &mut two, NET, &from_one), Ok(instance(1, 5)), "under the former");
+    assert_eq!(open_at(now, &mut one, NET, &from_two), Ok(instance(2, 8)));
     let from_one = data(&mut one, 2, NET);
     assert_eq!(name(&from_one), name(&from_two));
-    assert_eq!(open_at(now, &mut two, NET, &from_one), Ok(life(1, 5)));
+    assert_eq!(open_at(now, &mut two, NET, &from_one), Ok(instance(1, 5)));
     assert!(!one.greets(now, node(2)) && !two.greets(now, node(1)));
-    assert_eq!(open_at(now, &mut two, NET, &late), Ok(life(1, 5)), "late, but in time");
+    assert_eq!(open_at(now, &mut two, NET, &late), Ok(instance(1, 5)), "late, but in time");
     assert_eq!(open_at(now, &mut two, NET, &late), Err(DropReason::Replayed(node(1))));
     let other = open_at(now + GRACE, &mut two, NET, &late);
     assert_eq!(other, Err(DropReason::OtherSession(node(1))), "the keys are gone");
@@ -411,13 +411,13 @@ fn a_session_is_replaced_after_so_many_datagrams() {
     assert!(!one.greets(NOW, node(2)));
     let bytes = data(&mut one, 2, NET);
     assert!(one.greets(NOW, node(2)));
-    assert_eq!(open(&mut two, NET, &bytes), Ok(life(1, 5)), "the old one speaks on meanwhile");
+    assert_eq!(open(&mut two, NET, &bytes), Ok(instance(1, 5)), "the old one speaks on meanwhile");
 }
 
 /// Whoever feeds recorded hellos back makes both sides rekey at most: once a second, in the same
 /// lives, and nothing is lost by it.
 #[test]
-fn recorded_hellos_of_this_life_make_no_new_one() {
+fn recorded_hellos_of_this_instance_make_no_new_one() {
     let (mut one, mut two) = pair();
     let recorded = hello(&mut one, 2);
     exchange(&mut one, &mut two, recorded.clone());
@@ -435,9 +435,9 @@ fn recorded_hellos_of_this_life_make_no_new_one() {
         let now = start + Duration::from_millis(5) * step;
         assert_eq!(exchange_at(now, &mut one, &mut two, recorded.clone()), []);
         let bytes = data(&mut one, 2, NET);
-        assert_eq!(open_at(now, &mut two, NET, &bytes), Ok(life(1, 5)));
+        assert_eq!(open_at(now, &mut two, NET, &bytes), Ok(instance(1, 5)));
         let bytes = data(&mut two, 1, NET);
-        assert_eq!(open_at(now, &mut one, NET, &bytes), Ok(life(2, 8)));
+        assert_eq!(open_at(now, &mut one, NET, &bytes), Ok(instance(2, 8)));
         let after = two.peers[&node(1)].current.as_ref().map(|current| current.tag);
         agreements += u32::from(before.is_some() && before != after);
         before = after;
@@ -481,7 +481,7 @@ fn a_change_of_the_cluster_key_goes_unnoticed_by_traffic() {
         names.insert(one.peers[&node(2)].current.as_ref().unwrap().tag);
     }
     assert_eq!(names.len(), 6, "every change made a new session");
-    let mut old = side(life(1, 6), 14);
+    let mut old = side(instance(1, 6), 14);
     assert_eq!(greet(&mut two, &hello(&mut old, 2)), Err(DropReason::WrongKey(node(1))));
 }
 
@@ -571,7 +571,7 @@ fn quick_steps_of_the_cluster_key_lose_no_heartbeat() {
 }
 
 #[test]
-fn an_evicted_node_is_refused_and_its_lives_never_return() {
+fn an_evicted_node_is_refused_and_its_instances_never_return() {
     let (mut one, mut two) = joined();
     two.expel(node(1), true);
     let refused = Err(DropReason::Expelled(node(1)));
@@ -580,25 +580,25 @@ fn an_evicted_node_is_refused_and_its_lives_never_return() {
     assert_eq!(greet(&mut two, &hello(&mut one, 2)), Err(DropReason::Expelled(node(1))));
     assert!(!two.greets(NOW, node(1)) && two.greets_from().is_none());
     two.expel(node(1), false);
-    assert_eq!(greet(&mut two, &hello(&mut one, 2)), Err(DropReason::OldLife(node(1))));
-    let mut one = side(life(1, 6), 15);
+    assert_eq!(greet(&mut two, &hello(&mut one, 2)), Err(DropReason::OldInstance(node(1))));
+    let mut one = side(instance(1, 6), 15);
     let bytes = hello(&mut one, 2);
-    assert_eq!(exchange(&mut one, &mut two, bytes), [life(2, 8), life(1, 6)]);
+    assert_eq!(exchange(&mut one, &mut two, bytes), [instance(2, 8), instance(1, 6)]);
 }
 
 #[test]
-fn of_an_evicted_node_one_life_can_be_refused_and_the_next_let_in() {
+fn of_an_evicted_node_one_instance_can_be_refused_and_the_next_let_in() {
     let (mut one, mut two) = joined();
-    assert!(!two.expel_life(life(1, 4)), "an earlier life is not this one");
+    assert!(!two.expel_instance(instance(1, 4)), "an earlier life is not this one");
     let bytes = data(&mut one, 2, NET);
     open(&mut two, NET, &bytes).unwrap();
-    assert!(two.expel_life(life(1, 5)));
+    assert!(two.expel_instance(instance(1, 5)));
     let bytes = data(&mut one, 2, NET);
     assert_eq!(open(&mut two, NET, &bytes), Err(DropReason::NoSession));
-    assert_eq!(greet(&mut two, &hello(&mut one, 2)), Err(DropReason::OldLife(node(1))));
-    let mut one = side(life(1, 6), 15);
+    assert_eq!(greet(&mut two, &hello(&mut one, 2)), Err(DropReason::OldInstance(node(1))));
+    let mut one = side(instance(1, 6), 15);
     let bytes = hello(&mut one, 2);
-    assert_eq!(exchange(&mut one, &mut two, bytes), [life(2, 8), life(1, 6)]);
+    assert_eq!(exchange(&mut one, &mut two, bytes), [instance(2, 8), instance(1, 6)]);
 }
 
 #[test]
@@ -607,8 +607,8 @@ fn the_key_log_has_what_opens_a_datagram_and_only_if_wanted() {
     assert_eq!(one.poll_key_log(), None);
     let key = ClusterKey::from_bytes([1; 32]);
     let wanted = Security { key_log: Some("/unused".into()), ..Security::default() };
-    let mut one = side_with(life(1, 5), 10, &key, &wanted);
-    let mut two = side(life(2, 8), 20);
+    let mut one = side_with(instance(1, 5), 10, &key, &wanted);
+    let mut two = side(instance(2, 8), 20);
     let bytes = hello(&mut one, 2);
     exchange(&mut one, &mut two, bytes);
     let line = one.poll_key_log().unwrap();
@@ -635,7 +635,7 @@ fn a_worthless_offer_is_refused() {
     let own = one.psks[0].0;
     assert!(one.seal_answer(&mut bytes, NET, node(2), Answer { generation: own, ..evil }));
     assert_eq!(greet(&mut two, &bytes), Err(DropReason::Malformed(node(1))));
-    assert_eq!(two.life(node(1)), None);
+    assert_eq!(two.instance(node(1)), None);
 }
 
 proptest! {

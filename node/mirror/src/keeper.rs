@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use wolfpack_types::mirror::{Choice, Good, Standing};
+use wolfpack_types::mirror::{Choice, Good, MirrorRecord};
 use wolfpack_types::{Instant, NodeId, Rule, Rules};
 
 use crate::device::{Device, Disk, Link};
@@ -30,7 +30,7 @@ pub enum Want {
 #[derive(Clone, Copy, Debug)]
 pub struct Facts {
     /// As this node's database has it, which is old while the node has no quorum.
-    pub standing: Standing,
+    pub standing: MirrorRecord,
     /// None: there is none.
     pub device: Option<Device>,
     pub want: Want,
@@ -90,7 +90,7 @@ pub enum Step {
     MarkFailed,
     ClearFailed,
     /// Replaces [`Facts::standing`] by this, if it is unchanged. Followed by [`Keeper::recorded`] if that is certain.
-    Record(Standing),
+    Record(MirrorRecord),
     /// The answer to [`Want::Waiting`].
     Ready,
     Refuse(Refusal),
@@ -168,7 +168,7 @@ impl Keeper {
     }
 
     /// The database has taken this record.
-    pub const fn recorded(&mut self, standing: &Standing) {
+    pub const fn recorded(&mut self, standing: &MirrorRecord) {
         self.confirmed = Some(standing.version);
     }
 

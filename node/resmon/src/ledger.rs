@@ -36,7 +36,8 @@ pub(crate) struct Entry {
     version: u16,
     /// The boot in which it was started: of another boot nothing runs any more.
     boot: String,
-    pub(crate) life: NodeInc,
+    #[serde(rename = "life")]
+    pub(crate) instance: NodeInc,
     /// The process that wrote it and holds the resource.
     pub(crate) monitor: ProcessId,
     pub(crate) resource: ResourceId,
@@ -86,12 +87,12 @@ pub(crate) enum Held {
 impl Entry {
     /// An entry of this boot and this process.
     #[must_use]
-    pub(crate) fn new(life: NodeInc, resource: ResourceId, name: &str, what: Held) -> Self {
+    pub(crate) fn new(instance: NodeInc, resource: ResourceId, name: &str, what: Held) -> Self {
         let monitor = tree::own_id();
         Self {
             version: VERSION,
             boot: boot_id().into(),
-            life,
+            instance,
             monitor,
             resource,
             name: name.into(),
@@ -285,9 +286,9 @@ mod tests {
     use super::*;
 
     fn entry(n: u128) -> Entry {
-        let life = NodeInc::new(NodeId::new(1).unwrap(), Incarnation(4));
+        let instance = NodeInc::new(NodeId::new(1).unwrap(), Incarnation(4));
         let what = Held::Address { ip: [10, 0, 0, 5].into(), prefix: 24, interface: "eth0".into() };
-        Entry::new(life, ResourceId(Guid(n)), "web-ip", what)
+        Entry::new(instance, ResourceId(Guid(n)), "web-ip", what)
     }
 
     #[test]

@@ -56,7 +56,7 @@ pub(crate) struct Node {
 pub(crate) struct Setup {
     pub(crate) config: Config,
     pub(crate) cluster: ClusterId,
-    pub(crate) life: NodeInc,
+    pub(crate) instance: NodeInc,
     pub(crate) number: u32,
     pub(crate) cgroups: Option<Base>,
 }
@@ -65,7 +65,8 @@ pub(crate) struct Setup {
 struct Handed {
     text: String,
     cluster: ClusterId,
-    life: NodeInc,
+    #[serde(rename = "life")]
+    instance: NodeInc,
     number: u32,
     cgroups: Option<Base>,
 }
@@ -116,14 +117,14 @@ impl Node {
     /// No memory.
     pub(crate) fn hand(
         &self,
-        life: NodeInc,
+        instance: NodeInc,
         number: u32,
         cgroups: Option<&Base>,
     ) -> Result<OwnedFd, NodeError> {
         let handed = Handed {
             text: self.text.clone(),
             cluster: self.key.cluster_id(),
-            life,
+            instance,
             number,
             cgroups: cgroups.cloned(),
         };
@@ -156,10 +157,10 @@ impl Setup {
         let mut bytes = Vec::new();
         let limit = CONFIG_BYTES_MAX + 64 * 1024;
         File::from(fd).take(limit).read_to_end(&mut bytes).map_err(NodeError::Hand)?;
-        let Handed { text, cluster, life, number, cgroups } =
+        let Handed { text, cluster, instance, number, cgroups } =
             codec::decode("monitor's set-up", &bytes).map_err(NodeError::Handed)?;
         let config = Config::parse(&text).map_err(NodeError::HandedConfig)?;
-        Ok(Self { config, cluster, life, number, cgroups })
+        Ok(Self { config, cluster, instance, number, cgroups })
     }
 }
 

@@ -50,7 +50,7 @@ fn online(monitor: &Monitor, spec: &ResourceSpec) {
     assert_eq!((done, outcome), (call, Ok(())));
 }
 
-/// The next time that the guard says what is left of the life that it ends.
+/// The next time that the guard says what is left of the instance that it ends.
 fn left(service: &Service) -> Vec<String> {
     loop {
         let event = service.channel.recv(Some(PATIENCE)).unwrap().expect("an event").message;

@@ -129,7 +129,7 @@ fn figures_of_10000() {
 #[ignore = "figures: cargo xtask bench resources"]
 fn figures_of_a_recorded_call() {
     const CALLS: u32 = 5_000_000;
-    let section = Section::create(lab::life(1)).unwrap();
+    let section = Section::create(lab::instance(1)).unwrap();
     let recorder = CallRecorder::open(section.as_fd(), 1).unwrap();
     let mut lane = recorder.lane().unwrap();
     let id = ResourceId(Guid(7));

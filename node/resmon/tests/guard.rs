@@ -7,10 +7,11 @@ use std::process::Command;
 use std::time::Duration;
 
 use lab::{
-    LEASE, LONG, Lab, Monitor, Service, ask_to_attach, eventually, life, runs, spec, uninterrupted,
+    LEASE, LONG, Lab, Monitor, Service, ask_to_attach, eventually, instance, runs, spec,
+    uninterrupted,
 };
 use nix::sys::signal::Signal;
-use wolfpack_netdrv::testament;
+use wolfpack_netdrv::all_terminated;
 use wolfpack_resource::boottime;
 use wolfpack_resource::rpc::{Channel, RpcError};
 use wolfpack_types::NodeId;
@@ -36,8 +37,9 @@ fn start_stubborn(lab: &Lab, service: &Service) -> (Monitor, [i32; 3]) {
 
 fn expect_testament(lab: &Lab, peer: &UdpSocket, inc: u64) {
     // For this node alone, then as the first release understands it.
-    let to_one = testament::seal_for(&lab.key(), life(inc), None, (NodeId::new(2).unwrap(), None));
-    for expected in [to_one.unwrap(), testament::seal(&lab.key(), life(inc))] {
+    let to_one =
+        all_terminated::seal_for(&lab.key(), instance(inc), None, (NodeId::new(2).unwrap(), None));
+    for expected in [to_one.unwrap(), all_terminated::seal(&lab.key(), instance(inc))] {
         let mut bytes = [0; 2048];
         let (len, from) = uninterrupted(|| peer.recv_from(&mut bytes)).expect("AllTerminated");
         assert_eq!(bytes[..len], expected);
@@ -91,14 +93,14 @@ fn lease_end_ends_everything_while_the_service_hangs() {
     service.stop_lease();
     expect_testament(&lab, &peer, 1);
     assert!(pids.iter().all(|&p| !runs(p)));
-    // The service, when it wakes, is told; its life is over whatever it does.
+    // The service, when it wakes, is told; its instance is over whatever it does.
     loop {
         match service.event().0 {
             GuardEvent::MonitorEnded { number: 1, .. } => {}
             // On a busy machine the end takes more than one look.
             GuardEvent::Terminated { left, .. } if !left.is_empty() => {}
             GuardEvent::Terminated { me, left, why } => {
-                assert_eq!((me, left), (life(1), vec![]));
+                assert_eq!((me, left), (instance(1), vec![]));
                 assert!(why.contains("lease"), "{why}");
                 break;
             }
@@ -111,8 +113,8 @@ fn lease_end_ends_everything_while_the_service_hangs() {
     let (event, _) = service.event();
     let GuardEvent::Refused { why } = event else { panic!("{event:?}") };
     assert!(why.contains("stopped"), "{why}");
-    // A new life may begin while the old service's socket is still open.
-    drop(ask_to_attach(&lab, life(2)).unwrap());
+    // A new instance may begin while the old service's socket is still open.
+    drop(ask_to_attach(&lab, instance(2)).unwrap());
 }
 
 #[test]
@@ -121,7 +123,7 @@ fn a_lapse_without_resources_ends_nothing() {
         return;
     }
     let lab = Lab::new();
-    let service = ask_to_attach(&lab, life(1)).unwrap();
+    let service = ask_to_attach(&lab, instance(1)).unwrap();
     let monitor = service.start_monitor(1);
     let app = lab.application(1, "echo $$ > pid; exec sleep 1000");
     let err = monitor.online(&app).unwrap_err();
@@ -143,15 +145,15 @@ fn one_service_at_a_time_and_only_later_lives() {
         return;
     }
     let lab = Lab::new();
-    let first = ask_to_attach(&lab, life(5)).unwrap();
-    let err = ask_to_attach(&lab, life(6)).err().unwrap();
+    let first = ask_to_attach(&lab, instance(5)).unwrap();
+    let err = ask_to_attach(&lab, instance(6)).err().unwrap();
     assert!(err.contains("already attached"), "{err}");
     drop(first);
     let why_not = |me| ask_to_attach(&lab, me).err().unwrap_or_default();
-    assert!(why_not(life(5)).contains("not newer than"));
-    let other = wolfpack_types::NodeInc { node: 2.try_into().unwrap(), ..life(7) };
+    assert!(why_not(instance(5)).contains("not newer than"));
+    let other = wolfpack_types::NodeInc { node: 2.try_into().unwrap(), ..instance(7) };
     assert!(why_not(other).contains("guard of node 1"));
-    drop(ask_to_attach(&lab, life(6)).unwrap());
+    drop(ask_to_attach(&lab, instance(6)).unwrap());
 }
 
 #[test]
@@ -173,7 +175,7 @@ fn callers_who_talk_nonsense_are_dropped_and_harm_nobody() {
     let answer = caller.recv(Some(LONG)).unwrap().unwrap().message;
     assert!(matches!(answer, GuardEvent::Refused { .. }), "{answer:?}");
     let caller = Channel::<GuardCommand, GuardEvent>::connect(&lab.socket()).unwrap();
-    let attach = GuardCommand::Attach { version: 99, me: life(1), margin_ms: 1 };
+    let attach = GuardCommand::Attach { version: 99, me: instance(1), margin_ms: 1 };
     caller.send(&attach, LONG).unwrap();
     let answer = caller.recv(Some(LONG)).unwrap().unwrap().message;
     let GuardEvent::Refused { why } = answer else { panic!("{answer:?}") };
@@ -205,7 +207,7 @@ fn a_killed_guard_takes_its_monitors_and_the_next_one_ends_the_rest() {
         assert!(matches!(service.channel.recv(Some(LONG)), Err(RpcError::Closed)));
         assert!(pids.iter().all(|&p| runs(p)), "nobody is left who could end them");
         lab.start_guard();
-        // The next life is attached only when they are ended.
+        // The next instance is attached only when they are ended.
         let next = Service::with_lease(&lab, 2);
         assert!(pids.iter().all(|&p| !runs(p)));
         drop(next);
@@ -319,7 +321,7 @@ fn a_log_that_nobody_reads_holds_nothing_up() {
     let (_monitor, pids) = start_stubborn(&lab, &service);
     // Each refusal is a line of some 100 bytes; a pipe holds 64 KiB.
     for _ in 0..2000 {
-        assert!(ask_to_attach(&lab, life(2)).is_err());
+        assert!(ask_to_attach(&lab, instance(2)).is_err());
     }
     service.die();
     expect_testament(&lab, &peer, 1);
@@ -366,14 +368,14 @@ fn a_ledger_entry_that_nobody_understands_is_named_and_blocks() {
     std::fs::create_dir_all(entry.parent().unwrap()).unwrap();
     std::fs::write(&entry, "{ half an ent").unwrap();
     lab.start_guard();
-    let err = ask_to_attach(&lab, life(1)).err().unwrap();
+    let err = ask_to_attach(&lab, instance(1)).err().unwrap();
     assert!(
         err.contains("earlier service instance") && err.contains(&*entry.to_string_lossy()),
         "{err}"
     );
     eventually("it is named", || lab.log().contains(&*entry.to_string_lossy()));
     std::fs::remove_file(&entry).unwrap();
-    drop(ask_to_attach(&lab, life(1)).unwrap());
+    drop(ask_to_attach(&lab, instance(1)).unwrap());
 }
 
 /// Every question to netlink waits while the file `hold` exists, as it does in the kernel while a network card

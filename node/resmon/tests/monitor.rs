@@ -377,8 +377,8 @@ fn the_load_of_an_application_is_measured_at_its_control_group() {
         return;
     }
     let lab = Lab::new();
-    let life = Service::with_lease(&lab, 1);
-    let monitor = life.start_monitor(1);
+    let instance = Service::with_lease(&lab, 1);
+    let monitor = instance.start_monitor(1);
     // A child has the memory, and fills it before it finds that nobody reads.
     let mut app = lab.application(1, "dd if=/dev/zero bs=64M count=1 | sleep 1000");
     app.properties.insert("measure_load".into(), "memory".into());

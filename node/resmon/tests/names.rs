@@ -87,7 +87,7 @@ fn setup() -> Option<(Lab, Service, lab::Monitor)> {
 
 #[test]
 fn a_name_is_in_dns_and_is_put_right() {
-    let Some((lab, _life, monitor)) = setup() else { return };
+    let Some((lab, _instance, monitor)) = setup() else { return };
     for number in [1, 2] {
         let file = lab.path(&format!("key{number}"));
         fs::write(&file, key(number)).unwrap();
@@ -136,7 +136,7 @@ fn a_name_is_in_dns_and_is_put_right() {
 
 #[test]
 fn a_name_is_in_a_hosts_file_while_it_is_online() {
-    let Some((lab, mut life, monitor)) = setup() else { return };
+    let Some((lab, mut instance, monitor)) = setup() else { return };
     let file = lab.path("hosts");
     fs::write(&file, "127.0.0.1 localhost\n").unwrap();
     let text = || fs::read_to_string(&file).unwrap();
@@ -146,8 +146,8 @@ fn a_name_is_in_a_hosts_file_while_it_is_online() {
     monitor.offline(&web).unwrap();
     assert_eq!(text(), "127.0.0.1 localhost\n");
     monitor.online(&web).unwrap();
-    life.stop_lease();
-    eventually("everything has ended", || match life.event().0 {
+    instance.stop_lease();
+    eventually("everything has ended", || match instance.event().0 {
         GuardEvent::Terminated { left, .. } => left.is_empty(),
         _ => false,
     });

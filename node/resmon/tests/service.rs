@@ -179,8 +179,8 @@ fn what_a_timer_or_socket_starts_ends_with_it_and_with_the_lease() {
     let run = lab.path("xdg-run").display().to_string();
     lab.environment.push(("XDG_RUNTIME_DIR".into(), run));
     lab.start_guard();
-    let mut life = Service::with_lease(&lab, 1);
-    let monitor = life.start_monitor(1);
+    let mut instance = Service::with_lease(&lab, 1);
+    let monitor = instance.start_monitor(1);
 
     for (n, unit, want) in
         [(1, "boot.timer", "disable enabled.service"), (2, "each.socket", "Accept=no")]
@@ -206,8 +206,8 @@ fn what_a_timer_or_socket_starts_ends_with_it_and_with_the_lease() {
 
     monitor.online(&service(5, "deaf.timer")).unwrap();
     let pid = lab.pid_in("deaf");
-    life.stop_lease();
-    eventually("everything has ended", || match life.event().0 {
+    instance.stop_lease();
+    eventually("everything has ended", || match instance.event().0 {
         GuardEvent::Terminated { left, .. } => left.is_empty(),
         _ => false,
     });
@@ -259,8 +259,8 @@ fn a_unit_runs_where_its_resource_is_online_and_ends_with_the_lease() {
     let run = lab.path("xdg-run").display().to_string();
     lab.environment.push(("XDG_RUNTIME_DIR".into(), run));
     lab.start_guard();
-    let mut life = Service::with_lease(&lab, 1);
-    let monitor = life.start_monitor(1);
+    let mut instance = Service::with_lease(&lab, 1);
+    let monitor = instance.start_monitor(1);
 
     let steady = service(1, "steady");
     monitor.online(&steady).unwrap();
@@ -280,10 +280,10 @@ fn a_unit_runs_where_its_resource_is_online_and_ends_with_the_lease() {
     monitor.online(&steady).unwrap();
     let former = lab.pid_in("pid");
     monitor.kill();
-    assert!(matches!(life.event().0, GuardEvent::MonitorEnded { number: 1, .. }));
+    assert!(matches!(instance.event().0, GuardEvent::MonitorEnded { number: 1, .. }));
     let wanted = lab.path("xdg-config/systemd/user/default.target.wants/steady.service");
     symlink("../steady.service", &wanted).unwrap();
-    let monitor = life.start_monitor(1);
+    let monitor = instance.start_monitor(1);
     let call = monitor.begin_online(&steady, OnlineMode::Restore);
     let MonitorEvent::Unfit { why, .. } = monitor.event() else { panic!("it was taken over") };
     assert!(why.contains("systemctl disable"), "{why}");
@@ -316,8 +316,8 @@ fn a_unit_runs_where_its_resource_is_online_and_ends_with_the_lease() {
     let slow = lab.pid_in("slow");
     // Its control group is looked for after systemd has started it.
     std::thread::sleep(Duration::from_secs(1));
-    life.stop_lease();
-    eventually("everything has ended", || match life.event().0 {
+    instance.stop_lease();
+    eventually("everything has ended", || match instance.event().0 {
         GuardEvent::Terminated { left, .. } => left.is_empty(),
         _ => false,
     });

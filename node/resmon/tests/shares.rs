@@ -71,8 +71,8 @@ fn an_nfs_export_is_there_as_long_as_its_resource_is_online() {
         return;
     }
     lab.start_guard();
-    let mut life = Service::with_lease(&lab, 1);
-    let monitor = life.start_monitor(1);
+    let mut instance = Service::with_lease(&lab, 1);
+    let monitor = instance.start_monitor(1);
     let path = lab.path("data").display().to_string();
     let with = |n, options| {
         let clients = "10.77.0.0/24 2001:db8::/64";
@@ -113,15 +113,15 @@ fn an_nfs_export_is_there_as_long_as_its_resource_is_online() {
     }
 
     monitor.online(&share).unwrap();
-    life.stop_lease();
-    eventually("everything has ended", || match life.event().0 {
+    instance.stop_lease();
+    eventually("everything has ended", || match instance.event().0 {
         GuardEvent::Terminated { left, .. } => left.is_empty(),
         _ => false,
     });
     assert_eq!(exports(&lab), "", "it is exported after the lease's end");
 
-    let life = Service::with_lease(&lab, 2);
-    let monitor = life.start_monitor_of(1, 2);
+    let instance = Service::with_lease(&lab, 2);
+    let monitor = instance.start_monitor_of(1, 2);
     monitor.online(&share).unwrap();
     lab.kill_guard();
     assert!(exports(&lab).contains(&id));
@@ -176,8 +176,8 @@ fn a_samba_share_is_reached_where_its_resource_is_online() {
     let Some(mut lab) = setup(&["smbd", "smbclient", "net"]) else { return };
     configure(&lab, "");
     lab.start_guard();
-    let mut life = Service::with_lease(&lab, 1);
-    let monitor = life.start_monitor(1);
+    let mut instance = Service::with_lease(&lab, 1);
+    let monitor = instance.start_monitor(1);
     let path = lab.path("data").display().to_string();
     let with = |n, path: &str, options: &str| {
         let given =
@@ -215,8 +215,8 @@ fn a_samba_share_is_reached_where_its_resource_is_online() {
     assert!(!read().contains("content"));
 
     monitor.online(&share).unwrap();
-    life.stop_lease();
-    eventually("everything has ended", || match life.event().0 {
+    instance.stop_lease();
+    eventually("everything has ended", || match instance.event().0 {
         GuardEvent::Terminated { left, .. } => left.is_empty(),
         _ => false,
     });

@@ -16,7 +16,7 @@ pub(crate) mod exit {
     pub(crate) const SYSTEM: u8 = 71;
     /// The disk under the store fails.
     pub(crate) const STORE: u8 = 74;
-    /// This life is over; a new one should be started.
+    /// This instance is over; a new one should be started.
     pub(crate) const AGAIN: u8 = 75;
     /// An administrator shut the whole cluster down: to be started when it is wanted again.
     pub(crate) const SHUT_DOWN: u8 = 76;

@@ -12,8 +12,8 @@ use wolfpack_types::NodeId;
 use wolfpack_types::config::{NodeConfig, joined_path};
 use wolfpack_types::objects::Node;
 
-use crate::errands::Done;
-use crate::outside::Outside;
+use crate::effects::Effects;
+use crate::jobs::Done;
 use crate::post::Post;
 use crate::whole_file::keep;
 
@@ -55,7 +55,7 @@ impl Contacts {
     }
 }
 
-impl Outside {
+impl Effects {
     /// Others tell of a node that joined later. The files of this node do not say so: it may not be true.
     pub(crate) fn greet(&mut self, node: &Node) {
         let Some(new) = self.config.clone().news_of(node) else { return };

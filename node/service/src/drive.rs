@@ -21,14 +21,14 @@ use wolfpack_types::{ClusterId, Instant, NetworkId, NodeInc, Rules, VersionRange
 use crate::api::{Accounts, Api, Limits};
 use crate::args::Args;
 use crate::contacts::Contacts;
+use crate::effects::{Effects, Parts};
 use crate::error::StartError;
+use crate::event_loop::{Inbox, Service};
 use crate::fence::Looker;
 use crate::guard::{self, Guard};
 use crate::journal::Journal;
 use crate::lease::Lease;
-use crate::life::{Inbox, Service};
 use crate::monitor::Monitor;
-use crate::outside::{Outside, Parts};
 use crate::post::Turn;
 use crate::recorder::{Recorder, give_way};
 use crate::signals::{self, Blocked, SignalRequests};
@@ -43,7 +43,7 @@ const DRIVER_QUEUE: usize = 8192;
 /// Notices of the other parts that may wait.
 const QUEUE: usize = 1024;
 /// Errands that may have ended and wait to be heard.
-const ERRANDS: usize = 16;
+const JOBS: usize = 16;
 /// Requests of administrators that may wait.
 const CALLS: usize = 64;
 
@@ -95,7 +95,7 @@ pub(crate) fn run(args: &Args, blocked: Blocked) -> Result<u8, StartError> {
     Ok(service.end(&reason))
 }
 
-/// Opens the store, however long the disk takes. Where it is full, recordings of former lives give way: a
+/// Opens the store, however long the disk takes. Where it is full, recordings of former instances give way: a
 /// node that could run is worth more. Says whether they did.
 fn open_store(dir: &Path) -> Result<(Store, Loaded, bool), StartError> {
     let (_open, opening) = bounded::<()>(0);
@@ -181,7 +181,7 @@ fn start(
     let (witness, register_notices) =
         OpenWitness::start(&config, witness_key, me, known).map_err(thread)?;
     let (calls_tx, calls) = post::queue(CALLS);
-    let (errands_tx, errands) = post::queue(ERRANDS);
+    let (errands_tx, jobs) = post::queue(JOBS);
     let agents = Looker::start(&config, errands_tx.clone()).map_err(thread)?;
     let socket = config.run_dir.join("api.sock");
     let contacts = Contacts::start(&stored.config, errands_tx.clone()).map_err(thread)?;
@@ -205,7 +205,7 @@ fn start(
         register: register_notices,
         supervised,
         calls,
-        errands,
+        jobs,
         leave: requests.leave,
         reload: requests.reload,
     };
@@ -218,15 +218,15 @@ fn start(
         guard,
         monitor,
         journal,
-        errands: errands_tx,
+        jobs: errands_tx,
         contacts,
         agents,
         in_cluster,
     };
-    let mut outside = Outside::new(parts);
-    outside.backlog.extend(crate::lineage::kept(&outside.config.state_dir));
+    let mut effects = Effects::new(parts);
+    effects.backlog.extend(crate::lineage::kept(&effects.config.state_dir));
     let supervision = Supervision::new(me, supervised_tx, monitor_pid, boottime());
-    Ok(Service::new(core, outside, (inbox, known_lease), supervision, me, recorder, api))
+    Ok(Service::new(core, effects, (inbox, known_lease), supervision, me, recorder, api))
 }
 
 /// The flight recorder, which also hears of a panic.

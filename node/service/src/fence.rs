@@ -21,8 +21,8 @@ use wolfpack_types::{Instant, NodeId, NodeInc, millis};
 
 pub(crate) use self::agent::{AgentError, examine};
 use self::agent::{Task, ends_machines, run};
-use crate::errands::Done;
-use crate::outside::Outside;
+use crate::effects::Effects;
+use crate::jobs::Done;
 use crate::post::Post;
 
 /// Agents are looked at so often, one after another.
@@ -38,14 +38,14 @@ pub(crate) fn able(config: &Config) -> BTreeMap<NodeId, Vec<String>> {
     others.map(|n| (n.id, n.fence.iter().map(|f| f.agent.clone()).collect())).collect()
 }
 
-impl Outside {
-    /// Has the node of a lost life ended. What came of it is told to the core.
+impl Effects {
+    /// Has the node of a lost instance ended. What came of it is told to the core.
     pub(crate) fn fence(&mut self, who: NodeInc, until: Instant) {
         let node = who.node;
         let Some(peer) = self.config.nodes.get(&node).filter(|n| !n.fence.is_empty()) else {
             return self.backlog.push_back(ended(node, FenceReport::default()));
         };
-        let (name, agents, done) = (peer.name.clone(), peer.fence.clone(), self.errands.clone());
+        let (name, agents, done) = (peer.name.clone(), peer.fence.clone(), self.jobs.clone());
         let begun = thread::Builder::new().name("wolfpack-fence".into()).spawn(move || {
             let report = try_in_order(&name, &agents, until);
             // The service may have ended meanwhile.

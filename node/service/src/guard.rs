@@ -1,7 +1,7 @@
 //! The service's side of the guard: attaching, and hearing what it says.
 //!
 //! The guard holds the lease section and is the parent of all monitors. If it is lost, nobody ends
-//! the resources at lease end, so the service ends its life at once.
+//! the resources at lease end, so the service ends its instance at once.
 
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::path::{Path, PathBuf};
@@ -22,7 +22,7 @@ use crate::post::Post;
 use crate::signals::Leave;
 use crate::systemd;
 
-/// The monitor that every life of the service starts with.
+/// The monitor that every instance of the service starts with.
 const MONITOR: u32 = DEFAULT_MONITOR;
 /// Between two attempts to attach.
 const RETRY: Duration = Duration::from_millis(100);
@@ -182,7 +182,7 @@ impl Guard {
         self.channel.send(&GuardCommand::EndMonitor { number }, SEND)
     }
 
-    /// Everything of this life is to be ended now.
+    /// Everything of this instance is to be ended now.
     pub(crate) fn terminate_all(&self, why: &str) -> Result<(), RpcError> {
         self.channel.send(&GuardCommand::TerminateAll { why: why.to_owned() }, SEND)
     }

@@ -367,7 +367,7 @@ fn old_name(name: &str) -> String {
     format!("{name}.1")
 }
 
-/// Reads what earlier lives have written, the newest last. A line that is no event (torn by a
+/// Reads what earlier instances have written, the newest last. A line that is no event (torn by a
 /// crash, or of another version) is left out.
 fn read_back(dir: &Path, name: &str) -> VecDeque<StampedEvent> {
     let mut events = VecDeque::new();

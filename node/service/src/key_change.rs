@@ -17,8 +17,8 @@ use wolfpack_types::peer::PeerMessage;
 use wolfpack_types::security::{KeyMessage, SecretKey};
 use wolfpack_types::{ClusterId, NodeId, VersionRange};
 
-use crate::errands::{Done, no_thread, read_key};
-use crate::outside::{Outside, entropy, refusal};
+use crate::effects::{Effects, entropy, refusal};
+use crate::jobs::{Done, no_thread, read_key};
 
 /// For a step on all nodes, whose disks may be busy.
 const STEP_PATIENCE: Duration = Duration::from_secs(10);
@@ -81,18 +81,18 @@ impl Keys {
         self.news.push_back(news);
     }
 
-    /// Whether [`Outside::change_keys`] has something to do.
+    /// Whether [`Effects::change_keys`] has something to do.
     pub(crate) fn busy(&self) -> bool {
         !self.news.is_empty() || self.change.is_some()
     }
 }
 
-impl Outside {
+impl Effects {
     /// A new cluster key is asked for.
     pub(crate) fn rotate_key(&mut self, id: u64, without: &[String]) -> Result<(), ErrorReply> {
         let without = self.nodes_named(without)?;
         let (path, cluster) = (self.config.key_file.clone(), self.cluster);
-        let done = self.errands.clone();
+        let done = self.jobs.clone();
         let work = move || {
             let present = read_key(&path, cluster);
             // The service may have ended meanwhile.
@@ -264,7 +264,7 @@ impl Outside {
         keys: (SecretKey, Option<SecretKey>),
     ) -> Result<(), String> {
         let (path, cluster) = (self.config.key_file.clone(), self.cluster);
-        let done = self.errands.clone();
+        let done = self.jobs.clone();
         let work = move || {
             let key = write(&path, cluster, &keys);
             // The service may have ended meanwhile.

@@ -35,7 +35,7 @@ const LOOK: Duration = Duration::from_secs(60);
 /// More changes than this at once end the watch; the next look finds them.
 const CHANGES_MAX: usize = 64;
 
-/// Starts the thread; it ends with the life of the service.
+/// Starts the thread; it ends with the instance of the service.
 ///
 /// # Errors
 /// There can be no thread.

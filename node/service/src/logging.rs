@@ -50,7 +50,7 @@ pub(crate) fn set_level(level: LogLevel, run_dir: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// The configured level holds again, whatever a former life was asked for.
+/// The configured level holds again, whatever a former instance was asked for.
 pub(crate) fn reset_level(level: LogLevel, run_dir: &Path) {
     DEBUG.store(level == LogLevel::Debug, Ordering::Relaxed);
     // Mostly there is none.

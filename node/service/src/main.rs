@@ -24,23 +24,23 @@ mod args;
 mod contacts;
 mod drive;
 mod driver_status;
-mod errands;
+mod effects;
 mod error;
+mod event_loop;
 mod fence;
 mod guard;
+mod jobs;
 mod journal;
 mod journald;
 mod key_change;
 mod known_disks;
 mod lease;
-mod life;
 mod lineage;
 mod logging;
 mod missing_disks;
 mod missing_equipment;
 mod monitor;
 mod node_addresses;
-mod outside;
 mod pace;
 mod post;
 mod proving;
@@ -97,7 +97,7 @@ fn fail(error: &error::StartError) -> ExitCode {
     ExitCode::from(error.exit_code())
 }
 
-/// A broken invariant ends this life: a half-working service is worse than none, because the
+/// A broken invariant ends this instance: a half-working service is worse than none, because the
 /// others only take over from one that is silent.
 fn end_at_panic() {
     let print = std::panic::take_hook();

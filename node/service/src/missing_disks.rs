@@ -26,7 +26,7 @@ const LOOK: Duration = Duration::from_secs(20);
 /// Disks in userspace are looked at each time after so many looks: arrays write every login down.
 const SELDOM: usize = 3;
 
-/// Starts the thread; it ends with the life of the service.
+/// Starts the thread; it ends with the instance of the service.
 ///
 /// # Errors
 /// There can be no thread.

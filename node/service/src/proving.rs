@@ -28,8 +28,8 @@ use wolfpack_types::register::Exclusion;
 use wolfpack_types::tree::{Precondition, Transaction, TreeValue};
 use wolfpack_types::{NodeId, NodeInc};
 
-use crate::errands::{Done, no_thread};
-use crate::outside::{Outside, entropy, refusal};
+use crate::effects::{Effects, entropy, refusal};
+use crate::jobs::{Done, no_thread};
 use crate::post::Post;
 
 /// Longest wait for a peer's answer: its disk may take 20 s for a command, and attentions come first.
@@ -73,7 +73,7 @@ struct Remote {
     name: String,
     to: NodeId,
     call: u64,
-    errands: Post<Done>,
+    jobs: Post<Done>,
     answers: Receiver<ProofAnswer>,
 }
 
@@ -84,7 +84,7 @@ impl Side for Remote {
 
     fn ask(&mut self, step: ProofStep) -> ProofAnswer {
         let message = ProofMessage::Ask { call: self.call, step };
-        if self.errands.send(Done::Tell { to: self.to, message }).is_err() {
+        if self.jobs.send(Done::Tell { to: self.to, message }).is_err() {
             return ProofAnswer::Failed("the service is stopping".into());
         }
         self.answers.recv_timeout(ANSWER).unwrap_or_else(|_| {
@@ -96,7 +96,7 @@ impl Side for Remote {
     }
 }
 
-impl Outside {
+impl Effects {
     /// `disk add`, `disk prove`.
     pub(crate) fn prove_disk(
         &mut self,
@@ -135,7 +135,7 @@ impl Outside {
         }
         let remote = self.helper(with.as_deref())?;
         let (me, naming) = (self.config.name_of(self.config.me).to_owned(), self.naming());
-        let done = self.errands.clone();
+        let done = self.jobs.clone();
         let known = known.filter(|_| kept == Kept::Same);
         let wanted = DiskToProve { name, spec, exclusion, known };
         thread::Builder::new()
@@ -177,7 +177,7 @@ impl Outside {
         let (sender, answers) = bounded(1);
         self.proofs.leading = Some((call, to, sender));
         let name = self.config.name_of(to).to_owned();
-        Ok(Some(Remote { name, to, call, errands: self.errands.clone(), answers }))
+        Ok(Some(Remote { name, to, call, jobs: self.jobs.clone(), answers }))
     }
 
     /// The proof has ended; what was found goes into the database.
@@ -252,7 +252,7 @@ impl Outside {
             let naming = Naming { purpose: Purpose::Proof, ..self.naming() };
             let me = self.config.name_of(self.config.me).to_owned();
             let (steps, inbox) = bounded(1);
-            let done = self.errands.clone();
+            let done = self.jobs.clone();
             thread::Builder::new()
                 .name("wolfpack-help".into())
                 .spawn(move || help_along(&me, naming, key, &inbox, &done))
@@ -274,7 +274,7 @@ impl Outside {
 
     /// The disks that this node sees, by a thread: the kernel may take its time over a dead one.
     pub(crate) fn scan_disks(&self, id: u64) -> Result<Option<Input>, ErrorReply> {
-        let done = self.errands.clone();
+        let done = self.jobs.clone();
         thread::Builder::new()
             .name("wolfpack-scan".into())
             .spawn(move || {

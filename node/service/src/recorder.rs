@@ -1,12 +1,12 @@
 //! The flight recorder: every input of the core with its time, and digests of what came of it, in
-//! bounded files, so that a life in the field can be run again (`wolfpack-sim replay`).
+//! bounded files, so that an instance in the field can be run again (`wolfpack-sim replay`).
 //!
 //! ```text
-//!  state_dir/flight/00000007-00000.flight   life 7 from its birth: can be run again
+//!  state_dir/flight/00000007-00000.flight   instance 7 from its birth: can be run again
 //!                   00000007-00003.flight   a later part of it: the latest inputs, to be read
 //! ```
-//! The first part of a life may take a quarter of the space, every later one an eighth; the oldest
-//! files go first, but for the first part of this life. It is never waited for: what does not fit
+//! The first part of an instance may take a quarter of the space, every later one an eighth; the oldest
+//! files go first, but for the first part of this instance. It is never waited for: what does not fit
 //! into its queue is dropped, the file ends there and says how many, and the next one begins. It
 //! makes nothing durable, and a disk without space ends it, not the service.
 
@@ -64,7 +64,7 @@ struct Steps {
 }
 
 impl Recorder {
-    /// Starts the recorder of a life; one that cannot start is said and records nothing.
+    /// Starts the recorder of an instance; one that cannot start is said and records nothing.
     /// `space`: bytes that all files may have, 0 for none at all.
     pub(crate) fn start(
         state_dir: &Path,
@@ -130,7 +130,7 @@ impl Recorder {
         }
     }
 
-    /// The life is over, with the step that is under way (a panic in it is what is looked for).
+    /// The instance is over, with the step that is under way (a panic in it is what is looked for).
     /// Waits until what was recorded is written, at most `patience`.
     pub(crate) fn end(&self, why: &str, patience: Duration) {
         let Some(shared) = &self.0 else { return };
@@ -328,10 +328,10 @@ pub(crate) fn give_way(state_dir: &Path) -> bool {
     removed > 0
 }
 
-/// Life and part of a file, by its name.
+/// Instance and part of a file, by its name.
 fn place(name: &str) -> Option<(u64, u32)> {
-    let (life, part) = name.strip_suffix(".flight")?.split_once('-')?;
-    Some((life.parse().ok()?, part.parse().ok()?))
+    let (instance, part) = name.strip_suffix(".flight")?.split_once('-')?;
+    Some((instance.parse().ok()?, part.parse().ok()?))
 }
 
 #[cfg(test)]

@@ -1,5 +1,5 @@
 //! Guard and monitors while the service lives: a dead monitor is blamed by its crash record and
-//! started again, one that hangs is ended, a lost or silent guard ends this life.
+//! started again, one that hangs is ended, a lost or silent guard ends this instance.
 
 use std::collections::BTreeMap;
 use std::os::fd::OwnedFd;
@@ -11,9 +11,9 @@ use wolfpack_resource::rpc::RpcError;
 use wolfpack_types::monitor::{DEFAULT_MONITOR, GuardEvent, MONITOR_PROTOCOL, MonitorEvent};
 use wolfpack_types::{Instant, NodeInc};
 
+use crate::effects::Effects;
 use crate::guard::Supervised;
 use crate::monitor::Monitor;
-use crate::outside::Outside;
 use crate::post::Post;
 
 /// A monitor that closed its socket and does not die hangs.
@@ -71,21 +71,21 @@ pub(crate) struct Supervision {
     monitors: BTreeMap<u32, Watched>,
     /// When the monitors' beats are looked at next.
     look: Instant,
-    /// The guard has said that everything of this life is ended.
+    /// The guard has said that everything of this instance is ended.
     pub(crate) ended: bool,
 }
 
 impl Supervision {
-    /// For the life `me`, whose first monitor (process `pid`) has just been started.
+    /// For the instance `me`, whose first monitor (process `pid`) has just been started.
     pub(crate) fn new(me: NodeInc, notify: Post<Supervised>, pid: u32, now: Instant) -> Self {
         let monitors = BTreeMap::from([(DEFAULT_MONITOR, Watched::new(pid, now))]);
         Self { me, notify, generation: 0, monitors, look: now + LOOK, ended: false }
     }
 
     /// What is due by the clock, and monitors that are wanted for the first time.
-    pub(crate) fn due(&mut self, outside: &Outside, now: Instant) -> Option<ExitReason> {
+    pub(crate) fn due(&mut self, effects: &Effects, now: Instant) -> Option<ExitReason> {
         let lost = |e| Some(ExitReason::Fenced(format!("the guard does not accept commands: {e}")));
-        for &number in outside.wanted_monitors.keys() {
+        for &number in effects.wanted_monitors.keys() {
             let new = || Watched { start: Some(now), new: true, ..Watched::new(0, now) };
             self.monitors.entry(number).or_insert_with(new);
         }
@@ -97,7 +97,7 @@ impl Supervision {
             if watched.start.is_some_and(|at| now >= at) {
                 // A guard that refuses is asked again; one that has started it answers at once.
                 watched.start = Some(now + ASK_AGAIN);
-                if let Err(e) = outside.guard.start_monitor(number) {
+                if let Err(e) = effects.guard.start_monitor(number) {
                     return lost(e);
                 }
             }
@@ -105,7 +105,7 @@ impl Supervision {
         if now >= self.look {
             self.look = now + LOOK;
             for (&number, watched) in &mut self.monitors {
-                if let Err(e) = end_if_silent(outside, number, watched, now) {
+                if let Err(e) = end_if_silent(effects, number, watched, now) {
                     return lost(e);
                 }
             }
@@ -122,24 +122,24 @@ impl Supervision {
     /// Takes what guard and monitors say.
     pub(crate) fn hear(
         &mut self,
-        outside: &mut Outside,
+        effects: &mut Effects,
         said: Supervised,
     ) -> Result<Option<Input>, ExitReason> {
-        let number_of = |outside: &Outside, generation: u64| {
-            let mut all = outside.monitors.iter();
+        let number_of = |effects: &Effects, generation: u64| {
+            let mut all = effects.monitors.iter();
             all.find(|(_, m)| m.generation == generation).map(|(&number, _)| number)
         };
         match said {
             Supervised::GuardLost(why) => {
                 Err(ExitReason::Fenced(format!("lost the connection to the guard: {why}")))
             }
-            Supervised::Guard(event, fds) => self.on_guard(outside, event, fds),
-            Supervised::Monitor { generation, event } => Ok(number_of(outside, generation)
-                .and_then(|number| on_monitor(outside, number, event))),
+            Supervised::Guard(event, fds) => self.on_guard(effects, event, fds),
+            Supervised::Monitor { generation, event } => Ok(number_of(effects, generation)
+                .and_then(|number| on_monitor(effects, number, event))),
             Supervised::MonitorLost { generation, why } => {
-                if let Some(number) = number_of(outside, generation) {
+                if let Some(number) = number_of(effects, generation) {
                     tracing::error!("lost the connection to resource monitor {number}: {why}");
-                    outside.monitors.remove(&number);
+                    effects.monitors.remove(&number);
                     if let Some(watched) = self.monitors.get_mut(&number) {
                         watched.death = Some(boottime() + MONITOR_DEATH);
                     }
@@ -151,14 +151,14 @@ impl Supervision {
 
     fn on_guard(
         &mut self,
-        outside: &mut Outside,
+        effects: &mut Effects,
         event: GuardEvent,
         fds: Vec<OwnedFd>,
     ) -> Result<Option<Input>, ExitReason> {
         match event {
             GuardEvent::MonitorEnded { number, how } if self.monitors.contains_key(&number) => {
                 tracing::error!("resource monitor {number} has stopped: {how}");
-                outside.monitors.remove(&number);
+                effects.monitors.remove(&number);
                 let now = boottime();
                 let watched = self.monitors.entry(number).or_insert_with(|| Watched::new(0, now));
                 (watched.death, watched.ending) = (None, false);
@@ -169,11 +169,11 @@ impl Supervision {
                 watched.delay =
                     (watched.delay * 2 + Duration::from_millis(100)).min(MONITOR_DELAY_MAX);
                 // Before the next monitor clears it.
-                let blame = outside.guard.blame(number);
+                let blame = effects.guard.blame(number);
                 Ok(Some(Input::Monitor(MonitorEvent::Crashed { monitor: number, blame })))
             }
             GuardEvent::MonitorStarted { number, pid } if self.monitors.contains_key(&number) => {
-                self.on_started(outside, number, pid, fds)
+                self.on_started(effects, number, pid, fds)
             }
             GuardEvent::Terminated { me, why, left } if me == self.me => {
                 self.ended = left.is_empty();
@@ -189,7 +189,7 @@ impl Supervision {
 
     fn on_started(
         &mut self,
-        outside: &mut Outside,
+        effects: &mut Effects,
         number: u32,
         pid: u32,
         fds: Vec<OwnedFd>,
@@ -203,7 +203,7 @@ impl Supervision {
         let new = std::mem::take(&mut watched.new);
         (watched.pid, watched.since, watched.start) = (pid, now, None);
         tracing::info!("resource monitor {number} runs (pid {pid})");
-        let mut first = outside.wanted_monitors.remove(&number).unwrap_or_default();
+        let mut first = effects.wanted_monitors.remove(&number).unwrap_or_default();
         if !new {
             // After a death the core asks anew by itself.
             first.clear();
@@ -211,20 +211,20 @@ impl Supervision {
         let notify = self.notify.clone();
         let monitor = Monitor::start(socket, self.me, self.generation, first, notify)
             .map_err(|e| ExitReason::Fenced(format!("the resource monitor cannot be used: {e}")))?;
-        outside.monitors.insert(number, monitor);
+        effects.monitors.insert(number, monitor);
         Ok((!new).then_some(Input::Monitor(MonitorEvent::Restarted { monitor: number })))
     }
 }
 
 /// A monitor that does not go round any more watches nothing: it is replaced.
 fn end_if_silent(
-    outside: &Outside,
+    effects: &Effects,
     number: u32,
     watched: &mut Watched,
     now: Instant,
 ) -> Result<(), RpcError> {
-    let runs = outside.monitors.contains_key(&number) && !watched.ending;
-    let beat = outside.guard.monitor_beat(number).max(watched.since);
+    let runs = effects.monitors.contains_key(&number) && !watched.ending;
+    let beat = effects.guard.monitor_beat(number).max(watched.since);
     if !runs || now.since(beat) < MONITOR_SILENCE {
         return Ok(());
     }
@@ -235,10 +235,10 @@ fn end_if_silent(
         watched.pid,
         now.since(beat).as_millis()
     );
-    outside.guard.end_monitor(number)
+    effects.guard.end_monitor(number)
 }
 
-fn on_monitor(outside: &Outside, number: u32, event: MonitorEvent) -> Option<Input> {
+fn on_monitor(effects: &Effects, number: u32, event: MonitorEvent) -> Option<Input> {
     match event {
         MonitorEvent::Hello { version: MONITOR_PROTOCOL } => None,
         MonitorEvent::Hello { version } => {
@@ -246,7 +246,7 @@ fn on_monitor(outside: &Outside, number: u32, event: MonitorEvent) -> Option<Inp
                 "the resource monitor uses protocol version {version}, not {MONITOR_PROTOCOL}: \
                  install wolfpackd and wolfpack-resmon of the same release"
             );
-            if let Some(monitor) = outside.monitors.get(&number) {
+            if let Some(monitor) = effects.monitors.get(&number) {
                 monitor.give_up();
             }
             None
@@ -259,9 +259,9 @@ fn on_monitor(outside: &Outside, number: u32, event: MonitorEvent) -> Option<Inp
 
 /// A guard that stands still would not end anything at lease end. Generous, because the kernel's
 /// own hand (the timeout of the address) acts meanwhile and a busy machine is no dead guard.
-pub(crate) fn guard_silent(outside: &Outside, now: Instant) -> Option<ExitReason> {
-    let times = &outside.config.times;
-    let beat = outside.guard.last_beat();
+pub(crate) fn guard_silent(effects: &Effects, now: Instant) -> Option<ExitReason> {
+    let times = &effects.config.times;
+    let beat = effects.guard.last_beat();
     let patience = ((times.lease + times.margin) * 2).max(GUARD_PATIENCE_MIN);
     let silent = beat != Instant::ZERO && now.since(beat) > patience;
     silent.then(|| {

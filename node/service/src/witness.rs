@@ -24,7 +24,7 @@ use wolfpack_types::register::{
 use wolfpack_types::store::Snapshot;
 use wolfpack_types::{ClusterId, Guid, NodeId, NodeInc, Rules, Times, View};
 
-use crate::errands::Done;
+use crate::jobs::Done;
 use crate::post::{self, Post};
 
 /// Notices of the register that may wait.

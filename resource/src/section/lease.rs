@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use wolfpack_types::{Instant, NodeInc};
 
-use super::{AT_ENDED, AT_GUARD_BEAT, AT_LEASE_END, HEAD, SectionError, check, life_of};
+use super::{AT_ENDED, AT_GUARD_BEAT, AT_LEASE_END, HEAD, SectionError, check, instance_of};
 use crate::sys::{ReadMap, WriteMap};
 
 /// The service's side. Cheap to call from the driver thread: one store, no system call.
@@ -16,15 +16,15 @@ pub struct LeaseWriter {
 }
 
 impl LeaseWriter {
-    /// Opens the section that the guard gave to the service of life `me`.
+    /// Opens the section that the guard gave to the service of instance `me`.
     ///
     /// # Errors
-    /// Not a section, or another life's.
+    /// Not a section, or another instance's.
     pub fn open(fd: BorrowedFd<'_>, me: NodeInc) -> Result<Self, SectionError> {
-        let life = life_of(&check(fd)?)?;
-        if life != me {
-            let (node, found) = (u64::from(life.node.get()), life.inc.0);
-            return Err(SectionError::OtherLife { node, found, wanted: me });
+        let instance = instance_of(&check(fd)?)?;
+        if instance != me {
+            let (node, found) = (u64::from(instance.node.get()), instance.inc.0);
+            return Err(SectionError::OtherInstance { node, found, wanted: me });
         }
         let map = WriteMap::new(fd, HEAD)
             .map_err(|source| SectionError::Kernel { act: "map", source })?;
@@ -36,7 +36,7 @@ impl LeaseWriter {
         self.map.store(AT_LEASE_END, end.0);
     }
 
-    /// Whether the guard has ended everything of this life: it may own nothing any more.
+    /// Whether the guard has ended everything of this instance: it may own nothing any more.
     #[must_use]
     pub fn ended(&self) -> bool {
         self.map.load(AT_ENDED) != 0
@@ -53,7 +53,7 @@ impl LeaseWriter {
 #[derive(Debug)]
 pub struct LeaseReader {
     map: ReadMap,
-    life: NodeInc,
+    instance: NodeInc,
 }
 
 impl LeaseReader {
@@ -63,14 +63,14 @@ impl LeaseReader {
     /// Not a section.
     pub fn open(fd: BorrowedFd<'_>) -> Result<Self, SectionError> {
         let map = check(fd)?;
-        let life = life_of(&map)?;
-        Ok(Self { map, life })
+        let instance = instance_of(&map)?;
+        Ok(Self { map, instance })
     }
 
     /// Whose lease it is.
     #[must_use]
-    pub const fn life(&self) -> NodeInc {
-        self.life
+    pub const fn instance(&self) -> NodeInc {
+        self.instance
     }
 
     /// When the lease ends; zero if there never was one.
@@ -79,7 +79,7 @@ impl LeaseReader {
         Instant(self.map.load(AT_LEASE_END))
     }
 
-    /// Whether the guard has ended everything of this life.
+    /// Whether the guard has ended everything of this instance.
     #[must_use]
     pub fn ended(&self) -> bool {
         self.map.load(AT_ENDED) != 0

@@ -2,8 +2,8 @@
 //! that everything was ended, and each resource monitor records which entry point it is about to
 //! call, readable after any death of the writer.
 //!
-//! One section belongs to one life of the service. A new life gets a new section from the guard,
-//! so a process of a former life that wakes late can only write where nobody looks any more.
+//! One section belongs to one instance of the service. A new instance gets a new section from the guard,
+//! so a process of a former instance that wakes late can only write where nobody looks any more.
 //!
 //! ```text
 //!       0  magic          8  version
@@ -71,7 +71,7 @@ pub enum SectionError {
     #[error("the descriptor is no shared section of this version ({why})")]
     Foreign { why: String },
     #[error("the shared section belongs to life {found} of node {node}, not to {wanted}")]
-    OtherLife { node: u64, found: u64, wanted: NodeInc },
+    OtherInstance { node: u64, found: u64, wanted: NodeInc },
     #[error("monitor number {0} is outside 1 to {MONITORS_MAX}")]
     MonitorNumber(u32),
 }
@@ -80,7 +80,7 @@ fn kernel(act: &'static str) -> impl Fn(nix::Error) -> SectionError {
     move |e| SectionError::Kernel { act, source: e.into() }
 }
 
-/// The section of one life, in the hands of the guard.
+/// The section of one instance, in the hands of the guard.
 #[derive(Debug)]
 pub struct Section {
     fd: OwnedFd,
@@ -89,7 +89,7 @@ pub struct Section {
 }
 
 impl Section {
-    /// Makes the section of a life: no lease, nothing ended, all areas empty.
+    /// Makes the section of an instance: no lease, nothing ended, all areas empty.
     ///
     /// # Errors
     /// The kernel gives no memory.
@@ -112,7 +112,7 @@ impl Section {
 
     /// Whose it is.
     #[must_use]
-    pub const fn life(&self) -> NodeInc {
+    pub const fn instance(&self) -> NodeInc {
         self.me
     }
 
@@ -122,7 +122,7 @@ impl Section {
         Instant(self.map.load(AT_LEASE_END))
     }
 
-    /// Says, for good, that everything of this life is being ended: no monitor starts anything
+    /// Says, for good, that everything of this instance is being ended: no monitor starts anything
     /// more and no lease counts.
     pub fn mark_ended(&self, now: Instant) {
         self.map.store(AT_ENDED, now.0.max(1));
@@ -192,7 +192,7 @@ fn check(fd: BorrowedFd<'_>) -> Result<ReadMap, SectionError> {
     Ok(head)
 }
 
-fn life_of(head: &ReadMap) -> Result<NodeInc, SectionError> {
+fn instance_of(head: &ReadMap) -> Result<NodeInc, SectionError> {
     let node = u8::try_from(head.load(AT_NODE)).ok().and_then(|n| NodeId::new(n).ok());
     let node = node.ok_or_else(|| SectionError::Foreign { why: "no node number".into() })?;
     Ok(NodeInc::new(node, Incarnation(head.load(AT_INCARNATION))))

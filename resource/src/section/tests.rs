@@ -32,7 +32,7 @@ fn the_lease_goes_from_writer_to_readers() {
     let section = Section::create(me(3)).unwrap();
     let writer = LeaseWriter::open(section.as_fd(), me(3)).unwrap();
     let reader = LeaseReader::open(section.as_fd()).unwrap();
-    assert_eq!(reader.life(), me(3));
+    assert_eq!(reader.instance(), me(3));
     assert_eq!(reader.remaining(Instant(5)), None);
     writer.publish(Instant(10));
     assert_eq!(section.lease_end(), Instant(10));
@@ -47,10 +47,10 @@ fn the_lease_goes_from_writer_to_readers() {
 }
 
 #[test]
-fn another_life_and_foreign_descriptors_are_refused() {
+fn another_instance_and_foreign_descriptors_are_refused() {
     let section = Section::create(me(3)).unwrap();
     let err = LeaseWriter::open(section.as_fd(), me(4)).unwrap_err();
-    assert!(matches!(err, SectionError::OtherLife { found: 3, .. }), "{err}");
+    assert!(matches!(err, SectionError::OtherInstance { found: 3, .. }), "{err}");
     for number in [0, MONITORS_MAX + 1, u32::MAX] {
         assert!(CallRecorder::open(section.as_fd(), number).is_err());
     }

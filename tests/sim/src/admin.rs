@@ -184,7 +184,7 @@ impl Cluster {
 
     fn next_task(&mut self) {
         if let Some((_, whom, since)) = self.admin.under_way {
-            let gone = self.life(whom.node) != Some(whom);
+            let gone = self.instance(whom.node) != Some(whom);
             if !gone && self.now < since + nanos(PATIENCE) {
                 return;
             }
@@ -198,7 +198,7 @@ impl Cluster {
         match task {
             Task::CreateCluster => {
                 // Always the same node: two first views would be two clusters.
-                let Some(whom) = NodeId::new(1).ok().and_then(|n| self.life(n)) else { return };
+                let Some(whom) = NodeId::new(1).ok().and_then(|n| self.instance(n)) else { return };
                 self.say(whom, || "administrator: cluster create".into());
                 let cluster = ClusterObject {
                     id: CLUSTER,
@@ -242,7 +242,7 @@ impl Cluster {
             .ids()
             .into_iter()
             .filter(|&id| !self.node(id).paused)
-            .filter_map(|id| self.life(id))
+            .filter_map(|id| self.instance(id))
             .collect();
         if up.is_empty() { None } else { Some(self.dice.pick(&up)) }
     }

@@ -16,12 +16,12 @@ const KEEPING: Time = 10_000_000_000;
 #[derive(Clone, Debug)]
 pub(crate) struct Away {
     memory: Memory,
-    /// The newest mark that each life has seen.
+    /// The newest mark that each instance has seen.
     seen: BTreeMap<NodeInc, Mark>,
     /// What each node has on its disk of that, and since when.
     kept: BTreeMap<NodeId, (Time, Mark)>,
     sessions: BTreeSet<NodeInc>,
-    /// Lives that are about to open one.
+    /// Instances that are about to open one.
     opening: BTreeSet<NodeInc>,
     terms: u64,
     /// Whether the memory is asked at all.
@@ -42,38 +42,38 @@ impl Away {
         }
     }
 
-    /// Whether requests of this life are carried out.
-    pub(crate) fn serves(&self, life: NodeInc) -> bool {
+    /// Whether requests of this instance are carried out.
+    pub(crate) fn serves(&self, instance: NodeInc) -> bool {
         let usable = !self.remembers || self.memory.standing() == Standing::Served;
-        usable && self.sessions.contains(&life)
+        usable && self.sessions.contains(&instance)
     }
 
-    /// A life opens a session; whether it may.
-    pub(crate) fn open(&mut self, life: NodeInc) -> bool {
+    /// An instance opens a session; whether it may.
+    pub(crate) fn open(&mut self, instance: NodeInc) -> bool {
         self.terms += 1;
-        let kept = self.kept.get(&life.node).map(|(_, mark)| *mark);
-        let mark = self.seen.get(&life).copied().or(kept);
-        let standing = self.memory.greet(life.node, mark, self.terms);
+        let kept = self.kept.get(&instance.node).map(|(_, mark)| *mark);
+        let mark = self.seen.get(&instance).copied().or(kept);
+        let standing = self.memory.greet(instance.node, mark, self.terms);
         if self.remembers && standing != Standing::Served {
             return false;
         }
-        self.opening.remove(&life);
-        self.sessions.insert(life)
+        self.opening.remove(&instance);
+        self.sessions.insert(instance)
     }
 
-    /// The session of a life is gone.
-    pub(crate) fn close(&mut self, life: NodeInc) {
-        self.sessions.remove(&life);
+    /// The session of an instance is gone.
+    pub(crate) fn close(&mut self, instance: NodeInc) {
+        self.sessions.remove(&instance);
     }
 
-    /// A life needs a new session, and nobody sees to that yet.
-    pub(crate) fn must_open(&mut self, life: NodeInc) -> bool {
-        !self.serves(life) && self.opening.insert(life)
+    /// An instance needs a new session, and nobody sees to that yet.
+    pub(crate) fn must_open(&mut self, instance: NodeInc) -> bool {
+        !self.serves(instance) && self.opening.insert(instance)
     }
 
     /// A write was carried out.
-    pub(crate) fn wrote(&mut self, life: NodeInc) {
-        self.memory.wrote(life.node);
+    pub(crate) fn wrote(&mut self, instance: NodeInc) {
+        self.memory.wrote(instance.node);
     }
 
     /// What an answer has with it.
@@ -82,21 +82,21 @@ impl Away {
     }
 
     /// An answer has arrived.
-    pub(crate) fn told(&mut self, now: Time, life: NodeInc, mark: Mark) {
-        let newest = self.seen.entry(life).or_insert(mark);
+    pub(crate) fn told(&mut self, now: Time, instance: NodeInc, mark: Mark) {
+        let newest = self.seen.entry(instance).or_insert(mark);
         if mark.writes >= newest.writes {
             *newest = mark;
         }
         let newest = *newest;
-        let (since, kept) = self.kept.entry(life.node).or_insert((now, newest));
+        let (since, kept) = self.kept.entry(instance.node).or_insert((now, newest));
         if now >= *since + KEEPING {
             (*since, *kept) = (now, newest);
         }
     }
 
-    /// A life knows all that there is.
-    pub(crate) fn is_known_to(&self, life: NodeInc) -> bool {
-        self.seen.get(&life) == Some(&self.memory.mark())
+    /// An instance knows all that there is.
+    pub(crate) fn is_known_to(&self, instance: NodeInc) -> bool {
+        self.seen.get(&instance) == Some(&self.memory.mark())
     }
 
     /// The server starts again, with the state of `from`.

@@ -50,7 +50,7 @@ impl Cluster {
         for id in self.ids() {
             self.soon(Event::Thaw(id));
             self.soon(Event::Resume(id));
-            if self.life(id).is_none() && !self.node(id).evicted {
+            if self.instance(id).is_none() && !self.node(id).evicted {
                 self.restart_after(id, Duration::from_millis(20));
             }
         }
@@ -177,7 +177,7 @@ impl Cluster {
 
     /// A crash of some kind, and a restart some time later.
     fn crash(&mut self, id: NodeId) {
-        if self.life(id).is_none() {
+        if self.instance(id).is_none() {
             return;
         }
         let how = match self.dice.range(0, 99) {
@@ -234,7 +234,7 @@ impl Cluster {
             return;
         }
         let about = self.dice.pick(&others);
-        let Some(who) = self.life(id) else { return };
+        let Some(who) = self.instance(id) else { return };
         self.tally.alarms += 1;
         self.say(who, || format!("false alarm: node {about} looks unreachable"));
         let notice = HeartbeatNotice::Reach {
@@ -248,7 +248,7 @@ impl Cluster {
     }
 
     fn leave(&mut self, id: NodeId) {
-        let Some(who) = self.life(id) else { return };
+        let Some(who) = self.instance(id) else { return };
         self.say(who, || "is asked to leave".into());
         self.to_core(who, Queue::MonitorToCore, CoreInput::Leave);
     }
@@ -264,17 +264,17 @@ impl Cluster {
     }
 
     fn fail_resource(&mut self, id: NodeId) {
-        let Some(who) = self.node(id).machine.guard.life else { return };
+        let Some(who) = self.node(id).machine.guard.instance else { return };
         let node = &mut self.nodes[id.index()];
         let Some((event, run)) = node.machine.fail_one(&mut self.dice) else { return };
         self.say(who, || format!("a resource of group {} fails", run.group));
-        self.oracle.run_ends(run.life, &run.group);
-        self.last_of_group(&run.group, run.life);
+        self.oracle.run_ends(run.instance, &run.group);
+        self.last_of_group(&run.group, run.instance);
         self.to_core(who, Queue::MonitorToCore, CoreInput::Monitor(event));
     }
 
     fn kill_monitor(&mut self, id: NodeId) {
-        let Some(who) = self.life(id) else { return };
+        let Some(who) = self.instance(id) else { return };
         if self.node(id).machine.guard.ended {
             return;
         }

@@ -1,4 +1,4 @@
-//! The simulated cluster: everything that is, the loop over what is to come, and how lives begin and
+//! The simulated cluster: everything that is, the loop over what is to come, and how instances begin and
 //! end. Where outputs go is in `wiring` and `disk`, the guards are in `guard`, what goes wrong in
 //! `chaos`, what people want in `admin`.
 
@@ -232,10 +232,10 @@ impl Cluster {
         self.nodes.iter().map(|n| n.id).collect()
     }
 
-    /// The current life of a node.
+    /// The current instance of a node.
     #[must_use]
-    pub fn life(&self, id: NodeId) -> Option<NodeInc> {
-        self.node(id).life.as_ref().map(|life| life.me)
+    pub fn instance(&self, id: NodeId) -> Option<NodeInc> {
+        self.node(id).instance.as_ref().map(|instance| instance.me)
     }
 
     /// The first broken invariant.
@@ -333,9 +333,9 @@ impl Cluster {
             }
             Event::Testament { to, who } => self.testament_arrives(to, who),
             Event::Disk { witness, command, step } => self.disk_step(witness, command, step),
-            Event::Told { who, id, told } => self.disk_tells(who, id, told),
+            Event::DiskNotice { who, id, told } => self.disk_tells(who, id, told),
             Event::Durable(who) => self.step_durable(who),
-            Event::FormerLives(who) => self.former_lives(who),
+            Event::FormerInstances(who) => self.former_instances(who),
             Event::CallEnds(node, end) => self.call_ends(node, end),
             Event::GuardWake(who) => self.guard_wakes(who),
             Event::GuardEnds { who, proof } => self.guard_ends(who, proof),
@@ -362,11 +362,11 @@ impl Cluster {
         }
     }
 
-    // ---- lives
+    // ---- instances
 
-    /// Starts the service of a node, as soon as nothing of its former life is left.
+    /// Starts the service of a node, as soon as nothing of its former instance is left.
     pub fn start(&mut self, id: NodeId) {
-        if self.node(id).life.is_some() {
+        if self.node(id).instance.is_some() {
             return;
         }
         if !self.node(id).machine.is_clear() {
@@ -384,12 +384,12 @@ impl Cluster {
         self.tally.restarts += 1;
         self.say(who, || format!("starts; its log ends at {last}"));
         let store = &self.nodes[id.index()].store;
-        self.oracle.life_starts(who, store.record(), base, &store.entries());
+        self.oracle.instance_starts(who, store.record(), base, &store.entries());
         self.drain_register(who);
         self.drain_detector(who);
         let draft = self.recordings.draft(self.node(id).clock.local(now), None);
         self.drain_core(who, draft);
-        self.soon(Event::FormerLives(who));
+        self.soon(Event::FormerInstances(who));
         self.tell_watchdog(who);
         if self.params.wide {
             self.ghosts_notice(who);
@@ -415,15 +415,15 @@ impl Cluster {
 
     /// Ends the service of a node.
     pub fn end(&mut self, id: NodeId, how: End) {
-        let Some(life) = self.nodes[id.index()].life.take() else { return };
-        let who = life.me;
+        let Some(instance) = self.nodes[id.index()].instance.take() else { return };
+        let who = instance.me;
         self.say(who, || format!("is over: {how:?}"));
         self.nodes[id.index()].paused = false;
         self.nodes[id.index()].store_full = false;
         self.held.remove(&id);
-        self.network.life_over(&mut self.dice, who);
+        self.network.instance_over(&mut self.dice, who);
         self.store_crashes(who);
-        self.oracle.life_ends(who, how != End::PowerCut);
+        self.oracle.instance_ends(who, how != End::PowerCut);
         self.end_resources(who, how);
     }
 
@@ -468,7 +468,7 @@ impl Cluster {
         self.plan_end(who, at, !with_guard);
     }
 
-    /// A core has said that its life is over.
+    /// A core has said that its instance is over.
     pub fn exits(&mut self, who: NodeInc, reason: &ExitReason) {
         let wait = match reason {
             ExitReason::Left => {
@@ -499,7 +499,7 @@ impl Cluster {
 
     /// The service is stopped (SIGSTOP).
     pub fn pause(&mut self, id: NodeId, span: Duration) {
-        if self.node(id).life.is_none() || self.node(id).paused {
+        if self.node(id).instance.is_none() || self.node(id).paused {
             return;
         }
         self.tally.pauses += 1;
@@ -517,8 +517,8 @@ impl Cluster {
         for event in self.held.remove(&id).unwrap_or_default() {
             self.soon(event);
         }
-        if let Some(life) = &mut self.node_mut(id).life {
-            life.wake_at = None;
+        if let Some(instance) = &mut self.node_mut(id).instance {
+            instance.wake_at = None;
         }
         self.rewake(id);
     }

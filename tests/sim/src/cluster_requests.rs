@@ -127,7 +127,7 @@ impl Cluster {
         if self.oracle.given_up.remove(&id) {
             self.end_strays(id, None);
         }
-        if std::mem::take(&mut self.node_mut(id).evicted) && self.life(id).is_none() {
+        if std::mem::take(&mut self.node_mut(id).evicted) && self.instance(id).is_none() {
             let wait = self.dice.span(self.params.times.lease);
             self.restart_after(id, wait);
         }

@@ -1,5 +1,5 @@
 //! The data disks of the groups, one each, with persistent reservations (Write Exclusive, Registrants
-//! Only): who brings a group online registers the key of its life and preempts every other at once,
+//! Only): who brings a group online registers the key of its instance and preempts every other at once,
 //! looks at its lease again, and only then opens. What is written under a key that is gone is refused
 //! by the disk: that is what stops a machine which stood still and does not know it yet (P7).
 //!
@@ -17,9 +17,9 @@ use crate::invariants::own_key_only;
 /// One disk.
 #[derive(Debug, Default)]
 pub struct DataDisk {
-    /// Registered keys, by the life that they are of.
+    /// Registered keys, by the instance that they are of.
     pub keys: BTreeSet<NodeInc>,
-    /// Lives that have opened it and not closed it.
+    /// Instances that have opened it and not closed it.
     open: BTreeSet<NodeInc>,
 }
 
@@ -27,7 +27,7 @@ pub struct DataDisk {
 pub type DataDisks = BTreeMap<String, DataDisk>;
 
 impl Cluster {
-    /// A life begins to bring a group online: its key goes to the disk.
+    /// An instance begins to bring a group online: its key goes to the disk.
     pub(crate) fn take_data_disk(&mut self, who: NodeInc, group: &str) {
         let open = self.data_disks.get(group).is_some_and(|disk| disk.open.contains(&who));
         if !open {
@@ -41,10 +41,10 @@ impl Cluster {
         let node = &self.nodes[who.node.index()];
         let guard = &node.machine.guard;
         // The lease is looked at again after the act.
-        let may = guard.life == Some(who)
+        let may = guard.instance == Some(who)
             && !guard.ended
             && node.clock.local(self.now) < guard.lease_end
-            && node.machine.runs().any(|run| run.life == who && run.group == group);
+            && node.machine.runs().any(|run| run.instance == who && run.group == group);
         let disk = self.data_disks.entry(group.to_owned()).or_default();
         if self.rules.holds(Rule::Preempt) {
             disk.keys.clear();
@@ -69,7 +69,7 @@ impl Cluster {
     /// A resource has ended; with the last of its group the disk is left.
     pub(crate) fn last_of_group(&mut self, group: &str, who: NodeInc) {
         let runs = self.node(who.node).machine.runs();
-        if !runs.into_iter().any(|run| run.group == group && run.life == who) {
+        if !runs.into_iter().any(|run| run.group == group && run.instance == who) {
             self.leave_data_disk(who, group);
         }
     }
@@ -77,11 +77,11 @@ impl Cluster {
     /// Everything that runs on a machine writes to its disk.
     pub(crate) fn write_data(&mut self, id: NodeId) {
         let runs: BTreeSet<(String, NodeInc)> =
-            self.node(id).machine.runs().map(|run| (run.group.clone(), run.life)).collect();
-        for (group, life) in runs {
+            self.node(id).machine.runs().map(|run| (run.group.clone(), run.instance)).collect();
+        for (group, instance) in runs {
             let Some(disk) = self.data_disks.get(&group) else { continue };
-            if disk.open.contains(&life) && disk.keys.contains(&life) {
-                let verdict = own_key_only::written(disk, life, &group);
+            if disk.open.contains(&instance) && disk.keys.contains(&instance) {
+                let verdict = own_key_only::written(disk, instance, &group);
                 self.judge(verdict);
             }
         }

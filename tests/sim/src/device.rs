@@ -42,7 +42,7 @@ pub enum Step {
 
 /// What a disk thread is told.
 #[derive(Clone, PartialEq, Debug)]
-pub enum Told {
+pub enum DiskNotice {
     Done(DiskOutcome),
     /// A command that it had given up will not be executed any more.
     Dead,
@@ -51,7 +51,7 @@ pub enum Told {
 #[derive(Debug)]
 struct Command {
     nexus: Nexus,
-    life: NodeInc,
+    instance: NodeInc,
     /// The register machine's number for it.
     id: u64,
     op: DiskOp,
@@ -133,7 +133,7 @@ pub struct Written {
 pub struct Progress {
     /// The next step of the command.
     pub then: Option<(Time, Step)>,
-    pub told: Option<(NodeInc, u64, Told)>,
+    pub told: Option<(NodeInc, u64, DiskNotice)>,
     pub written: Option<Written>,
     pub reset: bool,
 }
@@ -198,28 +198,28 @@ impl Device {
         }
     }
 
-    /// A life opens a session; none: no witness on another machine needs one.
-    pub fn open_session(&mut self, life: NodeInc) -> Option<bool> {
-        let reached = !self.unreachable_from.contains(&life.node);
-        self.away.as_mut().map(|away| reached && away.open(life))
+    /// An instance opens a session; none: no witness on another machine needs one.
+    pub fn open_session(&mut self, instance: NodeInc) -> Option<bool> {
+        let reached = !self.unreachable_from.contains(&instance.node);
+        self.away.as_mut().map(|away| reached && away.open(instance))
     }
 
     /// It begins anew with its session.
-    pub fn close_session(&mut self, life: NodeInc) {
+    pub fn close_session(&mut self, instance: NodeInc) {
         if let Some(away) = &mut self.away {
-            away.close(life);
+            away.close(instance);
         }
     }
 
-    /// A life has lost its session, and nobody sees to a new one yet.
-    pub fn needs_session(&mut self, life: NodeInc) -> bool {
-        self.away.as_mut().is_some_and(|away| away.must_open(life))
+    /// An instance has lost its session, and nobody sees to a new one yet.
+    pub fn needs_session(&mut self, instance: NodeInc) -> bool {
+        self.away.as_mut().is_some_and(|away| away.must_open(instance))
     }
 
-    /// A life has seen the last write to a witness on another machine.
+    /// An instance has seen the last write to a witness on another machine.
     #[must_use]
-    pub fn is_known_to(&self, life: NodeInc) -> bool {
-        self.away.as_ref().is_some_and(|away| away.is_known_to(life))
+    pub fn is_known_to(&self, instance: NodeInc) -> bool {
+        self.away.as_ref().is_some_and(|away| away.is_known_to(instance))
     }
 
     /// A directed scene takes over how long commands travel, or gives it back.
@@ -295,13 +295,13 @@ impl Device {
         self.unreachable_from.clear();
     }
 
-    /// Whether a command of an earlier life of the node may still be executed; or a write of this
+    /// Whether a command of an earlier instance of the node may still be executed; or a write of this
     /// one, from before it went to another witness and came back.
     #[must_use]
-    pub fn former_lives_have_commands(&self, now: NodeInc) -> bool {
+    pub fn former_instances_have_commands(&self, now: NodeInc) -> bool {
         self.commands.values().any(|c| {
-            let former = c.life.inc < now.inc || matches!(c.op, DiskOp::Write { .. });
-            c.life.node == now.node && c.outcome.is_none() && former
+            let former = c.instance.inc < now.inc || matches!(c.op, DiskOp::Write { .. });
+            c.instance.node == now.node && c.outcome.is_none() && former
         })
     }
 
@@ -309,7 +309,7 @@ impl Device {
     #[must_use]
     pub fn write_in_flight(&self, node: NodeId) -> bool {
         self.commands.values().any(|c| {
-            c.life.node == node && c.outcome.is_none() && matches!(c.op, DiskOp::Write { .. })
+            c.instance.node == node && c.outcome.is_none() && matches!(c.op, DiskOp::Write { .. })
         })
     }
 
@@ -319,11 +319,11 @@ impl Device {
         now: Time,
         dice: &mut Dice,
         nexus: Nexus,
-        life: NodeInc,
+        instance: NodeInc,
         id: u64,
         op: DiskOp,
     ) -> (u64, [(Time, Step); 2]) {
-        let rigged = self.rigging.as_mut().and_then(|rig| rig(life, &op));
+        let rigged = self.rigging.as_mut().and_then(|rig| rig(instance, &op));
         let there = rigged.map_or_else(
             || {
                 let mut there = self.delays.draw(dice) * self.slow_by;
@@ -337,7 +337,7 @@ impl Device {
         self.serial += 1;
         let command = Command {
             nexus,
-            life,
+            instance,
             id,
             op,
             queued: false,
@@ -359,10 +359,10 @@ impl Device {
         let mut progress = Progress::default();
         let Some(command) = self.commands.get_mut(&number) else { return progress };
         match step {
-            Step::Arrive if self.unreachable_from.contains(&command.life.node) => {
+            Step::Arrive if self.unreachable_from.contains(&command.instance.node) => {
                 command.outcome = Some(DiskOutcome::Transport("the path is down".into()));
                 if let Some(away) = &mut self.away {
-                    away.close(command.life);
+                    away.close(command.instance);
                 }
                 progress.then = Some((now, Step::Complete));
             }
@@ -379,15 +379,17 @@ impl Device {
             Step::Complete => {
                 let Some(command) = self.commands.remove(&number) else { return progress };
                 if let (Some(away), Some(mark)) = (&mut self.away, command.mark) {
-                    away.told(now, command.life, mark);
+                    away.told(now, command.instance, mark);
                 }
                 let outcome = command.outcome.unwrap_or(DiskOutcome::Aborted);
-                let told = if command.given_up { Told::Dead } else { Told::Done(outcome) };
-                progress.told = Some((command.life, command.id, told));
+                let told =
+                    if command.given_up { DiskNotice::Dead } else { DiskNotice::Done(outcome) };
+                progress.told = Some((command.instance, command.id, told));
             }
             Step::GiveUp => {
                 command.given_up = true;
-                progress.told = Some((command.life, command.id, Told::Done(DiskOutcome::Timeout)));
+                progress.told =
+                    Some((command.instance, command.id, DiskNotice::Done(DiskOutcome::Timeout)));
             }
         }
         progress
@@ -416,8 +418,8 @@ impl Device {
             }
             command.outcome = Some(DiskOutcome::UnitAttention { asc: 0x29, ascq: 0 });
         } else {
-            let (nexus, life, op) = (command.nexus, command.life, command.op.clone());
-            let outcome = self.perform(nexus, life, op, progress);
+            let (nexus, instance, op) = (command.nexus, command.instance, command.op.clone());
+            let outcome = self.perform(nexus, instance, op, progress);
             let good = matches!(outcome, DiskOutcome::Good(_));
             let mark = self.away.as_ref().filter(|_| good).map(Away::mark);
             if let Some(command) = self.commands.get_mut(&number) {
@@ -438,11 +440,11 @@ impl Device {
     fn perform(
         &mut self,
         nexus: Nexus,
-        life: NodeInc,
+        instance: NodeInc,
         op: DiskOp,
         progress: &mut Progress,
     ) -> DiskOutcome {
-        if self.away.as_ref().is_some_and(|away| !away.serves(life)) {
+        if self.away.as_ref().is_some_and(|away| !away.serves(instance)) {
             return DiskOutcome::Transport("there is no session".into());
         }
         let reserved_by_another = self.exclusion == Exclusion::Reserve
@@ -475,9 +477,9 @@ impl Device {
                 let before = self.read(lba, blocks);
                 self.write(lba, &data);
                 if let Some(away) = &mut self.away {
-                    away.wrote(life);
+                    away.wrote(instance);
                 }
-                progress.written = Some(Written { by: life, lba, before, after: data });
+                progress.written = Some(Written { by: instance, lba, before, after: data });
                 DiskOutcome::Good(Vec::new())
             }
         }
@@ -516,7 +518,7 @@ mod tests {
     use wolfpack_types::Incarnation;
     use wolfpack_types::membership::QuorumType;
 
-    fn life(node: u8) -> NodeInc {
+    fn instance(node: u8) -> NodeInc {
         NodeInc::new(NodeId::new(node).unwrap(), Incarnation(1))
     }
 
@@ -530,21 +532,21 @@ mod tests {
         fn new() -> Self {
             let params = Params::quiet(2, QuorumType::Disk, Exclusion::Reserve);
             let mut device = Device::new(&params, CLUSTER.0, params.exclusion);
-            device.log_in((life(1).node, 1));
-            device.log_in((life(2).node, 1));
+            device.log_in((instance(1).node, 1));
+            device.log_in((instance(2).node, 1));
             Self { device, dice: Dice::new(1, 1), now: 0 }
         }
 
         /// A command from start to end.
         fn run(&mut self, node: u8, op: DiskOp) -> DiskOutcome {
-            let (life, nexus) = (life(node), (life(node).node, 1));
+            let (instance, nexus) = (instance(node), (instance(node).node, 1));
             let (number, [first, _]) =
-                self.device.submit(self.now, &mut self.dice, nexus, life, 1, op);
+                self.device.submit(self.now, &mut self.dice, nexus, instance, 1, op);
             let mut next = Some(first);
             while let Some((at, step)) = next {
                 self.now = at;
                 let progress = self.device.step(at, &mut self.dice, number, step);
-                if let Some((_, _, Told::Done(outcome))) = progress.told {
+                if let Some((_, _, DiskNotice::Done(outcome))) = progress.told {
                     return outcome;
                 }
                 next = progress.then;
@@ -582,12 +584,12 @@ mod tests {
         let mut bench = Bench::new();
         bench.device.slow_commands = 1000;
         let op = DiskOp::Write { lba: 0, data: vec![7; BLOCK] };
-        let nexus = (life(1).node, 1);
+        let nexus = (instance(1).node, 1);
         let (number, [arrive, give_up]) =
-            bench.device.submit(0, &mut bench.dice, nexus, life(1), 9, op);
+            bench.device.submit(0, &mut bench.dice, nexus, instance(1), 9, op);
         let told = bench.device.step(give_up.0, &mut bench.dice, number, Step::GiveUp).told;
-        assert_eq!(told, Some((life(1), 9, Told::Done(DiskOutcome::Timeout))));
-        assert!(bench.device.write_in_flight(life(1).node));
+        assert_eq!(told, Some((instance(1), 9, DiskNotice::Done(DiskOutcome::Timeout))));
+        assert!(bench.device.write_in_flight(instance(1).node));
         let mut next = Some(arrive);
         let mut last = None;
         while let Some((at, step)) = next {
@@ -595,7 +597,7 @@ mod tests {
             last = progress.told.or(last);
             next = progress.then;
         }
-        assert_eq!(last, Some((life(1), 9, Told::Dead)));
+        assert_eq!(last, Some((instance(1), 9, DiskNotice::Dead)));
         assert_eq!(bench.device.read(0, 1), vec![7; BLOCK]);
     }
 }

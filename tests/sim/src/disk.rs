@@ -10,29 +10,29 @@ use wolfpack_types::register::Exclusion;
 use wolfpack_types::{ClusterId, Guid, NodeInc, Rule};
 
 use crate::cluster::Cluster;
-use crate::device::{Device, Step, Told, Written};
+use crate::device::{Device, DiskNotice, Step, Written};
 use crate::event::Event;
 use crate::invariants;
 use crate::node::{CLUSTER, Part, Queue};
 use crate::sight;
 
-/// Above the number of a command stands which of the registers of the life has sent it.
+/// Above the number of a command stands which of the registers of the instance has sent it.
 const OPENED_SHIFT: u32 = 40;
 
 impl Cluster {
     pub(crate) fn drain_register(&mut self, who: NodeInc) {
         let mut outputs = Vec::new();
-        let Some(life) = self.nodes[who.node.index()].life_of(who) else { return };
-        while let Some(output) = life.register.as_mut().and_then(|r| r.poll_output()) {
+        let Some(instance) = self.nodes[who.node.index()].instance_of(who) else { return };
+        while let Some(output) = instance.register.as_mut().and_then(|r| r.poll_output()) {
             outputs.push(output);
         }
-        life.note_deadline(Part::Register);
+        instance.note_deadline(Part::Register);
         for output in outputs {
             match output {
                 RegisterOutput::Disk { id, op } => self.submit(who, id, op),
                 RegisterOutput::Event(event) => {
-                    if let Some(life) = &self.node(who.node).life {
-                        let device = &self.witnesses[life.witness];
+                    if let Some(instance) = &self.node(who.node).instance {
+                        let device = &self.witnesses[instance.witness];
                         let verdict =
                             invariants::authentic::told(&self.oracle, device, who, &event);
                         self.judge(verdict);
@@ -46,8 +46,8 @@ impl Cluster {
     }
 
     fn submit(&mut self, who: NodeInc, id: u64, op: DiskOp) {
-        let Some(life) = &self.node(who.node).life else { return };
-        let (witness, id) = (life.witness, life.opened << OPENED_SHIFT | id);
+        let Some(instance) = &self.node(who.node).instance else { return };
+        let (witness, id) = (instance.witness, instance.opened << OPENED_SHIFT | id);
         let device = &mut self.witnesses[witness];
         let verdict = invariants::slot_writer::submitted(device, who, &op);
         let Some(nexus) = self.nodes[who.node.index()].nexus else { return };
@@ -71,22 +71,22 @@ impl Cluster {
             self.disk_written(witness, &written);
         }
         if let Some((who, id, told)) = progress.told {
-            self.soon(Event::Told { who, id, told });
+            self.soon(Event::DiskNotice { who, id, told });
         }
     }
 
-    pub(crate) fn disk_tells(&mut self, who: NodeInc, id: u64, told: Told) {
+    pub(crate) fn disk_tells(&mut self, who: NodeInc, id: u64, told: DiskNotice) {
         // Of a witness that it has left nobody listens to the ends of the commands.
-        let life = self.node(who.node).life.as_ref();
-        let life = life.filter(|life| life.opened == id >> OPENED_SHIFT);
-        let Some(witness) = life.map(|life| life.witness) else { return };
+        let instance = self.node(who.node).instance.as_ref();
+        let instance = instance.filter(|instance| instance.opened == id >> OPENED_SHIFT);
+        let Some(witness) = instance.map(|instance| instance.witness) else { return };
         if self.witnesses[witness].needs_session(who) {
-            self.soon(Event::FormerLives(who));
+            self.soon(Event::FormerInstances(who));
         }
         let id = id & ((1 << OPENED_SHIFT) - 1);
         let input = match told {
-            Told::Done(outcome) => RegisterInput::Done { id, outcome },
-            Told::Dead => RegisterInput::Dead { id },
+            DiskNotice::Done(outcome) => RegisterInput::Done { id, outcome },
+            DiskNotice::Dead => RegisterInput::Dead { id },
         };
         self.feed_register(who, input);
     }
@@ -149,8 +149,8 @@ impl Cluster {
             Some(spec) => format!("goes to the witness '{}'", spec.place),
             None => "goes to no witness".into(),
         });
-        let Some(life) = self.nodes[who.node.index()].life_of(who) else { return };
-        life.register = found.map(|(_, exclusion, kind)| {
+        let Some(instance) = self.nodes[who.node.index()].instance_of(who) else { return };
+        instance.register = found.map(|(_, exclusion, kind)| {
             Register::new(RegisterConfig {
                 me: who,
                 cluster: ClusterId(spec.map_or(CLUSTER.0, |spec| spec.id)),
@@ -161,13 +161,13 @@ impl Cluster {
                 keys: vec![sight::wrapping_key()],
             })
         });
-        life.opened += 1;
-        life.note_deadline(Part::Register);
+        instance.opened += 1;
+        instance.note_deadline(Part::Register);
         if let Some((witness, ..)) = found {
-            life.witness = witness;
+            instance.witness = witness;
             self.witnesses[witness].close_session(who);
             self.drain_register(who);
-            self.soon(Event::FormerLives(who));
+            self.soon(Event::FormerInstances(who));
         }
     }
 }

@@ -13,14 +13,14 @@ use wolfpack_types::peer::PeerMessage;
 use wolfpack_types::{NetworkId, NodeId, NodeInc};
 
 use crate::clock::Time;
-use crate::device::{Step, Told};
+use crate::device::{DiskNotice, Step};
 use crate::monitor::CallEnd;
 use crate::network::Lane;
 
 /// Something that will happen.
 #[derive(Debug)]
 pub enum Event {
-    /// A deadline of one of the machines of a life.
+    /// A deadline of one of the machines of an instance.
     Wake(NodeInc),
     ToCore(NodeInc, Box<CoreInput>),
     ToDetector(NodeInc, Box<DetectorInput>),
@@ -46,16 +46,16 @@ pub enum Event {
         command: u64,
         step: Step,
     },
-    /// The disk thread of a life is told how a command ended.
-    Told {
+    /// The disk thread of an instance is told how a command ended.
+    DiskNotice {
         who: NodeInc,
         id: u64,
-        told: Told,
+        told: DiskNotice,
     },
-    /// The next step of a life's store is durable.
+    /// The next step of an instance's store is durable.
     Durable(NodeInc),
-    /// Look whether commands of former lives are still under way.
-    FormerLives(NodeInc),
+    /// Look whether commands of former instances are still under way.
+    FormerInstances(NodeInc),
     CallEnds(NodeId, CallEnd),
     /// The guard looks at the lease.
     GuardWake(NodeInc),
@@ -64,7 +64,7 @@ pub enum Event {
         who: NodeInc,
         proof: bool,
     },
-    /// The watchdog timer of a machine is over, if something of this life still runs.
+    /// The watchdog timer of a machine is over, if something of this instance still runs.
     Reset(NodeInc),
     Start(NodeId),
     Resume(NodeId),
@@ -93,7 +93,7 @@ pub enum Event {
     ForgeryEnds {
         witness: usize,
     },
-    /// The key of a life is on the disk of a group, and all others are gone from it.
+    /// The key of an instance is on the disk of a group, and all others are gone from it.
     DataDisk {
         who: NodeInc,
         group: String,
@@ -111,7 +111,7 @@ pub enum Event {
     Hit(NodeId),
     /// The administrators look what is to be done.
     Administer,
-    /// An evicted machine says something to a life.
+    /// An evicted machine says something to an instance.
     Ghost {
         ghost: NodeId,
         to: NodeInc,
@@ -128,9 +128,9 @@ impl Event {
             | Self::ToCore(who, _)
             | Self::ToDetector(who, _)
             | Self::ToRegister(who, _)
-            | Self::Told { who, .. }
+            | Self::DiskNotice { who, .. }
             | Self::Durable(who)
-            | Self::FormerLives(who)
+            | Self::FormerInstances(who)
             | Self::AlarmOver { who, .. } => Some(who.node),
             Self::Leaves((from, _), _) => Some(from.node),
             Self::Stream((_, to)) | Self::Ghost { to, .. } => Some(to.node),
@@ -165,9 +165,9 @@ impl Event {
             Self::Heartbeat { beat, .. } => (7, beat.seq),
             Self::Testament { who, .. } => (8, who.inc.0),
             Self::Disk { command, .. } => (9, *command),
-            Self::Told { id, .. } => (10, *id),
+            Self::DiskNotice { id, .. } => (10, *id),
             Self::Durable(who) => (11, who.inc.0),
-            Self::FormerLives(who) => (12, who.inc.0),
+            Self::FormerInstances(who) => (12, who.inc.0),
             Self::CallEnds(node, _) => (13, u64::from(node.get())),
             Self::GuardWake(who) => (14, who.inc.0),
             Self::GuardEnds { who, .. } => (15, who.inc.0),

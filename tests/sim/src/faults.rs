@@ -94,7 +94,7 @@ impl Cluster {
 
     /// A file system is full: the next durable step of the node fails.
     pub(crate) fn fill_store(&mut self, id: NodeId) {
-        if self.life(id).is_some() {
+        if self.instance(id).is_some() {
             self.say(id, || "the file system of its store is full".into());
             self.node_mut(id).store_full = true;
         }
@@ -121,7 +121,7 @@ impl Cluster {
     /// Somebody sets a wall clock, forward or back, by seconds or by years.
     pub(crate) fn set_wall_clock(&mut self, id: NodeId) {
         let ms = self.dice.range(0, 4_000_000_000_000);
-        if let Some(who) = self.life(id) {
+        if let Some(who) = self.instance(id) {
             self.to_core(who, Queue::MonitorToCore, CoreInput::WallClock { ms, ahead_s: 0 });
         }
         let wait = self.dice.span(Duration::from_secs(20));
@@ -136,7 +136,7 @@ impl Cluster {
         }
         let first = self.dice.pick(&ids);
         let second = self.dice.pick(&ids);
-        if first == second || self.life(first).is_none() || self.life(second).is_none() {
+        if first == second || self.instance(first).is_none() || self.instance(second).is_none() {
             return;
         }
         for id in [first, second] {

@@ -55,7 +55,7 @@ fn places(cluster: &Cluster) -> BTreeMap<String, String> {
 
 fn lose(cluster: &mut Cluster, lost: NodeId) -> Verdict {
     let Some(asked) = cluster.ids().into_iter().find(|&id| id != lost) else { return Ok(()) };
-    let Some(asked) = cluster.life(asked) else { return Ok(()) };
+    let Some(asked) = cluster.instance(asked) else { return Ok(()) };
     let what = Request::WhatIf(Supposition::NodeFails { node: name_of(lost) });
     cluster.ask(asked, u64::MAX, what);
     let forecast = cluster.admin.forecast.take().unwrap_or_default();

@@ -24,7 +24,7 @@ pub struct Forgery {
 type Forger = fn(&Device, NodeInc) -> Option<(u64, Vec<u8>)>;
 
 impl Cluster {
-    /// Forges the slot of the present or the former life of some node, at one of the sealed witnesses.
+    /// Forges the slot of the present or the former instance of some node, at one of the sealed witnesses.
     pub(crate) fn forge(&mut self) {
         let free = |k: &usize| {
             let device = &self.witnesses[*k];

@@ -29,7 +29,7 @@ fn drifted_apart(since: Duration) -> Duration {
     (Times::drifted(since) - since) * 2 + Duration::from_micros(10)
 }
 
-/// What a life has read of a peer's clock.
+/// What an instance has read of a peer's clock.
 #[derive(Clone, Copy, Debug)]
 pub struct Readings {
     /// Heartbeats that came in time, one per time.
@@ -38,7 +38,7 @@ pub struct Readings {
     pub last: Instant,
 }
 
-/// A life whose clock is behind, and that must learn of it.
+/// An instance whose clock is behind, and that must learn of it.
 #[derive(Clone, Copy, Debug)]
 pub struct Behind {
     /// When the machine went on, and how long it had stood.
@@ -51,7 +51,7 @@ impl Cluster {
     pub fn freeze(&mut self, id: NodeId, span: Duration, clock_runs: bool) {
         let now = self.now;
         let node = &mut self.nodes[id.index()];
-        if node.frozen.is_some() || node.paused || node.life.is_none() {
+        if node.frozen.is_some() || node.paused || node.instance.is_none() {
             return;
         }
         node.frozen = Some(Freeze { shown: node.clock.local(now), clock_runs });
@@ -84,8 +84,8 @@ impl Cluster {
         for event in held {
             self.soon(event);
         }
-        if let Some(life) = &mut self.node_mut(id).life {
-            life.wake_at = None;
+        if let Some(instance) = &mut self.node_mut(id).instance {
+            instance.wake_at = None;
         }
         self.rewake(id);
     }
@@ -106,31 +106,32 @@ impl Cluster {
         let quarter = self.params.times.lease / 4;
         let node = &mut self.nodes[id.index()];
         let (clock, end) = (node.clock, node.machine.guard.lease_end);
-        let Some(life) = &mut node.life else { return };
-        let who = life.me;
-        life.set_back = Some(now);
+        let Some(instance) = &mut node.instance else { return };
+        let who = instance.me;
+        instance.set_back = Some(now);
         // A little more than the quarter: delays of the network blur what can be seen, and so does
         // drift, which depends on the peer.
         if stood > quarter + self.params.blur() {
-            life.behind = Some(Behind { since: now, by: stood });
+            instance.behind = Some(Behind { since: now, by: stood });
         }
         self.oracle.set_back(who, nanos(stood), clock.when(end));
     }
 
-    /// Whether a life knows a peer's clock so well that it must notice by it that its own is behind:
+    /// Whether an instance knows a peer's clock so well that it must notice by it that its own is behind:
     /// as often as its detector demands, and in time; and the peer has not stood still itself for as
     /// long as a detector remembers (two that stood still together look to each other as if none had);
     /// and the pause is longer than what drift since the oldest clock that it remembers may hide.
     pub(crate) fn knows_clock(&self, who: NodeInc, peer: NodeInc) -> bool {
-        let life_of = |who: NodeInc| self.node(who.node).life.as_ref().filter(|l| l.me == who);
+        let instance_of =
+            |who: NodeInc| self.node(who.node).instance.as_ref().filter(|l| l.me == who);
         let remembered = self.params.times.lease * REMEMBERED_LEASES;
         // One that is over cannot be asked any more.
-        let Some(other) = life_of(peer) else { return false };
+        let Some(other) = instance_of(peer) else { return false };
         if other.set_back.is_some_and(|at| self.now < at + nanos(remembered)) {
             return false;
         }
-        let Some(life) = life_of(who) else { return false };
-        let (Some(behind), Some(readings)) = (life.behind, life.heard.get(&peer)) else {
+        let Some(instance) = instance_of(who) else { return false };
+        let (Some(behind), Some(readings)) = (instance.behind, instance.heard.get(&peer)) else {
             return false;
         };
         let local = self.node(who.node).clock.local(self.now);
@@ -139,7 +140,7 @@ impl Cluster {
             && behind.by > self.params.times.lease / 4 + self.params.blur() + drifted
     }
 
-    /// A heartbeat that was sent at `sent` is read by a life whose clock is not known to be behind.
+    /// A heartbeat that was sent at `sent` is read by an instance whose clock is not known to be behind.
     pub(crate) fn clock_read(&mut self, who: NodeInc, peer: NodeInc, sent: Time) {
         let (now, apart) = (self.now, self.params.times.heartbeat / 2);
         if now.saturating_sub(sent) > nanos(self.params.slowest_heartbeat()) {
@@ -147,26 +148,29 @@ impl Cluster {
         }
         let node = &mut self.nodes[who.node.index()];
         let local = node.clock.local(now);
-        let Some(life) = node.life_of(who).filter(|life| life.behind.is_none()) else { return };
+        let Some(instance) = node.instance_of(who).filter(|instance| instance.behind.is_none())
+        else {
+            return;
+        };
         let first = Readings { count: 0, last: Instant::ZERO };
-        let readings = life.heard.entry(peer).or_insert(first);
+        let readings = instance.heard.entry(peer).or_insert(first);
         if local.since(readings.last) >= apart {
             *readings = Readings { count: readings.count + 1, last: local };
         }
     }
 
-    /// A heartbeat has been handled by a life whose clock is behind: where the peer sent it after the
-    /// pause, it came in time and the peer's clock was known before, the life must have noticed.
+    /// A heartbeat has been handled by an instance whose clock is behind: where the peer sent it after the
+    /// pause, it came in time and the peer's clock was known before, the instance must have noticed.
     pub(crate) fn judge_pause(&mut self, who: NodeInc, sent: Time, known: bool) {
         let in_time = self.now.saturating_sub(sent) <= nanos(self.params.slowest_heartbeat());
         // By then what waited before the machine may be the measure: nothing shows any more.
         let over = nanos(self.params.times.detect() * 9 / 10);
         let now = self.now;
-        let Some(life) = self.nodes[who.node.index()].life_of(who) else { return };
-        let Some(behind) = life.behind else { return };
+        let Some(instance) = self.nodes[who.node.index()].instance_of(who) else { return };
+        let Some(behind) = instance.behind else { return };
         if now > behind.since + over {
-            life.behind = None;
-            life.heard.clear();
+            instance.behind = None;
+            instance.heard.clear();
             return;
         }
         if !known || !in_time || sent <= behind.since {

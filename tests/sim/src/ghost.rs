@@ -35,20 +35,21 @@ impl Cluster {
     /// The next word of an evicted machine to a node that is in no view, and knows of the eviction: who was
     /// away then takes it for a member until a member says otherwise, and only another cluster key helps.
     pub(crate) fn ghost_speaks(&mut self, ghost: NodeId, to: NodeInc, word: u8) {
-        let still = self.node(ghost).evicted && self.life(ghost).is_none();
+        let still = self.node(ghost).evicted && self.instance(ghost).is_none();
         // Whom a member follows is one, whatever an old database says. It may be on its way out.
-        let followed = self.oracle.lives.values().filter_map(|facts| facts.view.as_ref());
+        let followed = self.oracle.instances.values().filter_map(|facts| facts.view.as_ref());
         let followed = followed.into_iter().any(|view| view.leader() == ghost);
         let Some(before) = self.glance(to) else { return };
-        let life = self.node(to.node).life.as_ref();
-        let knows = life.is_some_and(|life| life.core.calls_evicted(ghost));
+        let instance = self.node(to.node).instance.as_ref();
+        let knows = instance.is_some_and(|instance| instance.core.calls_evicted(ghost));
         if !still || followed || before.installed.is_some() {
             return;
         }
         // A member's word on the eviction may overtake the heartbeat in which it no longer follows that machine.
-        let lives = |peer: NodeInc| peer.node != ghost && self.life(peer.node) == Some(peer);
-        let mut leaders = life.iter().flat_map(|life| &life.leaders);
-        let behind = leaders.any(|(&peer, &leader)| leader == Some(ghost) && lives(peer));
+        let instances =
+            |peer: NodeInc| peer.node != ghost && self.instance(peer.node) == Some(peer);
+        let mut leaders = instance.iter().flat_map(|instance| &instance.leaders);
+        let behind = leaders.any(|(&peer, &leader)| leader == Some(ghost) && instances(peer));
         if !knows || behind {
             return self.after(LATER, Event::Ghost { ghost, to, word });
         }
@@ -66,8 +67,8 @@ impl Cluster {
 
     fn glance(&self, who: NodeInc) -> Option<Glance> {
         let node = self.node(who.node);
-        let life = node.life.as_ref().filter(|life| life.me == who)?;
-        Some(life.core.glance(node.clock.local(self.now)))
+        let instance = node.instance.as_ref().filter(|instance| instance.me == who)?;
+        Some(instance.core.glance(node.clock.local(self.now)))
     }
 
     /// In this order: another place for a member; a view of the two with an empty database, in three steps;

@@ -1,7 +1,7 @@
 //! The guards: when they look at the lease, end everything, and prove it to the peers.
 //!
 //! What runs on a machine is in `monitor`; here is only time and the way of the proofs. How long work
-//! outlives its life that another daemon does is in `outside`.
+//! outlives its instance that another daemon does is in `outside`.
 
 use wolfpack_core::Input as CoreInput;
 use wolfpack_types::monitor::MonitorEvent;
@@ -16,7 +16,7 @@ impl Cluster {
     pub fn watch_lease(&mut self, id: NodeId) {
         let (now, node) = (self.now, &mut self.nodes[id.index()]);
         let guard = &mut node.machine.guard;
-        let Some(who) = guard.life else { return };
+        let Some(who) = guard.instance else { return };
         if guard.watching || guard.ended || node.machine.runs().next().is_none() {
             return;
         }
@@ -31,7 +31,7 @@ impl Cluster {
         let now = self.now;
         let node = &mut self.nodes[who.node.index()];
         let guard = &mut node.machine.guard;
-        if guard.life != Some(who) || guard.ended {
+        if guard.instance != Some(who) || guard.ended {
             return;
         }
         guard.watching = false;
@@ -39,7 +39,7 @@ impl Cluster {
             self.watch_lease(who.node);
             return;
         }
-        // It has begun: this life runs nothing ever again, even if its lease comes back.
+        // It has begun: this instance runs nothing ever again, even if its lease comes back.
         let guard = &mut node.machine.guard;
         guard.ended = true;
         guard.ending = true;
@@ -50,7 +50,7 @@ impl Cluster {
     }
 
     pub(crate) fn guard_ends(&mut self, who: NodeInc, proof: bool) {
-        if self.node(who.node).machine.guard.life != Some(who) {
+        if self.node(who.node).machine.guard.instance != Some(who) {
             return;
         }
         let unseen = self.everything_ended(who);

@@ -24,7 +24,7 @@ pub const MENDED: Duration = Duration::from_secs(90);
 pub fn in_one_view(cluster: &Cluster) -> bool {
     let mut ballots = BTreeSet::new();
     for id in cluster.ids() {
-        let Some(facts) = cluster.oracle.lives.get(&id) else { return false };
+        let Some(facts) = cluster.oracle.instances.get(&id) else { return false };
         let Some(view) = &facts.view else { return false };
         if cluster.node(id).paused || view.members.len() != cluster.nodes.len() {
             return false;
@@ -39,7 +39,7 @@ pub fn in_one_view(cluster: &Cluster) -> bool {
 pub fn together(cluster: &Cluster, wanted: &[NodeId]) -> bool {
     let mut ballots = BTreeSet::new();
     for id in wanted {
-        let view = cluster.oracle.lives.get(id).and_then(|facts| facts.view.as_ref());
+        let view = cluster.oracle.instances.get(id).and_then(|facts| facts.view.as_ref());
         let Some(view) = view else { return false };
         if !view.members.keys().eq(wanted) {
             return false;
@@ -55,7 +55,7 @@ pub fn groups_online(cluster: &Cluster) -> bool {
     cluster.admin.groups().iter().all(|name| {
         let mut at = cluster.nodes.iter().filter(|n| n.machine.is_online(name));
         let (Some(owner), None) = (at.next(), at.next()) else { return false };
-        cluster.oracle.lives.get(&owner.id).is_some_and(|facts| {
+        cluster.oracle.instances.get(&owner.id).is_some_and(|facts| {
             facts.sight.authority.iter().any(|g| cluster.oracle.group_names.get(g) == Some(name))
         })
     })
@@ -108,7 +108,7 @@ fn why(cluster: &Cluster) -> String {
         parts.push(format!("of {} nodes the first {some}", ids.len()));
     }
     for id in ids.into_iter().take(some) {
-        let state = cluster.oracle.lives.get(&id).map_or_else(
+        let state = cluster.oracle.instances.get(&id).map_or_else(
             || format!("node {id} is down"),
             |facts| {
                 facts.view.as_ref().map_or_else(
@@ -126,7 +126,7 @@ fn why(cluster: &Cluster) -> String {
             .get(name)
             .into_iter()
             .flatten()
-            .map(|(life, _)| life.to_string())
+            .map(|(instance, _)| instance.to_string())
             .collect();
         parts.push(format!("group {name} runs at {runs:?}"));
     }

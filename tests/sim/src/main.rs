@@ -89,7 +89,7 @@ struct Args {
     /// With --list-rules: as a table, with where each rule is missed.
     #[arg(long, requires = "list_rules")]
     markdown: bool,
-    /// With --seed: write a flight recording of every life into this directory.
+    /// With --seed: write a flight recording of every instance into this directory.
     #[arg(long, value_name = "DIR", requires = "seed", conflicts_with = "story")]
     record: Option<PathBuf>,
     /// Measure for so many seconds how fast three nodes with faults are simulated on one core; JSON.
@@ -102,7 +102,7 @@ struct Args {
 
 #[derive(Subcommand, Debug)]
 enum Command {
-    /// Run the life in a flight recording again and tell where it takes another turn. Exit code 1:
+    /// Run the instance in a flight recording again and tell where it takes another turn. Exit code 1:
     /// it does, or the file is damaged.
     Replay {
         file: PathBuf,
@@ -321,8 +321,8 @@ fn replayed(file: &Path, story: bool) -> ExitCode {
 
 fn recorded(seed: u64, rules: &Rules, dir: &Path) -> ExitCode {
     let (outcome, files) = record(seed, rules);
-    for (life, bytes) in files {
-        let file = dir.join(format!("{}-{}.flight", life.node, life.inc.0));
+    for (instance, bytes) in files {
+        let file = dir.join(format!("{}-{}.flight", instance.node, instance.inc.0));
         if let Err(e) = std::fs::write(&file, bytes) {
             eprintln!("{}: {e}", file.display());
             return ExitCode::FAILURE;

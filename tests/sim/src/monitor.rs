@@ -2,7 +2,7 @@
 //! ends it.
 //!
 //! The guard outlives the service. It ends everything at lease end or when the service is gone,
-//! within the margin, and may then prove it to the peers; after that nothing of this life runs ever
+//! within the margin, and may then prove it to the peers; after that nothing of this instance runs ever
 //! again. The times are chosen here, the decisions are the core's.
 
 use std::collections::BTreeMap;
@@ -25,7 +25,7 @@ enum Phase {
 #[derive(Clone, Debug)]
 pub struct Run {
     pub group: String,
-    pub life: NodeInc,
+    pub instance: NodeInc,
     /// The disk that it was started with, and writes to.
     pub disk: Option<String>,
     phase: Phase,
@@ -51,15 +51,15 @@ enum CallKind {
 /// The guard's state.
 #[derive(Debug, Default)]
 pub struct Guard {
-    /// The life it works for.
-    pub life: Option<NodeInc>,
+    /// The instance it works for.
+    pub instance: Option<NodeInc>,
     /// The lease as the driver thread has last published it, by the own clock.
     pub lease_end: Instant,
-    /// It has begun to end everything of this life.
+    /// It has begun to end everything of this instance.
     pub ended: bool,
     /// A check at lease end is planned.
     pub watching: bool,
-    /// Everything of the life is being ended; a new life cannot attach yet.
+    /// Everything of the instance is being ended; a new instance cannot attach yet.
     pub ending: bool,
 }
 
@@ -95,16 +95,16 @@ impl Machine {
         self.runs.values()
     }
 
-    /// Nothing of an earlier life runs or is being ended: a new service may attach.
+    /// Nothing of an earlier instance runs or is being ended: a new service may attach.
     #[must_use]
     pub fn is_clear(&self) -> bool {
         self.runs.is_empty() && !self.guard.ending
     }
 
-    /// A service of this life attaches.
-    pub fn attach(&mut self, life: NodeInc) {
+    /// A service of this instance attaches.
+    pub fn attach(&mut self, instance: NodeInc) {
         debug_assert!(self.is_clear(), "the guard refuses a life while another's things run");
-        self.guard = Guard { life: Some(life), ..Guard::default() };
+        self.guard = Guard { instance: Some(instance), ..Guard::default() };
         self.monitor += 1;
     }
 
@@ -113,10 +113,10 @@ impl Machine {
         &mut self,
         now: Instant,
         dice: &mut Dice,
-        life: NodeInc,
+        instance: NodeInc,
         command: MonitorCommand,
     ) -> Taken {
-        if self.guard.ended || self.guard.life != Some(life) {
+        if self.guard.ended || self.guard.instance != Some(instance) {
             return Taken::Ignored;
         }
         match command {
@@ -126,7 +126,8 @@ impl Machine {
                     return Taken::Now(MonitorEvent::Done { call, resource: resource.id, outcome });
                 }
                 let disk = resource.properties.get("disk").cloned();
-                let run = Run { group: resource.group, life, disk, phase: Phase::Starting, call };
+                let run =
+                    Run { group: resource.group, instance, disk, phase: Phase::Starting, call };
                 self.runs.insert(resource.id, run);
                 let kind = CallKind::Online { works: !dice.permille(self.failing) };
                 self.later(dice, call, resource.id, kind)

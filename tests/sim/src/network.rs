@@ -1,8 +1,8 @@
 //! The networks between the nodes: links that can be cut in one direction and on one network alone,
 //! datagrams that are lost, late, reordered and doubled, and the reliable ordered streams on top.
 //!
-//! A stream belongs to two lives. What cannot pass is held until the link heals or a life ends;
-//! what a dead life had already sent still arrives. It decides nothing about content, except where
+//! A stream belongs to two instances. What cannot pass is held until the link heals or an instance ends;
+//! what a dead instance had already sent still arrives. It decides nothing about content, except where
 //! a directed scene has set a [`Rigging`].
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -60,7 +60,7 @@ pub enum Fate {
 /// A scene's choice for each message, by sender, receiver and kind.
 pub type Rigging = fn(NodeId, NodeId, Kind) -> Fate;
 
-/// Between two lives.
+/// Between two instances.
 pub type Lane = (NodeInc, NodeInc);
 
 /// A stream's messages, each with the time at which it may arrive.
@@ -173,7 +173,7 @@ impl Network {
         [first, dice.permille(self.twice).then_some(second)]
     }
 
-    /// Puts a message on the stream of two lives; the answer says when to [`Network::arrive`].
+    /// Puts a message on the stream of two instances; the answer says when to [`Network::arrive`].
     /// `resent`: its first transmission is known not to have arrived.
     pub fn post(
         &mut self,
@@ -242,20 +242,20 @@ impl Network {
         polls
     }
 
-    /// A life is over: nothing reaches it any more, and of what it sent only the beginning of what
+    /// An instance is over: nothing reaches it any more, and of what it sent only the beginning of what
     /// was on its way arrives.
-    pub fn life_over(&mut self, dice: &mut Dice, life: NodeInc) {
-        self.streams.retain(|lane, _| lane.1 != life);
+    pub fn instance_over(&mut self, dice: &mut Dice, instance: NodeInc) {
+        self.streams.retain(|lane, _| lane.1 != instance);
         for (lane, stream) in &mut self.streams {
-            if lane.0 == life && !stream.waiting.is_empty() {
+            if lane.0 == instance && !stream.waiting.is_empty() {
                 let keep = dice.index(stream.waiting.len() + 1);
                 stream.waiting.truncate(keep);
             }
         }
-        self.streams.retain(|lane, stream| lane.0 != life || !stream.waiting.is_empty());
+        self.streams.retain(|lane, stream| lane.0 != instance || !stream.waiting.is_empty());
     }
 
-    /// The receiver has met a newer life of the sender: the old stream is dropped.
+    /// The receiver has met a newer instance of the sender: the old stream is dropped.
     pub fn forget(&mut self, to: NodeInc, older_than: NodeInc) {
         self.streams.retain(|(from, dest), _| {
             *dest != to || from.node != older_than.node || from.inc >= older_than.inc
@@ -268,7 +268,7 @@ mod tests {
     use super::*;
     use wolfpack_types::{Ballot, Incarnation, Seq};
 
-    fn life(node: u8, inc: u64) -> NodeInc {
+    fn instance(node: u8, inc: u64) -> NodeInc {
         NodeInc::new(NodeId::new(node).unwrap(), Incarnation(inc))
     }
 
@@ -285,7 +285,7 @@ mod tests {
         let mut net = Network::new(delays(), 2);
         net.loss = 300;
         let mut dice = Dice::new(1, 1);
-        let lane = (life(1, 1), life(2, 1));
+        let lane = (instance(1, 1), instance(2, 1));
         let mut polls: Vec<Time> = (0..50)
             .filter_map(|k| net.post(k * 1000, &mut dice, lane, message(k), false))
             .collect();
@@ -303,15 +303,15 @@ mod tests {
     }
 
     #[test]
-    fn a_dead_life_leaves_only_a_beginning_and_receives_nothing() {
+    fn a_dead_instance_leaves_only_a_beginning_and_receives_nothing() {
         let mut net = Network::new(delays(), 2);
         let mut dice = Dice::new(2, 1);
-        let (a, b) = (life(1, 1), life(2, 1));
+        let (a, b) = (instance(1, 1), instance(2, 1));
         for k in 0..9 {
             net.post(0, &mut dice, (a, b), message(k), false);
             net.post(0, &mut dice, (b, a), message(k), false);
         }
-        net.life_over(&mut dice, a);
+        net.instance_over(&mut dice, a);
         assert!(net.arrive(Time::MAX, (b, a)).is_none());
         let mut next = 0;
         while let Some(PeerMessage::Commit { seq, .. }) = net.arrive(Time::MAX, (a, b)) {
@@ -324,7 +324,7 @@ mod tests {
     fn one_network_is_enough_for_a_stream() {
         let mut net = Network::new(delays(), 2);
         let mut dice = Dice::new(3, 1);
-        let lane = (life(1, 1), life(2, 1));
+        let lane = (instance(1, 1), instance(2, 1));
         net.cut(NetworkId(0), lane.0.node, lane.1.node);
         net.post(0, &mut dice, lane, message(1), false);
         assert!(net.arrive(Time::MAX, lane).is_some());

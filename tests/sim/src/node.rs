@@ -1,5 +1,5 @@
 //! One node: its clock, store and machine, which outlive its service, and the service's current
-//! life: core, failure detector and register machine, the code of the daemon.
+//! instance: core, failure detector and register machine, the code of the daemon.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -37,7 +37,7 @@ pub enum Queue {
     StoreToCore,
 }
 
-/// The machines of a life.
+/// The machines of an instance.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Part {
     Core,
@@ -45,14 +45,14 @@ pub enum Part {
     Register,
 }
 
-/// One life of a node's service.
+/// One instance of a node's service.
 #[derive(Debug)]
-pub struct Life {
+pub struct Instance {
     pub me: NodeInc,
     pub core: Core,
     pub detector: Detector,
     pub register: Option<Register>,
-    /// The unit that it works on, and how many registers this life had before.
+    /// The unit that it works on, and how many registers this instance had before.
     pub witness: usize,
     pub opened: u64,
     /// When a wake-up is planned, and for which deadline.
@@ -64,7 +64,7 @@ pub struct Life {
     queue_due: [Time; 7],
     /// Deadlines of the machines, as they were after their last input.
     due: [Instant; 3],
-    /// The newest life met of each peer.
+    /// The newest instance met of each peer.
     pub sessions: BTreeMap<NodeId, Incarnation>,
     /// How well the clocks of the peers are known.
     pub heard: BTreeMap<NodeInc, Readings>,
@@ -78,7 +78,7 @@ pub struct Life {
     pub mask: BTreeSet<NodeInc>,
 }
 
-impl Life {
+impl Instance {
     /// When something put on a queue now comes out of it.
     pub fn through(&mut self, queue: Queue, now: Time, dice: &mut Dice, delays: Delays) -> Time {
         let due = &mut self.queue_due[queue as usize];
@@ -126,7 +126,7 @@ pub struct Node {
     pub clock: Clock,
     pub store: Store,
     pub machine: Machine,
-    pub life: Option<Life>,
+    pub instance: Option<Instance>,
     /// The service is stopped (SIGSTOP): its machine, guard and kernel go on.
     pub paused: bool,
     /// The machine stands still as a whole (a virtual machine that is paused).
@@ -135,7 +135,7 @@ pub struct Node {
     pub store_full: bool,
     /// It was evicted, and is down until it is added again.
     pub evicted: bool,
-    /// Steps that its store has come to, over all its lives.
+    /// Steps that its store has come to, over all its instances.
     pub steps: u64,
     pub nexus: Option<Nexus>,
     nexus_serial: u32,
@@ -153,7 +153,7 @@ impl Node {
             clock,
             store: Store::new(identity),
             machine: Machine::default(),
-            life: None,
+            instance: None,
             paused: false,
             frozen: None,
             store_full: false,
@@ -173,12 +173,12 @@ impl Node {
         nexus
     }
 
-    /// The life, if it is this one.
-    pub fn life_of(&mut self, who: NodeInc) -> Option<&mut Life> {
-        self.life.as_mut().filter(|life| life.me == who)
+    /// The instance, if it is this one.
+    pub fn instance_of(&mut self, who: NodeInc) -> Option<&mut Instance> {
+        self.instance.as_mut().filter(|instance| instance.me == who)
     }
 
-    /// Starts a new life from what the store has.
+    /// Starts a new instance from what the store has.
     pub fn start(
         &mut self,
         now: Time,
@@ -249,7 +249,7 @@ impl Node {
             core.hold_events(Duration::from_secs(2));
         }
         self.machine.attach(me);
-        self.life = Some(Life {
+        self.instance = Some(Instance {
             me,
             core,
             detector: Detector::new(detector, local),

@@ -29,15 +29,15 @@ pub struct Established {
     pub lease_limits: BTreeMap<NodeId, Time>,
 }
 
-/// What is known of a life that is running (or is stopped, but may run on).
+/// What is known of an instance that is running (or is stopped, but may run on).
 #[derive(Clone, Debug)]
-pub struct LifeFacts {
+pub struct InstanceFacts {
     pub who: NodeInc,
     pub view: Option<View>,
     pub sight: Sight,
     /// True time at which the lease ends, as the driver last published it.
     pub lease_end: Time,
-    /// The latest end that was ever published: what this life may believe at most.
+    /// The latest end that was ever published: what this instance may believe at most.
     pub lease_most: Time,
     /// The entries of its log as it has issued them to its store.
     /// Its clock was set back by so much in all: it believes its lease that much too long.
@@ -53,7 +53,7 @@ pub struct LifeFacts {
     pub promised_to: BTreeMap<Ballot, Members>,
 }
 
-impl LifeFacts {
+impl InstanceFacts {
     /// The ballot of the installed view, zero without one.
     #[must_use]
     pub fn installed(&self) -> Ballot {
@@ -61,7 +61,7 @@ impl LifeFacts {
     }
 }
 
-/// A life whose service is gone, while its lease (and so what it runs) may go on.
+/// An instance whose service is gone, while its lease (and so what it runs) may go on.
 #[derive(Clone, Debug)]
 pub struct Orphan {
     pub who: NodeInc,
@@ -86,25 +86,25 @@ pub struct Oracle {
     pub established: BTreeMap<Ballot, Established>,
     /// Every view ever accepted or sent for accepting, by ballot.
     pub views: BTreeMap<Ballot, View>,
-    /// Lives that have durably accepted a view.
+    /// Instances that have durably accepted a view.
     pub accepted: BTreeMap<Ballot, BTreeSet<NodeInc>>,
     /// Stores that have durably accepted a view.
     pub accepted_in: BTreeMap<Ballot, BTreeSet<StoreId>>,
     /// Ballots that a witness has accepted, by its identity.
     pub witness_accepted: BTreeSet<(Guid, Ballot)>,
-    /// Lives at which an entry of a view became durable while they had promised nothing higher.
+    /// Instances at which an entry of a view became durable while they had promised nothing higher.
     pub appended: BTreeMap<(Ballot, Seq), BTreeSet<NodeInc>>,
     /// What each lineage of forces (P9) has come to, by its forces; empty: never forced.
     pub lineages: BTreeMap<Vec<Force>, Lineage>,
-    /// The forces of the view that a life has accepted or installed last.
+    /// The forces of the view that an instance has accepted or installed last.
     pub forces: BTreeMap<NodeInc, Vec<Force>>,
-    pub lives: BTreeMap<NodeId, LifeFacts>,
+    pub instances: BTreeMap<NodeId, InstanceFacts>,
     pub orphans: Vec<Orphan>,
     /// Stores that came in place of lost ones and have accepted no view yet.
     pub learners: BTreeSet<StoreId>,
     /// Stores that were learners until they accepted the view of this ballot.
     pub let_in: BTreeMap<Ballot, BTreeSet<StoreId>>,
-    /// What runs: by group's name, by life, how many of its resources.
+    /// What runs: by group's name, by instance, how many of its resources.
     pub runs: BTreeMap<String, BTreeMap<NodeInc, u32>>,
     /// Events logged so far.
     pub happened: invariants::cause_chain::Happened,
@@ -120,10 +120,10 @@ pub struct Oracle {
 }
 
 impl Oracle {
-    /// A life starts with what its store had.
-    pub fn life_starts(&mut self, who: NodeInc, record: &Record, base: Seq, log: &[LogEntry]) {
+    /// An instance starts with what its store had.
+    pub fn instance_starts(&mut self, who: NodeInc, record: &Record, base: Seq, log: &[LogEntry]) {
         let forces = record.accepted.as_ref().map(|view| view.forces.clone()).unwrap_or_default();
-        let mut facts = LifeFacts {
+        let mut facts = InstanceFacts {
             who,
             view: None,
             sight: Sight::default(),
@@ -132,7 +132,7 @@ impl Oracle {
             set_back: 0,
             log: BTreeMap::new(),
             last: base,
-            // What is durable may have left in the life before.
+            // What is durable may have left in the instance before.
             promise_sent: record.promised,
             promised_itself: Ballot::ZERO,
             promised_to: BTreeMap::from([(record.promised, record.promised_members.clone())]),
@@ -140,12 +140,12 @@ impl Oracle {
         self.note_committed(&mut facts, &forces, base);
         self.forces.insert(who, forces);
         self.note_entries(&mut facts, log);
-        self.lives.insert(who.node, facts);
+        self.instances.insert(who.node, facts);
     }
 
-    /// A life's service is gone. `runs_on`: its guard or its processes may go on.
-    pub fn life_ends(&mut self, who: NodeInc, runs_on: bool) {
-        let Some(facts) = self.lives.remove(&who.node) else { return };
+    /// An instance's service is gone. `runs_on`: its guard or its processes may go on.
+    pub fn instance_ends(&mut self, who: NodeInc, runs_on: bool) {
+        let Some(facts) = self.instances.remove(&who.node) else { return };
         if runs_on && facts.lease_end > self.now && facts.view.is_some() && facts.set_back == 0 {
             let (installed, lease_end) = (facts.installed(), facts.lease_end);
             self.orphans.push(Orphan { who, installed, lease_end });
@@ -154,22 +154,22 @@ impl Oracle {
         self.orphans.retain(|o| o.lease_end > now);
     }
 
-    /// Everything of a life has been ended on its machine.
-    pub fn life_cleared(&mut self, who: NodeInc) {
+    /// Everything of an instance has been ended on its machine.
+    pub fn instance_cleared(&mut self, who: NodeInc) {
         self.orphans.retain(|o| o.who != who);
     }
 
-    /// The clock of a life was set back: what it believes of its lease is wrong by this.
+    /// The clock of an instance was set back: what it believes of its lease is wrong by this.
     pub fn set_back(&mut self, who: NodeInc, by: Time, lease_end: Time) {
-        if let Some(facts) = self.lives.get_mut(&who.node) {
+        if let Some(facts) = self.instances.get_mut(&who.node) {
             facts.set_back += by;
             facts.lease_end = lease_end;
             facts.lease_most = facts.lease_most.max(lease_end);
         }
     }
 
-    /// The log of a life begins with what its lineage has committed.
-    fn note_committed(&self, facts: &mut LifeFacts, forces: &[Force], upto: Seq) {
+    /// The log of an instance begins with what its lineage has committed.
+    fn note_committed(&self, facts: &mut InstanceFacts, forces: &[Force], upto: Seq) {
         let Some(lineage) = self.lineages.get(forces) else { return };
         let known = lineage.committed.range(..=upto);
         facts.log.extend(known.map(|(&seq, &(value, _))| (seq, value)));
@@ -180,7 +180,7 @@ impl Oracle {
         self.lineages.entry(forces.to_vec()).or_default()
     }
 
-    /// Whether two lives descend from forces of which neither knows the other's: people have said of
+    /// Whether two instances descend from forces of which neither knows the other's: people have said of
     /// each that it is dead, and one of them was wrong.
     #[must_use]
     pub fn apart(&self, one: NodeInc, other: NodeInc) -> bool {
@@ -189,15 +189,15 @@ impl Oracle {
         !one.starts_with(other) && !other.starts_with(one)
     }
 
-    /// Whether what runs for a life can be held against it: a machine that stands still, or whose clock was set
+    /// Whether what runs for an instance can be held against it: a machine that stands still, or whose clock was set
     /// back, is left out (P6).
     #[must_use]
-    pub fn in_time(&self, life: NodeInc) -> bool {
-        let facts = self.lives.get(&life.node).filter(|facts| facts.who == life);
-        !self.frozen.contains(&life.node) && facts.is_none_or(|facts| facts.set_back == 0)
+    pub fn in_time(&self, instance: NodeInc) -> bool {
+        let facts = self.instances.get(&instance.node).filter(|facts| facts.who == instance);
+        !self.frozen.contains(&instance.node) && facts.is_none_or(|facts| facts.set_back == 0)
     }
 
-    fn note_entries(&mut self, facts: &mut LifeFacts, entries: &[LogEntry]) {
+    fn note_entries(&mut self, facts: &mut InstanceFacts, entries: &[LogEntry]) {
         for entry in entries {
             facts.log.insert(entry.seq, hash(&wolfpack_types::codec::encode(entry)));
             facts.last = entry.seq;
@@ -215,9 +215,9 @@ impl Oracle {
         }
     }
 
-    /// A life hands a step to its store.
+    /// An instance hands a step to its store.
     pub fn step_issued(&mut self, who: NodeInc, step: &Persist) {
-        let Some(mut facts) = self.lives.remove(&who.node) else { return };
+        let Some(mut facts) = self.instances.remove(&who.node) else { return };
         match step {
             Persist::Append { entries } => self.note_entries(&mut facts, entries),
             Persist::Accept { record, after, snapshot, entries } => {
@@ -245,7 +245,7 @@ impl Oracle {
             | Persist::Retire
             | Persist::Copy(CopyStep::Begin | CopyStep::Rows { .. }) => {}
         }
-        self.lives.insert(who.node, facts);
+        self.instances.insert(who.node, facts);
     }
 
     /// A step has become durable.
@@ -257,7 +257,7 @@ impl Oracle {
             Persist::Record(record) => {
                 self.asked_for_promise(who, record.promised, &record.promised_members);
                 if record.promised.node() == Some(who.node)
-                    && let Some(facts) = self.lives.get_mut(&who.node)
+                    && let Some(facts) = self.instances.get_mut(&who.node)
                 {
                     facts.promised_itself = facts.promised_itself.max(record.promised);
                 }
@@ -309,10 +309,10 @@ impl Oracle {
         invariants::durable_first::message(who, message, record, last)?;
         match message {
             PeerMessage::Promise(promise) => {
-                if let Some(facts) = self.lives.get_mut(&who.node) {
+                if let Some(facts) = self.instances.get_mut(&who.node) {
                     facts.promise_sent = facts.promise_sent.max(promise.ballot);
                 }
-                let facts = self.lives.get(&who.node);
+                let facts = self.instances.get(&who.node);
                 let members = facts.and_then(|f| f.promised_to.get(&promise.ballot));
                 invariants::mask::promise(who, promise.ballot, members, mask)
             }
@@ -327,7 +327,7 @@ impl Oracle {
 
     /// A core receives a request for a promise, or grants one of its own.
     pub fn asked_for_promise(&mut self, who: NodeInc, ballot: Ballot, members: &Members) {
-        if let Some(facts) = self.lives.get_mut(&who.node) {
+        if let Some(facts) = self.instances.get_mut(&who.node) {
             facts.promised_to.insert(ballot, members.clone());
             while facts.promised_to.len() > 1_000 {
                 facts.promised_to.pop_first();
@@ -342,9 +342,9 @@ impl Oracle {
     pub fn heartbeat_sent(&self, who: NodeInc, beat: &Heartbeat, record: &Record) -> Verdict {
         invariants::durable_first::standing(who, beat, record)?;
         let accepted = record.accepted.as_ref();
-        let Some(facts) = self.lives.get(&who.node) else { return Ok(()) };
+        let Some(facts) = self.instances.get(&who.node) else { return Ok(()) };
         let after = accepted.map_or(Ballot::ZERO, |view| view.ballot);
-        // The highest counts: once it has promised that, this life accepts no view of a lower one.
+        // The highest counts: once it has promised that, this instance accepts no view of a lower one.
         // (Of what it promises itself nothing is seen from outside but that it is durable.)
         let highest = |ballot: &Ballot| *ballot > after && *ballot > facts.promised_itself;
         let left = Some(facts.promise_sent).filter(highest);
@@ -363,14 +363,14 @@ impl Oracle {
     /// # Errors
     /// The invariant that it breaks.
     pub fn lease_published(&mut self, who: NodeInc, end: Time) -> Verdict {
-        let Some(facts) = self.lives.get_mut(&who.node) else { return Ok(()) };
+        let Some(facts) = self.instances.get_mut(&who.node) else { return Ok(()) };
         facts.lease_end = end;
         facts.lease_most = facts.lease_most.max(end);
-        let Some(facts) = self.lives.get(&who.node) else { return Ok(()) };
+        let Some(facts) = self.instances.get(&who.node) else { return Ok(()) };
         if facts.view.is_none() || facts.set_back > 0 {
             return Ok(());
         }
-        invariants::lease_bound::life(self, who, facts.installed(), end)
+        invariants::lease_bound::instance(self, who, facts.installed(), end)
     }
 
     /// A core has handled an input: how it looks now, and what it has done. `true_time` turns its
@@ -384,7 +384,7 @@ impl Oracle {
         look: Look,
         true_time: impl Fn(Instant) -> Time,
     ) -> Verdict {
-        let Some(facts) = self.lives.get_mut(&who.node) else { return Ok(()) };
+        let Some(facts) = self.instances.get_mut(&who.node) else { return Ok(()) };
         let before = std::mem::replace(&mut facts.sight, look.sight.clone());
         if look.sight.installed != before.installed {
             facts.view.clone_from(&look.view);
@@ -423,7 +423,7 @@ impl Oracle {
     /// # Errors
     /// The invariant that is broken.
     pub fn looked_again(&self, who: NodeInc) -> Verdict {
-        let Some(facts) = self.lives.get(&who.node) else { return Ok(()) };
+        let Some(facts) = self.instances.get(&who.node) else { return Ok(()) };
         if facts.sight.authority.is_empty() {
             return Ok(());
         }
@@ -464,7 +464,7 @@ impl Oracle {
         let mut lineage =
             from.and_then(|forces| self.lineages.get(forces)).cloned().unwrap_or_default();
         // Where only the dead had what was committed, another update may stand in this log.
-        let log = self.lives.get(&who.node).map(|facts| &facts.log);
+        let log = self.instances.get(&who.node).map(|facts| &facts.log);
         let other = |seq: &Seq, value: u64| {
             log.and_then(|log| log.get(seq)).is_some_and(|&here| here != value)
         };
@@ -477,7 +477,7 @@ impl Oracle {
     }
 
     fn committed_upto(&mut self, who: NodeInc, from: Seq, to: Seq) -> Verdict {
-        let Some(facts) = self.lives.get(&who.node) else { return Ok(()) };
+        let Some(facts) = self.instances.get(&who.node) else { return Ok(()) };
         let Some(view) = facts.view.clone() else { return Ok(()) };
         let values: Vec<(Seq, u64)> =
             facts.log.range(from.next()..=to).map(|(&s, &v)| (s, v)).collect();
@@ -499,11 +499,11 @@ impl Oracle {
 
     /// A resource is known not to run any more.
     pub fn run_ends(&mut self, who: NodeInc, group: &str) {
-        if let Some(lives) = self.runs.get_mut(group) {
-            if let Some(count) = lives.get_mut(&who) {
+        if let Some(instances) = self.runs.get_mut(group) {
+            if let Some(count) = instances.get_mut(&who) {
                 *count = count.saturating_sub(1);
             }
-            lives.retain(|_, count| *count > 0);
+            instances.retain(|_, count| *count > 0);
         }
     }
 }

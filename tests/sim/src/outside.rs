@@ -17,44 +17,44 @@ use crate::monitor::Run;
 use crate::node::Queue;
 
 impl Cluster {
-    /// Everything of a life has ended on its machine that its guard sees. Whether something goes on.
+    /// Everything of an instance has ended on its machine that its guard sees. Whether something goes on.
     pub(crate) fn everything_ended(&mut self, who: NodeInc) -> bool {
         self.write_data(who.node);
         let runs = self.node_mut(who.node).machine.end_all();
         let unseen = self.params.outside == Some(Outside::Unseen) && !runs.is_empty();
         for run in &runs {
-            self.leave_data_disk(run.life, &run.group);
+            self.leave_data_disk(run.instance, &run.group);
         }
         if unseen {
             self.node_mut(who.node).machine.strays.extend(runs);
         } else {
             self.end_runs(runs);
         }
-        self.life_is_over(who);
+        self.instance_is_over(who);
         // The guard looks twice where the service ends after its resources.
-        self.node(who.node).machine.strays.iter().any(|run| run.life == who)
+        self.node(who.node).machine.strays.iter().any(|run| run.instance == who)
     }
 
-    /// The machine of a life has lost its power.
+    /// The machine of an instance has lost its power.
     pub(crate) fn all_is_off(&mut self, who: NodeInc) {
         self.write_data(who.node);
         let runs = self.node_mut(who.node).machine.end_all();
         for run in &runs {
-            self.leave_data_disk(run.life, &run.group);
+            self.leave_data_disk(run.instance, &run.group);
         }
         self.end_runs(runs);
         self.end_strays(who.node, None);
-        self.life_is_over(who);
+        self.instance_is_over(who);
     }
 
     fn end_runs(&mut self, runs: Vec<Run>) {
         for run in runs {
-            self.oracle.run_ends(run.life, &run.group);
+            self.oracle.run_ends(run.instance, &run.group);
         }
     }
 
-    fn life_is_over(&mut self, who: NodeInc) {
-        self.oracle.life_cleared(who);
+    fn instance_is_over(&mut self, who: NodeInc) {
+        self.oracle.instance_cleared(who);
         if self.node(who.node).frozen.is_none() {
             self.oracle.frozen.remove(&who.node);
         }
@@ -68,13 +68,13 @@ impl Cluster {
 
     /// Takes the power from a machine, whatever still runs there.
     pub(crate) fn switch_off(&mut self, id: NodeId) {
-        match self.node(id).machine.guard.life {
-            Some(who) if self.life(id).is_none() => self.all_is_off(who),
+        match self.node(id).machine.guard.instance {
+            Some(who) if self.instance(id).is_none() => self.all_is_off(who),
             _ => self.end(id, End::PowerCut),
         }
     }
 
-    /// Plans when everything of a life has ended: what another daemon has to end takes as long as it does,
+    /// Plans when everything of an instance has ended: what another daemon has to end takes as long as it does,
     /// unless a watchdog timer resets the machine.
     pub(crate) fn plan_end(&mut self, who: NodeInc, at: Time, proof: bool) {
         let runs = self.node(who.node).machine.runs().next().is_some();
@@ -102,7 +102,7 @@ impl Cluster {
     pub(crate) fn watchdog_bites(&mut self, who: NodeInc) {
         let machine = &self.node(who.node).machine;
         let holds = machine.guard.ending && machine.runs().next().is_some();
-        if machine.guard.life != Some(who) || !holds {
+        if machine.guard.instance != Some(who) || !holds {
             return;
         }
         self.say(who, || "not all has ended: the watchdog resets the machine".into());

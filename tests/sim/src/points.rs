@@ -20,7 +20,7 @@ use crate::node::Node;
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct CrashPoint {
     pub node: NodeId,
-    /// The step, counted over all lives of the node.
+    /// The step, counted over all instances of the node.
     pub step: u64,
     /// The step has become durable.
     pub kept: bool,

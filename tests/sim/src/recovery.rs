@@ -9,7 +9,7 @@ use wolfpack_types::{Ballot, NodeId, Seq};
 use crate::cluster::Cluster;
 use crate::invariants::Violation;
 use crate::node::name_of;
-use crate::oracle::LifeFacts;
+use crate::oracle::InstanceFacts;
 
 /// They ask again, as often, where it did not come about.
 const TRIES: u64 = 5;
@@ -18,9 +18,9 @@ const PATIENCE: Duration = Duration::from_secs(45);
 
 /// Whether a part of the cluster still goes on: what was lost need not be what it lives on.
 #[must_use]
-pub fn lives(cluster: &Cluster) -> bool {
-    let holds = |facts: &LifeFacts| facts.view.is_some() && facts.lease_end > cluster.now;
-    cluster.oracle.lives.values().any(holds)
+pub fn instances(cluster: &Cluster) -> bool {
+    let holds = |facts: &InstanceFacts| facts.view.is_some() && facts.lease_end > cluster.now;
+    cluster.oracle.instances.values().any(holds)
 }
 
 /// Forces a quorum where anybody has a copy of the cluster left; whether somebody had.
@@ -30,8 +30,8 @@ pub fn lives(cluster: &Cluster) -> bool {
 pub fn force(cluster: &mut Cluster) -> Result<bool, Violation> {
     for attempt in 0..TRIES {
         let Some(best) = newest_copy(cluster) else { return Ok(false) };
-        let Some(who) = cluster.life(best) else { return Ok(false) };
-        let down = cluster.ids().into_iter().filter(|&id| cluster.life(id).is_none());
+        let Some(who) = cluster.instance(best) else { return Ok(false) };
+        let down = cluster.ids().into_iter().filter(|&id| cluster.instance(id).is_none());
         let dead = down.map(name_of).collect();
         cluster.ask(who, u64::MAX - attempt, Request::QuorumForce { dead });
         let step = cluster.params.times.heartbeat;
@@ -39,7 +39,7 @@ pub fn force(cluster: &mut Cluster) -> Result<bool, Violation> {
             cluster.tally.forced += 1;
             return Ok(true);
         }
-        if lives(cluster) {
+        if instances(cluster) {
             // It came about without them.
             return Ok(true);
         }
@@ -62,7 +62,8 @@ fn newest_copy(cluster: &Cluster) -> Option<NodeId> {
         let store = &cluster.node(id).store;
         let record = store.record();
         let whole = !record.learner && !cluster.oracle.learners.contains(&record.store);
-        let accepted = record.accepted.as_ref().filter(|_| whole && cluster.life(id).is_some())?;
+        let accepted =
+            record.accepted.as_ref().filter(|_| whole && cluster.instance(id).is_some())?;
         Some((accepted.ballot, store.last().1))
     };
     cluster.ids().into_iter().filter(|&id| copy(id).is_some()).max_by_key(|&id| copy(id))

@@ -1,5 +1,5 @@
-//! Runs a recorded life again: a core set up as the recorded one, told the same at the same times.
-//! Its outputs must be the same; the first that is not is where the life took another turn.
+//! Runs a recorded instance again: a core set up as the recorded one, told the same at the same times.
+//! Its outputs must be the same; the first that is not is where the instance took another turn.
 //!
 //! It reads bytes; opening files is the caller's. A recording of another commit may differ without
 //! anything being wrong, which the report says.
@@ -212,16 +212,16 @@ impl std::fmt::Display for Report {
     }
 }
 
-/// Recordings of lives in a simulated run, as the service makes them of its own.
+/// Recordings of instances in a simulated run, as the service makes them of its own.
 #[derive(Debug, Default)]
 pub struct Recordings {
-    /// Whether lives are recorded at all.
+    /// Whether instances are recorded at all.
     pub wanted: bool,
     files: BTreeMap<NodeInc, Vec<u8>>,
 }
 
 impl Recordings {
-    /// A life begins.
+    /// An instance begins.
     pub fn begin(&mut self, header: &Header) {
         if self.wanted {
             self.files.insert(header.config.me, flight::begin(header));
@@ -241,7 +241,7 @@ impl Recordings {
         }
     }
 
-    /// What was recorded, by life.
+    /// What was recorded, by instance.
     #[must_use]
     pub fn take(&mut self) -> BTreeMap<NodeInc, Vec<u8>> {
         std::mem::take(&mut self.files)

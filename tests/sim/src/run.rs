@@ -38,7 +38,7 @@ pub fn run_with(params: Params, rules: &Rules, story: bool, mend: bool) -> Outco
     finish(&cluster)
 }
 
-/// Runs a seed and records every life of every node as the service does.
+/// Runs a seed and records every instance of every node as the service does.
 #[must_use]
 pub fn record(seed: u64, rules: &Rules) -> (Outcome, BTreeMap<NodeInc, Vec<u8>>) {
     let mut cluster = Cluster::new(Params::draw(seed), rules.clone(), false);
@@ -75,7 +75,7 @@ fn live(cluster: &mut Cluster, mend: bool) {
 /// ends here.
 fn recovers(cluster: &mut Cluster) -> bool {
     cluster.run_for(cluster.params.times.lease * 6);
-    if cluster.params.wide && recovery::lives(cluster) {
+    if cluster.params.wide && recovery::instances(cluster) {
         return true;
     }
     cluster.tally.blocked += 1;

@@ -36,7 +36,7 @@ mod votes;
 enum Start {
     /// A cluster that has been quiet for a while.
     Settled,
-    /// The same, with all rules: one that is missing is missing from the lives that start in the scene.
+    /// The same, with all rules: one that is missing is missing from the instances that start in the scene.
     SettledSoundly,
     /// The very first view, which has the witness in it.
     FirstView,
@@ -363,7 +363,7 @@ pub(crate) fn together(cluster: &Cluster, ids: &[u8]) -> bool {
     liveness::together(cluster, &wanted)
 }
 
-/// 1 is acknowledged by 2 until 2 restarts; 3 has not heard 1 for a while. The new life of 2 has
+/// 1 is acknowledged by 2 until 2 restarts; 3 has not heard 1 for a while. The new instance of 2 has
 /// acknowledged nobody, but must answer for its former one.
 fn restarted_voter(cluster: &mut Cluster) {
     cut(cluster, 1, 3);
@@ -375,7 +375,7 @@ fn restarted_voter(cluster: &mut Cluster) {
     cluster.run_for(cluster.params.times.lease * 4);
 }
 
-/// 2 is cut off and starts a new life. Just before it challenges, a renewal of the leader
+/// 2 is cut off and starts a new instance. Just before it challenges, a renewal of the leader
 /// is executed and its completion stalls, and a stranger's reset lets 2 in at once: it forms without
 /// 1 and 3. Heartbeats of 3 that 1 has received meanwhile must not count for the renewal.
 fn proxy_at_completion(cluster: &mut Cluster) {
@@ -385,11 +385,11 @@ fn proxy_at_completion(cluster: &mut Cluster) {
     cluster.end(n(2), End::PowerCut);
     must(cluster, ms(5_000), "1 and 3 form a view without 2", |c| together(c, &[1, 3]));
     cluster.start(n(2));
-    // A new life that hears nobody regroups after detection and one second (P9).
+    // A new instance that hears nobody regroups after detection and one second (P9).
     cluster.run_for(times.detect() + ms(1_000) - times.reserve_renew - ms(20));
     let stall = times.command_timeout - ms(20);
-    cluster.witnesses[0].rig(Some(Box::new(move |life, op| {
-        let read = matches!(op, DiskOp::Read { .. }) && life.node == n(1);
+    cluster.witnesses[0].rig(Some(Box::new(move |instance, op| {
+        let read = matches!(op, DiskOp::Read { .. }) && instance.node == n(1);
         Some((Duration::from_micros(100), if read { stall } else { Duration::from_micros(100) }))
     })));
     cluster.run_for(times.reserve_renew + ms(5));
@@ -398,7 +398,7 @@ fn proxy_at_completion(cluster: &mut Cluster) {
 }
 
 /// 1 holds the reservation and is cut off. 2 and 3 need the disk; 1 cannot form and must let go,
-/// though it runs nothing, so that the end of its lease does not end its life.
+/// though it runs nothing, so that the end of its lease does not end its instance.
 fn ineligible_defender(cluster: &mut Cluster) {
     cluster.admin.want_all_offline();
     must(cluster, ms(20_000), "all groups are offline", |c| {
@@ -411,7 +411,7 @@ fn ineligible_defender(cluster: &mut Cluster) {
 
 /// The holder 1 has promised the ballot of 2, which needs the disk: it must stop defending.
 fn hand_over(cluster: &mut Cluster) {
-    let (Some(from), Some(to)) = (cluster.life(n(1)), cluster.life(n(2))) else { return };
+    let (Some(from), Some(to)) = (cluster.instance(n(1)), cluster.instance(n(2))) else { return };
     let Some(&ballot) = cluster.oracle.established.keys().next_back() else { return };
     let message = PeerMessage::Resign { ballot, cause: None };
     cluster.soon(Event::ToCore(to, Box::new(CoreInput::Peer { from, message })));
@@ -441,7 +441,7 @@ fn dead_view(cluster: &mut Cluster) {
     cluster.heal_links();
     must(cluster, ms(20_000), "1, 2, 4 and 5 form a view", |c| together(c, &[1, 2, 4, 5]));
     must(cluster, ms(1), "nobody had to restart", |c| {
-        [1, 2, 4, 5].iter().all(|&id| c.life(n(id)).is_some_and(|l| l.inc == Incarnation(1)))
+        [1, 2, 4, 5].iter().all(|&id| c.instance(n(id)).is_some_and(|l| l.inc == Incarnation(1)))
     });
 }
 
@@ -463,7 +463,7 @@ fn second_view_half_heard(cluster: &mut Cluster) {
     must(cluster, ms(5_000), "2 accepts a view without the witness", |c| accepted(c, 2, false, 1));
     cluster.network.cut_all(n(1), n(2));
     must(cluster, ms(100), "1 installs it", |c| {
-        let view = c.oracle.lives.get(&n(1)).and_then(|facts| facts.view.as_ref());
+        let view = c.oracle.instances.get(&n(1)).and_then(|facts| facts.view.as_ref());
         view.is_some_and(|v| !v.witness_in)
     });
 }
@@ -480,8 +480,8 @@ fn register_grant_stale(cluster: &mut Cluster) {
 fn register_grant_revived(cluster: &mut Cluster) {
     second_view_half_heard(cluster);
     must(cluster, ms(5_000), "2 accepts a view of its own", |c| accepted(c, 2, true, 2));
-    cluster.witnesses[0].rig(Some(Box::new(|life, op| {
-        let held = matches!(op, DiskOp::Write { .. }) && life.node == n(2);
+    cluster.witnesses[0].rig(Some(Box::new(|instance, op| {
+        let held = matches!(op, DiskOp::Write { .. }) && instance.node == n(2);
         let there = if held { Duration::from_secs(1_000) } else { Duration::from_micros(100) };
         Some((there, Duration::from_micros(100)))
     })));
@@ -511,7 +511,7 @@ pub(crate) fn force_both(cluster: &mut Cluster) {
     cluster.only_asked();
     cluster.run_for(cluster.params.times.lease * 4);
     for (id, dead) in [(1, [3, 4]), (3, [1, 2])] {
-        let Some(who) = cluster.life(n(id)) else { return };
+        let Some(who) = cluster.instance(n(id)) else { return };
         let dead = dead.map(|id| name_of(n(id))).into();
         cluster.ask(who, u64::MAX - u64::from(id), Request::QuorumForce { dead });
     }

@@ -98,7 +98,7 @@ fn slots(device: &Device) -> Vec<Slot> {
     layout.all_stations().filter_map(slot).collect()
 }
 
-/// The slot of a life as somebody without the secret can write it: it has accepted a view above all others.
+/// The slot of an instance as somebody without the secret can write it: it has accepted a view above all others.
 /// None if no slot has accepted one yet.
 #[must_use]
 pub fn forged_slot(device: &Device, who: NodeInc) -> Option<(u64, Vec<u8>)> {
@@ -120,7 +120,7 @@ pub fn forged_slot(device: &Device, who: NodeInc) -> Option<(u64, Vec<u8>)> {
     Some((lba, layout.block_without_seal(&forged)))
 }
 
-/// The slot of a life as a copy of another one that was written.
+/// The slot of an instance as a copy of another one that was written.
 #[must_use]
 pub fn copied_slot(device: &Device, who: NodeInc) -> Option<(u64, Vec<u8>)> {
     let layout = layout(device);

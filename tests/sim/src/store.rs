@@ -53,7 +53,7 @@ pub struct Store {
     log: Vec<LogEntry>,
     waiting: VecDeque<(u64, Persist)>,
     last_due: Time,
-    /// Not to be trusted any more: the next life begins with a new one.
+    /// Not to be trusted any more: the next instance begins with a new one.
     retired: bool,
     /// Rows of a copy that has not come to its end.
     copy: BTreeMap<String, Vec<u8>>,
@@ -218,7 +218,7 @@ impl Store {
         Ok(())
     }
 
-    /// A new life: the incarnation is raised durably, and this is what it finds.
+    /// A new instance: the incarnation is raised durably, and this is what it finds.
     pub fn load(&mut self, now: Time, dice: &mut Dice) -> Loaded {
         if self.retired {
             *self = Self::in_place_of(self);

@@ -165,13 +165,13 @@ fn triangle(cluster: &mut Cluster) {
 /// survives or vanishes, as one, and who asked asks again.
 fn locker_crash(cluster: &mut Cluster) {
     let leader = cluster.oracle.established.values().next_back().map(|e| e.view.leader());
-    let Some((leader, who)) = leader.and_then(|l| Some((l, cluster.life(l)?))) else { return };
+    let Some((leader, who)) = leader.and_then(|l| Some((l, cluster.instance(l)?))) else { return };
     let step = cluster.node(leader).steps;
     cluster.crash_point = Some(CrashPoint { node: leader, step, kept: true });
     cluster.ask(who, u64::MAX, Request::GroupOffline { group: "g1".into() });
-    must(cluster, ms(5_000), "the locker is down", |c| c.life(leader).is_none());
+    must(cluster, ms(5_000), "the locker is down", |c| c.instance(leader).is_none());
     must(cluster, ms(20_000), "its next life is in a view with the others", |c| {
-        c.life(leader).is_some() && together(c, &[1, 2, 3])
+        c.instance(leader).is_some() && together(c, &[1, 2, 3])
     });
     cluster.admin.want_all_online(cluster.now);
     all_together(cluster);
@@ -214,7 +214,7 @@ fn stale_node(cluster: &mut Cluster) {
     must(cluster, ms(20_000), "all is offline", |c| c.admin.is_done());
     cluster.start(n(3));
     must(cluster, ms(20_000), "all three form a view", |c| together(c, &[1, 2, 3]));
-    let database = |c: &Cluster, id| c.oracle.lives.get(&n(id)).map(|f| f.sight.applied);
+    let database = |c: &Cluster, id| c.oracle.instances.get(&n(id)).map(|f| f.sight.applied);
     must(cluster, ms(5_000), "3 knows what 1 knows", |c| database(c, 3) == database(c, 1));
     cluster.admin.want_all_online(cluster.now);
     all_together(cluster);
@@ -231,7 +231,7 @@ fn forced_twice(cluster: &mut Cluster) {
     must(cluster, ms(1), "two clusters", |c| together(c, &[1, 2]) && together(c, &[3, 4]));
     say(cluster, "the administrator gives 3 and 4 up");
     for id in [3, 4] {
-        let Some(who) = cluster.life(n(id)) else { return };
+        let Some(who) = cluster.instance(n(id)) else { return };
         cluster.ask(who, u64::MAX - u64::from(id), Request::NodeDiscard);
     }
     must(cluster, ms(60_000), "3 and 4 are members of the other quorum", |c| {

@@ -6,9 +6,9 @@ use wolfpack_types::register::{RegisterCommand, RegisterEvent};
 use wolfpack_types::{Members, NodeInc, View};
 
 fn members(members: &Members) -> String {
-    let lives: Vec<String> =
+    let instances: Vec<String> =
         members.iter().map(|(&node, m)| NodeInc::new(node, m.inc).to_string()).collect();
-    format!("{{{}}}", lives.join(", "))
+    format!("{{{}}}", instances.join(", "))
 }
 
 /// A view.

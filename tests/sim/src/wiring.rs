@@ -1,4 +1,4 @@
-//! Where every output goes: between core, detector and register machine of one life, to the store,
+//! Where every output goes: between core, detector and register machine of one instance, to the store,
 //! the disk, the monitor, the networks. Every queue keeps its order and takes its time.
 //!
 //! It decides nothing. Before an output takes effect the oracle is told of it.
@@ -30,11 +30,11 @@ const SPARE_MAX: usize = 256;
 impl Cluster {
     // ---- inputs
 
-    /// Puts an input on a queue to the core of a life.
+    /// Puts an input on a queue to the core of an instance.
     pub fn to_core(&mut self, who: NodeInc, queue: Queue, input: CoreInput) {
         let (now, delays) = (self.now, self.thread_delays);
-        let Some(life) = self.nodes[who.node.index()].life_of(who) else { return };
-        let at = life.through(queue, now, &mut self.dice, delays);
+        let Some(instance) = self.nodes[who.node.index()].instance_of(who) else { return };
+        let at = instance.through(queue, now, &mut self.dice, delays);
         self.agenda.plan(at, Event::ToCore(who, Box::new(input)));
     }
 
@@ -43,12 +43,12 @@ impl Cluster {
         let now = self.now;
         let node = &mut self.nodes[who.node.index()];
         let local = node.clock.local(now);
-        let Some(life) = node.life_of(who) else { return };
-        if life.wake_at.is_none_or(|at| at > now) {
+        let Some(instance) = node.instance_of(who) else { return };
+        if instance.wake_at.is_none_or(|at| at > now) {
             return;
         }
-        life.wake_at = None;
-        let due = |part| life.deadline(part) <= local;
+        instance.wake_at = None;
+        let due = |part| instance.deadline(part) <= local;
         let (core, detector, register) =
             (due(Part::Core), due(Part::Detector), due(Part::Register));
         if detector {
@@ -69,13 +69,13 @@ impl Cluster {
     fn judge_spin(&mut self, who: NodeInc, woken: (bool, bool, bool)) {
         const TURNS_MAX: u32 = 1000;
         let now = self.now;
-        let Some(life) = self.nodes[who.node.index()].life_of(who) else { return };
-        if now > life.woken_last + 1000 {
-            life.woken_often = 0;
+        let Some(instance) = self.nodes[who.node.index()].instance_of(who) else { return };
+        if now > instance.woken_last + 1000 {
+            instance.woken_often = 0;
         }
-        life.woken_last = now;
-        life.woken_often += 1;
-        if life.woken_often > TURNS_MAX {
+        instance.woken_last = now;
+        instance.woken_often += 1;
+        if instance.woken_often > TURNS_MAX {
             let what = format!("{who} spins (core, detector, register due: {woken:?})");
             self.judge(Err(Violation { invariant: "deadlines move", what }));
         }
@@ -86,16 +86,16 @@ impl Cluster {
         let now = self.now;
         let node = &mut self.nodes[id.index()];
         let clock = node.clock;
-        let Some(life) = &mut node.life else { return };
-        let deadline = life.next_deadline();
-        if deadline == Instant::FAR || life.wake_at.is_some() && deadline >= life.wake_for {
+        let Some(instance) = &mut node.instance else { return };
+        let deadline = instance.next_deadline();
+        if deadline == Instant::FAR || instance.wake_at.is_some() && deadline >= instance.wake_for {
             return;
         }
         // A thread is never woken before its time, and seldom exactly at it.
         let at = clock.when(deadline).max(now.saturating_add(1));
-        if life.wake_at.is_none_or(|planned| at < planned) {
-            (life.wake_at, life.wake_for) = (Some(at), deadline);
-            let who = life.me;
+        if instance.wake_at.is_none_or(|planned| at < planned) {
+            (instance.wake_at, instance.wake_for) = (Some(at), deadline);
+            let who = instance.me;
             self.agenda.plan(at, Event::Wake(who));
         }
     }
@@ -114,12 +114,12 @@ impl Cluster {
         let now = self.now;
         let node = &mut self.nodes[who.node.index()];
         let local = node.clock.local(now);
-        let Some(life) = node.life_of(who) else { return };
+        let Some(instance) = node.instance_of(who) else { return };
         if let CoreInput::Heartbeat(HeartbeatNotice::Heard { from, standing, .. }) = &input {
-            life.leaders.insert(*from, standing.installed.node());
+            instance.leaders.insert(*from, standing.installed.node());
         }
         let draft = self.recordings.draft(local, Some(&input));
-        life.core.handle(local, input);
+        instance.core.handle(local, input);
         self.drain_core(who, draft);
     }
 
@@ -127,11 +127,11 @@ impl Cluster {
         let now = self.now;
         let node = &mut self.nodes[who.node.index()];
         let local = node.clock.local(now);
-        let Some(life) = node.life_of(who) else { return };
+        let Some(instance) = node.instance_of(who) else { return };
         if let DetectorInput::Command(HeartbeatCommand::SetMask { mask, .. }) = &input {
-            life.mask.clone_from(mask);
+            instance.mask.clone_from(mask);
         }
-        life.detector.handle(local, input);
+        instance.detector.handle(local, input);
         self.drain_detector(who);
     }
 
@@ -139,7 +139,8 @@ impl Cluster {
         let now = self.now;
         let node = &mut self.nodes[who.node.index()];
         let local = node.clock.local(now);
-        let Some(register) = node.life_of(who).and_then(|life| life.register.as_mut()) else {
+        let Some(register) = node.instance_of(who).and_then(|instance| instance.register.as_mut())
+        else {
             return;
         };
         register.handle(local, input);
@@ -154,11 +155,11 @@ impl Cluster {
         }
     }
 
-    /// A life hears of another: newer lives replace older ones, whose streams are dropped. Whether
+    /// An instance hears of another: newer instances replace older ones, whose streams are dropped. Whether
     /// this one is still listened to.
     fn meet(&mut self, from: NodeInc, to: NodeInc) -> bool {
-        let Some(life) = self.nodes[to.node.index()].life_of(to) else { return false };
-        let known = life.sessions.entry(from.node).or_insert(from.inc);
+        let Some(instance) = self.nodes[to.node.index()].instance_of(to) else { return false };
+        let known = instance.sessions.entry(from.node).or_insert(from.inc);
         if *known > from.inc {
             return false;
         }
@@ -176,15 +177,16 @@ impl Cluster {
         to: NodeId,
         heartbeat: Box<Heartbeat>,
     ) {
-        let Some(who) = self.life(to) else { return };
+        let Some(who) = self.instance(to) else { return };
         if self.meet(from, who) {
             let sent = self.node(from.node).clock.when(heartbeat.clock);
-            let behind = self.node(to).life.as_ref().is_some_and(|life| life.behind.is_some());
+            let behind =
+                self.node(to).instance.as_ref().is_some_and(|instance| instance.behind.is_some());
             let known = behind && self.knows_clock(who, from);
             let node = &mut self.nodes[to.index()];
             let local = node.clock.local(self.now);
-            if let Some(life) = node.life_of(who) {
-                life.detector.hear(local, network, from.node, &heartbeat);
+            if let Some(instance) = node.instance_of(who) {
+                instance.detector.hear(local, network, from.node, &heartbeat);
             }
             self.drain_detector(who);
             self.judge_pause(who, sent, known);
@@ -196,10 +198,10 @@ impl Cluster {
     }
 
     pub(crate) fn testament_arrives(&mut self, to: NodeId, who: NodeInc) {
-        let Some(me) = self.life(to) else { return };
-        // What a dead life still sends is not read, and so tells nothing of a pause.
-        if let Some(life) = &mut self.node_mut(to).life {
-            life.heard.remove(&who);
+        let Some(me) = self.instance(to) else { return };
+        // What a dead instance still sends is not read, and so tells nothing of a pause.
+        if let Some(instance) = &mut self.node_mut(to).instance {
+            instance.heard.remove(&who);
         }
         self.feed_detector(me, DetectorInput::Command(HeartbeatCommand::DeclareDead(who)));
         let input = CoreInput::Dead { who, proof: Proof::AllTerminated };
@@ -215,36 +217,36 @@ impl Cluster {
         self.to_core(who, Queue::DriverToCore, CoreInput::Heartbeat(notice));
     }
 
-    pub(crate) fn former_lives(&mut self, who: NodeInc) {
-        if self.node(who.node).life.as_ref().is_none_or(|life| life.me != who) {
+    pub(crate) fn former_instances(&mut self, who: NodeInc) {
+        if self.node(who.node).instance.as_ref().is_none_or(|instance| instance.me != who) {
             return;
         }
-        let witness = self.node(who.node).life.as_ref().map_or(0, |life| life.witness);
+        let witness = self.node(who.node).instance.as_ref().map_or(0, |instance| instance.witness);
         let device = &mut self.witnesses[witness];
-        let busy = device.former_lives_have_commands(who);
+        let busy = device.former_instances_have_commands(who);
         let session = if busy { None } else { device.open_session(who) };
         if busy || session == Some(false) {
-            return self.after(self.params.times.lease / 15, Event::FormerLives(who));
+            return self.after(self.params.times.lease / 15, Event::FormerInstances(who));
         }
         if session.is_some() {
             self.feed_register(who, RegisterInput::ReopenedInDoubt);
         }
-        self.feed_register(who, RegisterInput::FormerLivesDead);
+        self.feed_register(who, RegisterInput::FormerInstancesDead);
     }
 
     // ---- outputs of the core
 
     pub(crate) fn drain_core(&mut self, who: NodeInc, mut draft: Option<Draft>) {
         let node = &mut self.nodes[who.node.index()];
-        let Some(life) = node.life_of(who) else { return };
+        let Some(instance) = node.instance_of(who) else { return };
         let mut outputs = Vec::new();
-        while let Some(output) = life.core.poll_output() {
+        while let Some(output) = instance.core.poll_output() {
             if let Some(draft) = &mut draft {
                 draft.output(&output);
             }
             outputs.push(output);
         }
-        life.note_deadline(Part::Core);
+        instance.note_deadline(Part::Core);
         if let Some(draft) = draft {
             self.recordings.finish(who, draft);
         }
@@ -252,7 +254,7 @@ impl Cluster {
         for output in outputs {
             self.core_output(who, output);
             // What comes after Exit is not carried out.
-            if self.violation().is_some() || self.life(who.node) != Some(who) {
+            if self.violation().is_some() || self.instance(who.node) != Some(who) {
                 return;
             }
         }
@@ -264,11 +266,11 @@ impl Cluster {
         let now = self.now;
         let node = &mut self.nodes[who.node.index()];
         let clock = node.clock;
-        let Some(life) = node.life_of(who) else { return };
-        let Some(before) = self.oracle.lives.get(&who.node).map(|facts| &facts.sight) else {
+        let Some(instance) = node.instance_of(who) else { return };
+        let Some(before) = self.oracle.instances.get(&who.node).map(|facts| &facts.sight) else {
             return;
         };
-        let Some(look) = sight::look(&mut life.core, clock.local(now), before) else {
+        let Some(look) = sight::look(&mut instance.core, clock.local(now), before) else {
             let verdict = self.oracle.looked_again(who);
             return self.judge(verdict);
         };
@@ -285,8 +287,8 @@ impl Cluster {
             CoreOutput::OpenWitness(wanted) => self.open_witness(who, wanted.as_ref()),
             CoreOutput::Heartbeat(command) => {
                 let (now, delays) = (self.now, self.thread_delays);
-                let Some(life) = self.nodes[who.node.index()].life_of(who) else { return };
-                let at = life.through(Queue::CoreToDriver, now, &mut self.dice, delays);
+                let Some(instance) = self.nodes[who.node.index()].instance_of(who) else { return };
+                let at = instance.through(Queue::CoreToDriver, now, &mut self.dice, delays);
                 let input = Box::new(DetectorInput::Command(command));
                 self.agenda.plan(at, Event::ToDetector(who, input));
             }
@@ -300,8 +302,8 @@ impl Cluster {
             CoreOutput::Register(command) => {
                 self.say(who, || format!("register: {}", crate::tell::register_command(&command)));
                 let (now, delays) = (self.now, self.thread_delays);
-                let Some(life) = self.nodes[who.node.index()].life_of(who) else { return };
-                let at = life.through(Queue::CoreToRegister, now, &mut self.dice, delays);
+                let Some(instance) = self.nodes[who.node.index()].instance_of(who) else { return };
+                let at = instance.through(Queue::CoreToRegister, now, &mut self.dice, delays);
                 let input = Box::new(RegisterInput::Command(command));
                 self.agenda.plan(at, Event::ToRegister(who, input));
             }
@@ -313,9 +315,9 @@ impl Cluster {
                 self.say(who, || format!("{:?}: {event}", event.event.severity));
             }
             CoreOutput::Replicated(_) | CoreOutput::Objects(_) => {}
-            // The simulated network has no sessions; the core refuses what such a life says.
-            CoreOutput::Expel(life) => {
-                self.say(who, || format!("the session of {life} is dropped"))
+            // The simulated network has no sessions; the core refuses what such an instance says.
+            CoreOutput::Expel(instance) => {
+                self.say(who, || format!("the session of {instance} is dropped"))
             }
             CoreOutput::Fence { who: lost, .. } => {
                 self.say(who, || format!("has {lost} ended by its agent"));
@@ -334,10 +336,12 @@ impl Cluster {
 
     fn send(&mut self, who: NodeInc, to: NodeId, message: PeerMessage) {
         let node = &self.nodes[who.node.index()];
-        let Some(life) = node.life.as_ref().filter(|life| life.me == who) else { return };
+        let Some(instance) = node.instance.as_ref().filter(|instance| instance.me == who) else {
+            return;
+        };
         let (record, last) = (node.store.record(), node.store.last().1);
-        let verdict = self.oracle.message_sent(who, &message, record, last, &life.mask);
-        let session = life.sessions.get(&to).copied();
+        let verdict = self.oracle.message_sent(who, &message, record, last, &instance.mask);
+        let session = instance.sessions.get(&to).copied();
         self.judge(verdict);
         self.say(who, || format!("-> {to} {}", crate::tell::message(&message)));
         if to == who.node {
@@ -361,14 +365,14 @@ impl Cluster {
         };
         let lane = (who, NodeInc::new(to, inc));
         let (now, delays) = (self.now, self.thread_delays);
-        let Some(life) = self.nodes[who.node.index()].life_of(who) else { return };
-        let at = life.through(Queue::CoreToDriver, now, &mut self.dice, delays);
+        let Some(instance) = self.nodes[who.node.index()].instance_of(who) else { return };
+        let at = instance.through(Queue::CoreToDriver, now, &mut self.dice, delays);
         self.agenda.plan(at, Event::Leaves(lane, Box::new(message)));
     }
 
     /// The driver puts a message on the wire.
     pub(crate) fn leaves(&mut self, lane: Lane, message: PeerMessage) {
-        if self.life(lane.0.node) != Some(lane.0) {
+        if self.instance(lane.0.node) != Some(lane.0) {
             return;
         }
         // A segment that arrives changed is one that is lost: it is sent again.
@@ -386,18 +390,19 @@ impl Cluster {
         }
         self.say(who, || format!("monitor: {}", crate::tell::monitor_command(&command)));
         let (now, delays) = (self.now, self.thread_delays);
-        let Some(life) = self.nodes[who.node.index()].life_of(who) else { return };
-        let at = life.through(Queue::CoreToMonitor, now, &mut self.dice, delays);
+        let Some(instance) = self.nodes[who.node.index()].instance_of(who) else { return };
+        let at = instance.through(Queue::CoreToMonitor, now, &mut self.dice, delays);
         self.agenda.plan(at, Event::ToMonitor(who, Box::new(command)));
     }
 
     // ---- outputs of the detector
 
     pub(crate) fn drain_detector(&mut self, who: NodeInc) {
-        let Some(life) = self.nodes[who.node.index()].life_of(who) else { return };
-        life.note_deadline(Part::Detector);
-        while let Some(output) =
-            self.nodes[who.node.index()].life_of(who).and_then(|life| life.detector.poll_output())
+        let Some(instance) = self.nodes[who.node.index()].instance_of(who) else { return };
+        instance.note_deadline(Part::Detector);
+        while let Some(output) = self.nodes[who.node.index()]
+            .instance_of(who)
+            .and_then(|instance| instance.detector.poll_output())
         {
             match output {
                 DetectorOutput::Transmit { network, to, heartbeat } => {
@@ -472,11 +477,11 @@ impl Cluster {
             }
             HeartbeatNotice::Paused { .. } | HeartbeatNotice::Stalled { .. } => {
                 if matches!(notice, HeartbeatNotice::Paused { .. })
-                    && let Some(life) = self.nodes[who.node.index()].life_of(who)
+                    && let Some(instance) = self.nodes[who.node.index()].instance_of(who)
                 {
-                    life.behind = None;
+                    instance.behind = None;
                     // What was known of clocks is of no use any more.
-                    life.heard.clear();
+                    instance.heard.clear();
                 }
                 self.say(who, || format!("{notice:?}"));
             }
@@ -489,7 +494,7 @@ impl Cluster {
 
     pub(crate) fn step_durable(&mut self, who: NodeInc) {
         let node = &mut self.nodes[who.node.index()];
-        if node.life.as_ref().is_none_or(|life| life.me != who) {
+        if node.instance.as_ref().is_none_or(|instance| instance.me != who) {
             return;
         }
         if std::mem::take(&mut node.store_full) {
@@ -549,13 +554,13 @@ impl Cluster {
     }
 
     fn judge_disk(&mut self, who: NodeInc, group: &str, disk: Option<&str>) {
-        let life = self.node(who.node).life.as_ref().filter(|life| life.me == who);
-        if let (Some(life), Some(disk)) = (life, disk) {
+        let instance = self.node(who.node).instance.as_ref().filter(|instance| instance.me == who);
+        if let (Some(instance), Some(disk)) = (instance, disk) {
             // A change at the very moment of a start, or before a member came, is known to the owner alone: there
             // the reservations of disks keep others off. Scenes are without that.
             let nodes = if self.params.quiet { &self.nodes[..] } else { &[] };
             let runs = nodes.iter().flat_map(|node| node.machine.runs());
-            let database = life.core.database();
+            let database = instance.core.database();
             let start = (who, group);
             let verdict = invariants::given_once::starts(&self.oracle, start, disk, database, runs);
             self.judge(verdict);
@@ -573,11 +578,11 @@ impl Cluster {
         let now = self.now;
         let node = &mut self.nodes[id.index()];
         let local = node.clock.local(now);
-        let Some(who) = node.machine.guard.life else { return };
+        let Some(who) = node.machine.guard.instance else { return };
         let (event, ended) = node.machine.call_ends(local, end);
         if let Some(run) = ended {
-            self.oracle.run_ends(run.life, &run.group);
-            self.last_of_group(&run.group, run.life);
+            self.oracle.run_ends(run.instance, &run.group);
+            self.last_of_group(&run.group, run.instance);
         }
         if let Some(event) = event {
             self.to_core(who, Queue::MonitorToCore, CoreInput::Monitor(event));

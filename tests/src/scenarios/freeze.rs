@@ -1,7 +1,7 @@
 //! The owner freezes as a whole (SIGSTOP of every process of it, as a hung machine or a starved
 //! virtual machine does) and thaws ten seconds later. Nothing on it can act at lease end: the
 //! kernel's lease on the address and the disk's reservation hold it off. When it thaws it finds that
-//! its life is over, ends what it has, and rejoins as a new one.
+//! its instance is over, ends what it has, and rejoins as a new one.
 
 use std::time::Duration;
 

@@ -1,5 +1,5 @@
 //! The cluster key is changed, step by step, under the running cluster; then a service is killed, so
-//! that its guard speaks, and its next life joins, under the new key.
+//! that its guard speaks, and its next instance joins, under the new key.
 
 use std::time::Duration;
 
@@ -9,12 +9,12 @@ use super::service_kill;
 use super::stage::{GROUP, Stage};
 use crate::clock::now_us;
 
-/// What a step must not change: the view, the lives in it, where the group runs.
+/// What a step must not change: the view, the instances in it, where the group runs.
 fn standing(stage: &Stage<'_>, node: &str) -> Result<(String, Vec<Option<u64>>, String)> {
     let status = stage.lab.status(node)?;
     let view = status.view.context("there is no view")?;
-    let lives = status.nodes.iter().map(|n| n.incarnation).collect();
-    Ok((view.ballot, lives, stage.lab.wait_online(node, GROUP)?))
+    let instances = status.nodes.iter().map(|n| n.incarnation).collect();
+    Ok((view.ballot, instances, stage.lab.wait_online(node, GROUP)?))
 }
 
 pub(super) fn run(stage: &mut Stage<'_>) -> Result<()> {

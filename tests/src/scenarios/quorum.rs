@@ -245,7 +245,7 @@ pub(super) fn force(stage: &mut Stage<'_>) -> Result<()> {
     })
 }
 
-/// Forces a quorum on node a; its service may just be ending its former life, which had the group.
+/// Forces a quorum on node a; its service may just be ending its former instance, which had the group.
 fn force_when_there(stage: &Stage<'_>, dead: &str) -> Result<Result<String>> {
     let args = ["quorum", "force", "--dead", dead, "--yes"];
     wait_for("node a's next life to answer", PATIENCE, || match stage.lab.wolfpack("a", &args) {

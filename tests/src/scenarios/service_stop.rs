@@ -1,5 +1,5 @@
 //! SIGSTOP of the service for ten seconds, then SIGCONT: the guard ends the resources at lease end;
-//! the group moves; the woken node finds that it is out, touches nothing, rejoins as a new life.
+//! the group moves; the woken node finds that it is out, touches nothing, rejoins as a new instance.
 
 use std::time::Duration;
 

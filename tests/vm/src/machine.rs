@@ -229,7 +229,7 @@ impl Machine {
         Ok(())
     }
 
-    /// Appends what the console said in the last life to `console.old`.
+    /// Appends what the console said in the last instance to `console.old`.
     fn keep_console(&self) -> Result<()> {
         let path = self.dir.join("console");
         let Ok(said) = fs::read(&path) else { return Ok(()) };

@@ -31,14 +31,14 @@ const CONFIG: &str = "node = 'a'\ncluster_key = '/etc/wolfpack/key'\nquorum = 'n
     [[peer]]\nid = 2\nname = 'b'\naddresses = { net = '127.0.0.2' }\n";
 
 impl<'a> Node<'a> {
-    /// Starts the guard as a unit, and a life.
-    fn start(machine: &'a Machine, life: u32) -> Result<Self> {
+    /// Starts the guard as a unit, and an instance.
+    fn start(machine: &'a Machine, instance: u32) -> Result<Self> {
         machine.write("/etc/wolfpack/wolfpack.toml", CONFIG.as_bytes())?;
         machine.write("/etc/wolfpack/key", format!("{}\n", "5a".repeat(32)).as_bytes())?;
         machine.sh("chmod 600 /etc/wolfpack/key")?;
         let node = Self { machine };
         node.guard()?;
-        node.life(life)?;
+        node.instance(instance)?;
         Ok(node)
     }
 
@@ -50,13 +50,13 @@ impl<'a> Node<'a> {
         Ok(())
     }
 
-    fn life(&self, life: u32) -> Result<()> {
-        let unit = format!("life{life}");
+    fn instance(&self, instance: u32) -> Result<()> {
+        let unit = format!("life{instance}");
         wait_for("the guard listens", LONG, || {
             self.machine.sh("test -S /run/wolfpack/guard.sock").map(drop).map_err(|e| e.to_string())
         })?;
         self.machine.sh(&format!(
-            "rm -f /run/wplab-disk.sock; systemd-run -q --unit={unit} /share/wplab-disk serve {life}"
+            "rm -f /run/wplab-disk.sock; systemd-run -q --unit={unit} /share/wplab-disk serve {instance}"
         ))?;
         wait_for("the life serves", LONG, || {
             self.machine.sh("test -S /run/wplab-disk.sock").map(drop).map_err(|e| e.to_string())
@@ -319,7 +319,7 @@ fn an_ext4_is_taken_over_and_its_former_owner_writes_nothing_more() -> Result<()
             node_b.log()
         );
         // Held elsewhere by one who lives: it is not mounted twice.
-        node_a.life(2)?;
+        node_a.instance(2)?;
         let why = node_a.refused(&online.replace("data disk", "data probe disk"))?;
         ensure!(why.contains("defends"), "{why}");
         ensure!(!a.run("findmnt /srv/data")?.success(), "it is mounted twice");

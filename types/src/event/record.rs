@@ -156,8 +156,10 @@ mod tests {
             let error = bad.parse::<EventId>().unwrap_err();
             assert!(error.to_string().contains("NODE:NUMBER"), "{error}");
         }
-        assert!(EventId::first_of_life(Incarnation(3)) > EventId::first_of_life(Incarnation(2)));
-        assert_eq!(EventId::first_of_life(Incarnation(u64::MAX)), u64::MAX);
+        assert!(
+            EventId::first_of_instance(Incarnation(3)) > EventId::first_of_instance(Incarnation(2))
+        );
+        assert_eq!(EventId::first_of_instance(Incarnation(u64::MAX)), u64::MAX);
     }
 
     #[test]

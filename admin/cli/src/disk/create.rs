@@ -7,8 +7,8 @@ use wolfpack_types::api::{AddressStatus, NodeState, Reply, Request};
 use wolfpack_types::copies::size;
 use wolfpack_types::disks::{Disk, DiskSpec};
 use wolfpack_types::mirror::{
-    BLANK_VALUE, Good, MINOR_FIRST, MIRRORS_MAX, Mirror, NAME_BYTES_MAX, Origin, PLAN_VALUE,
-    PORT_FIRST, Plan, Replica, Standing, Volume, set,
+    BLANK_VALUE, Good, MINOR_FIRST, MIRRORS_MAX, Mirror, MirrorRecord, NAME_BYTES_MAX, Origin,
+    PLAN_VALUE, PORT_FIRST, Plan, Replica, Volume, set,
 };
 use wolfpack_types::tree::{Precondition, Transaction, TreeOp, TreeValue};
 use wolfpack_types::values::parse_size;
@@ -332,7 +332,7 @@ impl Create {
         let (bytes, rate_bytes) = (self.size.unwrap_or(0), self.rate);
         let plan = Plan { minor, bytes, rate_bytes, secret: fresh.secret, copies, comparisons: 0 };
         let standing =
-            Standing { version: 1, good: Good::New, choice: None, since_s: fresh.wall_s };
+            MirrorRecord { version: 1, good: Good::New, choice: None, since_s: fresh.wall_s };
         let mut ops = vec![set(name, PLAN_VALUE, &plan)];
         ops.extend(standing.to_tree(name));
         ops.extend(self.blank().map(|kind| TreeOp::SetValue {

@@ -16,7 +16,7 @@ use zeroize::Zeroizing;
 use super::JoinOptions;
 use super::ledger::ANOTHER;
 use super::token::Token;
-use super::wire::{Answer, Application, PATIENCE, Standing, hear, opening, say, take};
+use super::wire::{Answer, Application, PATIENCE, TokenVerdict, hear, opening, say, take};
 use crate::exit::{Exit, Failure};
 use crate::output::{Output, SETUP_LOG};
 use crate::session::Session;
@@ -189,13 +189,13 @@ fn converse(
     host.write_all(&opening(token_name(&token.secret), &caller))?;
     let refused = |what: &str| Ok(Err(Failure::new(Exit::Invalid, what, ANOTHER)));
     let [standing] = take::<1>(&mut host)?;
-    match Standing::from_code(standing) {
-        Some(Standing::Good) => {}
-        Some(Standing::Unknown) => {
+    match TokenVerdict::from_code(standing) {
+        Some(TokenVerdict::Good) => {}
+        Some(TokenVerdict::Unknown) => {
             return refused("the node does not know this token, perhaps because it was restarted");
         }
-        Some(Standing::Expired) => return refused("this token has expired"),
-        Some(Standing::OtherVersion) | None => {
+        Some(TokenVerdict::Expired) => return refused("this token has expired"),
+        Some(TokenVerdict::OtherVersion) | None => {
             return refused("it runs another release of Wolfpack, or is not a node");
         }
     }

@@ -24,7 +24,7 @@ use super::TokenOptions;
 use super::config::{Host, make};
 use super::ledger::{ANOTHER, Ledger, Look, open_in_words};
 use super::token::Token;
-use super::wire::{Answer, Application, MAGIC, PATIENCE, Standing, Timed, hear, say, take};
+use super::wire::{Answer, Application, MAGIC, PATIENCE, Timed, TokenVerdict, hear, say, take};
 use crate::exit::{Exit, Failure};
 use crate::output::Output;
 use crate::session::Session;
@@ -203,7 +203,7 @@ fn listen(listener: &TcpListener, door: &Arc<Door>, busy: &Arc<AtomicUsize>) {
 fn serve(guest: TcpStream, (socket, timeout, places): &Door) -> io::Result<String> {
     let mut guest = Timed::new(guest, HEARD);
     if take::<8>(&mut guest)? != *MAGIC {
-        guest.write_all(&[Standing::OtherVersion as u8])?;
+        guest.write_all(&[TokenVerdict::OtherVersion as u8])?;
         return Ok("uses another protocol".into());
     }
     let name = take::<8>(&mut guest)?;
@@ -212,11 +212,11 @@ fn serve(guest: TcpStream, (socket, timeout, places): &Door) -> io::Result<Strin
     let secret = match ledger.look(name) {
         Look::Good(secret) => secret,
         Look::Expired => {
-            guest.write_all(&[Standing::Expired as u8])?;
+            guest.write_all(&[TokenVerdict::Expired as u8])?;
             return Ok("used an expired token".into());
         }
         Look::Unknown => {
-            guest.write_all(&[Standing::Unknown as u8])?;
+            guest.write_all(&[TokenVerdict::Unknown as u8])?;
             return Ok("used a token that this node did not create".into());
         }
     };
@@ -232,7 +232,7 @@ fn serve(guest: TcpStream, (socket, timeout, places): &Door) -> io::Result<Strin
     let Some(mut channel) = caller.agree(&greeting) else {
         return Ok("has an invalid key".into());
     };
-    guest.write_all(&[&[Standing::Good as u8], mine.as_slice()].concat())?;
+    guest.write_all(&[&[TokenVerdict::Good as u8], mine.as_slice()].concat())?;
     let Some(said) = hear::<Application>(&mut guest, &mut channel)? else {
         return Ok("used a token with the wrong secret".into());
     };
@@ -420,7 +420,7 @@ mod tests {
         let key = NodeKey::from_bytes([5; 32]);
         let caller = Caller::new(End::Guest, &secret, key, &Zeroizing::new([6; 48]));
         guest.write_all(&opening(token_name(&secret), &caller)).unwrap();
-        assert_eq!(take::<1>(&mut guest).unwrap(), [Standing::Good as u8]);
+        assert_eq!(take::<1>(&mut guest).unwrap(), [TokenVerdict::Good as u8]);
         let mut channel = caller.agree(&take(&mut guest).unwrap()).unwrap();
         meanwhile(&ledger, &secret);
         let application = Application {

@@ -22,14 +22,14 @@ pub(super) const PATIENCE: Duration = Duration::from_secs(60);
 
 /// The host's first byte: how it is with the token.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Standing {
+pub(super) enum TokenVerdict {
     Good = 0,
     Unknown = 1,
     Expired = 2,
     OtherVersion = 3,
 }
 
-impl Standing {
+impl TokenVerdict {
     pub(super) fn from_code(code: u8) -> Option<Self> {
         let all = [Self::Good, Self::Unknown, Self::Expired, Self::OtherVersion];
         all.into_iter().find(|s| *s as u8 == code)

@@ -7,7 +7,7 @@ use std::path::Path;
 use wolfpack_types::api::ClusterStatus;
 use wolfpack_types::copies::{CopyStatus, Health, MirrorStatus, size};
 
-use super::look::tool;
+use super::checks::tool;
 use super::{Finding, Topic, firewall};
 use crate::machine;
 

@@ -4,7 +4,7 @@
 use std::fs;
 use std::path::Path;
 
-use super::look::tool;
+use super::checks::tool;
 use super::{Finding, Topic};
 
 const SERVICES: Topic = Topic("Services");

@@ -12,7 +12,7 @@ fn n(node: u8) -> NodeId {
     NodeId::new(node).unwrap()
 }
 
-fn life(node: u8, inc: u64) -> NodeInc {
+fn instance(node: u8, inc: u64) -> NodeInc {
     NodeInc::new(n(node), Incarnation(inc))
 }
 
@@ -28,7 +28,7 @@ fn event(node: u8, number: u64) -> StampedEvent {
 fn machine(node: u8, inc: u64, recent: &[StampedEvent]) -> Replicator {
     Replicator {
         age: AGE,
-        ..Replicator::new(life(node, inc), (1..=3).map(n), recent, Instant::ZERO)
+        ..Replicator::new(instance(node, inc), (1..=3).map(n), recent, Instant::ZERO)
     }
 }
 
@@ -57,8 +57,8 @@ fn a_batch_goes_when_it_is_old_or_full_and_one_at_a_time() {
     a.logged(seconds(0), &event(1, 1));
     a.tick(seconds(30));
     assert_eq!((outputs(&mut a).len(), a.next_deadline()), (0, None), "nobody is there");
-    a.view(seconds(30), n(1), [life(1, 1), life(2, 1), life(3, 1)]);
-    a.received(seconds(30), life(2, 1), EventBatch { call: Some(1), ..EventBatch::default() });
+    a.view(seconds(30), n(1), [instance(1, 1), instance(2, 1), instance(3, 1)]);
+    a.received(seconds(30), instance(2, 1), EventBatch { call: Some(1), ..EventBatch::default() });
     a.tick(seconds(30));
     let sent = batches(outputs(&mut a));
     assert_eq!(
@@ -67,7 +67,7 @@ fn a_batch_goes_when_it_is_old_or_full_and_one_at_a_time() {
     );
 
     a.logged(seconds(40), &event(1, 2));
-    a.view(seconds(40), n(1), [life(1, 1), life(2, 1)]);
+    a.view(seconds(40), n(1), [instance(1, 1), instance(2, 1)]);
     let old = seconds(40) + AGE;
     assert_eq!(a.next_deadline(), Some(old), "who goes is no reason to hurry");
     a.tick(seconds(41));
@@ -76,12 +76,12 @@ fn a_batch_goes_when_it_is_old_or_full_and_one_at_a_time() {
     assert_eq!(batches(outputs(&mut a))[0].1.events, [event(1, 2)]);
 
     a.logged(seconds(60), &event(1, 3));
-    a.view(seconds(61), n(1), [life(1, 1), life(2, 1), life(3, 2)]);
+    a.view(seconds(61), n(1), [instance(1, 1), instance(2, 1), instance(3, 2)]);
     assert_eq!(a.next_deadline(), Some(seconds(60)), "who comes wants it now");
     a.tick(seconds(61));
     assert_eq!(batches(outputs(&mut a))[0].1.events, [event(1, 3)]);
     a.tick(seconds(61));
-    a.view(seconds(62), n(1), [life(1, 1), life(2, 1)]);
+    a.view(seconds(62), n(1), [instance(1, 1), instance(2, 1)]);
 
     for number in 4..4 + 2 * BATCH_EVENTS_MAX as u64 + 10 {
         a.logged(seconds(62), &event(1, number));
@@ -105,7 +105,7 @@ fn a_batch_goes_when_it_is_old_or_full_and_one_at_a_time() {
 #[test]
 fn a_batch_has_no_more_bytes_than_one_message_should() {
     let mut a = machine(1, 1, &[]);
-    a.view(seconds(0), n(1), [life(1, 1), life(2, 1)]);
+    a.view(seconds(0), n(1), [instance(1, 1), instance(2, 1)]);
     let long = |number| {
         let mut e = event(1, number);
         e.event.text = "x".repeat(8000);
@@ -123,26 +123,26 @@ fn a_batch_has_no_more_bytes_than_one_message_should() {
 #[test]
 fn who_comes_asks_one_after_the_other_and_gets_what_it_missed() {
     let mut leader = machine(2, 1, &[]);
-    leader.view(seconds(0), n(2), [life(1, 2), life(2, 1), life(3, 1)]);
+    leader.view(seconds(0), n(2), [instance(1, 2), instance(2, 1), instance(3, 1)]);
     outputs(&mut leader);
     for number in 1..=300 {
         leader.logged(seconds(0), &event(2, number));
     }
     let batch = EventBatch { events: vec![event(3, 5), event(3, 6)], ..EventBatch::default() };
-    leader.received(seconds(0), life(3, 1), batch);
+    leader.received(seconds(0), instance(3, 1), batch);
     outputs(&mut leader);
 
     let mut a = machine(1, 2, &[event(2, 10), event(3, 5), event(1, 9)]);
-    a.view(seconds(1), n(2), [life(1, 2), life(2, 1), life(3, 1)]);
+    a.view(seconds(1), n(2), [instance(1, 2), instance(2, 1), instance(3, 1)]);
     let mut got = Vec::new();
     let mut rounds = 0;
     while let Some(ReplicationOutput::Send { to, message }) = a.poll_output() {
         let PeerMessage::EventFetch { call, after } = message else { panic!("{message:?}") };
         assert_eq!(to, n(2), "the leader is asked");
         rounds += 1;
-        leader.asked(life(1, 2), call, &after);
+        leader.asked(instance(1, 2), call, &after);
         let (_, batch) = batches(outputs(&mut leader)).remove(0);
-        a.received(seconds(1), life(2, 1), batch);
+        a.received(seconds(1), instance(2, 1), batch);
         if let Some(ReplicationOutput::Log(events)) = a.poll_output() {
             got.extend(events.iter().map(|e| e.id));
         }
@@ -152,7 +152,7 @@ fn who_comes_asks_one_after_the_other_and_gets_what_it_missed() {
     assert_eq!((got, rounds), (wanted, 2));
     assert_eq!(a.fetches.next_deadline(), None, "the fetch is over");
     // A second view is no reason to ask again.
-    a.view(seconds(2), n(3), [life(1, 2), life(3, 1)]);
+    a.view(seconds(2), n(3), [instance(1, 2), instance(3, 1)]);
     assert!(outputs(&mut a).iter().all(|o| !matches!(
         o,
         ReplicationOutput::Send { message: PeerMessage::EventFetch { .. }, .. }
@@ -169,7 +169,7 @@ fn who_does_not_answer_or_dies_is_replaced_by_another() {
         other => panic!("{other:?}"),
     };
     let mut a = machine(1, 2, &[]);
-    a.view(seconds(0), n(3), [life(1, 2), life(2, 1), life(3, 1)]);
+    a.view(seconds(0), n(3), [instance(1, 2), instance(2, 1), instance(3, 1)]);
     let (first, late) = fetch(&mut a).unwrap();
     a.tick(seconds(5));
     let (second, _) = fetch(&mut a).unwrap();
@@ -177,22 +177,22 @@ fn who_does_not_answer_or_dies_is_replaced_by_another() {
     // The first one answers after all: nobody waits for it any more.
     let events = vec![event(3, 1)];
     let batch = EventBatch { call: Some(late), events, more: true, after: 0 };
-    a.received(seconds(6), life(3, 1), batch);
+    a.received(seconds(6), instance(3, 1), batch);
     assert_eq!(fetch(&mut a), None);
-    a.ended(seconds(6), life(2, 1));
+    a.ended(seconds(6), instance(2, 1));
     assert_eq!((fetch(&mut a), a.next_deadline()), (None, None), "nobody is left to ask");
 }
 
 #[test]
 fn strangers_are_not_answered_and_nonsense_is_not_logged() {
     let mut a = machine(1, 1, &[]);
-    a.view(seconds(0), n(1), [life(1, 1), life(2, 4)]);
+    a.view(seconds(0), n(1), [instance(1, 1), instance(2, 4)]);
     outputs(&mut a);
     a.logged(seconds(0), &event(1, 1));
-    a.asked(life(2, 3), 1, &BTreeMap::new());
-    a.asked(life(3, 1), 1, &BTreeMap::new());
+    a.asked(instance(2, 3), 1, &BTreeMap::new());
+    a.asked(instance(3, 1), 1, &BTreeMap::new());
     assert!(outputs(&mut a).is_empty());
-    a.asked(life(2, 4), 1, &BTreeMap::new());
+    a.asked(instance(2, 4), 1, &BTreeMap::new());
     assert_eq!(batches(outputs(&mut a)).len(), 1);
 
     let mut huge = event(2, 2);
@@ -200,7 +200,7 @@ fn strangers_are_not_answered_and_nonsense_is_not_logged() {
     let mut two_faced = event(2, 3);
     two_faced.number = 4;
     let bad = vec![event(9, 1), event(2, 0), huge, two_faced];
-    a.received(seconds(0), life(2, 4), EventBatch { events: bad, ..EventBatch::default() });
+    a.received(seconds(0), instance(2, 4), EventBatch { events: bad, ..EventBatch::default() });
     assert!(outputs(&mut a).is_empty());
 }
 
@@ -212,7 +212,7 @@ fn what_nobody_had_when_it_fell_out_is_counted_and_memory_is_bounded() {
         a.logged(seconds(0), &event(1, number));
     }
     assert_eq!((a.kept.len(), a.order.len()), (KEPT_MAX, KEPT_MAX));
-    a.view(seconds(0), n(1), [life(1, 1), life(2, 1)]);
+    a.view(seconds(0), n(1), [instance(1, 1), instance(2, 1)]);
     a.tick(seconds(0));
     let out = outputs(&mut a);
     assert!(out.contains(&ReplicationOutput::NotSent { count: 100 }));
@@ -220,19 +220,19 @@ fn what_nobody_had_when_it_fell_out_is_counted_and_memory_is_bounded() {
 }
 
 #[test]
-fn a_life_that_lost_its_log_learns_which_numbers_are_taken() {
+fn an_instance_that_lost_its_log_learns_which_numbers_are_taken() {
     let mut b = machine(2, 1, &[]);
-    b.view(seconds(0), n(2), [life(1, 1), life(2, 1)]);
+    b.view(seconds(0), n(2), [instance(1, 1), instance(2, 1)]);
     let known = EventBatch { events: vec![event(1, 1_000_007)], ..EventBatch::default() };
-    b.received(seconds(0), life(1, 1), known);
+    b.received(seconds(0), instance(1, 1), known);
     outputs(&mut b);
-    b.asked(life(1, 1), 1, &BTreeMap::new());
+    b.asked(instance(1, 1), 1, &BTreeMap::new());
     let (_, mut batch) = batches(outputs(&mut b)).remove(0);
     let mut a = machine(1, 1, &[]);
-    a.view(seconds(0), n(2), [life(1, 1), life(2, 1)]);
+    a.view(seconds(0), n(2), [instance(1, 1), instance(2, 1)]);
     outputs(&mut a);
     batch.call = Some(1);
-    a.received(seconds(0), life(2, 1), batch);
+    a.received(seconds(0), instance(2, 1), batch);
     assert_eq!(outputs(&mut a), [ReplicationOutput::NumbersTaken { to: 1_000_007 }]);
 }
 
@@ -261,7 +261,7 @@ fn step() -> impl Strategy<Value = Step> {
 }
 
 proptest! {
-    /// Whatever is lost and in whatever order things happen, nothing is logged twice in a life
+    /// Whatever is lost and in whatever order things happen, nothing is logged twice in an instance
     /// that kept its log, nothing is made up, and of what came nothing is out of bounds.
     #[test]
     fn nothing_is_logged_twice(steps in prop::collection::vec(step(), 1..200)) {
@@ -272,7 +272,7 @@ proptest! {
         let mut log: Vec<StampedEvent> = Vec::new();
         let mut last = 0;
         for m in &mut machines {
-            m.view(now, n(1), [life(1, 1), life(2, inc)]);
+            m.view(now, n(1), [instance(1, 1), instance(2, inc)]);
         }
         for step in steps {
             match step {
@@ -289,7 +289,7 @@ proptest! {
                     wire = Default::default();
                     machines[1] = machine(2, inc, &log);
                     for m in &mut machines {
-                        m.view(now, n(1), [life(1, 1), life(2, inc)]);
+                        m.view(now, n(1), [instance(1, 1), instance(2, inc)]);
                     }
                 }
                 Step::Lose(to) => drop(wire[usize::from(to) - 1].pop_front()),
@@ -332,7 +332,7 @@ proptest! {
         wire = Default::default();
         machines[1] = machine(2, inc, &log);
         for m in &mut machines {
-            m.view(now, n(1), [life(1, 1), life(2, inc)]);
+            m.view(now, n(1), [instance(1, 1), instance(2, inc)]);
         }
         for _ in 0..200 {
             now += Duration::from_secs(1);
@@ -398,7 +398,7 @@ fn here(machine: &Replicator, node: u8) -> Vec<u64> {
 fn two_members() -> (Replicator, Replicator) {
     let (mut a, mut b) = (machine(1, 1, &[]), machine(2, 1, &[]));
     for machine in [&mut a, &mut b] {
-        machine.view(seconds(0), n(1), [life(1, 1), life(2, 1)]);
+        machine.view(seconds(0), n(1), [instance(1, 1), instance(2, 1)]);
     }
     for _ in 0..2 {
         bring(&mut a, &mut b, seconds(0));
@@ -450,17 +450,17 @@ fn what_its_node_does_not_have_any_more_is_asked_for_once() {
         after: number - 1,
         ..EventBatch::default()
     };
-    b.received(seconds(1), life(1, 1), batch(9));
+    b.received(seconds(1), instance(1, 1), batch(9));
     let asked = messages(&mut b);
     let [(to, PeerMessage::EventFetch { call, after })] = asked.as_slice() else {
         panic!("{asked:?}")
     };
     assert_eq!((to.get(), after[&n(1)], after[&n(3)]), (1, 0, u64::MAX));
     let answer = EventBatch { call: Some(*call), ..EventBatch::default() };
-    b.received(seconds(1), life(1, 1), answer);
-    b.received(seconds(2), life(1, 1), batch(10));
-    // One that is no member, or of another life, may say what it wants.
-    b.received(seconds(3), life(1, 2), batch(90));
-    b.received(seconds(3), life(3, 1), EventBatch { after: 90, ..EventBatch::default() });
+    b.received(seconds(1), instance(1, 1), answer);
+    b.received(seconds(2), instance(1, 1), batch(10));
+    // One that is no member, or of another instance, may say what it wants.
+    b.received(seconds(3), instance(1, 2), batch(90));
+    b.received(seconds(3), instance(3, 1), EventBatch { after: 90, ..EventBatch::default() });
     assert!(messages(&mut b).is_empty());
 }

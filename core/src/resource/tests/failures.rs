@@ -9,7 +9,7 @@ use wolfpack_types::update::Update;
 
 use super::{Rig, go, me, want};
 use crate::database::Change;
-use crate::database::tests::{apply, assign, gid, life, node, resource, rid, web};
+use crate::database::tests::{apply, assign, gid, instance, node, resource, rid, web};
 use crate::resource::ResourceInput;
 
 #[test]
@@ -346,7 +346,7 @@ fn what_was_being_ended_when_the_monitor_died_is_ended() {
 #[test]
 fn what_is_not_mine_is_ended_at_once() {
     let mut rig = Rig::online();
-    let changes = assign(&mut rig.db, 1, life(2, 1), Cause::Administrator);
+    let changes = assign(&mut rig.db, 1, instance(2, 1), Cause::Administrator);
     assert_eq!(
         rig.feed(ResourceInput::Database(&changes)),
         ["terminate app", "terminate ip", "terminate disk"]

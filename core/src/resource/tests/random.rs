@@ -10,7 +10,7 @@ use wolfpack_types::objects::{ResourceState, Wanted};
 use wolfpack_types::update::Update;
 
 use super::{Rig, me};
-use crate::database::tests::{apply_at, gid, life, node, rid, web};
+use crate::database::tests::{apply_at, gid, instance, node, rid, web};
 use crate::resource::ResourceInput;
 use crate::resource::local::Phase;
 
@@ -26,7 +26,7 @@ enum Act {
     Wanted(bool),
     ResourceWanted(u128, bool),
     Move,
-    /// The leader names the next owner: this life or another node's.
+    /// The leader names the next owner: this instance or another node's.
     Assign(bool),
     Authority(bool),
     View,
@@ -106,7 +106,7 @@ fn play(rig: &mut Rig, act: &Act) -> Vec<String> {
             if group.owner == Some(me()) && !group.released {
                 return Vec::new();
             }
-            let (owner, cause) = (if *mine { me() } else { life(2, 1) }, Cause::Administrator);
+            let (owner, cause) = (if *mine { me() } else { instance(2, 1) }, Cause::Administrator);
             let after = group.owned_since;
             update(
                 rig,

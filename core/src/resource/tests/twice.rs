@@ -80,7 +80,7 @@ fn a_unit_that_runs_on_another_node_is_in_nobodys_way() {
     let (mut rig, out) = twice("generic-service", ("unit", "nginx"));
     assert_eq!(started(&out), ["r2"], "{out:?}");
     assert!(rig.manager.locals[&rid(1)].why.contains("unit 'nginx.service' is already used by"));
-    let changes = assign(&mut rig.db, 2, life(2, 1), Cause::Administrator);
+    let changes = assign(&mut rig.db, 2, instance(2, 1), Cause::Administrator);
     rig.feed(ResourceInput::Database(&changes));
     rig.done(2, Ok(()));
     assert_eq!(started(&rig.pass(6_000)), ["r1"]);

@@ -23,7 +23,7 @@ const CLUSTER: ClusterId = ClusterId(Guid(0xabcd));
 const OWN: (ClusterId, ClusterId) = (CLUSTER, CLUSTER);
 const PATIENCE: Duration = Duration::from_secs(60);
 
-fn life(n: u8, inc: u64) -> NodeInc {
+fn instance(n: u8, inc: u64) -> NodeInc {
     NodeInc::new(NodeId::new(n).unwrap(), Incarnation(inc))
 }
 
@@ -31,14 +31,14 @@ fn ballot(counter: u64, n: u8) -> Ballot {
     Ballot::new(Force::default(), counter, NodeId::new(n).unwrap())
 }
 
-fn members(lives: &[NodeInc]) -> Members {
-    lives.iter().map(|l| (l.node, Member { inc: l.inc, store: StoreId(Guid(1)) })).collect()
+fn members(instances: &[NodeInc]) -> Members {
+    instances.iter().map(|l| (l.node, Member { inc: l.inc, store: StoreId(Guid(1)) })).collect()
 }
 
-fn view(ballot: Ballot, lives: &[NodeInc]) -> View {
+fn view(ballot: Ballot, instances: &[NodeInc]) -> View {
     View {
         ballot,
-        members: members(lives),
+        members: members(instances),
         former: BTreeSet::new(),
         witness_in: true,
         votes: VoteTable::default(),
@@ -71,7 +71,7 @@ fn prepare(
     super::prepare(name, path, cluster, &Claim::of(register), overwrite)
 }
 
-/// A register of one life at the share.
+/// A register of one instance at the share.
 struct Voter {
     thread: RegisterThread,
     notices: Receiver<RegisterNotice>,
@@ -114,9 +114,9 @@ impl Voter {
         }
     }
 
-    fn promise(&mut self, counter: u64, lives: &[NodeInc]) -> RegisterEvent {
+    fn promise(&mut self, counter: u64, instances: &[NodeInc]) -> RegisterEvent {
         let ballot = ballot(counter, self.me.node.get());
-        self.ask(|id| RegisterCommand::Promise { id, ballot, members: members(lives) })
+        self.ask(|id| RegisterCommand::Promise { id, ballot, members: members(instances) })
     }
 
     fn accept(&mut self, view: &View) -> RegisterEvent {
@@ -145,7 +145,7 @@ fn best(event: RegisterEvent) -> Option<Ballot> {
 #[test]
 fn two_nodes_vote_at_a_share_which_keeps_views_and_no_logs() {
     let dir = prepared();
-    let (la, lb) = (life(1, 1), life(2, 1));
+    let (la, lb) = (instance(1, 1), instance(2, 1));
     let mut a = Voter::start(dir.path(), la);
     let mut b = Voter::start(dir.path(), lb);
     assert_eq!(best(a.promise(5, &[la, lb])), None);
@@ -176,9 +176,9 @@ fn two_nodes_vote_at_a_share_which_keeps_views_and_no_logs() {
 }
 
 #[test]
-fn a_new_life_carries_its_promise_and_its_view_over() {
+fn a_new_instance_carries_its_promise_and_its_view_over() {
     let dir = prepared();
-    let (old, new) = (life(1, 1), life(1, 2));
+    let (old, new) = (instance(1, 1), instance(1, 2));
     let mut a = Voter::start(dir.path(), old);
     a.promise(5, &[old]);
     a.accept(&view(ballot(5, 1), &[old]));
@@ -191,7 +191,7 @@ fn a_new_life_carries_its_promise_and_its_view_over() {
         "{low:?}"
     );
     assert_eq!(best(a.promise(10, &[new])), Some(ballot(5, 1)));
-    // Also when the former life's file is gone: it was carried over, not just seen.
+    // Also when the former instance's file is gone: it was carried over, not just seen.
     let directory = directory_of(dir.path(), CLUSTER);
     fs::write(directory.join("n01-1.slot"), []).unwrap();
     assert_eq!(best(a.promise(11, &[new])), Some(ballot(5, 1)));
@@ -201,7 +201,7 @@ fn a_new_life_carries_its_promise_and_its_view_over() {
 fn torn_zeroed_and_missing_files_are_damage_and_not_empty() {
     let dir = prepared();
     let directory = directory_of(dir.path(), CLUSTER);
-    let (la, slot) = (life(1, 1), directory.join("n02-0.slot"));
+    let (la, slot) = (instance(1, 1), directory.join("n02-0.slot"));
     let mut a = Voter::start(dir.path(), la);
     assert_eq!(best(a.promise(1, &[la])), None);
     for (n, content) in [vec![7; 100], vec![0; 4096], vec![0; 10], vec![0; 8192]].iter().enumerate()
@@ -247,7 +247,7 @@ fn a_file_that_was_replaced_while_it_was_read_is_read_again() {
 fn a_call_that_hangs_stops_the_writing_until_it_returns() {
     let dir = prepared();
     let directory = directory_of(dir.path(), CLUSTER);
-    let (la, slot) = (life(1, 1), directory.join("n02-0.slot"));
+    let (la, slot) = (instance(1, 1), directory.join("n02-0.slot"));
     let mut a = Voter::start(dir.path(), la);
     assert_eq!(best(a.promise(1, &[la])), None);
     // Opening a pipe to which nobody writes does not return.
@@ -269,8 +269,8 @@ fn a_call_that_hangs_stops_the_writing_until_it_returns() {
     assert!(lost.contains("does not return"), "{lost}");
     let own = directory.join("n01-1.slot");
     let before = fs::read(&own).unwrap();
-    let (ballot, lives) = (ballot(3, 1), members(&[la]));
-    a.thread.command(RegisterCommand::Promise { id: 99, ballot, members: lives });
+    let (ballot, instances) = (ballot(3, 1), members(&[la]));
+    a.thread.command(RegisterCommand::Promise { id: 99, ballot, members: instances });
     assert!(a.notices.recv_timeout(Duration::from_millis(300)).is_err());
     assert_eq!(fs::read(&own).unwrap(), before);
     // The server is back.
@@ -287,7 +287,7 @@ fn a_call_that_hangs_stops_the_writing_until_it_returns() {
 fn a_hung_share_can_be_left_and_is_not_written_again_before_its_call_returns() {
     let (first, second) = (prepared(), prepared());
     let directory = directory_of(first.path(), CLUSTER);
-    let (me, slot) = (life(1, 1), directory.join("n02-0.slot"));
+    let (me, slot) = (instance(1, 1), directory.join("n02-0.slot"));
     let there = |dir: &tempfile::TempDir| WitnessPlace {
         cluster: CLUSTER,
         register: config(me),
@@ -305,8 +305,8 @@ fn a_hung_share_can_be_left_and_is_not_written_again_before_its_call_returns() {
     // Back again: nothing is done there.
     a.thread.open(Some(there(&first)));
     let before = fs::read(directory.join("n01-1.slot")).unwrap();
-    let (ballot, lives) = (ballot(4, 1), members(&[me]));
-    a.thread.command(RegisterCommand::Promise { id: 99, ballot, members: lives.clone() });
+    let (ballot, instances) = (ballot(4, 1), members(&[me]));
+    a.thread.command(RegisterCommand::Promise { id: 99, ballot, members: instances.clone() });
     let event = a.event();
     assert!(matches!(event, RegisterEvent::Failed { id: 99, .. }), "{event:?}");
     assert_eq!(fs::read(directory.join("n01-1.slot")).unwrap(), before);
@@ -316,7 +316,7 @@ fn a_hung_share_can_be_left_and_is_not_written_again_before_its_call_returns() {
     drop(writer);
     let mut id = 100;
     loop {
-        a.thread.command(RegisterCommand::Promise { id, ballot, members: lives.clone() });
+        a.thread.command(RegisterCommand::Promise { id, ballot, members: instances.clone() });
         match a.event() {
             RegisterEvent::Promised { .. } => break,
             RegisterEvent::Failed { .. } => id += 1,
@@ -359,16 +359,16 @@ fn a_share_serves_many_clusters_and_foreign_things_are_left_alone() {
 #[test]
 fn views_too_large_for_a_block_have_a_body() {
     let dir = prepared();
-    let lives: Vec<_> = (1..=16).map(|n| life(n, u64::MAX >> 1)).collect();
-    let mut a = Voter::start(dir.path(), lives[0]);
-    a.promise(5, &lives);
-    let mut large = view(ballot(5, 1), &lives);
-    // More former lives than a block takes.
-    large.former = (0..600).map(|n| life(1 + (n % 16) as u8, 1_000_000 + n)).collect();
+    let instances: Vec<_> = (1..=16).map(|n| instance(n, u64::MAX >> 1)).collect();
+    let mut a = Voter::start(dir.path(), instances[0]);
+    a.promise(5, &instances);
+    let mut large = view(ballot(5, 1), &instances);
+    // More former instances than a block takes.
+    large.former = (0..600).map(|n| instance(1 + (n % 16) as u8, 1_000_000 + n)).collect();
     let accepted = a.accept(&large);
     assert!(matches!(accepted, RegisterEvent::Accepted { .. }), "{accepted:?}");
-    let mut b = Voter::start(dir.path(), life(2, u64::MAX >> 1));
-    let RegisterEvent::Promised { best: Some(slot), .. } = b.promise(6, &lives) else {
+    let mut b = Voter::start(dir.path(), instance(2, u64::MAX >> 1));
+    let RegisterEvent::Promised { best: Some(slot), .. } = b.promise(6, &instances) else {
         panic!("no slot")
     };
     assert_eq!(slot.view, Some(large));
@@ -377,7 +377,7 @@ fn views_too_large_for_a_block_have_a_body() {
 #[test]
 fn the_witness_is_changed_while_the_thread_runs() {
     let (first, second) = (prepared(), prepared());
-    let me = life(1, 1);
+    let me = instance(1, 1);
     let mut a = Voter::start(first.path(), me);
     assert_eq!(best(a.promise(5, &[me])), None);
     assert!(matches!(a.accept(&view(ballot(5, 1), &[me])), RegisterEvent::Accepted { .. }));
@@ -418,7 +418,7 @@ fn a_sealed_share_opens_with_the_cluster_key_only() {
     let start = |me, keys| {
         Voter::start_as(dir.path(), RegisterConfig { cluster: register, keys, ..config(me) })
     };
-    let (la, lb) = (life(1, 1), life(2, 1));
+    let (la, lb) = (instance(1, 1), instance(2, 1));
     let (mut a, mut b) = (start(la, vec![wrapping]), start(lb, vec![wrapping]));
     assert_eq!(best(a.promise(5, &[la, lb])), None);
     let first = view(ballot(5, 1), &[la, lb]);
@@ -430,7 +430,7 @@ fn a_sealed_share_opens_with_the_cluster_key_only() {
         fs::read(dir.path().join(file)).unwrap().len()
     };
     assert_eq!([kept(1), kept(2), kept(3)], [4096, 4096, 0]);
-    let lc = life(3, 1);
+    let lc = instance(3, 1);
     let refused = start(lc, vec![secret]).promise(7, &[lc]);
     let RegisterEvent::Failed { why: RegisterFailure::Corrupt(why), .. } = refused else {
         panic!("{refused:?}")

@@ -9,7 +9,7 @@ use std::time::Duration;
 use wolfpack_client::{Client, ClientError, Replies};
 use wolfpack_types::NodeId;
 use wolfpack_types::api::{ErrorKind, Reply, Request};
-use wolfpack_types::mirror::{self, BLANK_VALUE, MIRRORS_KEY, Mirror, Report, Standing};
+use wolfpack_types::mirror::{self, BLANK_VALUE, MIRRORS_KEY, Mirror, MirrorRecord, Report};
 use wolfpack_types::tree::{Precondition, Transaction, TreeKey, TreeOp};
 
 /// The service answers a change within 10 s, or says that it cannot make it.
@@ -68,7 +68,12 @@ impl Database {
     }
 
     /// Replaces a record. After an error it may be in the database or not, or arrive later.
-    pub(super) fn record(&self, name: &str, old: &Standing, new: &Standing) -> Result<(), String> {
+    pub(super) fn record(
+        &self,
+        name: &str,
+        old: &MirrorRecord,
+        new: &MirrorRecord,
+    ) -> Result<(), String> {
         self.apply(old.unchanged(name), new.to_tree(name).into())
     }
 

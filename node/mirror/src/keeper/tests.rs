@@ -31,7 +31,7 @@ struct Bench {
 impl Bench {
     fn new(good: Good, device: Device) -> Self {
         let facts = Facts {
-            standing: Standing { version: 1, good, choice: None, since_s: 0 },
+            standing: MirrorRecord { version: 1, good, choice: None, since_s: 0 },
             device: Some(device),
             want: Want::Nothing,
             granted: false,

@@ -54,12 +54,12 @@ pub(crate) type Tell = Box<dyn Fn(String) + Send>;
 
 /// The hand on the files of a resource that is online.
 #[derive(Debug)]
-pub(crate) struct Keeper {
+pub(crate) struct CheckpointWatcher {
     name: String,
     thread: UnixStream,
 }
 
-impl Keeper {
+impl CheckpointWatcher {
     /// Makes the files what the cluster has, and watches them from then on. None: the resource has no
     /// checkpoints.
     ///
@@ -80,7 +80,7 @@ impl Keeper {
         let paths: Vec<String> = paths.iter().map(|p| p.display().to_string()).collect();
         let socket = setup.config.run_dir.join("api.sock");
         let record = Record::new(&setup.config.state_dir, spec.id);
-        let holder = format!("{} {}", setup.life, boottime().0);
+        let holder = format!("{} {}", setup.instance, boottime().0);
         let run_by = take(spec.id, &socket, &holder, authority)?;
         let holds = record.read().map_err(|e| Fault::of(&e).while_doing("reading its record"))?;
         let own = run_by.filter(|run_by| holds.contains(run_by));

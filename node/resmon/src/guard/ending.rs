@@ -1,4 +1,4 @@
-//! Ending everything of a life, and the proof that nothing of it runs any more.
+//! Ending everything of an instance, and the proof that nothing of it runs any more.
 //!
 //! ```text
 //!  1. the section says `ended`: no monitor starts anything more, no lease counts
@@ -43,8 +43,8 @@ const LATER: Duration = Duration::from_millis(100);
 /// One ending under way.
 #[derive(Debug)]
 pub(super) struct Ending {
-    /// The life that ends; none for leftovers found at the start.
-    pub(super) life: Option<NodeInc>,
+    /// The instance that ends; none for leftovers found at the start.
+    pub(super) instance: Option<NodeInc>,
     pub(super) why: String,
     pub(super) since: Instant,
     /// By when it should be over; afterwards what is left is said.
@@ -91,7 +91,7 @@ impl Ending {
             section.mark_ended(now);
         }
         Self {
-            life: section.map(Section::life),
+            instance: section.map(Section::instance),
             why: why.into(),
             since: now,
             until: now + margin,
@@ -142,7 +142,7 @@ impl Ending {
         hands.network.shut(addresses.filter(|ip| self.shut.insert(*ip)));
         if now >= self.next_step {
             // Where nobody is left to be killed, others (who close gates) need the processor.
-            let soon = now < self.until && (!hands.childless || self.life.is_none());
+            let soon = now < self.until && (!hands.childless || self.instance.is_none());
             self.next_step = now + if soon { SOON } else { LATER };
             kill_all(hands, &entries);
         }
@@ -158,7 +158,7 @@ impl Ending {
             }
             return left;
         }
-        if self.life.is_none() {
+        if self.instance.is_none() {
             for entry in entries.iter().filter(|e| e.of_this_boot()) {
                 left.extend(kill_of_entry(entry, &mut self.dying));
             }

@@ -4,7 +4,7 @@
 //! Nothing of it is done by the guard's own thread: to close a gate waits for requests that the disk
 //! has in hand, and to unmount a file system may take as long. What is not done yet is said by name.
 //!
-//! All of the machine's, whoever made them: a gate that somebody else left open, of a life or even a
+//! All of the machine's, whoever made them: a gate that somebody else left open, of an instance or even a
 //! cluster that is gone, is just as dangerous, and one machine is one node.
 
 use std::collections::BTreeMap;

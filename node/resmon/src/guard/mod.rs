@@ -1,5 +1,5 @@
 //! The guard (monitor 0): holds the lease in shared memory, is parent and subreaper of everything
-//! that runs for a life of the service, ends all of it when the lease or the service ends, proves
+//! that runs for an instance of the service, ends all of it when the lease or the service ends, proves
 //! that it has ended, and says so to the peers (protocol P6, P7). It decides nothing else.
 //!
 //! ```text
@@ -13,10 +13,10 @@
 //! or the one timer (CLOCK_BOOTTIME, absolute). It reads the lease, kills, and starts threads; what may have
 //! to wait in the kernel (addresses, gates, the watchdog's driver) is theirs.
 
+mod all_terminated;
 mod clearing;
 mod ending;
 mod gates;
-mod herald;
 mod monitors;
 mod network;
 mod rule;
@@ -45,9 +45,9 @@ use wolfpack_types::config::Config;
 use wolfpack_types::monitor::GuardEvent;
 use wolfpack_types::{Instant, NodeInc};
 
+use self::all_terminated::Announcer;
 pub use self::clearing::clear;
 use self::ending::{Ending, Hands};
-use self::herald::Herald;
 use self::monitors::{Ended, Monitors};
 use self::network::Network;
 use self::rule::Verdict;
@@ -145,24 +145,24 @@ struct Guard {
     service: Option<Service>,
     /// Connections that have not attached (yet).
     callers: Vec<Caller>,
-    /// The life that was attached last; only a later one may attach.
+    /// The instance that was attached last; only a later one may attach.
     last: Option<NodeInc>,
     monitors: Monitors,
     childless: bool,
     ledger: Ledger,
     network: Network,
     claims: Arc<[Claim]>,
-    /// That of the life that was attached last.
+    /// That of the instance that was attached last.
     lease: Option<Arc<LeaseReader>>,
     /// The ledger of which they are: thousands of entries are not read at each renewal.
     claims_of: Option<SystemTime>,
     next_renewal: Instant,
-    /// The watchdog timer, and the lease under which it is fed: that of the life that is attached, or
+    /// The watchdog timer, and the lease under which it is fed: that of the instance that is attached, or
     /// is ending.
     watchdog: Option<Watchdog>,
     watchdog_tried: bool,
     lease_end: Instant,
-    herald: Herald,
+    herald: Announcer,
     cgroups: Option<Base>,
     stopping: bool,
     listener: Listener,
@@ -213,7 +213,7 @@ impl Guard {
         let now = boottime();
         let watchdog = watchdog(&node.config, socket == ENDING_SOCKET);
         Ok(Self {
-            herald: Herald::new(&node.config),
+            herald: Announcer::new(&node.config),
             state: State::Ending(Ending::begin(
                 None,
                 "stopping the remains of an earlier guard",
@@ -385,7 +385,7 @@ impl Guard {
         }
         let needed = match &self.state {
             State::Idle => false,
-            // Fed by the lease that the life had at its end, until nothing is left.
+            // Fed by the lease that the instance had at its end, until nothing is left.
             State::Ending(_) => true,
             State::Attached(section) => {
                 self.lease_end = section.lease_end();
@@ -430,7 +430,7 @@ impl Guard {
 
     fn end(&mut self, why: &str, now: Instant) {
         if let State::Attached(section) = &self.state {
-            tracing::warn!(life = %section.life(), "all resources are being stopped: {why}");
+            tracing::warn!(life = %section.instance(), "all resources are being stopped: {why}");
             let margin = self.margin();
             let ending = Ending::begin(Some(section), why, now, margin);
             self.state = State::Ending(ending);
@@ -454,7 +454,7 @@ impl Guard {
         };
         let left = ending.step(now, &mut hands);
         ending.left.clone_from(&left);
-        let (life, why) = (ending.life, ending.why.clone());
+        let (instance, why) = (ending.instance, ending.why.clone());
         if left.is_empty() {
             let took = boottime().since(ending.since);
             let unproven = std::mem::take(&mut ending.unproven);
@@ -469,10 +469,10 @@ impl Guard {
                     "{what} may still be running, which this node cannot check: check it, and stop \
                      it manually"
                 );
-            } else if let Some(me) = life {
+            } else if let Some(me) = instance {
                 self.herald.proclaim(boottime(), &self.node.key, me);
             }
-            if let Some(me) = life {
+            if let Some(me) = instance {
                 self.tell(&GuardEvent::Terminated { me, why, left: unproven });
             }
         } else if now >= ending.until && !ending.reported {
@@ -481,7 +481,7 @@ impl Guard {
                 left = left.join(", "),
                 "not everything could be stopped in time: {why}"
             );
-            if let Some(me) = life {
+            if let Some(me) = instance {
                 self.tell(&GuardEvent::Terminated { me, why, left });
             }
         }

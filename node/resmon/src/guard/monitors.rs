@@ -36,7 +36,7 @@ impl Monitors {
         self.running.values().any(|&n| n == number)
     }
 
-    /// Starts monitor `number` of the section's life: its process id, and the socket for the
+    /// Starts monitor `number` of the section's instance: its process id, and the socket for the
     /// service.
     pub(super) fn start(
         &mut self,
@@ -52,7 +52,7 @@ impl Monitors {
         section.clear_area(number).map_err(|e| Fault::of(&e))?;
         let (service_end, monitor_end) =
             Channel::<MonitorCommand, MonitorEvent>::pair().map_err(|e| Fault::of(&e))?;
-        let setup = node.hand(section.life(), number, cgroups).map_err(|e| Fault::of(&e))?;
+        let setup = node.hand(section.instance(), number, cgroups).map_err(|e| Fault::of(&e))?;
         let monitor_end = monitor_end.into_fd();
         let order = [monitor_end.as_fd(), section.as_fd(), poke, setup.as_fd()];
         let fds = order.into_iter().map(out_of_the_way).collect::<Result<Vec<_>, _>>()?;

@@ -7,7 +7,7 @@
 //! ```text
 //!  thread       does                                           waits for
 //!  leases       leases in the filter, and shutting it          nftables
-//!  addresses    life times on the interfaces, and removal      RTNL too
+//!  addresses    instance times on the interfaces, and removal      RTNL too
 //! ```
 //!
 //! A renewal that cannot be carried out yet is replaced by the next one: nothing piles up.
@@ -39,7 +39,7 @@ pub(super) trait Kernel: Send + 'static {
     fn prepare(&mut self) -> Result<(), IpError>;
     /// Makes the leases in the filter as long as the node's own.
     fn lease(&mut self, claims: &[Claim], remaining: Remaining<'_>) -> Result<(), IpError>;
-    /// The same, and the life times of the addresses.
+    /// The same, and the instance times of the addresses.
     fn renew(&mut self, claims: &[Claim], remaining: Remaining<'_>) -> Result<(), IpError>;
     fn shut(&mut self, ip: IpAddr) -> Result<(), IpError>;
     fn remove(&mut self, address: &Address) -> Result<(), Fault>;

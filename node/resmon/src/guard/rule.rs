@@ -13,7 +13,7 @@ pub(super) enum Verdict {
     Over,
 }
 
-/// Judges a life that has a service.
+/// Judges an instance that has a service.
 ///
 /// A lease that is over (or never was) matters only once something is held: a service that has
 /// attached and owns nothing is as harmless without a lease as with one. Monitors count what they

@@ -37,7 +37,7 @@ pub(super) struct Service {
 pub(super) struct Caller {
     pub(super) channel: ServiceChannel,
     peer: Peer,
-    /// He asked to attach with this life and margin, and waits until leftovers are ended.
+    /// He asked to attach with this instance and margin, and waits until leftovers are ended.
     pub(super) asked: Option<(NodeInc, Duration)>,
     /// When his time is over.
     pub(super) until: Instant,
@@ -111,7 +111,7 @@ impl Guard {
         // More than the configured margin would break the wait of the others.
         let margin = Duration::from_millis(margin_ms).min(self.node.config.times.margin);
         caller.asked = Some((me, margin));
-        // Time to end what a former life left, and as much again.
+        // Time to end what a former instance left, and as much again.
         caller.until = boottime() + self.node.config.times.margin * 4;
         true
     }
@@ -153,7 +153,7 @@ impl Guard {
 
     fn occupied(&self, section: &Section) -> String {
         let pid = self.service.as_ref().map_or(0, |s| s.peer.pid);
-        format!("a service (process {pid}, instance {}) is already attached", section.life())
+        format!("a service (process {pid}, instance {}) is already attached", section.instance())
     }
 
     fn objection(&self, me: NodeInc) -> Option<String> {

@@ -86,7 +86,7 @@ impl Context {
     /// # Errors
     /// It cannot be recorded: it must not be started.
     pub(crate) fn record(&self, spec: &ResourceSpec, what: Held) -> Result<(), Fault> {
-        let entry = Entry::new(self.setup.life, spec.id, &spec.name, what);
+        let entry = Entry::new(self.setup.instance, spec.id, &spec.name, what);
         self.ledger.put(&entry).map_err(|e| Fault::of(&e))?;
         self.poke();
         Ok(())

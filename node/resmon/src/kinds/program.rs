@@ -249,10 +249,10 @@ mod tests {
             timeout: Duration::from_secs(90),
             inside: false,
         };
-        let life = NodeInc::new(NodeId::new(1).unwrap(), Incarnation(1));
+        let instance = NodeInc::new(NodeId::new(1).unwrap(), Incarnation(1));
         let resource = ResourceId(Guid(u128::from(std::process::id()) << 64 | 0xf0_4ce));
         let held = Held::Program { end: action.clone(), cgroup: None };
-        let entry = Entry::new(life, resource, "guest", held);
+        let entry = Entry::new(instance, resource, "guest", held);
         let took = |end: End| {
             end.terminate().unwrap();
             let text = std::fs::read_to_string(&said).unwrap();

@@ -33,7 +33,7 @@ pub(super) struct FileShare {
     spec: ResourceSpec,
     path: String,
     protocol: Protocol,
-    /// The same for its whole life, so that it can be found again.
+    /// The same for its whole instance, so that it can be found again.
     published: Published,
     context: Arc<Context>,
     end: Arc<End>,

@@ -14,10 +14,10 @@
 
 mod actor;
 mod authority;
-mod door;
 mod evidence;
 mod pool;
 mod reactor;
+mod resource_socket;
 mod worker;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -362,9 +362,9 @@ impl Supervisor {
     fn command(&mut self, command: MonitorCommand) {
         match command {
             MonitorCommand::Hello { version, me } => {
-                if version != MONITOR_PROTOCOL || me != self.shared.context.setup.life {
-                    let (own, life) = (MONITOR_PROTOCOL, self.shared.context.setup.life);
-                    tracing::error!("hello of {me}, version {version}; this is {life}, {own}");
+                if version != MONITOR_PROTOCOL || me != self.shared.context.setup.instance {
+                    let (own, instance) = (MONITOR_PROTOCOL, self.shared.context.setup.instance);
+                    tracing::error!("hello of {me}, version {version}; this is {instance}, {own}");
                 }
                 self.tell(&MonitorEvent::Hello { version: MONITOR_PROTOCOL });
             }
@@ -537,7 +537,7 @@ impl Supervisor {
                 Ok(()) => tracing::info!(resource = name, call, "done"),
                 Err(why) => tracing::warn!(resource = name, call, "failed: {why}"),
             }
-            // Nothing of it is here any more; thousands may pass through in a life.
+            // Nothing of it is here any more; thousands may pass through in an instance.
             if outcome.is_ok() && purpose == Some(Purpose::End) && hand.open.is_empty() {
                 self.shared.reactor.forget(hand.actor.key);
                 self.workers.remove(&resource);

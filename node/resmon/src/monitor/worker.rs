@@ -26,12 +26,12 @@ use wolfpack_types::properties::MEASURE_LOAD;
 
 use super::actor::Actor;
 use super::authority::CallAuthority;
-use super::door::Door;
 use super::pool::CallSite;
 use super::reactor::TICK;
+use super::resource_socket::ResourceSocket;
 use super::{Note, Shared};
 use crate::cgroup::meter::Meter;
-use crate::checkpoint::Keeper;
+use crate::checkpoint::CheckpointWatcher;
 use crate::ledger::{Entry, Held};
 use crate::{kinds, tree};
 
@@ -68,11 +68,11 @@ pub(super) struct Worker {
     pub(super) spec: ResourceSpec,
     kind: Option<Box<dyn ResourceType>>,
     /// The files that travel with it, while it may be online.
-    keeper: Option<Keeper>,
+    keeper: Option<CheckpointWatcher>,
     /// Of its last start, if its load is measured.
     meter: Option<Meter>,
     /// Its own socket, while it may be online.
-    door: Option<Door>,
+    door: Option<ResourceSocket>,
     shared: Arc<Shared>,
     authority: Arc<CallAuthority>,
     state: State,
@@ -184,7 +184,7 @@ impl Worker {
                 }
             }
             Job::Control { request, code, input } => self.control(request, code, &input, site),
-            Job::Copy => self.keeper.iter().for_each(Keeper::copy),
+            Job::Copy => self.keeper.iter().for_each(CheckpointWatcher::copy),
             Job::Renew(spec) => self.renew(&spec, site),
             Job::Change(spec) => self.change(*spec, site),
         }
@@ -396,7 +396,7 @@ impl Worker {
         let remark = self.remark();
         let tell = Box::new(move |text| remark(true, text));
         let (spec, setup) = (&self.spec, &self.shared.context.setup);
-        let begin = || Keeper::begin(spec, setup, mode, &*self.authority, tell);
+        let begin = || CheckpointWatcher::begin(spec, setup, mode, &*self.authority, tell);
         self.keeper = site.call(EntryPoint::Online, spec.id, begin)?;
         Ok(())
     }
@@ -405,7 +405,8 @@ impl Worker {
         // First: a former one takes its path along.
         self.door = None;
         let (spec, context) = (&self.spec, &self.shared.context);
-        let open = |path| Door::open(path, spec, context.own(spec), self.shared.notes.clone());
+        let open =
+            |path| ResourceSocket::open(path, spec, context.own(spec), self.shared.notes.clone());
         self.door = context.socket_of(spec).map(open).transpose()?;
         Ok(())
     }
@@ -440,7 +441,7 @@ impl Worker {
         // Before anybody learns that it has ended, and starts it elsewhere. Without a lease nothing can be
         // saved any more.
         let keeper = self.keeper.take().filter(|_| self.shared.context.authority());
-        keeper.into_iter().for_each(Keeper::end);
+        keeper.into_iter().for_each(CheckpointWatcher::end);
         self.shared.context.ledger.remove(self.spec.id).map_err(|e| Fault::of(&e))?;
         if self.held {
             self.shared.recorder.release();

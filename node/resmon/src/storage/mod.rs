@@ -48,7 +48,7 @@ pub(crate) fn devices(gate: &Gate) -> BTreeSet<Number> {
     all
 }
 
-/// The gates of a resource, of whichever life.
+/// The gates of a resource, of whichever instance.
 ///
 /// # Errors
 /// The kernel does not say.

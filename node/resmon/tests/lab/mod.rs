@@ -352,7 +352,7 @@ fn nanos() -> u32 {
     std::time::SystemTime::UNIX_EPOCH.elapsed().unwrap().subsec_nanos()
 }
 
-pub fn life(inc: u64) -> NodeInc {
+pub fn instance(inc: u64) -> NodeInc {
     NodeInc::new(NodeId::new(1).unwrap(), Incarnation(inc))
 }
 
@@ -386,7 +386,7 @@ pub fn ask_to_attach(lab: &Lab, me: NodeInc) -> Result<Service, String> {
 impl Service {
     /// Attached, with a lease that is renewed until [`Service::stop_lease`].
     pub fn with_lease(lab: &Lab, inc: u64) -> Self {
-        let mut service = ask_to_attach(lab, life(inc)).unwrap();
+        let mut service = ask_to_attach(lab, instance(inc)).unwrap();
         service.writer.publish(boottime() + LEASE);
         let (writer, heart) = (Arc::clone(&service.writer), Arc::clone(&service.heart));
         heart.store(true, Ordering::SeqCst);
@@ -415,7 +415,7 @@ impl Service {
         self.start_monitor_of(number, 1)
     }
 
-    /// For the life `inc`.
+    /// For the instance `inc`.
     pub fn start_monitor_of(&self, number: u32, inc: u64) -> Monitor {
         self.channel.send(&GuardCommand::StartMonitor { number }, LONG).unwrap();
         let (event, mut fds) = self.event();
@@ -425,7 +425,7 @@ impl Service {
         assert_eq!(started, number);
         let channel = Channel::from_fd(fds.remove(0)).unwrap();
         let monitor = Monitor { channel, pid: pid.try_into().unwrap(), next: AtomicU32::new(1) };
-        let hello = MonitorCommand::Hello { version: MONITOR_PROTOCOL, me: life(inc) };
+        let hello = MonitorCommand::Hello { version: MONITOR_PROTOCOL, me: instance(inc) };
         monitor.channel.send(&hello, LONG).unwrap();
         assert_eq!(monitor.event(), MonitorEvent::Hello { version: MONITOR_PROTOCOL });
         monitor

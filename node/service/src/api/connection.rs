@@ -22,7 +22,7 @@ use wolfpack_types::verbs::Server;
 
 use super::peer::{self, Peer};
 use super::{ApiCall, CONNECTIONS_MAX, Context, FOR_ROOT};
-use crate::errands::Done;
+use crate::jobs::Done;
 use crate::journal::{Cursor, NotYet};
 use crate::post;
 

@@ -22,8 +22,8 @@ use std::time::Duration;
 use wolfpack_types::api::Reply;
 use wolfpack_types::call::Call;
 
-use crate::errands::Done;
 use crate::error::StartError;
+use crate::jobs::Done;
 use crate::journal::Journal;
 use crate::post::Post;
 pub(crate) use peer::Accounts;
@@ -85,7 +85,7 @@ impl Limits {
 }
 
 impl Api {
-    /// Listens at `path`. A file that an earlier life left there is replaced: the caller holds the
+    /// Listens at `path`. A file that an earlier instance left there is replaced: the caller holds the
     /// lock of the store, so no other service of this node lives.
     pub(crate) fn start(
         path: &Path,
@@ -121,7 +121,7 @@ impl Api {
 
 impl Drop for Api {
     fn drop(&mut self) {
-        // A file that stays is replaced by the next life.
+        // A file that stays is replaced by the next instance.
         let _ = fs::remove_file(&self.path);
     }
 }

@@ -15,7 +15,7 @@ use wolfpack_types::call::Call;
 use wolfpack_types::caller::{Caller, GROUPS, Right};
 use wolfpack_types::verbs::Effect;
 
-use crate::outside::refusal;
+use crate::effects::refusal;
 
 /// The group of the program that asks for others, after it has found out who they are.
 const FRONT_END: &str = "wolfpack-api";

@@ -17,7 +17,7 @@ use wolfpack_types::event::{
 };
 
 use super::{Accounts, Api, ApiCall, CONNECTIONS_MAX, Limits};
-use crate::errands::Done;
+use crate::jobs::Done;
 use crate::journal::Journal;
 
 const PATIENCE: Duration = Duration::from_secs(60);

@@ -256,9 +256,9 @@ fn the_object_log_has_each_update_once_over_restarts() {
         let (change, kind, name) = ("created", "group", format!("g{seq}"));
         ObjectChange { seq, wall_ms: seq * 10, change, kind, id: None, name, to: None }
     };
-    for life in [[1, 2], [2, 3]] {
+    for instance in [[1, 2], [2, 3]] {
         let journal = Journal::open(node(1), dir.path());
-        journal.record_objects(&life.map(change));
+        journal.record_objects(&instance.map(change));
         flush(&journal);
     }
     let text = fs::read_to_string(dir.path().join(OBJECTS_FILE)).unwrap();

@@ -47,7 +47,7 @@ fn header(inc: u64) -> Header {
     }
 }
 
-/// Runs a life of a core for `steps` wall clock ticks under a recorder.
+/// Runs an instance of a core for `steps` wall clock ticks under a recorder.
 fn live(recorder: &Recorder, inc: u64, steps: u64) {
     let mut now = Instant::ZERO;
     recorder.input(now, None);
@@ -88,7 +88,7 @@ fn start(dir: &Path, inc: u64, space: u64) -> Recorder {
 }
 
 #[test]
-fn a_recorded_life_runs_again_step_by_step() {
+fn a_recorded_instance_runs_again_step_by_step() {
     let dir = tempfile::tempdir().unwrap();
     let recorder = start(dir.path(), 3, 64 << 20);
     live(&recorder, 3, 100);

@@ -11,8 +11,8 @@ const NAME: &str = "P10.7 accepted by all";
 /// A view is installed for the first time.
 pub fn established(oracle: &Oracle, view: &View) -> Verdict {
     let accepted = oracle.accepted.get(&view.ballot);
-    for member in view.lives() {
-        let durable = accepted.is_some_and(|lives| lives.contains(&member));
+    for member in view.instances() {
+        let durable = accepted.is_some_and(|instances| instances.contains(&member));
         holds(durable, NAME, || {
             format!("view {} is established; {member} has not durably accepted it", view.ballot)
         })?;

@@ -1,4 +1,4 @@
-//! Every event tells a story that has a beginning: its number is new and grows over the lives of its
+//! Every event tells a story that has a beginning: its number is new and grows over the instances of its
 //! node, what it names as its cause has happened before it (on whichever node), and only kinds that
 //! may begin a story have no cause. So every chain of causes ends at a root, and none is a circle:
 //! each change of a group's owner leads back to a request, a silence, a failure or a start.

@@ -10,8 +10,8 @@ use crate::oracle::Oracle;
 /// The leader of `view` takes an entry beyond the view's base for committed.
 pub fn committed(oracle: &Oracle, view: &View, seq: Seq) -> Verdict {
     let durable_at = oracle.appended.get(&(view.ballot, seq));
-    for member in view.lives() {
-        let durable = durable_at.is_some_and(|lives| lives.contains(&member));
+    for member in view.instances() {
+        let durable = durable_at.is_some_and(|instances| instances.contains(&member));
         holds(durable, "P10.5 a promise ends the older view", || {
             format!(
                 "update {seq} is committed in view {}; {member} had not made it durable before \

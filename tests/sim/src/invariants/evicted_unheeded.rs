@@ -9,7 +9,7 @@ use crate::oracle::Oracle;
 
 const NAME: &str = "P5 the evicted command nobody";
 
-/// An evicted machine has said something to a life, which looked like this before and looks like that
+/// An evicted machine has said something to an instance, which looked like this before and looks like that
 /// now (none: it has ended).
 pub fn heard(from: NodeInc, who: NodeInc, before: &Glance, after: Option<&Glance>) -> Verdict {
     let Some(after) = after else {

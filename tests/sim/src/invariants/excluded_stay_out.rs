@@ -1,5 +1,5 @@
-//! P10.9: a life that an established view excludes is in no later accepted view; and a node
-//! installs a view only if its own life is a member.
+//! P10.9: an instance that an established view excludes is in no later accepted view; and a node
+//! installs a view only if its own instance is a member.
 
 use wolfpack_types::{Member, NodeInc, View};
 
@@ -17,7 +17,7 @@ pub fn accepted(oracle: &Oracle, view: &View) -> Verdict {
         let here = |member: &Member| stores.is_some_and(|stores| stores.contains(&member.store));
         earlier.view.forces == view.forces || view.members.values().any(here)
     };
-    for member in view.lives() {
+    for member in view.instances() {
         let mut was_member = false;
         // A view of another forced quorum excludes nobody of this one (P9).
         let same = |forces: &[_]| view.forces.starts_with(forces);

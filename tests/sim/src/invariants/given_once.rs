@@ -10,7 +10,7 @@ use crate::oracle::Oracle;
 
 const NAME: &str = "P7 given once";
 
-/// A life starts a resource of a group with a disk. `database`: its own. `runs`: what runs on all machines.
+/// An instance starts a resource of a group with a disk. `database`: its own. `runs`: what runs on all machines.
 pub fn starts<'a>(
     oracle: &Oracle,
     (who, group): (NodeInc, &str),
@@ -24,7 +24,7 @@ pub fn starts<'a>(
     let given = database.resources().values().filter(|r| has(&r.properties)).count();
     holds(given < 2, NAME, || format!("{given} resources have the disk '{disk}'"))?;
     let mut others = runs.filter(|run| run.group != group && run.disk.as_deref() == Some(disk));
-    let other = others.find(|run| oracle.in_time(run.life) && !oracle.apart(who, run.life));
+    let other = others.find(|run| oracle.in_time(run.instance) && !oracle.apart(who, run.instance));
     holds(other.is_none(), NAME, || {
         format!("{who} starts group '{group}' with the disk '{disk}', which {other:?} still uses")
     })

@@ -1,5 +1,5 @@
-//! P10.11: the lease of every life outside an established view ends by `not_before - M` of that
-//! view, in true time, crashed lives included until everything of them is ended.
+//! P10.11: the lease of every instance outside an established view ends by `not_before - M` of that
+//! view, in true time, crashed instances included until everything of them is ended.
 
 use wolfpack_types::{Ballot, NodeInc};
 
@@ -12,21 +12,21 @@ const ROUNDING: Time = 1_000;
 
 /// A view is established: all leases there are.
 pub fn established(oracle: &Oracle, ballot: Ballot) -> Verdict {
-    let lives = oracle
-        .lives
+    let instances = oracle
+        .instances
         .values()
         // A clock that was set back is not true time: the pause detector's matter (`freeze`).
         .filter(|f| f.view.is_some() && f.installed() < ballot && f.set_back == 0)
         .map(|f| (f.who, f.installed(), f.lease_end));
     let orphans = oracle.orphans.iter().map(|o| (o.who, o.installed, o.lease_end));
-    for (who, installed, end) in lives.chain(orphans) {
-        life(oracle, who, installed, end)?;
+    for (who, installed, end) in instances.chain(orphans) {
+        instance(oracle, who, installed, end)?;
     }
     Ok(())
 }
 
-/// A life with `installed` has a lease to `end`: the bounds of all later established views.
-pub fn life(oracle: &Oracle, who: NodeInc, installed: Ballot, end: Time) -> Verdict {
+/// An instance with `installed` has a lease to `end`: the bounds of all later established views.
+pub fn instance(oracle: &Oracle, who: NodeInc, installed: Ballot, end: Time) -> Verdict {
     if end <= oracle.now {
         return Ok(());
     }

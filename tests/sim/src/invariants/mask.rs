@@ -1,5 +1,5 @@
 //! P10.10: no promise leaves before the mask is in force in the driver, and no acknowledgement goes
-//! to a life that a promise which has left, or is durable and may leave, leaves out, nor by one.
+//! to an instance that a promise which has left, or is durable and may leave, leaves out, nor by one.
 
 use std::collections::BTreeSet;
 
@@ -20,16 +20,16 @@ pub fn promise(
     let Some(members) = members else {
         return holds(false, NAME, || format!("{who} promises {ballot}, which nobody asked"));
     };
-    let outside = mask.iter().find(|&&life| !same_members(members, life));
+    let outside = mask.iter().find(|&&instance| !same_members(members, instance));
     holds(outside.is_none(), NAME, || {
         format!("{who} promises {ballot} while its driver still acknowledges {outside:?}")
     })
 }
 
-/// What bounds the acknowledgements of a life, beside the view that it has accepted.
+/// What bounds the acknowledgements of an instance, beside the view that it has accepted.
 #[derive(Clone, Copy, Debug)]
 pub struct Bounds<'a> {
-    /// The members of the highest promise that has left, of this life or an earlier one, and that no
+    /// The members of the highest promise that has left, of this instance or an earlier one, and that no
     /// accepted view has come after.
     pub left: Option<(Ballot, &'a Members)>,
     /// The members of the promise that is durable. None: it has not left, and will not, since a higher
@@ -37,7 +37,7 @@ pub struct Bounds<'a> {
     pub durable: Option<(Ballot, &'a Members)>,
 }
 
-/// A heartbeat leaves, with acknowledgements, of a life that has durably accepted this view.
+/// A heartbeat leaves, with acknowledgements, of an instance that has durably accepted this view.
 pub fn acks(
     who: NodeInc,
     beat: &Heartbeat,
@@ -48,13 +48,13 @@ pub fn acks(
         return Ok(());
     }
     let acknowledged = beat.acks.iter().map(|(node, ack)| NodeInc::new(node, ack.inc));
-    for life in acknowledged.chain([who]) {
-        holds(accepted.is_some_and(|view| view.has(life)), NAME, || {
-            format!("{who} acknowledges {life}; not both are in its accepted view")
+    for instance in acknowledged.chain([who]) {
+        holds(accepted.is_some_and(|view| view.has(instance)), NAME, || {
+            format!("{who} acknowledges {instance}; not both are in its accepted view")
         })?;
         for (ballot, members) in [bounds.left, bounds.durable].into_iter().flatten() {
-            holds(same_members(members, life), NAME, || {
-                format!("{who} acknowledges {life}; not both are in its promise {ballot}")
+            holds(same_members(members, instance), NAME, || {
+                format!("{who} acknowledges {instance}; not both are in its promise {ballot}")
             })?;
         }
     }

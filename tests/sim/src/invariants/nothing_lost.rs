@@ -10,7 +10,7 @@ const NAME: &str = "P10.3 nothing lost";
 
 /// A view is established: `who`, the first to install it, has its base log.
 pub fn established(oracle: &Oracle, who: NodeInc, view: &View) -> Verdict {
-    let log = oracle.lives.get(&who.node).map(|facts| &facts.log);
+    let log = oracle.instances.get(&who.node).map(|facts| &facts.log);
     let lineage = oracle.lineages.get(&view.forces);
     for (&seq, &(value, by)) in lineage.iter().flat_map(|lineage| &lineage.committed) {
         if by >= view.ballot {

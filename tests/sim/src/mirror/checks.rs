@@ -2,7 +2,7 @@
 //! nothing but the person and the end of a run acts on it.
 
 use wolfpack_mirror::device::Disk;
-use wolfpack_types::mirror::{Choice, Good, Standing};
+use wolfpack_types::mirror::{Choice, Good, MirrorRecord};
 
 use super::Tally;
 use super::volume::Writes;
@@ -125,8 +125,8 @@ impl Ledger {
         }
     }
 
-    pub(super) fn recorded(&mut self, old: &Standing, new: &Standing) {
-        let made = |standing: &Standing| standing.choice == Some(Choice::Made);
+    pub(super) fn recorded(&mut self, old: &MirrorRecord, new: &MirrorRecord) {
+        let made = |standing: &MirrorRecord| standing.choice == Some(Choice::Made);
         if old.good != new.good || (made(new) && !made(old)) {
             self.good_since = new.version;
         }

@@ -3,7 +3,7 @@
 
 use wolfpack_mirror::device::Disk;
 use wolfpack_mirror::keeper::{Facts, Keeper, Step, Want};
-use wolfpack_types::mirror::Standing;
+use wolfpack_types::mirror::MirrorRecord;
 use wolfpack_types::{Instant, Rule, Rules};
 
 use super::world::{Event, Local, NAMES, Turn, World, id};
@@ -14,7 +14,7 @@ const ANSWER_MS: u64 = 1500;
 #[derive(Debug)]
 pub(super) struct Driver {
     keeper: Keeper,
-    pub life: u64,
+    pub instance: u64,
     pub granted: bool,
     pub failed: bool,
     pub dropped: bool,
@@ -27,21 +27,29 @@ pub(super) struct Driver {
 impl Driver {
     pub(super) fn new(n: usize, rules: &Rules) -> Self {
         let keeper = Keeper::new(id(n), id(1 - n), n == 0, rules.clone());
-        Self { keeper, life: 0, granted: false, failed: false, dropped: false, read: 0, request: 0 }
+        Self {
+            keeper,
+            instance: 0,
+            granted: false,
+            failed: false,
+            dropped: false,
+            read: 0,
+            request: 0,
+        }
     }
 }
 
 impl World {
     /// A new process, which finds the files of the former one.
     pub(super) fn start_keeper(&mut self, n: usize, wait: u64) {
-        let life = self.fresh();
+        let instance = self.fresh();
         let driver = &mut self.nodes[n].driver;
-        (driver.keeper, driver.life) = (Driver::new(n, &self.rules).keeper, life);
+        (driver.keeper, driver.instance) = (Driver::new(n, &self.rules).keeper, instance);
         self.turn(n, wait, Turn::Read);
     }
 
     fn turn(&mut self, n: usize, wait: u64, turn: Turn) {
-        self.on(n, wait, Local::Driver(self.nodes[n].driver.life, turn));
+        self.on(n, wait, Local::Driver(self.nodes[n].driver.instance, turn));
     }
 
     pub(super) fn drive(&mut self, n: usize, turn: Turn) {
@@ -81,7 +89,7 @@ impl World {
         }
     }
 
-    fn look(&mut self, n: usize, standing: Standing) -> Step {
+    fn look(&mut self, n: usize, standing: MirrorRecord) -> Step {
         let device = self.device(n);
         let node = &mut self.nodes[n];
         let facts = Facts {
@@ -137,10 +145,10 @@ impl World {
         Some(Turn::Read)
     }
 
-    fn send(&mut self, n: usize, standing: Standing) {
+    fn send(&mut self, n: usize, standing: MirrorRecord) {
         let troubled = !self.calm && self.dice.permille(self.params.database_trouble);
         if self.member(n) && !troubled {
-            let (wait, waits) = (self.delay(), Some(self.nodes[n].driver.life));
+            let (wait, waits) = (self.delay(), Some(self.nodes[n].driver.instance));
             return self.after(wait, Event::Request { n, standing, waits });
         }
         if self.member(n) && self.dice.permille(750) {
@@ -152,13 +160,13 @@ impl World {
         self.turn(n, wait, Turn::Read);
     }
 
-    pub(super) fn request_arrives(&mut self, n: usize, standing: Standing, waits: Option<u64>) {
+    pub(super) fn request_arrives(&mut self, n: usize, standing: MirrorRecord, waits: Option<u64>) {
         let unchanged = standing.version == self.record.version + 1;
         let taken = unchanged || !self.rules.holds(Rule::MirrorVersion);
         if taken {
-            self.set_record(Standing { version: self.record.version + 1, ..standing });
+            self.set_record(MirrorRecord { version: self.record.version + 1, ..standing });
         }
-        if waits != Some(self.nodes[n].driver.life) || !self.nodes[n].on {
+        if waits != Some(self.nodes[n].driver.instance) || !self.nodes[n].on {
             return;
         }
         let wait = self.delay();
@@ -170,8 +178,8 @@ impl World {
         }
     }
 
-    pub(super) fn set_record(&mut self, standing: Standing) {
-        let Standing { version, good, choice, .. } = standing;
+    pub(super) fn set_record(&mut self, standing: MirrorRecord) {
+        let MirrorRecord { version, good, choice, .. } = standing;
         self.say(|| format!("the database has record {version}: {good:?}, choice {choice:?}"));
         self.ledger.recorded(&self.record, &standing);
         self.record = standing;

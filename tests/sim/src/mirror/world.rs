@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use wolfpack_mirror::keeper::{Freeing, Step};
-use wolfpack_types::mirror::{Good, Standing};
+use wolfpack_types::mirror::{Good, MirrorRecord};
 use wolfpack_types::{NodeId, Rules};
 
 use super::checks::Ledger;
@@ -25,7 +25,7 @@ pub(super) fn id(n: usize) -> NodeId {
 /// What happens on one machine. It waits while the machine is paused, and is gone after a power cut.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Local {
-    /// A part of the driver's loop, in this life of the keeper.
+    /// A part of the driver's loop, in this instance of the keeper.
     Driver(u64, Turn),
     /// The kernel notices that this connection is lost.
     Notice(u64),
@@ -54,11 +54,11 @@ pub(super) enum Local {
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Turn {
     Read,
-    Look(Standing),
+    Look(MirrorRecord),
     Act(Step),
     /// [`Step::Up`] has succeeded.
     Attached,
-    Recorded(Standing),
+    Recorded(MirrorRecord),
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -75,10 +75,10 @@ pub(super) enum Event {
     Synced(u64),
     /// The connection ends if a machine is still paused.
     Timeout(u64),
-    /// A record reaches the database. `waits`: the life of the keeper that still waits for the answer.
+    /// A record reaches the database. `waits`: the instance of the keeper that still waits for the answer.
     Request {
         n: usize,
-        standing: Standing,
+        standing: MirrorRecord,
         waits: Option<u64>,
     },
     Place,
@@ -99,7 +99,7 @@ pub(super) struct Node {
     /// Far away while it is a member.
     pub lease_until: u64,
     /// The record as its own database has it.
-    pub view: Standing,
+    pub view: MirrorRecord,
     pub volume: Volume,
     pub drbd: Drbd,
     pub driver: Driver,
@@ -122,7 +122,7 @@ pub(super) struct World {
     /// The source of its resynchronisation.
     pub source: Option<usize>,
     pub line_cut: bool,
-    pub record: Standing,
+    pub record: MirrorRecord,
     pub owner: Option<usize>,
     /// Faults have ended.
     pub calm: bool,
@@ -133,7 +133,7 @@ impl World {
     pub(super) fn new(seed: u64, rules: &Rules, story: bool) -> Self {
         let mut dice = Dice::new(seed, 0);
         let params = Params::draw(&mut dice);
-        let record = Standing { version: 1, good: Good::New, choice: None, since_s: 0 };
+        let record = MirrorRecord { version: 1, good: Good::New, choice: None, since_s: 0 };
         let node = |n| {
             let mut volume = Volume::new();
             if !params.zeroes {
@@ -172,7 +172,7 @@ impl World {
         }
     }
 
-    /// A number that nothing else has: of a generation, a connection, a life or a request.
+    /// A number that nothing else has: of a generation, a connection, an instance or a request.
     pub(super) const fn fresh(&mut self) -> u64 {
         self.numbers += 1;
         self.numbers
@@ -265,7 +265,9 @@ impl World {
 
     fn happen_on(&mut self, n: usize, what: Local) {
         match what {
-            Local::Driver(life, turn) if life == self.nodes[n].driver.life => self.drive(n, turn),
+            Local::Driver(instance, turn) if instance == self.nodes[n].driver.instance => {
+                self.drive(n, turn)
+            }
             Local::Driver(..) => {}
             Local::Notice(session) => self.notice(n, session),
             Local::Hear(session) => self.hear(n, session),

@@ -12,7 +12,7 @@ pub(super) fn set_back(cluster: &mut Cluster) {
     let backup = cluster.witnesses[0].back_up();
     cluster.end(n(2), End::PowerCut);
     must(cluster, ms(20_000), "1 goes on with the witness", |c| together(c, &[1]));
-    let Some(who) = cluster.life(n(1)) else { return };
+    let Some(who) = cluster.instance(n(1)) else { return };
     cluster.ask(who, u64::MAX, Request::GroupOffline { group: "g1".into() });
     must(cluster, ms(20_000), "the group is offline", |c| !c.node(n(1)).machine.is_online("g1"));
     cut(cluster, 1, 2);
@@ -30,7 +30,7 @@ pub(super) fn set_back(cluster: &mut Cluster) {
 /// back to the moment when 2 was there last, and now only 2 reaches it. For all that 2 can see, nobody has been there
 /// since. But 1 still has a lease.
 pub(super) fn doubted(cluster: &mut Cluster) {
-    let Some(who) = cluster.life(n(2)) else { return };
+    let Some(who) = cluster.instance(n(2)) else { return };
     must(cluster, ms(20_000), "2 has written last", |c| c.witnesses[0].is_known_to(who));
     let backup = cluster.witnesses[0].back_up();
     cut(cluster, 1, 2);

@@ -9,7 +9,7 @@ use crate::cluster::Cluster;
 
 /// Somebody at a node wants something. `number`: of the request, each with its own.
 fn ask(cluster: &mut Cluster, at: u8, number: u64, request: Request) {
-    if let Some(who) = cluster.life(n(at)) {
+    if let Some(who) = cluster.instance(n(at)) {
         cluster.ask(who, u64::MAX - number, request);
     }
 }

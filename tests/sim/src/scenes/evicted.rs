@@ -11,10 +11,10 @@ use crate::node::name_of;
 
 /// 4 is evicted, and 1, 2 and 3 go on.
 fn evict_4(cluster: &mut Cluster) {
-    let Some(who) = cluster.life(n(1)) else { return };
+    let Some(who) = cluster.instance(n(1)) else { return };
     cluster.ask(who, u64::MAX, Request::NodeEvict { node: name_of(n(4)) });
     must(cluster, ms(60_000), "1, 2 and 3 go on without 4", |c| {
-        together(c, &[1, 2, 3]) && c.life(n(4)).is_none()
+        together(c, &[1, 2, 3]) && c.instance(n(4)).is_none()
     });
 }
 
@@ -37,16 +37,16 @@ pub(super) fn speaks(cluster: &mut Cluster) {
         cluster.end(n(id), End::PowerCut);
     }
     cluster.start(n(3));
-    let Some(who) = cluster.life(n(3)) else { return };
+    let Some(who) = cluster.instance(n(3)) else { return };
     cluster.ghosts_notice(who);
     cluster.run_for(ms(1_000));
-    must(cluster, ms(1), "3 is as it was", |c| c.life(n(3)) == Some(who));
+    must(cluster, ms(1), "3 is as it was", |c| c.instance(n(3)) == Some(who));
     cluster.start(n(1));
     cluster.start(n(2));
     must(cluster, ms(60_000), "1, 2 and 3 are together again", |c| together(c, &[1, 2, 3]));
     cluster.end(n(3), End::PowerCut);
     must(cluster, ms(60_000), "1 and 2 go on without 3", |c| together(c, &[1, 2]));
-    let Some(who) = cluster.life(n(1)) else { return };
+    let Some(who) = cluster.instance(n(1)) else { return };
     cluster.ask(who, u64::MAX - 1, Request::NodeAdd { node: name_of(n(4)) });
     cluster.run_for(ms(1_000));
     cluster.start(n(4));
@@ -69,24 +69,24 @@ fn prepare_lost_to_3(_: NodeId, to: NodeId, kind: Kind) -> Fate {
 pub(super) fn speaks_to_who_was_away(cluster: &mut Cluster) {
     cluster.end(n(3), End::PowerCut);
     must(cluster, ms(60_000), "the others go on without 3", |c| together(c, &[1, 2, 4, 5]));
-    let Some(who) = cluster.life(n(1)) else { return };
+    let Some(who) = cluster.instance(n(1)) else { return };
     cluster.ask(who, u64::MAX, Request::NodeEvict { node: name_of(n(4)) });
     must(cluster, ms(60_000), "1, 2 and 5 go on without 4", |c| {
-        together(c, &[1, 2, 5]) && c.life(n(4)).is_none()
+        together(c, &[1, 2, 5]) && c.instance(n(4)).is_none()
     });
     cluster.network.rig(Some(prepare_lost_to_3));
     cluster.start(n(3));
     must(cluster, ms(10_000), "3 hears of it", |c| {
-        let life = c.node(n(3)).life.as_ref();
-        life.is_some_and(|life| life.core.calls_evicted(n(4)))
+        let instance = c.node(n(3)).instance.as_ref();
+        instance.is_some_and(|instance| instance.core.calls_evicted(n(4)))
     });
     for other in [1, 2, 5] {
         cut(cluster, other, 3);
     }
-    let Some(who) = cluster.life(n(3)) else { return };
+    let Some(who) = cluster.instance(n(3)) else { return };
     cluster.ghosts_notice(who);
     cluster.run_for(ms(1_000));
-    must(cluster, ms(1), "3 is as it was", |c| c.life(n(3)) == Some(who));
+    must(cluster, ms(1), "3 is as it was", |c| c.instance(n(3)) == Some(who));
     cluster.network.rig(None);
     cluster.heal_links();
     must(cluster, ms(60_000), "3 is a member again", |c| together(c, &[1, 2, 3, 5]));

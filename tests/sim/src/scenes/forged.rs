@@ -19,7 +19,7 @@ pub(super) fn slot(cluster: &mut Cluster) {
     must(cluster, ms(20_000), "all groups are offline", |c| {
         c.admin.is_done() && c.nodes.iter().all(|node| node.machine.runs().next().is_none())
     });
-    let Some(who) = cluster.life(n(1)) else { return };
+    let Some(who) = cluster.instance(n(1)) else { return };
     let replace = Request::QuorumSet {
         kind: None,
         witness: Some("witness 2".into()),
@@ -37,7 +37,7 @@ pub(super) fn slot(cluster: &mut Cluster) {
             moved && view.votes.witness > 0 && together(c, &[1, 2])
         })
     });
-    let Some(other) = cluster.life(n(2)) else { return };
+    let Some(other) = cluster.instance(n(2)) else { return };
     cluster.end(n(2), End::PowerCut);
     cluster.forge_slot(1, NodeInc::new(n(2), other.inc), sight::forged_slot);
     cluster.run_for(cluster.params.times.register_lease);

@@ -32,7 +32,7 @@ pub(super) fn fenced(cluster: &mut Cluster) {
     cluster.judge(verdict);
     cluster.params.fencing = Some(true);
     let Some(lost) = cut_owner_off(cluster) else { return };
-    must(cluster, ms(20_000), "the machine is off", |c| c.life(lost).is_none());
+    must(cluster, ms(20_000), "the machine is off", |c| c.instance(lost).is_none());
     must(cluster, ms(20_000), "the group is online elsewhere", |c| online(c, lost));
 }
 

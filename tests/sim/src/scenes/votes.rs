@@ -42,7 +42,7 @@ fn heavy(cluster: &Cluster, id: u8) -> Option<Ballot> {
 /// A view that gives 1 more than half of the votes reaches 1 and 2 only; the next one, which goes on
 /// from it, 1 only. 3, 4 and 5 form by the votes that they know: 1 alone must not, by its own.
 pub(super) fn former_votes(cluster: &mut Cluster) {
-    let Some(who) = cluster.life(n(1)) else { return };
+    let Some(who) = cluster.instance(n(1)) else { return };
     cluster.network.rig(Some(accept_reaches_2_only));
     cluster.ask(who, u64::MAX, votes_of(1, 9));
     must(cluster, ms(20_000), "2 accepts the new votes", |c| heavy(c, 2).is_some());
@@ -61,11 +61,11 @@ fn accept_reaches_nobody(from: NodeId, to: NodeId, kind: Kind) -> Fate {
 }
 
 /// A view that gives 1 more than half of the votes is accepted by 1 alone, who made it. 2 comes back
-/// from a power cut and hears 1 only: the new life knows nothing of votes, and asks. By the new votes
+/// from a power cut and hears 1 only: the new instance knows nothing of votes, and asks. By the new votes
 /// both are more than half, by the former ones, which count until that view is established, they are
 /// not; 3, 4 and 5 are.
 pub(super) fn former_promisers(cluster: &mut Cluster) {
-    let Some(who) = cluster.life(n(1)) else { return };
+    let Some(who) = cluster.instance(n(1)) else { return };
     cluster.network.rig(Some(accept_reaches_nobody));
     cluster.ask(who, u64::MAX, votes_of(1, 9));
     must(cluster, ms(20_000), "1 accepts the new votes", |c| heavy(c, 1).is_some());
@@ -88,7 +88,7 @@ pub(super) fn change_before_the_wait(cluster: &mut Cluster) {
     cut(cluster, 1, 2);
     cluster.witnesses[0].set_path(n(2), false);
     must(cluster, ms(10_000), "1 goes on with the witness", |c| together(c, &[1]));
-    let Some(who) = cluster.life(n(1)) else { return };
+    let Some(who) = cluster.instance(n(1)) else { return };
     cluster.ask(who, u64::MAX, votes_of(1, 9));
     must(cluster, ms(40_000), "1 has more than half of the votes", |c| {
         let newest = c.oracle.established.values().next_back();
@@ -107,7 +107,7 @@ pub(super) fn change_before_the_wait(cluster: &mut Cluster) {
 pub(super) fn former_witness(cluster: &mut Cluster) {
     cluster.end(n(2), End::PowerCut);
     must(cluster, ms(20_000), "1, 3 and 4 form a view", |c| together(c, &[1, 3, 4]));
-    let Some(who) = cluster.life(n(1)) else { return };
+    let Some(who) = cluster.instance(n(1)) else { return };
     let former = cluster.witnesses[0].id;
     let replace = Request::QuorumSet {
         kind: None,

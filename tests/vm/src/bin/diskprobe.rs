@@ -38,12 +38,14 @@ fn main() -> Result<()> {
         ["act", disk, what, seconds] => act(disk, what, seconds.parse()?),
         ["block", disk] => block(disk),
         ["serve", node, dir] => serve(node.parse()?, Path::new(dir)),
-        ["hold", disk, node, life, exclusion, holder, seconds] => {
-            let life = NodeInc::new(NodeId::new(node.parse()?)?, Incarnation(life.parse()?));
+        ["hold", disk, node, instance, exclusion, holder, seconds] => {
+            let instance =
+                NodeInc::new(NodeId::new(node.parse()?)?, Incarnation(instance.parse()?));
             let exclusion = Exclusion::parse(exclusion).context("no such exclusion")?;
             let former = *holder == "former";
             let holder = if former { Holder::Former } else { Holder::Unknown };
-            let claim = Claim { cluster: CLUSTER, life, exclusion, holder, times: Times::STANDARD };
+            let claim =
+                Claim { cluster: CLUSTER, instance, exclusion, holder, times: Times::STANDARD };
             hold(disk, claim, Duration::from_secs(seconds.parse()?))
         }
         _ => bail!("not understood: {words:?}"),
@@ -137,7 +139,7 @@ fn hold(disk: &str, claim: Claim, span: Duration) -> Result<()> {
     let begun = Instant::now();
     let lost = Arc::new(AtomicBool::new(false));
     let said = Arc::clone(&lost);
-    let naming = Naming { cluster: CLUSTER, node: claim.life.node, purpose: Purpose::Data };
+    let naming = Naming { cluster: CLUSTER, node: claim.instance.node, purpose: Purpose::Data };
     let taken = DataDisk::claim(disk, &naming, claim, Arc::new(|| true), move |event| {
         let DataEvent::Lost { why } = event;
         println!("lost after {} ms: {why}", begun.elapsed().as_millis());

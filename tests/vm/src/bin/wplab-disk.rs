@@ -88,8 +88,8 @@ fn order(command: &str) -> Result<()> {
 }
 
 fn serve(args: &[String]) -> Result<()> {
-    let life = args.first().and_then(|t| t.parse().ok()).context("which life? a number")?;
-    let me = NodeInc::new(NodeId::new(1).context("node 1")?, Incarnation(life));
+    let instance = args.first().and_then(|t| t.parse().ok()).context("which life? a number")?;
+    let me = NodeInc::new(NodeId::new(1).context("node 1")?, Incarnation(instance));
     let mut hands = Hands::attach(me)?;
     if Path::new(SOCKET).exists() {
         std::fs::remove_file(SOCKET)?;
@@ -220,7 +220,7 @@ impl Hands {
             .iter()
             .map(|p| p.split_once('=').map(|(k, v)| (k.into(), v.into())).context("NAME=VALUE"))
             .collect::<Result<BTreeMap<String, String>>>()?;
-        // The same resource has the same id on every machine and in every life.
+        // The same resource has the same id on every machine and in every instance.
         let id = name.bytes().fold(0x770, |n: u128, b| n << 8 | u128::from(b));
         let resource = ResourceSpec {
             id: ResourceId(Guid(id)),

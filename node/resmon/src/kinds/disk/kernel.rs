@@ -189,7 +189,7 @@ impl PhysicalDisk {
         }
     }
 
-    /// The gate that a former monitor of this life has left open.
+    /// The gate that a former monitor of this instance has left open.
     fn adopt(&self, raw: Number) -> Result<Gate, Fault> {
         let gates = storage::gates_of(self.spec.id)?;
         let mut open = gates.into_iter().filter(|g| !g.is_dead());

@@ -175,8 +175,8 @@ fn take(
         OnlineMode::Start { probe: true } => Holder::Unknown,
         OnlineMode::Start { probe: false } | OnlineMode::Restore => Holder::Former,
     };
-    let (cluster, life, times) = (setup.cluster, setup.life, setup.config.times);
-    let claim = Claim { cluster, life, exclusion: meant.exclusion(), holder, times };
+    let (cluster, instance, times) = (setup.cluster, setup.instance, setup.config.times);
+    let claim = Claim { cluster, instance, exclusion: meant.exclusion(), holder, times };
     let may = Arc::clone(context);
     let authority = Arc::new(move || may.authority());
     let on_event = move |DataEvent::Lost { why }| on_loss(why);

@@ -20,9 +20,9 @@ use wolfpack_types::{ClusterId, NodeId, VersionRange, codec};
 use crate::api::ApiCall;
 use crate::contacts::Contacts;
 use crate::driver_status::driver_status;
-use crate::errands::{Done, Preparing};
 use crate::fence::Looker;
 use crate::guard::Guard;
+use crate::jobs::{Done, Preparing};
 use crate::journal::Journal;
 use crate::key_change::{Keys, News};
 use crate::monitor::Monitor;
@@ -50,7 +50,7 @@ struct PendingReply {
 
 /// What the core's outputs act upon.
 #[derive(Debug)]
-pub(crate) struct Outside {
+pub(crate) struct Effects {
     pub(crate) config: Config,
     pub(crate) cluster: ClusterId,
     pub(crate) driver: Driver,
@@ -63,7 +63,7 @@ pub(crate) struct Outside {
     pub(crate) wanted_monitors: BTreeMap<u32, Vec<MonitorCommand>>,
     pub(crate) journal: Journal,
     /// Hears how errands ended.
-    pub(crate) errands: Post<Done>,
+    pub(crate) jobs: Post<Done>,
     /// Nodes that joined later.
     pub(crate) contacts: Contacts,
     _agents: Option<Looker>,
@@ -107,7 +107,7 @@ pub(crate) struct Parts {
     pub(crate) guard: Guard,
     pub(crate) monitor: Monitor,
     pub(crate) journal: Journal,
-    pub(crate) errands: Post<Done>,
+    pub(crate) jobs: Post<Done>,
     pub(crate) contacts: Contacts,
     pub(crate) agents: Option<Looker>,
     pub(crate) in_cluster: bool,
@@ -123,7 +123,7 @@ pub(crate) fn entropy() -> u128 {
     u128::from_le_bytes(bytes)
 }
 
-impl Outside {
+impl Effects {
     pub(crate) fn new(parts: Parts) -> Self {
         Self {
             config: parts.config,
@@ -135,7 +135,7 @@ impl Outside {
             monitors: BTreeMap::from([(DEFAULT_MONITOR, parts.monitor)]),
             wanted_monitors: BTreeMap::new(),
             journal: parts.journal,
-            errands: parts.errands,
+            jobs: parts.jobs,
             contacts: parts.contacts,
             _agents: parts.agents,
             backlog: VecDeque::new(),
@@ -157,7 +157,7 @@ impl Outside {
         }
     }
 
-    /// Carries out one output; says so if it ends this life.
+    /// Carries out one output; says so if it ends this instance.
     pub(crate) fn carry_out(&mut self, output: Output) -> Option<ExitReason> {
         match output {
             Output::Send { to, message } => self.send(to, &message),
@@ -175,7 +175,7 @@ impl Outside {
                 tracing::warn!(
                     "node {name} was evicted but is still running: its connection is dropped"
                 );
-                self.driver.expel_life(who);
+                self.driver.expel_instance(who);
             }
             Output::Meet(node) => self.meet(node),
             Output::Greet(node) => self.greet(&node),

@@ -1,4 +1,4 @@
-//! Says to all peers, on all networks, that nothing of a life runs any more: AllTerminated (P7).
+//! Says to all peers, on all networks, that nothing of an instance runs any more: AllTerminated (P7).
 //!
 //! Called only after the guard has seen that it is true. A datagram may be lost, so it is said five
 //! times; the fact never becomes false again, so saying it too often is harmless.
@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, UdpSocket};
 use std::time::Duration;
 
-use wolfpack_netdrv::{ClusterKey, NodeKey, address_on, testament};
+use wolfpack_netdrv::{ClusterKey, NodeKey, address_on, all_terminated};
 use wolfpack_types::config::Config;
 use wolfpack_types::security::PublicKey;
 use wolfpack_types::{Instant, NodeId, NodeInc};
@@ -25,7 +25,7 @@ const TIMES: [Duration; 5] = [
 
 /// The one that goes from peer to peer.
 #[derive(Debug)]
-pub(super) struct Herald {
+pub(super) struct Announcer {
     networks: Vec<Network>,
     port: u16,
     /// The key of this node, if the others know it by one.
@@ -50,7 +50,7 @@ struct News {
     said: usize,
 }
 
-impl Herald {
+impl Announcer {
     pub(super) fn new(config: &Config) -> Self {
         let (networks, peers) = (Vec::new(), BTreeMap::new());
         let mut new = Self { networks, port: 0, own: None, peers, news: None };
@@ -83,9 +83,9 @@ impl Herald {
     /// Begins to say it, now for the first time.
     pub(super) fn proclaim(&mut self, now: Instant, key: &ClusterKey, who: NodeInc) {
         let to_one = self.peers.iter().filter_map(|(&peer, &theirs)| {
-            Some((peer, testament::seal_for(key, who, self.own.as_ref(), (peer, theirs))?))
+            Some((peer, all_terminated::seal_for(key, who, self.own.as_ref(), (peer, theirs))?))
         });
-        let (to_one, to_all) = (to_one.collect(), testament::seal(key, who));
+        let (to_one, to_all) = (to_one.collect(), all_terminated::seal(key, who));
         self.news = Some(News { to_one, to_all, since: now, said: 0 });
         self.work(now);
     }
@@ -107,7 +107,7 @@ impl Herald {
         }
     }
 
-    /// When to call [`Herald::work`]; none when all is said.
+    /// When to call [`Announcer::work`]; none when all is said.
     pub(super) fn next_deadline(&self) -> Option<Instant> {
         let news = self.news.as_ref()?;
         Some(news.since + TIMES[news.said])

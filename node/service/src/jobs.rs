@@ -28,8 +28,8 @@ use wolfpack_types::proof::ProofMessage;
 use wolfpack_types::register::{Exclusion, sealed};
 use wolfpack_types::{ClusterId, Guid, NodeId, NodeInc, VersionRange};
 
+use crate::effects::{Effects, entropy, refusal};
 use crate::key_change::News;
-use crate::outside::{Outside, entropy, refusal};
 use crate::proving::Kept;
 use crate::witness::Found;
 use crate::{fence, witness};
@@ -90,7 +90,7 @@ pub(crate) enum Waiting {
     },
 }
 
-impl Outside {
+impl Effects {
     /// `cluster create`: all that can be checked before the witness is touched, then the witness.
     pub(crate) fn create(
         &mut self,
@@ -278,7 +278,7 @@ impl Outside {
             room: self.witness_bytes,
             answer: self.config.times.witness_answer(),
         };
-        if let Err(e) = witness::start(job, self.errands.clone()) {
+        if let Err(e) = witness::start(job, self.jobs.clone()) {
             self.witness_threads.remove(&register);
             return Err(no_thread(&e));
         }
@@ -295,7 +295,7 @@ impl Outside {
     }
 
     /// An errand has ended.
-    pub(crate) fn errand_done(&mut self, done: Done) -> Option<Input> {
+    pub(crate) fn job_done(&mut self, done: Done) -> Option<Input> {
         match done {
             Done::Witness { register, result } => self.witness_prepared(register, result),
             Done::Proved { id, result, kept } => self.proved(id, result, kept),
@@ -354,7 +354,7 @@ impl Outside {
     /// The copy is there: it is written by a thread.
     pub(crate) fn write_backup(&mut self, id: u64, backup: Box<Backup>) {
         let Some(path) = self.backups.get(&id).cloned() else { return };
-        let done = self.errands.clone();
+        let done = self.jobs.clone();
         let written = thread::Builder::new().name("wolfpack-backup".into()).spawn(move || {
             let seq = backup.snapshot.seq.0;
             let bytes = backup::encode(&backup);
@@ -393,7 +393,7 @@ impl Outside {
     ) -> Result<Option<Input>, ErrorReply> {
         let path = absolute(file)?;
         let dead = self.nodes_named(dead)?;
-        let done = self.errands.clone();
+        let done = self.jobs.clone();
         thread::Builder::new()
             .name("wolfpack-restore".into())
             .spawn(move || {
@@ -409,7 +409,7 @@ impl Outside {
     /// The cluster key file is to be read again, by a thread: nobody knows how long a disk takes.
     pub(crate) fn reload_key(&self, id: Option<u64>) -> Result<Option<Input>, ErrorReply> {
         let (path, cluster) = (self.config.key_file.clone(), self.cluster);
-        let done = self.errands.clone();
+        let done = self.jobs.clone();
         thread::Builder::new()
             .name("wolfpack-key".into())
             .spawn(move || {
@@ -424,7 +424,7 @@ impl Outside {
         let used = key.and_then(|key| {
             self.witness.set_key(key.clone());
             self.driver.set_keys(key);
-            // It has the lesser part in it: what it says of ended lives only shortens waits.
+            // It has the lesser part in it: what it says of ended instances only shortens waits.
             self.guard.reload_key().map_err(|e| {
                 let what =
                     format!("the new key is in use, but the guard could not be notified: {e}");

@@ -293,7 +293,7 @@ fn a_dead_monitor_is_blamed_and_its_resources_are_restored() {
     let blamed = texts.iter().any(|t| t.contains("app") && t.to_lowercase().contains("alive"));
     assert!(blamed, "nobody is blamed: {texts:#?}");
 
-    // The guard ends everything by itself: this life is over.
+    // The guard ends everything by itself: this instance is over.
     let why = "the lease has expired".to_owned();
     let said = GuardEvent::Terminated { me: node.me, why, left: Vec::new() };
     node.guard.send(&said, PATIENCE).unwrap();
@@ -301,7 +301,7 @@ fn a_dead_monitor_is_blamed_and_its_resources_are_restored() {
 }
 
 #[test]
-fn a_lost_guard_ends_the_life() {
+fn a_lost_guard_ends_the_instance() {
     let mut node = Node::start();
     node.ask_when_up().unwrap();
     node.guard.shutdown();

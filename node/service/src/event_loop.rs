@@ -1,5 +1,5 @@
 //! The core's loop: one input, all its outputs, what follows from carrying them out, next input;
-//! and the end of a life, resources first.
+//! and the end of an instance, resources first.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -17,11 +17,11 @@ use wolfpack_types::{Ballot, Instant, NodeInc, millis};
 
 use crate::api::{Api, ApiCall};
 use crate::args::exit;
-use crate::errands::Done;
+use crate::effects::Effects;
 use crate::guard::Supervised;
+use crate::jobs::Done;
 use crate::key_change::Circle;
 use crate::lease::KnownLease;
-use crate::outside::Outside;
 use crate::post::{self, Turn};
 use crate::recorder::Recorder;
 use crate::signals::{Leave, Reload};
@@ -50,7 +50,7 @@ pub(crate) struct Inbox {
     pub(crate) register: Receiver<RegisterNotice>,
     pub(crate) supervised: Receiver<Supervised>,
     pub(crate) calls: Receiver<ApiCall>,
-    pub(crate) errands: Receiver<Done>,
+    pub(crate) jobs: Receiver<Done>,
     pub(crate) leave: Receiver<Leave>,
     pub(crate) reload: Receiver<Reload>,
 }
@@ -63,7 +63,7 @@ enum Got {
     Register(RegisterNotice),
     Supervised(Supervised),
     Call(ApiCall),
-    Errand(Done),
+    Job(Done),
     Leave,
     ReloadKey,
     Nothing,
@@ -96,7 +96,7 @@ impl Inbox {
             2 => got(&self.register, "register", Got::Register),
             3 => got(&self.supervised, "guard", Got::Supervised),
             4 => got(&self.calls, "local API", Got::Call),
-            5 => got(&self.errands, "errands", Got::Errand),
+            5 => got(&self.jobs, "errands", Got::Job),
             6 => got(&self.leave, "signal", |Leave| Got::Leave),
             _ => got(&self.reload, "signal", |Reload| Got::ReloadKey),
         }
@@ -107,7 +107,7 @@ impl Inbox {
 #[derive(Debug)]
 pub(crate) struct Service {
     core: Core,
-    outside: Outside,
+    effects: Effects,
     inbox: Inbox,
     lease: KnownLease,
     me: NodeInc,
@@ -125,7 +125,7 @@ pub(crate) struct Service {
 impl Service {
     pub(crate) fn new(
         core: Core,
-        outside: Outside,
+        effects: Effects,
         (inbox, lease): (Inbox, KnownLease),
         supervision: Supervision,
         me: NodeInc,
@@ -134,7 +134,7 @@ impl Service {
     ) -> Self {
         Self {
             core,
-            outside,
+            effects,
             inbox,
             lease,
             me,
@@ -152,20 +152,20 @@ impl Service {
     pub(crate) fn chain(&self) -> systemd::Chain {
         systemd::Chain {
             core: self.pulse.clone(),
-            driver: self.outside.driver.pulse(),
-            store: self.outside.store.pulse(),
-            patience: self.outside.config.times.hang_timeout,
+            driver: self.effects.driver.pulse(),
+            store: self.effects.store.pulse(),
+            patience: self.effects.config.times.hang_timeout,
         }
     }
 
-    /// Runs until this life is over.
+    /// Runs until this instance is over.
     pub(crate) fn live(&mut self) -> ExitReason {
         // What the core said at its birth.
         if let Some(reason) = self.drain() {
             return reason;
         }
         loop {
-            self.outside.driver.core_alive();
+            self.effects.driver.core_alive();
             self.pulse.beat();
             let now = boottime();
             if let Some(reason) = self.timers(now) {
@@ -196,7 +196,7 @@ impl Service {
             if let Some(reason) = self.hand(now, input) {
                 return Some(reason);
             }
-            next = self.outside.backlog.pop_front();
+            next = self.effects.backlog.pop_front();
         }
         None
     }
@@ -209,40 +209,40 @@ impl Service {
 
     fn drain(&mut self) -> Option<ExitReason> {
         let mut end = None;
-        self.outside.driver.cork();
+        self.effects.driver.cork();
         while let Some(output) = self.core.poll_output() {
             self.recorder.output(&output);
             // An end may have words after it; all are carried out.
-            end = self.outside.carry_out(output).or(end);
+            end = self.effects.carry_out(output).or(end);
         }
-        self.outside.driver.uncork();
-        self.outside.note_regroup(self.core.is_regrouping());
+        self.effects.driver.uncork();
+        self.effects.note_regroup(self.core.is_regrouping());
         self.recorder.finish();
         end
     }
 
     /// What is due by the clock.
     fn timers(&mut self, now: Instant) -> Option<ExitReason> {
-        if let Some(reason) = self.supervision.due(&self.outside, now) {
+        if let Some(reason) = self.supervision.due(&self.effects, now) {
             return Some(reason);
         }
         if self.leave_until.is_some_and(|at| now >= at) {
             tracing::warn!("stopping took too long: the guard stops all resources");
             return Some(ExitReason::Left);
         }
-        if self.outside.keys.busy() {
-            self.outside.change_keys(&Circle::of(&self.core));
+        if self.effects.keys.busy() {
+            self.effects.change_keys(&Circle::of(&self.core));
         }
         if now < self.next_second {
             return None;
         }
         self.next_second = now + Duration::from_secs(1);
-        self.outside.driver.set_level(self.core.functional_level());
+        self.effects.driver.set_level(self.core.functional_level());
         if self.leave_until.is_some() {
             systemd::still_stopping();
         }
-        self.outside.forget_the_gone();
-        if let Some(reason) = guard_silent(&self.outside, now) {
+        self.effects.forget_the_gone();
+        if let Some(reason) = guard_silent(&self.effects, now) {
             return Some(reason);
         }
         let wall = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
@@ -259,19 +259,19 @@ impl Service {
             Got::Store(StoreEvent::Persisted { id }) => Some(Input::Persisted { id }),
             Got::Store(StoreEvent::Failed { error }) => Some(Input::StoreFailed { error }),
             Got::Register(notice) => self.on_register(notice),
-            Got::Supervised(said) => return self.supervision.hear(&mut self.outside, said),
+            Got::Supervised(said) => return self.supervision.hear(&mut self.effects, said),
             Got::Call(call) => {
-                self.outside.other_members = self.core.other_members();
-                self.outside.witness_bytes = self.core.witness_bytes_needed();
-                self.outside.level = self.core.functional_level();
+                self.effects.other_members = self.core.other_members();
+                self.effects.witness_bytes = self.core.witness_bytes_needed();
+                self.effects.level = self.core.functional_level();
                 if let Some(name) = self.core.cluster_name()
-                    && self.outside.cluster_name != name
+                    && self.effects.cluster_name != name
                 {
-                    self.outside.cluster_name = name.to_owned();
+                    self.effects.cluster_name = name.to_owned();
                 }
-                self.outside.request(call)
+                self.effects.request(call)
             }
-            Got::Errand(done) => self.outside.errand_done(done),
+            Got::Job(done) => self.effects.job_done(done),
             Got::Leave => {
                 systemd::stopping();
                 if self.leave_until.is_none() {
@@ -280,7 +280,7 @@ impl Service {
                 Some(Input::Leave)
             }
             Got::ReloadKey => {
-                if let Err(e) = self.outside.reload_key(None) {
+                if let Err(e) = self.effects.reload_key(None) {
                     tracing::error!("cannot read the cluster key again: {e}");
                 }
                 None
@@ -298,11 +298,11 @@ impl Service {
                 if let HeartbeatNotice::Heard { from, standing, .. } = &notice {
                     let in_cluster = standing.installed != Ballot::ZERO
                         || standing.accepted.is_some_and(|b| b != Ballot::ZERO);
-                    self.outside.note_peer(from.node, in_cluster);
+                    self.effects.note_peer(from.node, in_cluster);
                 }
                 Some(Input::Heartbeat(notice))
             }
-            DriverEvent::Message { from, bytes } => self.outside.decode(from, &bytes),
+            DriverEvent::Message { from, bytes } => self.effects.decode(from, &bytes),
             DriverEvent::Dead { who, proof } => Some(Input::Dead { who, proof }),
             DriverEvent::Session(who) => {
                 tracing::info!("session with node {who}");
@@ -336,7 +336,7 @@ impl Service {
                     "network '{name}' receives {per_second} packets a second that do not come from \
                      nodes of this cluster: the kernel now drops them, and heartbeats continue; \
                      find the sender (tcpdump udp port {})",
-                    self.outside.config.port
+                    self.effects.config.port
                 );
                 let kind = EventKind::Flood { network, name, per_second };
                 Some(Input::Report(Event { kind, severity: Severity::Warning, text }))
@@ -345,7 +345,7 @@ impl Service {
     }
 
     fn network_name(&self, network: wolfpack_types::NetworkId) -> &str {
-        let found = self.outside.config.networks.iter().find(|n| n.id == network);
+        let found = self.effects.config.networks.iter().find(|n| n.id == network);
         found.map_or("?", |n| n.name.as_str())
     }
 
@@ -370,7 +370,7 @@ impl Service {
         }
     }
 
-    /// Ends this life: resources first, then the parts. Returns the exit code.
+    /// Ends this instance: resources first, then the parts. Returns the exit code.
     pub(crate) fn end(mut self, reason: &ExitReason) -> u8 {
         systemd::stopping();
         let (code, why) = match reason {
@@ -389,7 +389,7 @@ impl Service {
                 (exit::AGAIN, "this node's copy of the cluster is discarded".to_owned())
             }
             ExitReason::StartsOver(forces) => {
-                crate::lineage::keep(&self.outside.config.state_dir, forces);
+                crate::lineage::keep(&self.effects.config.state_dir, forces);
                 (exit::AGAIN, "the database is put aside: a backup is being restored".to_owned())
             }
             ExitReason::Outdated(why) => (exit::OUTDATED, why.clone()),
@@ -400,31 +400,31 @@ impl Service {
         if clean {
             // The others have been told that nothing runs here and come for the witness: where it is free
             // by then, they need not challenge.
-            self.outside.witness.let_go();
+            self.effects.witness.let_go();
             tracing::info!("{why}");
         } else {
             let text = format!("the service and all resources on this node stop: {why}");
             let kind = EventKind::ResourcesTerminated { why: why.clone() };
             let event = Event { kind, severity: Severity::Error, text };
-            // Whatever else the core has to say, this life is over.
+            // Whatever else the core has to say, this instance is over.
             let _ = self.step(Input::Report(event));
         }
         self.end_resources(&why);
-        self.outside.witness.stop();
+        self.effects.witness.stop();
         if clean {
             std::thread::sleep(LINGER);
         }
-        self.outside.driver.stop();
+        self.effects.driver.stop();
         if matches!(reason, ExitReason::Discarded | ExitReason::StartsOver(_))
-            && let Err(e) = self.outside.store.persist(LAST_STEP, Persist::Retire)
+            && let Err(e) = self.effects.store.persist(LAST_STEP, Persist::Retire)
         {
             tracing::error!("cannot discard the copy of the cluster: {}", e.in_full());
         }
-        if let Err(e) = self.outside.store.stop() {
+        if let Err(e) = self.effects.store.stop() {
             tracing::error!("cannot write the last checkpoint: {}", e.in_full());
         }
         self.recorder.end(&why, Duration::from_secs(1));
-        self.outside.journal.flush(Duration::from_secs(1));
+        self.effects.journal.flush(Duration::from_secs(1));
         code
     }
 
@@ -433,19 +433,19 @@ impl Service {
         if self.supervision.ended {
             return;
         }
-        if let Err(e) = self.outside.guard.terminate_all(why) {
+        if let Err(e) = self.effects.guard.terminate_all(why) {
             // It ends everything when this process is gone, or is gone itself.
             tracing::error!("the guard does not accept commands: {e}");
             return;
         }
-        let until = boottime() + self.outside.config.times.margin + END_PATIENCE;
+        let until = boottime() + self.effects.config.times.margin + END_PATIENCE;
         loop {
             let now = boottime();
             if now >= until {
                 tracing::error!("the guard does not report that everything has stopped");
                 return;
             }
-            self.outside.driver.core_alive();
+            self.effects.driver.core_alive();
             self.pulse.beat();
             // Everybody else is heard and ignored, so that nobody waits for room.
             match self.inbox.next(until.since(now).min(ROUND)) {

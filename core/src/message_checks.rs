@@ -15,7 +15,7 @@ use crate::membership::attempt::Step;
 const COUNTER_MAX: u64 = 1 << 62;
 /// Forces of one lineage: each is an administrator's decision.
 pub(crate) const FORCES_MAX: usize = 64;
-/// Lives that one view may name as former: its own members', and those of views that were dead.
+/// Instances that one view may name as former: its own members', and those of views that were dead.
 const FORMER_MAX: usize = 4096;
 
 type Legal = Result<(), Illegal>;

@@ -173,7 +173,7 @@ impl Core {
             *who == me || peer.is_some_and(|p| p.inc == who.inc && p.reach == Reach::Up)
         };
         m.patience.has_had_too_few()
-            && m.installed.as_ref().is_some_and(|view| view.lives().find(heard) == Some(me))
+            && m.installed.as_ref().is_some_and(|view| view.instances().find(heard) == Some(me))
     }
 
     /// Begins to copy the database to a node; nothing if a copy is under way.

@@ -1,4 +1,4 @@
-//! AllTerminated: the guard's word that nothing of a life runs any more (P7).
+//! AllTerminated: the guard's word that nothing of an instance runs any more (P7).
 //!
 //! Sent by the guard itself, when the service is dead, so it needs no session. It states a fact that
 //! never becomes false again, so a replay is harmless. The incarnation travels in the header's counter;

@@ -56,7 +56,7 @@ enum Report {
 }
 
 /// Closes when it is dropped, with all connections.
-pub(super) struct Door {
+pub(super) struct ResourceSocket {
     path: PathBuf,
     inside: Arc<Inside>,
 }
@@ -90,7 +90,7 @@ fn bind(path: &Path, user: u32) -> io::Result<UnixListener> {
     Ok(listener)
 }
 
-impl Door {
+impl ResourceSocket {
     /// # Errors
     /// The resource's user is not known, or the kernel refuses.
     pub(super) fn open(
@@ -113,7 +113,7 @@ impl Door {
     }
 }
 
-impl Drop for Door {
+impl Drop for ResourceSocket {
     fn drop(&mut self) {
         // What fails here is closed already. The threads wake, and end.
         let _ = fs::remove_file(&self.path);
