@@ -1,9 +1,14 @@
-//! The detector of one node: when to say what to whom, and what to make of what is heard.
+//! One node's failure detector: schedules heartbeats and probes, and processes received heartbeats.
 //!
-//! It keeps two promises that the safety of the cluster rests on (P6). No acknowledgement of an instance
-//! outside the mask leaves after [`HeartbeatNotice::MaskInForce`]; and the `last_ack` reported there
-//! is not before the send time of any heartbeat that was ever acknowledged. Both hold by the order
-//! of the outputs: what was queued before the notice is in `last_ack` already.
+//! The safety of the cluster rests on two guarantees made here (P6):
+//!
+//! - No acknowledgement of an instance outside the mask is sent after
+//!   [`HeartbeatNotice::MaskInForce`].
+//! - The `last_ack` in that notice is not earlier than the send time of any heartbeat that was ever
+//!   acknowledged.
+//!
+//! Both follow from the order of the outputs: `last_ack` already covers every heartbeat that was
+//! queued before the notice.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
@@ -19,48 +24,49 @@ use crate::lease::Lease;
 use crate::peer::{Hint, Peer};
 use crate::{DetectorConfig, Input, Output};
 
-/// By so many eighths of a period heartbeats may go out before their time, when others are heard.
-/// Nodes that hear each other then come to send at the same moment, and each wakes a few times a
-/// period and not once for each of its peers.
+/// How early heartbeats may be sent when those of peers arrive, in eighths of a period. Connected
+/// nodes thereby converge on the same send time, so each wakes a few times per period instead of
+/// once per peer.
 const EARLY_EIGHTHS: u32 = 3;
 
 /// The failure detector of one node.
 #[derive(Clone, Debug)]
 pub struct Detector {
     config: DetectorConfig,
-    /// Time of the last input; it never runs backwards.
+    /// Time of the last input. Never decreases.
     now: Instant,
     peers: BTreeMap<NodeId, Peer>,
     mask: BTreeSet<NodeInc>,
     standing: Standing,
     proxy_grants: BTreeMap<NodeId, ProxyGrant>,
     lease: Lease,
-    /// Own receive time of the newest heartbeat that an acknowledgement sent to the node covers.
+    /// Per node: the local receive time of its newest heartbeat that this node has acknowledged.
     last_ack: BTreeMap<NodeId, Instant>,
-    /// The next heartbeats by schedule. Absolute: a late tick does not move the later ones.
+    /// When the next periodic heartbeats are due. The schedule is absolute: a late tick does not
+    /// shift later ones.
     next_tick: Instant,
-    /// A peer that is near was heard since the driver was awake.
+    /// A heartbeat from a low-latency peer has arrived since [`Input::Awake`] last took effect.
     company: bool,
-    /// Heartbeats out of turn, because something new is to be said.
+    /// When to send an extra round of heartbeats, because their content has changed.
     urgent: Option<Instant>,
-    /// Last time that all peers were told everything.
+    /// When a heartbeat was last sent to every peer on every path.
     last_round: Option<Instant>,
-    /// Whom this node hears over each network.
+    /// The peers from which this node receives heartbeats, per network.
     networks: NetworkRows,
-    /// The core knows it so.
+    /// The value of `networks` last reported to the core.
     networks_told: NetworkRows,
     delays: DelayWatch,
     started: Instant,
-    /// When something is due, as of the last input: asked for with every datagram, so not computed
-    /// each time.
+    /// The next deadline as of the last input. Cached because the driver asks for it with every
+    /// datagram.
     next: Instant,
-    /// Datagrams about to be made; kept for its room.
+    /// Scratch list of heartbeats to send, kept to reuse its allocation.
     due: Vec<(NodeId, NetworkId, bool)>,
     outputs: VecDeque<Output>,
 }
 
 impl Detector {
-    /// A new instance. It acknowledges nobody until told a mask.
+    /// Creates the detector of a new instance. It acknowledges no peer until a mask is set.
     #[must_use]
     pub fn new(config: DetectorConfig, now: Instant) -> Self {
         let me = config.me.node;
@@ -93,11 +99,12 @@ impl Detector {
         }
     }
 
-    /// One input. Drain [`Detector::poll_output`] before the next.
+    /// Handles one input. Drain [`Detector::poll_output`] before passing the next.
     ///
-    /// A call that is late against [`Detector::next_deadline`] by more than a heartbeat period is
-    /// an own stall: what happened meanwhile is not held against the peers. So when late, give what
-    /// waits in the sockets first, [`Input::Deadline`] last.
+    /// A call more than one heartbeat period after [`Detector::next_deadline`] counts as a local
+    /// stall, and the lost time does not count as silence of the peers. A driver that is late
+    /// should therefore pass the datagrams waiting in its sockets first, and [`Input::Deadline`]
+    /// last.
     pub fn handle(&mut self, now: Instant, input: Input) {
         if let Input::Received { network, from, heartbeat } = &input {
             return self.hear(now, *network, *from, heartbeat);
@@ -110,7 +117,7 @@ impl Detector {
         self.discount_stall();
         match input {
             Input::Deadline | Input::Received { .. } => {}
-            // The schedule goes on from here: heartbeats are never further apart than a period.
+            // The schedule restarts from now, so heartbeats are never more than a period apart.
             Input::Awake => {
                 if self.due_soon() {
                     self.next_tick = self.now;
@@ -129,7 +136,7 @@ impl Detector {
         self.conclude();
     }
 
-    /// An authenticated heartbeat: [`Input::Received`], without its being copied.
+    /// Handles an authenticated heartbeat like [`Input::Received`], but without copying it.
     pub fn hear(&mut self, now: Instant, network: NetworkId, from: NodeId, heartbeat: &Heartbeat) {
         self.now = self.now.max(now);
         let passed = self.now >= self.next;
@@ -139,12 +146,13 @@ impl Detector {
             self.run_timers();
             self.next = self.soonest();
         } else if self.urgent.is_some_and(|at| self.now >= at) {
-            // Of the timers none is due; all that it can have caused is a round.
+            // No timer is due; the heartbeat can only have triggered an extra round.
             self.round();
             self.next = self.soonest();
         } else {
-            // What was heard only moves the timers later, and the next tick comes before those that
-            // it may have begun. So many peers cost no more for each of their heartbeats.
+            // A heartbeat only postpones running timers, and any timer that it starts expires after
+            // the next tick. Skipping the scan of all peers keeps the cost per heartbeat
+            // independent of their number.
             self.next = self.urgent.map_or(self.next, |at| at.min(self.next));
         }
         debug_assert!(self.soonest() > self.now, "a timer is due that was not run");
@@ -152,7 +160,8 @@ impl Detector {
         self.conclude();
     }
 
-    /// A peer that is new. What was acknowledged to a former machine of this number is still bound.
+    /// Adds or resets a peer. An existing `last_ack` is kept: acknowledgements sent to a former
+    /// machine with this node number remain binding.
     fn meet(&mut self, node: NodeId, networks: &BTreeSet<NetworkId>) {
         if node == self.config.me.node {
             return;
@@ -161,7 +170,7 @@ impl Detector {
         self.last_ack.entry(node).or_insert(self.now);
     }
 
-    /// What follows from every input alike.
+    /// Runs after every input: reports changes of connectivity and of the lease.
     fn conclude(&mut self) {
         if self.networks != self.networks_told {
             self.networks_told = self.networks;
@@ -175,17 +184,17 @@ impl Detector {
         }
     }
 
-    /// The next output.
+    /// Takes the next queued output.
     pub fn poll_output(&mut self) -> Option<Output> {
         self.outputs.pop_front()
     }
 
-    /// Whether the next heartbeats may go out now, because others' were heard.
+    /// Whether the next heartbeats may be sent early, together with those of nearby peers.
     fn due_soon(&self) -> bool {
         self.company && self.now + self.config.times.heartbeat / 8 * EARLY_EIGHTHS >= self.next_tick
     }
 
-    /// When to call again at the latest.
+    /// The latest time at which the detector must be called again.
     #[must_use]
     pub fn next_deadline(&self) -> Option<Instant> {
         Some(self.next)
@@ -202,16 +211,16 @@ impl Detector {
         earliest
     }
 
-    /// End of the own lease, as last noticed.
+    /// The end of this node's lease, as last reported.
     #[must_use]
     pub fn lease_end(&self) -> Instant {
         self.lease.end()
     }
 
-    /// What must always be so; called after every input in builds with debug assertions.
+    /// Checks the internal invariants. Called after every input in builds with debug assertions.
     ///
     /// # Panics
-    /// If it is not so: a defect of this crate.
+    /// If an invariant is violated, which is a bug in this crate.
     pub fn check_invariants(&self) {
         self.lease.check_invariants(self.now);
         assert!(self.next_tick > self.now, "the schedule lies in the future");
@@ -234,7 +243,7 @@ impl Detector {
         }
     }
 
-    /// An own stall excuses the peers' silence; it never extends the own lease.
+    /// Discounts a local stall from the peers' silence. A stall never extends this node's lease.
     fn discount_stall(&mut self) {
         let late = self.now.since(self.next);
         if late > self.config.times.heartbeat {
@@ -260,8 +269,8 @@ impl Detector {
             && let Some(path) = peer.paths.get_mut(&network)
         {
             path.figures.round_trip(self.now, self.started, echo);
-            // Not of who is far away: it may send because this node did, and to follow it in turn
-            // would make the round trip the period.
+            // Never synchronize with a distant peer: it may have sent early in response to this
+            // node, and responding in turn would shrink the period to the round-trip time.
             let near = path
                 .figures
                 .round_trip
@@ -282,10 +291,10 @@ impl Detector {
         }
     }
 
-    /// What a heartbeat grants to this instance.
+    /// Records the lease grants that a heartbeat carries for this instance.
     fn take_grants(&mut self, from: NodeId, heartbeat: &Heartbeat) {
         let me = self.config.me;
-        // A clock that this node has not reached yet was never sent by it.
+        // This node cannot have sent a timestamp that its clock has not reached yet.
         let mine = |inc, clock| inc == me.inc && clock <= self.now;
         if let Some(ack) = heartbeat.acks.get(&me.node).filter(|ack| mine(ack.inc, ack.clock)) {
             self.lease.grant(from, ack.clock);
@@ -301,7 +310,8 @@ impl Detector {
         }
     }
 
-    /// A probe is answered at once, but not faster than anybody has reason to ask.
+    /// Answers a probe immediately, but at most once per half probe period: no peer has a reason to
+    /// probe faster.
     fn answer(&mut self, network: NetworkId, to: NodeId) {
         let pause = self.probe_period() / 2;
         let path = self.peers.get_mut(&to).and_then(|peer| peer.paths.get_mut(&network));
@@ -322,7 +332,7 @@ impl Detector {
             }
             HeartbeatCommand::SetLeaseTerms(terms) => self.set_terms(terms),
             HeartbeatCommand::RegisterGrant { sent } => {
-                // A renewal that will be sent only later cannot have been good.
+                // A renewal cannot have succeeded before it was sent, so clamp its send time.
                 self.lease.grant_register(sent.min(self.now));
             }
             HeartbeatCommand::Note { id } => {
@@ -334,7 +344,8 @@ impl Detector {
                 let ballots = |grants: &BTreeMap<NodeId, ProxyGrant>| -> BTreeMap<_, _> {
                     grants.iter().map(|(&node, grant)| (node, (grant.ballot, grant.inc))).collect()
                 };
-                // The first grant under a ballot is waited for; a newer one is not.
+                // Members wait for the first grant under a ballot, so send it early. Later grants
+                // go with the periodic heartbeats.
                 let first = ballots(&grants) != ballots(&self.proxy_grants);
                 self.proxy_grants = grants;
                 if first {
@@ -362,7 +373,7 @@ impl Detector {
 
     fn set_mask(&mut self, id: u64, mask: BTreeSet<NodeInc>) {
         let old = std::mem::replace(&mut self.mask, mask);
-        // Whoever is heard and newly acknowledged may be waiting for its lease.
+        // A live peer that has just entered the mask may be waiting for its lease.
         let newly = self.peers.values().filter_map(Peer::living);
         let newly = newly.map(|(who, _)| who);
         if newly.into_iter().any(|who| self.mask.contains(&who) && !old.contains(&who)) {
@@ -381,8 +392,8 @@ impl Detector {
         self.mask.contains(&who) || !self.config.rules.holds(Rule::Mask)
     }
 
-    /// Plans heartbeats out of turn: at once, but in a storm of changes not more often than ten
-    /// times per period.
+    /// Schedules an extra round of heartbeats. It is due immediately, but a burst of changes causes
+    /// at most ten rounds per period.
     fn say_soon(&mut self) {
         let pause = self.config.times.heartbeat / 10;
         let at = self.last_round.map_or(self.now, |last| self.now.max(last + pause));
@@ -393,7 +404,7 @@ impl Detector {
         self.config.times.heartbeat.min(self.config.times.probe) / 2
     }
 
-    /// A burst of probes on one path, which may be broken.
+    /// Starts a burst of probes on a path that may be broken.
     fn hint(&mut self, network: NetworkId, node: NodeId) {
         let hint = Hint { next: self.now, until: self.now + self.config.times.probe };
         let path = self.peers.get_mut(&node).and_then(|peer| peer.paths.get_mut(&network));
@@ -430,7 +441,7 @@ impl Detector {
         self.next_tick += period * missed + period;
     }
 
-    /// A heartbeat to every peer on every path.
+    /// Sends a heartbeat to every peer on every path.
     fn round(&mut self) {
         self.urgent = None;
         self.last_round = Some(self.now);
@@ -452,8 +463,8 @@ impl Detector {
         self.due = due;
     }
 
-    /// The bursts of direct probes: of a suspected peer on all paths until the verdict, of a path
-    /// that was hinted at on that path.
+    /// Sends the probes that are due. A suspected peer is probed on all paths until it answers or
+    /// becomes unreachable; a hint causes probes on its own path only.
     fn probe_suspects(&mut self) {
         let (now, period) = (self.now, self.probe_period());
         let mut due = std::mem::take(&mut self.due);

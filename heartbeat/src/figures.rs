@@ -1,8 +1,8 @@
-//! What is measured of a path and of this machine: for people, and for the choice of times. Nothing
-//! here decides who is alive.
+//! Statistics of each path and of this machine's scheduling delays, for operators and for tuning
+//! the timeouts. Failure detection does not depend on them.
 //!
-//! All of bounded size and without allocation after the first. A peer may count its heartbeats as it
-//! likes: wrong counts give wrong figures, nothing else.
+//! All state is bounded, and nothing allocates after the initial allocation. A peer's sequence
+//! numbers need not be trusted: wrong ones only distort the statistics.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -11,13 +11,14 @@ use wolfpack_types::heartbeat::{Echo, Heartbeat};
 use wolfpack_types::networks::{Delays, GAPS_MAX, Gap, RoundTrip};
 use wolfpack_types::{Instant, Times};
 
-/// Heartbeats remembered as come or missed.
+/// Number of recent heartbeats tracked as received or lost.
 const HISTORY: u8 = 64;
 
-/// One path, since the peer's present instance was first heard on it.
+/// Statistics of one path for the peer's current instance.
 #[derive(Clone, Debug)]
 pub(crate) struct Figures {
-    /// Highest count received, and the clocks of that heartbeat: the peer's, and the own.
+    /// The highest sequence number received, with that heartbeat's send time (peer's clock) and
+    /// receive time (local clock).
     newest: Option<(u64, Instant, Instant)>,
     pub(crate) received: u64,
     pub(crate) lost: u64,
@@ -44,7 +45,7 @@ impl Figures {
         }
     }
 
-    /// A new instance of the peer counts from the beginning.
+    /// Starts over for a new instance of the peer.
     pub(crate) fn reset(&mut self) {
         let mut gaps = std::mem::take(&mut self.gaps);
         gaps.clear();
@@ -59,13 +60,14 @@ impl Figures {
         self.gaps.iter().copied().collect()
     }
 
-    /// A heartbeat came, after `silence` on this path.
+    /// Records a heartbeat that arrived after `silence` on this path.
     pub(crate) fn count(&mut self, now: Instant, heartbeat: &Heartbeat, silence: Duration) {
         let (seq, clock) = (heartbeat.seq, heartbeat.clock);
         self.received += 1;
         match self.newest {
             Some((highest, ..)) if seq <= highest => {
-                // Late: it was taken for lost, unless it is too old to be known or came twice.
+                // Out of order: it was counted as lost, unless it is a duplicate or older than the
+                // history.
                 let back = highest - seq;
                 let known = back < u64::from(self.history_len);
                 if known && self.history >> back & 1 == 1 {
@@ -97,7 +99,7 @@ impl Figures {
         self.newest = Some((seq, clock, now));
     }
 
-    /// `missed` that did not come, then one that did.
+    /// Appends `missed` lost heartbeats to the history, followed by one received heartbeat.
     fn shift(&mut self, missed: u64) {
         let by = u32::try_from(missed).unwrap_or(u32::MAX).saturating_add(1);
         let missing = match by {
@@ -109,16 +111,17 @@ impl Figures {
         self.history_len = u8::try_from(len).unwrap_or(HISTORY);
     }
 
-    /// What to say of the newest heartbeat, for the peer's round trips.
+    /// The echo of the newest heartbeat, from which the peer computes the round-trip time.
     pub(crate) fn echo(&self, now: Instant) -> Option<Echo> {
         let (_, clock, received) = self.newest?;
         let held_ns = u32::try_from(now.since(received).as_nanos()).ok()?;
         Some(Echo { clock, held_ns })
     }
 
-    /// The peer says which heartbeat of this instance it has, and how long it held that.
+    /// Updates the round-trip time from an echo, in which the peer returns the timestamp of one of
+    /// this instance's heartbeats and the time for which it held it.
     pub(crate) fn round_trip(&mut self, now: Instant, started: Instant, echo: Echo) {
-        // A clock of another instance, or one that this node has not reached, measures nothing.
+        // Ignore a timestamp from an earlier instance or from the future.
         if echo.clock < started || echo.clock > now {
             return;
         }
@@ -136,10 +139,10 @@ impl Figures {
     }
 }
 
-/// A window of the worst delay; the last one to two count.
+/// Length of a window for the worst delay. The current and the previous window count.
 const WINDOW: Duration = Duration::from_secs(60);
 
-/// How late the detector is run on this machine.
+/// Tracks how late the detector is run on this machine.
 #[derive(Clone, Debug)]
 pub(crate) struct DelayWatch {
     allowed: Duration,
@@ -167,7 +170,8 @@ impl DelayWatch {
         Delays { worst, worst_ever: self.ever, allowed: self.allowed }
     }
 
-    /// The detector was run this late. Whether the times are safe, if that has changed.
+    /// Records that the detector ran `late`. Returns whether the configured times are safe, if that
+    /// has changed.
     pub(crate) fn observe(&mut self, now: Instant, late: Duration) -> Option<bool> {
         let passed = now.since(self.since);
         if passed >= WINDOW {
@@ -193,7 +197,7 @@ mod tests {
     use super::*;
 
     const START: Instant = Instant(1_000_000_000_000);
-    /// The peer's clock is another one altogether.
+    /// Offset of the peer's clock, which is unrelated to the local one.
     const AHEAD: Duration = Duration::from_secs(77_777);
 
     fn ms(n: u64) -> Duration {
@@ -261,7 +265,7 @@ mod tests {
         let mut f = Figures::new();
         for i in 0..200 {
             let sent = START + ms(100) * i;
-            // Every second one is 8 ms late: |D| is 8 ms throughout.
+            // Every second heartbeat is 8 ms late, so |D| is always 8 ms.
             let now = sent + ms(8) * (i % 2);
             f.count(now, &beat(u64::from(i), sent), ms(100));
         }

@@ -1,8 +1,8 @@
-//! The own lease (P6): grants of voters and of the register, and the majority over them.
+//! This node's lease (P6), computed from the grants of the voters and the witness register.
 //!
-//! The lease lasts while more than half of the votes of every table in force stand behind it. Every
-//! grant counts from a time *before* it was given (the send time of what was acknowledged), so that
-//! the lease never outlasts what the granters remember.
+//! The lease lasts while it is backed by more than half of the votes of every table in force. Each
+//! grant counts from a time *before* it was given (the send time of the acknowledged heartbeat or
+//! renewal), so the lease never outlasts the bound that the voters remember.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -10,26 +10,26 @@ use std::time::Duration;
 use wolfpack_types::heartbeat::LeaseTerms;
 use wolfpack_types::{Instant, NodeId, Times, VoteTable};
 
-/// Who stands behind a lease until when.
+/// The grants received, and the end of the lease that follows from them.
 #[derive(Clone, Debug)]
 pub(crate) struct Lease {
     me: NodeId,
     lease: Duration,
     register_lease: Duration,
     terms: LeaseTerms,
-    /// The last time at which this detector was seen to run: the own vote counts from then, so a
-    /// stalled detector stops granting to itself.
+    /// When the detector last ran. This node's own vote counts from then, so a stalled detector
+    /// stops granting to itself.
     own: Instant,
-    /// By voter: own clock in the newest of the own heartbeats that it acknowledged.
+    /// Per voter: the send time of the newest heartbeat of this node that it acknowledged.
     granted: BTreeMap<NodeId, Instant>,
-    /// Send time of the newest good renewal at the register.
+    /// Send time of the newest successful renewal at the register.
     register: Option<Instant>,
-    /// Grants from before this do not count: the own clock stood still since.
+    /// When the last pause was detected. Grants for earlier send times do not count.
     floor: Instant,
     end: Instant,
-    /// Something that the end follows from has changed.
+    /// `end` must be recomputed.
     stale: bool,
-    /// Grants being sorted; kept for its room.
+    /// Scratch space for sorting grants, kept to reuse its allocation.
     grants: Vec<(Instant, u32)>,
 }
 
@@ -58,14 +58,14 @@ impl Lease {
         self.end
     }
 
-    /// The detector runs at this time.
+    /// Renews this node's own vote: the detector is running at `now`.
     pub(crate) fn tick(&mut self, now: Instant) {
         self.own = self.own.max(now);
         self.stale = true;
     }
 
     pub(crate) fn set_terms(&mut self, terms: LeaseTerms) {
-        // What one register granted is nothing that another one stands behind (P5).
+        // A grant from one register does not bind another (P5).
         if self.terms.witness != terms.witness {
             self.register = None;
         }
@@ -73,7 +73,7 @@ impl Lease {
         self.stale = true;
     }
 
-    /// A voter acknowledged the own heartbeat of this time.
+    /// Records that `voter` acknowledged the heartbeat that this node sent at `clock`.
     pub(crate) fn grant(&mut self, voter: NodeId, clock: Instant) {
         if clock < self.floor {
             return;
@@ -83,7 +83,7 @@ impl Lease {
         self.stale = true;
     }
 
-    /// The register granted a renewal that was sent at this time.
+    /// Records that the register granted the renewal sent at `sent`.
     pub(crate) fn grant_register(&mut self, sent: Instant) {
         if sent < self.floor {
             return;
@@ -92,8 +92,9 @@ impl Lease {
         self.stale = true;
     }
 
-    /// The own clock has stood still: what was granted before ends sooner than it says. Nobody can
-    /// tell how much sooner, so it ends now, and so does what will still be granted for that time.
+    /// Drops all grants after a pause. The local clock was stopped, so they expire earlier than it
+    /// shows, by an unknown amount. Grants that arrive later for send times before `now` are
+    /// ignored as well.
     pub(crate) fn forget(&mut self, now: Instant) {
         self.floor = now;
         self.granted.clear();
@@ -101,7 +102,7 @@ impl Lease {
         self.stale = true;
     }
 
-    /// Computes the end anew; says whether it changed.
+    /// Recomputes the end of the lease. Returns whether it changed.
     pub(crate) fn evaluate(&mut self) -> bool {
         if !std::mem::take(&mut self.stale) {
             return false;
@@ -113,7 +114,7 @@ impl Lease {
         std::mem::replace(&mut self.end, end) != end
     }
 
-    /// The grant at which the votes of a table first exceed half, newest grants first.
+    /// The end of the grant with which the votes of `table` first exceed half, newest grants first.
     fn end_under(&self, table: &VoteTable, grants: &mut Vec<(Instant, u32)>) -> Instant {
         let own = (self.own + self.lease, table.of(self.me));
         let voters = self
@@ -138,7 +139,8 @@ impl Lease {
         Instant::ZERO
     }
 
-    /// Nobody grants from the future; the end is that of the grants.
+    /// Asserts that no grant is from the future or from before a pause, and that the lease does not
+    /// exceed its longest term.
     pub(crate) fn check_invariants(&self, now: Instant) {
         assert!(self.own <= now, "own vote of the future");
         assert!(self.granted.values().all(|&clock| clock <= now), "grant of the future");

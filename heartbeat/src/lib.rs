@@ -1,9 +1,11 @@
-//! The failure detector: paths, peers, acknowledgements under a mask, the own lease, pauses.
+//! The failure detector: tracks peers and the paths to them, acknowledges heartbeats under a mask,
+//! computes this node's lease, and detects pauses of this machine.
 //!
-//! Pure: no socket, clock or thread. Driven by the driver thread of `netdrv` and by the simulator:
-//! one [`Input`] to [`Detector::handle`], then [`Detector::poll_output`] until it is empty, then the
-//! next input, at [`Detector::next_deadline`] at the latest. It reports which nodes are reachable and
-//! when the own lease ends (protocol P6, P11). It decides neither membership nor ownership.
+//! The crate is pure: it has no socket, clock or thread. The driver thread of `netdrv` and the
+//! simulator drive it alike: pass one [`Input`] to [`Detector::handle`], drain
+//! [`Detector::poll_output`], then pass the next input no later than [`Detector::next_deadline`].
+//! The detector reports which nodes are reachable and when this node's lease ends (protocol P6,
+//! P11). It decides neither membership nor ownership.
 
 #![forbid(unsafe_code)]
 
@@ -24,23 +26,23 @@ use wolfpack_types::{NetworkId, NodeId, NodeInc, Rules, Times};
 
 pub use detector::Detector;
 
-/// How the detector is set up.
+/// Configuration of a [`Detector`].
 #[derive(Clone, Debug)]
 pub struct DetectorConfig {
-    /// This node in this instance.
+    /// This node and its current incarnation.
     pub me: NodeInc,
-    /// The times of the cluster.
+    /// The cluster's timing parameters.
     pub times: Times,
-    /// Each peer with the networks that lead to it.
+    /// The networks over which each peer can be reached.
     pub paths: BTreeMap<NodeId, BTreeSet<NetworkId>>,
-    /// The rules in force; the simulator breaks some.
+    /// The protocol rules in force. Only the simulator disables any.
     pub rules: Rules,
 }
 
-/// One thing that happened.
+/// An event for the detector to handle.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Input {
-    /// The time of [`Detector::next_deadline`] has come.
+    /// The time returned by [`Detector::next_deadline`] has been reached.
     Deadline,
     /// An authenticated heartbeat.
     Received {
@@ -49,35 +51,36 @@ pub enum Input {
         heartbeat: Heartbeat,
     },
     Command(HeartbeatCommand),
-    /// A peer can hear this node from now on (a session has begun): it waits for a heartbeat.
+    /// A session with the peer has begun. The peer can now receive from this node and is waiting
+    /// for a heartbeat.
     Introduced {
         node: NodeId,
     },
-    /// A new peer, or one that is another machine now: nothing is known of it.
+    /// Adds a peer, or resets one whose node number now belongs to a different machine.
     Meet {
         node: NodeId,
         networks: BTreeSet<NetworkId>,
     },
-    /// ICMP unreachable, or a send that failed, on a path: probe, decide nothing.
+    /// An ICMP unreachable or a failed send on a path. Triggers probes but decides nothing.
     PathHint {
         network: NetworkId,
         node: NodeId,
     },
-    /// Whether the own interface on a network can work at all, as the kernel says (there is none,
-    /// it is down, it has no carrier, its address is gone). For reports alone; it decides nothing.
+    /// The kernel's state of the local interface on a network. `works` is false if the interface is
+    /// missing, is down, has no carrier or has lost its address. Only reported; it decides nothing.
     Interface {
         network: NetworkId,
         works: bool,
     },
-    /// The driver is awake, because heartbeats came in: if the own ones are due soon, let them go
-    /// now. For the cost alone; without it all is the same, with more wakeups.
+    /// Incoming heartbeats have woken the driver: if this node's heartbeats are due soon, send them
+    /// now. This is only an optimization that saves wakeups.
     Awake,
 }
 
-/// One thing to do.
+/// An action for the driver to carry out.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Output {
-    /// Send it now: it carries the time and the acknowledgements of now.
+    /// A heartbeat to send immediately: it carries the current time and acknowledgements.
     Transmit {
         network: NetworkId,
         to: NodeId,

@@ -1,31 +1,36 @@
-//! The pause detector: notices that the own clock stood still while a peer's ran on (P6).
+//! The pause detector: notices that the local clock was stopped while a peer's kept running (P6).
 //!
-//! A machine that is frozen and resumed with its clock where it was believes that its lease still
-//! holds. It learns better from the peers' clocks: the offset *peer's clock in a heartbeat - own
-//! clock at receipt* can fall without limit when a heartbeat is delayed, but can rise only by the
-//! drift of the clocks and by delay that went away. The highest offset of the recent past belongs to
-//! the smallest delay; an offset above it by more than L/4 means that the own clock is behind.
+//! A machine that is frozen and then resumed with its clock unchanged believes that its lease still
+//! holds. The peers' clocks reveal the pause. The offset *peer's clock in a heartbeat - local clock
+//! at receipt* can fall without limit when a heartbeat is delayed, but it can rise only through
+//! clock drift or a decrease in delay. The highest recent offset therefore corresponds to the
+//! smallest delay and serves as the baseline. An offset more than L/4 above the baseline means that
+//! the local clock is behind.
 //!
-//! A few first heartbeats may all have been late, together (they waited in a socket while the own
-//! driver was busy), so the baseline counts only when it was gathered over a T_detect. And it rises
-//! only with the own clock: heartbeats that waited before a machine which stood still (in the ring of
-//! its network card) come all at one time of its clock, each a period above the one before, and would
-//! lift the baseline with them in steps that are too small to be seen.
+//! Two rules protect the baseline:
+//!
+//! - It is used only after samples have been collected over T_detect. The first few heartbeats may
+//!   all be late, because they waited in a socket while the driver was busy.
+//! - It rises only as the local clock advances. Heartbeats that queued up for a frozen machine (in
+//!   the ring of its network card) all arrive at the same local time, each with an offset one
+//!   period above the previous one. They would otherwise raise the baseline in steps too small to
+//!   detect.
 
 use std::time::Duration;
 
 use wolfpack_types::times::DRIFT_PPM;
 use wolfpack_types::{Instant, Times};
 
-/// The baseline is the highest offset of the last one to two half windows, and a window is this
-/// many leases: long enough that a spell of delay does not become the baseline, short enough that
-/// the allowance for drift over it (2 rho x 30 L = 0.06 L) stays well below L/4.
+/// Length of the baseline's window, in leases. The baseline is the highest offset in the current
+/// and the previous half window. The window is long enough that a spell of delay does not become
+/// the baseline, and short enough that the drift allowance over it (2 rho x 30 L = 0.06 L) stays
+/// well below L/4.
 const WINDOW_LEASES: u32 = 30;
 
-/// Clocks of two machines move apart by at most this: (1 + rho) / (1 - rho) - 1, rounded up.
+/// Maximum relative drift of two clocks, in ppm: (1 + rho) / (1 - rho) - 1, rounded up.
 const APART_PPM: i128 = 2 * DRIFT_PPM as i128 + 5;
 
-/// Highest offset of a half window.
+/// The highest offset in an interval, and when it was sampled.
 #[derive(Clone, Copy, Debug)]
 struct Highest {
     offset: i128,
@@ -33,7 +38,7 @@ struct Highest {
 }
 
 impl Highest {
-    /// The highest offset that drift alone explains now.
+    /// The highest offset that drift alone can explain at `now`.
     fn expected(self, now: Instant) -> i128 {
         let age = i128::from(now.0) - i128::from(self.at.0);
         self.offset + age.max(0) * APART_PPM / 1_000_000
@@ -43,21 +48,23 @@ impl Highest {
 /// Watches the clock of one instance of a peer.
 #[derive(Clone, Debug)]
 pub(crate) struct PauseWatch {
-    /// None: all of this half window is `fresh` still.
+    /// The highest offset of the current half window. `None` until a sample of it has aged enough
+    /// to join the baseline.
     current: Option<Highest>,
     current_since: Instant,
     previous: Option<Highest>,
-    /// What was read since `fresh_since`, and in the T_detect before that: no baseline yet.
+    /// The highest offset since `fresh_since`; `fresh_before` covers the T_detect before that.
+    /// Neither is part of the baseline yet.
     fresh: Option<Highest>,
     fresh_since: Instant,
     fresh_before: Option<Highest>,
-    /// Times of reading, different ones, that the baseline rests on; up to what is needed.
+    /// Number of samples taken at distinct times, capped once the baseline has enough.
     readings: u32,
     last: Instant,
 }
 
 impl PauseWatch {
-    /// The first heartbeat of an instance.
+    /// Starts with the first heartbeat of an instance.
     pub(crate) fn new(now: Instant, clock: Instant) -> Self {
         let current = Some(Highest { offset: offset(now, clock), at: now });
         Self {
@@ -72,8 +79,9 @@ impl PauseWatch {
         }
     }
 
-    /// A further heartbeat. By how much the own clock is behind, if it is by more than a quarter of
-    /// the lease; said once, then the new offset is the baseline.
+    /// Processes a further heartbeat. Returns how far the local clock is behind, if that is more
+    /// than a quarter of the lease. A pause is reported once; the new offset then becomes the
+    /// baseline.
     pub(crate) fn observe(
         &mut self,
         now: Instant,
@@ -82,7 +90,7 @@ impl PauseWatch {
     ) -> Option<Duration> {
         let offset = offset(now, clock);
         let (lease, needed) = (times.lease, times.misses);
-        // What is read at one time, or nearly, may have been late together.
+        // Heartbeats that arrive at nearly the same time may share one delay, so count them once.
         if now.since(self.last) >= times.heartbeat / 2 {
             self.readings = self.readings.saturating_add(1).min(needed + 1);
             self.last = now;
@@ -106,7 +114,7 @@ impl PauseWatch {
         None
     }
 
-    /// What was read a T_detect ago, or earlier, joins the baseline.
+    /// Adds samples to the baseline once they are at least T_detect old.
     fn let_rise(&mut self, now: Instant, times: &Times) {
         if now.since(self.fresh_since) >= times.detect() {
             self.current = higher(self.current, self.fresh_before);
@@ -116,7 +124,7 @@ impl PauseWatch {
     }
 }
 
-/// The higher of two; of equal ones the newer.
+/// The higher of two offsets; on a tie the newer one, `other`.
 fn higher(one: Option<Highest>, other: Option<Highest>) -> Option<Highest> {
     match (one, other) {
         (Some(a), Some(b)) if a.offset > b.offset => Some(a),

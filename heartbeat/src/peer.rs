@@ -1,15 +1,16 @@
-//! What is known of one peer: its paths, its present instance, how it looks.
+//! The state of one peer: its paths, its current instance and its reachability.
 //!
 //! ```text
-//!                       heard                        silent D/2 on all paths
+//!                       heartbeat                    silent D/2 on all paths
 //!   (unknown) ------------------------> Up ----------------------------------> Suspected
-//!       |                               ^  ^              heard                   |  probes
+//!       |                               ^  ^            heartbeat                 |  probes
 //!       | silent D + probe              |  +--------------------------------------+
-//!       |                         heard |                                         | silent D, and
+//!       |                     heartbeat |                                         | silent D, and
 //!       +--------------------------> Unreachable <--------------------------------+ probed
-//!                                       ^--- declared dead, from anywhere
+//!                                       ^--- declared dead, from any state
 //! ```
-//! D is T_detect. An own stall is excused: it moves the silences later, never the lease.
+//! D is T_detect. A local stall does not count as silence: it postpones these timeouts, but never
+//! the end of the lease.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -21,24 +22,24 @@ use wolfpack_types::{Incarnation, Instant, NetworkId, NodeId, NodeInc, NodeSet, 
 use crate::figures::Figures;
 use crate::pause::PauseWatch;
 
-/// One network that leads to the peer.
+/// The path to the peer over one network.
 #[derive(Clone, Debug)]
 pub(crate) struct Path {
-    /// Last sign of life; the start of the detector before the first.
+    /// When the last heartbeat arrived; before the first, when the peer was added.
     pub(crate) heard: Instant,
-    /// Own stalls since then, during which nothing could be heard.
+    /// Total length of the local stalls since `heard`, during which nothing could be received.
     excused: Duration,
-    /// None until it was heard or given up for the first time.
+    /// `None` until the first heartbeat or the first timeout.
     pub(crate) up: Option<bool>,
-    /// Heartbeats sent on it.
+    /// Number of heartbeats sent on this path.
     pub(crate) seq: u64,
-    /// Last answer to a probe.
+    /// When a probe was last answered.
     pub(crate) answered: Option<Instant>,
     pub(crate) hint: Option<Hint>,
     pub(crate) figures: Figures,
 }
 
-/// A path may be broken: it is probed for a while, by itself.
+/// A burst of probes on a single path that may be broken.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Hint {
     pub(crate) next: Instant,
@@ -46,17 +47,17 @@ pub(crate) struct Hint {
 }
 
 impl Path {
-    /// The start of its silence, own stalls left out.
+    /// The start of the silence on this path, moved later by local stalls.
     fn silent_since(&self) -> Instant {
         self.heard + self.excused
     }
 }
 
-/// The present instance of a peer.
+/// The current instance of a peer.
 #[derive(Clone, Debug)]
 pub(crate) struct Instance {
     pub(crate) inc: Incarnation,
-    /// Newest of its clocks received, and the own time of that.
+    /// The newest timestamp received from it (its clock). `received` is the local time of arrival.
     pub(crate) newest: Instant,
     pub(crate) received: Instant,
     pub(crate) standing: Standing,
@@ -65,12 +66,12 @@ pub(crate) struct Instance {
     pause: PauseWatch,
 }
 
-/// What a received heartbeat brought.
+/// The effects of a received heartbeat.
 #[derive(Debug, Default)]
 pub(crate) struct Heard {
-    /// First of its instance: earlier instances are gone.
+    /// The heartbeat is the first of its instance, so all earlier instances have ended.
     pub(crate) new_instance: bool,
-    /// It showed that the own clock had stood still.
+    /// The heartbeat revealed that the local clock had been stopped.
     pub(crate) paused: bool,
     pub(crate) notices: Vec<HeartbeatNotice>,
 }
@@ -81,9 +82,9 @@ pub(crate) struct Peer {
     pub(crate) node: NodeId,
     pub(crate) paths: BTreeMap<NetworkId, Path>,
     pub(crate) instance: Option<Instance>,
-    /// The newest instance that is known to be over.
+    /// The newest incarnation that is known to be dead.
     dead: Option<Incarnation>,
-    /// None until the first report.
+    /// `None` until reachability is first reported.
     pub(crate) reach: Option<Reach>,
     suspected_at: Instant,
     pub(crate) next_probe: Option<Instant>,
@@ -111,19 +112,20 @@ impl Peer {
         }
     }
 
-    /// Whether a heartbeat of this instance counts.
+    /// Whether to accept heartbeats from this incarnation: it is neither dead nor superseded.
     pub(crate) fn admits(&self, inc: Incarnation) -> bool {
         self.dead.is_none_or(|dead| inc > dead)
             && self.instance.as_ref().is_none_or(|instance| inc >= instance.inc)
     }
 
-    /// The present instance, unless it is known to be over.
+    /// The current instance, unless it is known to be dead.
     pub(crate) fn living(&self) -> Option<(NodeInc, &Instance)> {
         let instance = self.instance.as_ref().filter(|instance| self.admits(instance.inc))?;
         Some((NodeInc::new(self.node, instance.inc), instance))
     }
 
-    /// Heard within T_detect on some path.
+    /// Whether the peer is in this node's row of the connectivity matrix: a heartbeat has arrived
+    /// on some path within T_detect.
     pub(crate) fn in_row(&self) -> bool {
         matches!(self.reach, Some(Reach::Up | Reach::Suspected))
     }
@@ -136,14 +138,15 @@ impl Peer {
         self.paths.values().map(|path| path.heard).max().unwrap_or_default()
     }
 
-    /// The driver was late: nothing could be heard meanwhile.
+    /// Discounts a stall of the driver, during which nothing could be received.
     pub(crate) fn excuse(&mut self, late: Duration) {
         for path in self.paths.values_mut() {
             path.excused += late;
         }
     }
 
-    /// A heartbeat that [`Peer::admits`] on a network that leads to this peer.
+    /// Processes a heartbeat. The caller has checked that [`Peer::admits`] its incarnation and that
+    /// `network` leads to this peer.
     pub(crate) fn hear(
         &mut self,
         now: Instant,
@@ -171,7 +174,7 @@ impl Peer {
         heard
     }
 
-    /// Takes over what a heartbeat says of its sender.
+    /// Records the state that a heartbeat reports about its sender.
     fn learn(&mut self, now: Instant, hb: &Heartbeat, times: &Times, heard: &mut Heard) {
         let fresh = || Instance {
             inc: hb.inc,
@@ -194,7 +197,7 @@ impl Peer {
                     heard.notices.push(HeartbeatNotice::Paused { behind });
                 }
                 if hb.clock <= instance.newest {
-                    // The same round on another path, or overtaken: it has nothing new to say.
+                    // Nothing new: the same round on another path, or an overtaken heartbeat.
                     return;
                 }
                 instance.newest = hb.clock;
@@ -216,7 +219,7 @@ impl Peer {
         });
     }
 
-    /// What was measured on its paths.
+    /// The statistics of each path.
     pub(crate) fn figures(&self, now: Instant) -> impl Iterator<Item = PathFigures> {
         self.paths.iter().map(move |(&network, path)| PathFigures {
             network,
@@ -235,7 +238,8 @@ impl Peer {
         })
     }
 
-    /// This instance is over. Reports it as unreachable if it is the present one, or none was heard.
+    /// Marks an incarnation as dead. Reports the peer as unreachable unless a newer instance is
+    /// known.
     pub(crate) fn declare_dead(
         &mut self,
         now: Instant,
@@ -249,7 +253,7 @@ impl Peer {
         }
     }
 
-    /// What the passing of time makes of it.
+    /// Applies the timeouts that have expired.
     pub(crate) fn pass_time(
         &mut self,
         now: Instant,
@@ -277,7 +281,7 @@ impl Peer {
         }
     }
 
-    /// When it will have been silent for long enough and through the probes.
+    /// When the peer becomes unreachable: after both T_detect of silence and the probe burst.
     fn unreachable_at(&self, times: &Times) -> Option<Instant> {
         match self.reach {
             None => Some(self.silent_since() + times.detect() + times.probe),
@@ -288,7 +292,7 @@ impl Peer {
         }
     }
 
-    /// When [`Peer::pass_time`] has something to do.
+    /// The next timeout that [`Peer::pass_time`] must apply.
     pub(crate) fn next_deadline(&self, times: &Times) -> Option<Instant> {
         let path_down = self
             .paths
@@ -300,7 +304,7 @@ impl Peer {
         path_down.chain(suspect).chain(self.unreachable_at(times)).min()
     }
 
-    /// When the next probe of a path that was hinted at is due, or the burst ends.
+    /// When the next probe of a hinted path is due, or its burst ends.
     pub(crate) fn next_hint(&self) -> Option<Instant> {
         self.paths.values().filter_map(|path| path.hint).map(|h| h.next.min(h.until)).min()
     }

@@ -1,4 +1,5 @@
-//! The detector under arbitrary inputs, against brute force and against its promises.
+//! Property tests: the detector under arbitrary inputs, checked against a brute-force model and its
+//! safety guarantees.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -22,10 +23,10 @@ fn node(n: u8) -> NodeId {
     NodeId::new(n).unwrap()
 }
 
-/// What may happen next.
+/// One step of a generated run.
 #[derive(Clone, Debug)]
 enum Step {
-    /// Call when due, `late` milliseconds late.
+    /// Calls the detector `late` milliseconds after its deadline.
     Due {
         late: u64,
     },
@@ -59,7 +60,7 @@ enum Step {
         node: u8,
         network: u8,
     },
-    /// The driver is awake, `ms` milliseconds later.
+    /// Wakes the driver after `ms` milliseconds.
     Awake {
         ms: u64,
     },
@@ -84,7 +85,7 @@ fn step() -> impl Strategy<Value = Step> {
     ]
 }
 
-/// What the detector should know, kept in the plainest way.
+/// A naive model of the state that the detector should have.
 #[derive(Default)]
 struct Model {
     mask: BTreeSet<NodeInc>,
@@ -92,16 +93,16 @@ struct Model {
     granted: BTreeMap<NodeId, Instant>,
     register: Option<Instant>,
     incs: BTreeMap<NodeId, Incarnation>,
-    /// (sender's instance, its clock) -> own receive times.
+    /// First local receive time of each heartbeat, by sender's instance and timestamp.
     received: BTreeMap<(NodeInc, Instant), Instant>,
-    /// Receive time of the newest heartbeat acknowledged, by node.
+    /// Per node: the receive time of its newest acknowledged heartbeat.
     acked: BTreeMap<NodeId, Instant>,
-    /// The last pause: no grant from before it counts.
+    /// Time of the last pause. Earlier grants do not count.
     floor: Instant,
 }
 
 impl Model {
-    /// Tries every instant at which a grant ends: the latest with a majority in every table.
+    /// Whether the grants that are still valid at `at` form a majority in every table.
     fn lease_holds(&self, at: Instant, own: Instant, times: &Times) -> bool {
         let instances = |grant: Instant| at < grant;
         !self.terms.tables.is_empty()
@@ -126,7 +127,7 @@ struct Run {
     detector: Detector,
     model: Model,
     now: Instant,
-    /// Last time that heartbeats went out by schedule, as seen from outside.
+    /// The number of the last mask that was set.
     mask_id: u64,
 }
 
@@ -239,7 +240,8 @@ impl Run {
             Input::Command(HeartbeatCommand::RegisterGrant { sent }) if *sent >= model.floor => {
                 model.register = model.register.max(Some(*sent));
             }
-            // The dead are heard no more; the model takes them for an instance just below the next.
+            // Heartbeats of a dead instance are ignored. The model gets the same effect by
+            // advancing to the next incarnation.
             Input::Command(HeartbeatCommand::DeclareDead(who)) if who.node != node(1) => {
                 let newest = model.incs.entry(who.node).or_default();
                 *newest = Incarnation(newest.0.max(who.inc.0 + 1));
@@ -297,7 +299,8 @@ impl Run {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 400, ..ProptestConfig::default() })]
 
-    /// Lease against brute force, acknowledgements within the mask, ages right, lives only rise.
+    /// The lease matches the model, acknowledgements stay within the mask, `last_ack` is correct,
+    /// and incarnations never decrease.
     #[test]
     fn promises_hold(steps in proptest::collection::vec(step(), 1..120)) {
         let mut run = Run::new();
@@ -321,7 +324,7 @@ proptest! {
             }
             let sends = outputs.iter().any(|o| matches!(o, Output::Transmit { .. }));
             if awake && sends {
-                // Before its time, but not long before; the schedule goes on from here.
+                // The round was sent slightly early, and the schedule restarts from now.
                 prop_assert!(tick.since(run.now) < Times::STANDARD.heartbeat / 2);
                 own = run.now;
                 tick = run.now + Times::STANDARD.heartbeat;
@@ -332,7 +335,7 @@ proptest! {
         }
     }
 
-    /// Same inputs, same outputs.
+    /// Equal inputs give equal outputs.
     #[test]
     fn it_is_deterministic(steps in proptest::collection::vec(step(), 1..60)) {
         let outputs = || {

@@ -1,4 +1,4 @@
-//! The detector against the table of what must happen, case by case.
+//! Unit tests of the detector, one for each required behaviour.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -43,7 +43,7 @@ fn config(peers: &[u8], rules: Rules) -> DetectorConfig {
     }
 }
 
-/// A detector with its clock, called at every deadline on the way.
+/// A detector with a simulated clock and a record of its outputs.
 struct Lab {
     detector: Detector,
     now: Instant,
@@ -72,7 +72,7 @@ impl Lab {
         self.give(Input::Command(command));
     }
 
-    /// Lets time pass, on time.
+    /// Advances the clock, calling the detector on time at every deadline.
     fn pass(&mut self, span: Duration) {
         let end = self.now + span;
         while let Some(deadline) = self.detector.next_deadline().filter(|&d| d <= end) {
@@ -82,7 +82,7 @@ impl Lab {
         self.now = end;
     }
 
-    /// Time passes, and the detector is not called.
+    /// Advances the clock without calling the detector.
     fn stall(&mut self, span: Duration) {
         self.now += span;
     }
@@ -91,7 +91,7 @@ impl Lab {
         self.give(Input::Received { network, from: node(from), heartbeat });
     }
 
-    /// A plain heartbeat whose sender's clock agrees with ours.
+    /// Delivers a plain heartbeat from a peer whose clock agrees with ours.
     fn hear(&mut self, from: u8, inc: u64) {
         let heartbeat = beat(inc, self.now);
         self.hear_on(A, from, heartbeat);
@@ -190,7 +190,7 @@ fn terms(tables: Vec<VoteTable>, register_counts: bool) -> HeartbeatCommand {
 fn a_heartbeat_goes_to_every_peer_on_every_path_by_an_absolute_schedule() {
     let mut lab = Lab::new(&[2, 3]);
     lab.pass(ms(250));
-    // Called late, but not by a period: the schedule does not move.
+    // The call is less than a period late, and the schedule does not shift.
     lab.stall(ms(80));
     lab.give(Input::Deadline);
     lab.pass(ms(170));
@@ -302,7 +302,7 @@ fn an_own_stall_is_said_excuses_peers_and_does_not_extend_the_lease() {
     assert!(matches!(notices[1..], [HeartbeatNotice::Delays { safe: false, .. }]));
     assert_eq!(lab.detector.lease_end(), START + Times::STANDARD.lease);
     lab.take();
-    // The peer's silence goes on from where it was: 200 ms were counted before and after.
+    // The peer's silence resumes where it stopped: only 200 ms of it have counted so far.
     lab.pass(ms(250));
     assert_eq!(lab.reaches(), []);
     lab.pass(ms(1000));
@@ -323,7 +323,7 @@ fn what_waited_in_the_socket_counts_after_a_stall() {
     assert_eq!(lab.reaches(), []);
     let stalls = |n: &HeartbeatNotice| matches!(n, HeartbeatNotice::Stalled { .. });
     assert_eq!(lab.notices().iter().filter(|n| stalls(n)).count(), 1, "a stall is said once");
-    // Heard again, the peer has no excuse left.
+    // A new heartbeat clears the time that was discounted for the stall.
     lab.hear(2, 3);
     let heard = lab.now;
     lab.pass(ms(3000));
@@ -371,7 +371,7 @@ fn last_ack_is_the_receive_time_of_the_newest_acknowledged() {
     lab.pass(ms(130));
     lab.hear(2, 3);
     lab.pass(ms(10));
-    // Heard, and acknowledged at once, since it is the first of its instance.
+    // The heartbeat was acknowledged immediately, because it is the first of its instance.
     assert_eq!(lab.last_ack(&[instance(2, 3)])[&node(2)], START + ms(130));
     lab.hear(2, 3);
     assert_eq!(
@@ -438,7 +438,7 @@ fn heard_is_said_when_instance_standing_or_row_is_new() {
     say(&mut lab, &|h| h.row = NodeSet::from_iter([node(1)]), 3);
     say(&mut lab, &|h| h.networks.set(A, node(1), true), 4);
     say(&mut lab, &|h| h.inc = Incarnation(4), 5);
-    // Overtaken by a newer one on another path: its standing is old.
+    // This heartbeat was overtaken by a newer one on another path, so its standing is stale.
     let old = Heartbeat { standing: Standing::default(), ..beat(4, lab.now.before(ms(30))) };
     lab.hear_on(B, 2, old);
     assert_eq!(heard(&lab), 5);
@@ -515,7 +515,7 @@ fn lease_of_two_nodes_follows_the_acknowledgement() {
     lab.hear_on(A, 2, acking(3, lab.now, START + ms(200)));
     let end = START + ms(200) + Times::STANDARD.lease;
     assert!(lab.notices().contains(&HeartbeatNotice::Lease { end }));
-    // Overtaken acknowledgements take nothing away; those of the future count for nothing.
+    // Older acknowledgements do not shorten the lease, and those from the future are ignored.
     lab.hear_on(A, 2, acking(3, lab.now, START));
     lab.hear_on(A, 2, acking(3, lab.now, lab.now + ms(1)));
     assert_eq!(lab.detector.lease_end(), end);
@@ -610,7 +610,7 @@ fn nobody_is_unreachable_unprobed() {
     let mut lab = Lab::with(DetectorConfig { times, ..config(&[2], Rules::ALL) });
     lab.hear(2, 3);
     lab.pass(ms(50));
-    // Late, but by less than a period: no stall. Suspected at 160 ms instead of 100.
+    // Less than a period late, so not a stall. The peer is suspected at 160 ms instead of 100.
     lab.stall(ms(110));
     lab.give(Input::Deadline);
     lab.pass(ms(500));
@@ -653,7 +653,7 @@ fn figures_are_of_each_path_alone() {
     let on = |net| report.paths.iter().find(|p| p.network == net).unwrap();
     assert_eq!((on(A).received, on(A).lost, on(A).loss_permille(), on(A).up), (3, 2, 400, true));
     assert_eq!((on(B).received, on(B).lost, on(B).up), (0, 0, false));
-    // A new instance counts anew.
+    // A new instance resets the counters.
     lab.hear_on(A, 2, Heartbeat { seq: 900, ..beat(4, lab.now) });
     let report = figures(&mut lab);
     assert_eq!((report.paths[0].received, report.paths[0].lost), (1, 0));

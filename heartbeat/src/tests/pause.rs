@@ -1,4 +1,4 @@
-//! The pause detector: what is a pause of this machine, and what only looks like one.
+//! Tests of the pause detector: real pauses of this machine, and delay or drift that resembles one.
 
 use super::*;
 
@@ -9,13 +9,13 @@ fn delay_is_no_pause_and_a_clock_that_stood_still_is() {
         |lab: &Lab| lab.notices().iter().any(|n| matches!(n, HeartbeatNotice::Paused { .. }));
     let theirs = |lab: &Lab, ahead: Duration| Instant(lab.now.0 + 77_000_000_000) + ahead;
     for n in 0..50 {
-        // Up to 900 ms of delay, coming and going.
+        // The delay varies between 0 and 900 ms.
         let clock = theirs(&lab, Duration::ZERO).before(ms(n * 37 % 900));
         lab.hear_on(A, 2, beat(3, clock));
         lab.pass(ms(100));
     }
     assert!(!paused(&lab));
-    // The machine stood still for 400 ms, less than L/4: not noticed. Then for 300 ms more.
+    // A pause of 400 ms is below L/4 and goes unnoticed. Another 600 ms are detected.
     let clock = theirs(&lab, ms(400));
     lab.hear_on(A, 2, beat(3, clock));
     assert!(!paused(&lab));
@@ -39,7 +39,7 @@ fn heartbeats_that_waited_before_a_frozen_machine_tell_it_of_the_pause() {
         lab.hear_on(A, 2, beat(3, clock));
         lab.pass(ms(100));
     }
-    // It stood still for two seconds; what was sent meanwhile waited in its network card.
+    // The machine was frozen for two seconds; the peer's heartbeats queued up in its network card.
     for n in 0..20 {
         let clock = theirs(&lab, ms(100) * n);
         lab.hear_on(A, 2, beat(3, clock));
@@ -57,8 +57,8 @@ fn a_pause_is_noticed_though_most_of_what_waited_was_lost() {
         lab.hear_on(A, 2, beat(3, clock));
         lab.pass(ms(100));
     }
-    // It stood still for 700 ms, more than L/4. One heartbeat of the midst of that time comes first,
-    // which alone would be no pause, and must not become what the later ones are held against.
+    // The machine was frozen for 700 ms, more than L/4. A heartbeat from the middle of the pause
+    // arrives first. It reveals no pause by itself, and must not become the baseline for the next.
     for ahead in [400, 700] {
         let clock = theirs(&lab, ms(ahead));
         lab.hear_on(A, 2, beat(3, clock));
@@ -79,7 +79,7 @@ fn after_a_pause_no_earlier_grant_counts() {
         lab.pass(ms(100));
     }
     assert!(lab.detector.lease_end() > lab.now);
-    // The machine was frozen for five seconds; what was sent before is acknowledged only now.
+    // The machine was frozen for five seconds; an earlier heartbeat is acknowledged only now.
     let heartbeat = acking(3, lab.now + ms(5000), lab.now.before(ms(1)));
     lab.hear_on(A, 2, heartbeat);
     assert_eq!(lab.detector.lease_end(), Instant::ZERO);
@@ -96,7 +96,7 @@ fn first_heartbeats_that_waited_together_are_no_pause() {
     let mut lab = Lab::new(&[2]);
     lab.stall(ms(2000));
     for age in [1900, 1800, 0] {
-        // Read in one go, sent over two seconds, the most of them lost.
+        // Sent over two seconds and read all at once; most of the heartbeats in between were lost.
         let heartbeat = beat(3, lab.now.before(ms(age)));
         lab.hear_on(A, 2, heartbeat);
     }
@@ -108,7 +108,7 @@ fn first_heartbeats_that_waited_together_are_no_pause() {
 fn drift_within_its_bound_is_no_pause_however_long_it_lasts() {
     let mut lab = Lab::new(&[2]);
     for n in 0..20_000u64 {
-        // 0.2 % apart: both clocks at the end of what is allowed, for half an hour.
+        // The clocks drift apart by 0.2 %, the maximum allowed, for half an hour.
         let clock = Instant(lab.now.0 + n * 200_000);
         lab.hear_on(A, 2, beat(3, clock));
         lab.pass(ms(100));
@@ -124,7 +124,7 @@ fn drift_over_a_long_silence_is_no_pause() {
         lab.hear(2, 3);
         lab.pass(ms(100));
     }
-    // An hour without the peer, whose clock runs as fast as it may against ours.
+    // The peer is silent for an hour, while its clock gains on ours at the maximum rate.
     lab.pass(ms(3_600_000));
     lab.out.clear();
     let heartbeat = beat(3, lab.now + ms(7_200));

@@ -1,18 +1,18 @@
-//! Heartbeats of many nodes come to leave together, and never later than by their own schedule.
+//! Tests that nodes synchronize their heartbeats, and never send later than their own schedule.
 
 use std::collections::BTreeMap;
 
 use super::*;
 
-/// Detectors that hear each other over one network with a constant delay, each driven as the
-/// network driver does: told that it is awake after what came in.
+/// Detectors connected by one network with a constant delay. If `awake` is set, each is driven as
+/// by the network driver: [`Input::Awake`] follows every received heartbeat.
 struct Cluster {
     nodes: BTreeMap<u8, Detector>,
     flying: BTreeMap<(Instant, u64), (u8, u8, Heartbeat)>,
     delay: Duration,
     now: Instant,
     flown: u64,
-    /// When each node sent to all, and when it was woken.
+    /// When each node sent a round of heartbeats; `woken` has the times of its wakeups.
     rounds: BTreeMap<u8, Vec<Instant>>,
     woken: BTreeMap<u8, BTreeSet<Instant>>,
     awake: bool,
@@ -28,7 +28,7 @@ impl Cluster {
                 paths: peers.map(|peer| (node(peer), BTreeSet::from([A]))).collect(),
                 rules: Rules::ALL,
             };
-            // They start at any time within a period: here, evenly spread.
+            // Nodes start at arbitrary points within a period; here they are spread evenly.
             let start = START + times.heartbeat * u32::from(n) / u32::from(count);
             (n, Detector::new(config, start))
         });
@@ -89,7 +89,7 @@ impl Cluster {
         }
     }
 
-    /// From now on nothing is remembered of the time before.
+    /// Discards the rounds and wakeups recorded so far.
     fn forget(&mut self) {
         self.rounds.clear();
         self.woken.clear();
@@ -106,7 +106,7 @@ fn many_nodes_wake_a_few_times_a_period_and_not_once_for_each_peer() {
         cluster.pass(times.heartbeat * 20);
         cluster.woken.values().map(BTreeSet::len).max().unwrap()
     };
-    // Alone, each node wakes for itself and for fifteen others.
+    // Without synchronization, each node wakes for its own tick and for each of fifteen peers.
     assert!(woken(false) >= 20 * 16, "{}", woken(false));
     assert!(woken(true) <= 20 * 4, "{}", woken(true));
 }
