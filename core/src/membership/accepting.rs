@@ -1,5 +1,5 @@
-//! The second half of an attempt (P3, Cleanup 2): the newest log is fetched, the view is decided and accepted by
-//! everybody, and this node leads it.
+//! The second half of an attempt on its coordinator (P3, Cleanup 2): fetches the newest log,
+//! decides the view, collects the accepts of all voters, and starts leading.
 
 use std::collections::BTreeMap;
 
@@ -17,7 +17,7 @@ use super::choose::{Choice, Purpose, Source};
 use super::voter::span;
 use crate::{Core, level};
 
-/// A larger database never goes along with an Accept: no message takes it.
+/// A larger database is never sent within an `Accept`: it would not fit into a message.
 const ALONG_BYTES_MAX: usize = 8 << 20;
 
 /// The log that the new view starts with: `entries` after `start`, or after the snapshot.
@@ -35,7 +35,8 @@ impl Baseline {
 }
 
 impl Core {
-    /// All have promised, and this follows: the log that the view begins with is fetched.
+    /// Fetches the log that the new view starts with, once all have promised and the choice is
+    /// made.
     pub(super) fn chosen(&mut self, now: Instant, choice: Choice) {
         let start = self.database.seq();
         let restored = self.restored();
@@ -43,7 +44,7 @@ impl Core {
         let attempt = self.membership.attempt_mut();
         let same = |node: NodeId| attempt.promises().by.get(&node).is_some_and(|p| p.last == last);
         let source = match choice.source {
-            // A log that ends with the same entry is the same log.
+            // Logs that end with the same entry are identical.
             Source::Node(node) if same(node) => Source::Node(me),
             source => source,
         };
@@ -57,7 +58,7 @@ impl Core {
         match source {
             Source::Nothing => self.continue_from(now, Baseline::default()),
             Source::Node(node) if node == me => {
-                // Everything committed here is in the database; what follows is in the log.
+                // The database has everything that is committed here; the log has the rest.
                 let entries = self.log.after(start).expect("the log reaches back to the database");
                 self.continue_from(now, Baseline { snapshot: None, start, entries });
             }
@@ -71,17 +72,18 @@ impl Core {
         }
     }
 
-    /// The attempt under way goes on when this node has sent its log.
+    /// Whether the current attempt is waiting for the log of `node`.
     pub(crate) fn awaits_log_of(&self, node: NodeId) -> bool {
         let source = self.membership.attempt.as_ref().and_then(|a| a.awaits());
         source == Some(Source::Node(node))
     }
 
-    /// A coordinator that I promised asks for my log.
+    /// Sends this node's log to the coordinator that it has promised.
     pub(crate) fn on_fetch_log(&mut self, now: Instant, from: NodeInc, ballot: Ballot, after: Seq) {
         let (snapshot, entries) = match self.log.after(after) {
             Some(entries) => (None, entries),
-            // Too much for one message: it goes ahead, and the next attempt asks for the rest.
+            // Too large for one message: send the database separately. The next attempt fetches the
+            // rest.
             None if self.copies.go_ahead(self.database.row_bytes()) => {
                 return self.send_copy(now, from.node);
             }
@@ -101,7 +103,7 @@ impl Core {
         entries: Vec<LogEntry>,
     ) {
         if !self.awaits_log_of(from.node) {
-            // Another member was not asked.
+            // Only the chosen replica was asked for its log.
             return;
         }
         let (promises, _) = self.membership.attempt().chosen();
@@ -120,7 +122,8 @@ impl Core {
         self.baseline_from(now, Some(snapshot), entries, promised_last);
     }
 
-    /// Takes a log from elsewhere; it must reach as far as was promised.
+    /// Builds the baseline from a fetched log, which must reach the position reported in the
+    /// promise.
     fn baseline_from(
         &mut self,
         now: Instant,
@@ -129,7 +132,7 @@ impl Core {
         promised_last: Option<Seq>,
     ) {
         let own = self.database.seq();
-        // A snapshot older than the own database is not needed.
+        // A snapshot that is not newer than the local database is not needed.
         let snapshot = snapshot.filter(|s| s.seq > own);
         let start = snapshot.as_ref().map_or(own, |s| s.seq);
         if snapshot.is_none() {
@@ -143,7 +146,7 @@ impl Core {
         self.continue_from(now, baseline);
     }
 
-    /// The log is there: decide the view and ask for accepts.
+    /// Decides the view and sends `Accept`, once the log is available.
     fn continue_from(&mut self, now: Instant, mut baseline: Baseline) {
         if let Some(entries) = self.first_entries(now) {
             baseline.entries = entries;
@@ -169,14 +172,14 @@ impl Core {
         self.send_accepts(now, &view, &baseline, &promises, (&ack, &carried));
     }
 
-    /// The log of a cluster that is being created.
+    /// The initial log entries, if this attempt creates the cluster.
     fn first_entries(&self, now: Instant) -> Option<Vec<LogEntry>> {
         let attempt = self.membership.attempt();
         let creation = attempt.proposal.creating.as_ref()?;
         let nodes: Vec<Node> =
             self.config.nodes.iter().map(|(&id, name)| Node::new(id, name.clone())).collect();
         let created = Update::CreateCluster { cluster: creation.cluster.clone(), nodes };
-        // A new cluster speaks the newest version that all its first members know.
+        // A new cluster uses the newest protocol version that all its first members support.
         let level = level::first(self.versions.level(attempt.members().keys().copied()));
         let (ballot, wall_ms) = (attempt.ballot, self.wall_ms(now));
         let cause = self.events.causes.regroup_cause();
@@ -188,8 +191,9 @@ impl Core {
         Some(updates.map(entry).collect())
     }
 
-    /// Own times up to which nodes may hold leases of earlier views (P6): first by grants of the register and
-    /// by what an administrator has asserted, which the view carries on; then by all that is known.
+    /// The local times until which each node may hold a lease from an earlier view (P6). The first
+    /// map covers grants of the register and an administrator's assertion; the new view carries it
+    /// on. The second also covers the voters' acknowledgements.
     fn bounds(&self) -> (BTreeMap<NodeId, Instant>, BTreeMap<NodeId, Instant>) {
         let attempt = self.membership.attempt();
         let (promises, choice) = attempt.chosen();
@@ -205,7 +209,7 @@ impl Core {
             Membership::merge(&mut carried, node, at);
         }
         if let Some(force) = attempt.proposal.force {
-            // The promisers are no majority: what bounds the leases of the dead is the assertion.
+            // The promisers are no majority, so only the assertion bounds the dead nodes' leases.
             for node in nodes() {
                 Membership::merge(&mut carried, node, force.asserted + self.longest_lease());
             }
@@ -229,7 +233,7 @@ impl Core {
         (ack, bounds): (&BTreeMap<NodeId, Instant>, &BTreeMap<NodeId, Instant>),
     ) {
         let cause = self.events.causes.regroup_cause();
-        // A log that ends with the same entry as the baseline is the same log, though the node may
+        // A log that ends with the baseline's last entry is identical to it, although the node may
         // have committed less of it.
         let end = baseline.entries.last().map(|e| (e.ballot, e.seq));
         let has = |n: NodeId| match promises.by.get(&n) {
@@ -237,10 +241,11 @@ impl Core {
             Some(p) => p.commit_seq,
             None => Seq(0),
         };
-        // A large database goes ahead of an Accept, not in one.
+        // A large database is sent ahead of the `Accept`, not within it.
         let large = self.copies.go_ahead(self.database.row_bytes()) && baseline.snapshot.is_none();
         let lacks = |seq| seq < baseline.start && !self.log.reaches(seq);
-        // Whose log goes beyond the own database takes no copy of that (it may be the replica of more).
+        // A node whose log extends beyond this node's database takes no copy of that database: it
+        // may be the replica of later updates.
         let takes_copy = |n: &NodeId| {
             let last = promises.by.get(n).map_or(Seq(0), |p| p.last.1);
             last <= self.database.seq() || self.database.row_bytes() > ALONG_BYTES_MAX
@@ -255,7 +260,7 @@ impl Core {
         if view.witness_in {
             let share = view.witness.as_ref().is_some_and(|w| w.kind == WitnessKind::Share);
             let (snapshot, entries) = if share {
-                // It keeps views only.
+                // A share stores views only.
                 (Snapshot::default(), Vec::new())
             } else {
                 let snapshot =
@@ -282,7 +287,7 @@ impl Core {
         }
     }
 
-    /// What a member that has the baseline up to `has` lacks of it.
+    /// The part of the baseline that a member lacks if it has the log up to `has`.
     fn log_for(&self, baseline: &Baseline, has: Seq) -> (Seq, Option<Snapshot>, Vec<LogEntry>) {
         let from = |seq| baseline.entries.iter().filter(|e| e.seq > seq).cloned().collect();
         if has >= baseline.start {
@@ -291,7 +296,8 @@ impl Core {
         if let Some(snapshot) = &baseline.snapshot {
             return (snapshot.seq, Some(snapshot.clone()), baseline.entries.clone());
         }
-        // The baseline starts at the own database; older entries may still be in the own log.
+        // The baseline starts at the local database, but the local log may still have older
+        // entries.
         match self.log.after(has) {
             Some(mut entries) => {
                 entries.retain(|e| e.seq <= baseline.start);
@@ -319,7 +325,7 @@ impl Core {
         self.accepts_complete(now);
     }
 
-    /// Once everybody has accepted, the view is established, and this node leads it.
+    /// Establishes the view and starts leading it, once all voters have accepted.
     fn accepts_complete(&mut self, now: Instant) {
         let Some(attempt) = self.membership.attempt.take_if(|a| a.is_complete()) else { return };
         let (proposal, accepts) = attempt.into_parts();

@@ -1,8 +1,8 @@
-//! One attempt of this node to form a view (P3): what it proposes, and what has come back so far. Each phase
-//! has the data that exist by then, and no others; `coordinator` and `accepting` take it from one to the next.
+//! The state of this node's attempt to form a view (P3): the proposal and the answers so far. Each
+//! phase holds only the data that exists by then. `coordinator` and `accepting` advance the phases.
 //!
-//! What a phase cannot be asked is an assertion: `legal` lets no answer pass that is for another phase, and
-//! what the register was asked is cancelled with its attempt.
+//! Accessing the data of another phase panics. That is a bug, because `message_checks` rejects
+//! answers for other phases, and register commands are cancelled with their attempt.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -17,11 +17,11 @@ use super::choose::{Choice, Purpose, Source};
 use super::creation::Creation;
 use super::voter::at;
 
-/// What an attempt is to bring about.
+/// The goal of an attempt.
 #[derive(Debug)]
 pub(crate) struct Proposal {
     pub(crate) members: Members,
-    /// The open witness is asked.
+    /// Whether the open witness takes part.
     pub(crate) witness: bool,
     pub(crate) purpose: Purpose,
     pub(crate) creating: Option<Creation>,
@@ -29,17 +29,17 @@ pub(crate) struct Proposal {
 }
 
 impl Proposal {
-    /// A view of these members.
+    /// Proposes an ordinary view of these members.
     pub(crate) const fn view(members: Members, witness: bool) -> Self {
         Self { members, witness, purpose: Purpose::View, creating: None, force: None }
     }
 }
 
-/// A quorum that is forced.
+/// The parameters of a forced quorum (P9).
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Forcing {
     pub(crate) force: Force,
-    /// When the nodes outside were asserted dead.
+    /// When the administrator asserted that the other nodes are dead.
     pub(crate) asserted: Instant,
 }
 
@@ -48,10 +48,10 @@ pub(crate) struct Forcing {
 pub(crate) struct Attempt {
     pub(super) ballot: Ballot,
     pub(super) proposal: Proposal,
-    /// The register asked, or that would be.
+    /// The open witness, whether or not it takes part.
     pub(super) spec: Option<WitnessSpec>,
     pub(super) started: Instant,
-    /// The time that it has, and how often the usual time is doubled for it.
+    /// The attempt's timeout. `patience` is the number of times that its base was doubled.
     pub(super) budget: Duration,
     pub(super) patience: u32,
     phase: Phase,
@@ -65,27 +65,27 @@ enum Phase {
     Accept(Accepts),
 }
 
-/// How far an attempt has come.
+/// The phase of an attempt, without its data.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) enum Step {
     /// The ballot is being made durable.
     Ballot,
-    /// All members, and the witness if it is asked, are to promise.
+    /// Waiting for promises from all members, and from the witness if it takes part.
     Promise,
     /// The newest log is being fetched.
     Log,
-    /// All of them are to accept the view.
+    /// Waiting for the same voters to accept the view.
     Accept,
 }
 
-/// What was promised so far.
+/// The promises received so far.
 #[derive(Debug)]
 pub(super) struct Promises {
     pub(super) by: BTreeMap<NodeId, Promise>,
     pub(super) register: Register,
-    /// Own times of the last acknowledgement to each node by any promiser.
+    /// Per node: the local time of the last acknowledgement to it by any promiser.
     pub(super) ack: BTreeMap<NodeId, Instant>,
-    /// Own times up to which earlier views bound leases at the register.
+    /// Per node: the bound, in local time, that earlier views put on its lease from the register.
     pub(super) carried: BTreeMap<NodeId, Instant>,
 }
 
@@ -97,7 +97,7 @@ pub(super) enum Register {
 }
 
 impl Register {
-    /// Its slot with the highest accepted ballot, if it has promised and has one.
+    /// The slot with the highest accepted ballot, if the register has promised and has such a slot.
     pub(super) const fn best(&self) -> Option<&Slot> {
         match self {
             Self::Promised { best, .. } => best.as_ref(),
@@ -106,12 +106,12 @@ impl Register {
     }
 }
 
-/// The view that is decided, and who has accepted it.
+/// The decided view, and the voters that have accepted it so far.
 #[derive(Debug)]
 pub(super) struct Accepts {
     pub(super) view: View,
     pub(super) choice: Choice,
-    /// Own time up to which each node may hold a lease of an earlier view.
+    /// Per node: the local time until which it may hold a lease from an earlier view.
     pub(super) bound: BTreeMap<NodeId, Instant>,
     pub(super) by: BTreeSet<NodeId>,
     pub(super) register: bool,
@@ -146,7 +146,7 @@ impl Attempt {
         }
     }
 
-    /// The stage of the regroup, as people are told it.
+    /// The stage of the regroup, as shown to users.
     pub(crate) const fn stage(&self) -> Stage {
         match &self.phase {
             Phase::Ballot | Phase::Promise(_) => Stage::Cleanup1,
@@ -154,7 +154,7 @@ impl Attempt {
         }
     }
 
-    /// Members that owe an answer.
+    /// The members that have not answered in the current phase.
     pub(super) fn silent(&self) -> Vec<NodeInc> {
         let answered = |node: &NodeId| match &self.phase {
             Phase::Ballot | Phase::Log(..) => true,
@@ -170,7 +170,7 @@ impl Attempt {
         panic!("ballot {} has come to {:?}, and not to {step:?}", self.ballot, self.step())
     }
 
-    /// The ballot is durable: promises are asked for.
+    /// Enters the promise phase, once the ballot is durable.
     pub(super) fn ask(&mut self) {
         let asks = self.proposal.witness;
         self.phase = Phase::Promise(Promises {
@@ -181,7 +181,7 @@ impl Attempt {
         });
     }
 
-    /// While they are coming in.
+    /// The promises so far. Valid only in the promise phase.
     pub(super) fn promises(&self) -> &Promises {
         match &self.phase {
             Phase::Promise(promises) => promises,
@@ -211,7 +211,8 @@ impl Attempt {
         self.promises_mut().register = Register::Promised { written, best };
     }
 
-    /// All promises are in, and a view can follow from them: the log that it begins with is fetched.
+    /// Enters the log phase: all promises are in and allow a view, whose initial log is fetched
+    /// next.
     pub(super) fn chose(&mut self, choice: Choice) {
         self.phase = match std::mem::replace(&mut self.phase, Phase::Ballot) {
             Phase::Promise(promises) => Phase::Log(promises, choice),
@@ -219,7 +220,7 @@ impl Attempt {
         };
     }
 
-    /// While the newest log is fetched: all promises, and what was chosen.
+    /// All promises and the resulting choice. Valid only in the log phase.
     pub(super) fn chosen(&self) -> (&Promises, &Choice) {
         match &self.phase {
             Phase::Log(promises, choice) => (promises, choice),
@@ -227,7 +228,7 @@ impl Attempt {
         }
     }
 
-    /// Whose log it waits for.
+    /// The replica whose log the attempt is waiting for, if any.
     pub(super) fn awaits(&self) -> Option<Source> {
         match &self.phase {
             Phase::Log(_, choice) => Some(choice.source),
@@ -235,8 +236,8 @@ impl Attempt {
         }
     }
 
-    /// The log is there and the view is decided: accepts are asked for. Returns the promises, which say what
-    /// each member has of the log.
+    /// Enters the accept phase, once the log has arrived and the view is decided. Returns the
+    /// promises, which show how much of the log each member has.
     pub(super) fn decided(&mut self, view: View, bound: BTreeMap<NodeId, Instant>) -> Promises {
         let Phase::Log(promises, choice) = std::mem::replace(&mut self.phase, Phase::Ballot) else {
             panic!("ballot {}: a view is decided when the log is there", self.ballot);
@@ -247,7 +248,7 @@ impl Attempt {
         promises
     }
 
-    /// While they are coming in.
+    /// The accepts so far. Valid only in the accept phase.
     pub(super) fn accepts_mut(&mut self) -> &mut Accepts {
         match self.phase {
             Phase::Accept(ref mut accepts) => accepts,
@@ -255,7 +256,7 @@ impl Attempt {
         }
     }
 
-    /// Everybody has accepted.
+    /// Whether all members, and the witness if it takes part, have accepted.
     pub(super) fn is_complete(&self) -> bool {
         match &self.phase {
             Phase::Accept(accepts) => {
@@ -265,7 +266,7 @@ impl Attempt {
         }
     }
 
-    /// What a complete attempt has brought about.
+    /// Consumes a complete attempt and returns its proposal and result.
     pub(super) fn into_parts(self) -> (Proposal, Accepts) {
         match self.phase {
             Phase::Accept(accepts) => (self.proposal, accepts),

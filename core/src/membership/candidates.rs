@@ -1,4 +1,5 @@
-//! Who may be in the next view (P3: Closing, Pruning; P9), and whether that can be a quorum.
+//! Selects the members of the next view (P3: Closing, Pruning; P9), and checks whether they can
+//! form a quorum.
 
 use std::collections::BTreeSet;
 
@@ -11,7 +12,7 @@ use super::regroup::Reason;
 use crate::Core;
 
 impl Core {
-    /// Peers that are heard now, and this node.
+    /// This node and the peers that are up and may be in a view with it.
     pub(crate) fn alive(&self) -> BTreeSet<NodeId> {
         let m = &self.membership;
         let usable = |node: NodeId, p: &Peer| {
@@ -28,7 +29,7 @@ impl Core {
         alive
     }
 
-    /// Closing and Pruning: the heaviest set of nodes that all hear each other, with this one.
+    /// Closing and Pruning: the fully connected set with the most votes that includes this node.
     pub(crate) fn pruned(&self, now: Instant) -> BTreeSet<NodeId> {
         let set = self.pruned_of(self.candidates(now));
         let counts = |set: &BTreeSet<NodeId>| {
@@ -37,13 +38,14 @@ impl Core {
         if counts(&set) {
             return set;
         }
-        // Better a sick or evicted node than no quorum, also where the others only seem enough: they have new stores.
+        // A flaky or evicted node is better than no quorum. This also applies if the others only
+        // appear to suffice, because some of them have new stores.
         let all = self.pruned_of(self.alive());
         if self.eligible(&set) && !counts(&all) { set } else { all }
     }
 
-    /// Who may be in the next view: those that live; beside a view that is installed, only its
-    /// members that are not to go, and those that may join it.
+    /// The live nodes that may be in the next view. If a view is installed, these are only its
+    /// members that are not being expelled, and the nodes that may join it.
     fn candidates(&self, now: Instant) -> BTreeSet<NodeId> {
         let mut alive = self.alive();
         if let Some(view) = &self.membership.installed {
@@ -64,7 +66,8 @@ impl Core {
         prune(me, &alive, &rows, votes, leader)
     }
 
-    /// The tables that a next view must exceed (P6): the former one too unless it is known past.
+    /// The vote tables in which the next view needs a majority (P6): the newest view's votes, and
+    /// its previous votes unless it is known to be established.
     pub(crate) fn tables(&self) -> Vec<&VoteTable> {
         let m = &self.membership;
         let Some(accepted) = m.newest() else { return vec![&self.config.votes] };
@@ -82,18 +85,18 @@ impl Core {
         let m = &self.membership;
         let has_witness = self.witness_votes();
         let always = self.tables().iter().any(|t| t.witness_alone());
-        // Nodes whose store no view has included count in no majority.
+        // A node with a store that no view has included counts in no majority.
         let counted: Vec<NodeId> =
             set.iter().copied().filter(|&n| !self.looks_like_learner(n)).collect();
         let enough = self.tables().iter().all(|t| t.exceeds_half(counted.iter().copied(), false));
-        // One that has no vote in the views known here may know of a later one that counts it.
+        // A witness without a vote in the views known here may hold a later view that gives it one.
         let last_hope = m.patience.needs_witness() && self.witness_spec().is_some();
         last_hope || has_witness && (always || !enough)
     }
 
-    /// A view that follows one with the witness keeps it, needed or not: a member that comes has
-    /// acknowledged nobody yet, so the register's grant must go on counting. The witness is dropped
-    /// by a view change of its own, when all members acknowledge each other.
+    /// Whether the next view keeps the witness even if its vote is not needed. A joining member has
+    /// not acknowledged any node yet, so the register's grant must continue to count. A separate
+    /// view change drops the witness once all members acknowledge each other.
     pub(super) fn keeps_witness(&self) -> bool {
         let m = &self.membership;
         let dropping = m.want.as_ref().is_some_and(|w| w.reason == Reason::DropWitness);
@@ -119,7 +122,7 @@ impl Core {
         self.membership.peers.get(&node).map_or_else(StoreId::default, |p| p.standing.store)
     }
 
-    /// Whether this set, with the witness where there is one, can be a quorum.
+    /// Whether `set` can form a quorum, together with the witness if that has a vote.
     pub(crate) fn eligible(&self, set: &BTreeSet<NodeId>) -> bool {
         let witness = self.witness_votes();
         self.tables().iter().all(|t| t.exceeds_half(set.iter().copied(), witness))
@@ -135,7 +138,8 @@ impl Core {
             .collect()
     }
 
-    /// Whether no rule about votes is left out, for the witness' defender (P4).
+    /// Whether this node may defend the witness's reservation: only while it can form a quorum with
+    /// the live nodes (P4).
     pub(crate) fn may_defend(&self) -> bool {
         !self.config.rules.holds(Rule::DefendWithVotes) || self.eligible(&self.alive())
     }

@@ -1,5 +1,5 @@
-//! The coordinator's choice (protocol P3, "choose"): which view everything continues from, whose
-//! log is the newest, who may be a member, and by which votes it is counted. A pure function.
+//! The coordinator's choice (protocol P3, "Choose"), as a pure function: which view the new one
+//! continues from, which replica has the newest log, who may be a member, and which votes count.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,45 +10,45 @@ use wolfpack_types::{
     Ballot, Force, Members, NodeId, NodeInc, Rule, Rules, Seq, View, VoteTable, descends,
 };
 
-/// All that the coordinator knows when every promise is in.
+/// The input of the choice: all that the coordinator knows once every promise is in.
 pub(crate) struct Question<'a> {
     pub(crate) me: NodeId,
     pub(crate) ballot: Ballot,
     pub(crate) members: &'a Members,
     pub(crate) promises: &'a BTreeMap<NodeId, Promise>,
-    /// The witness promised too; its slot with the highest accepted ballot.
+    /// `Some` if the witness promised too, with its slot that has the highest accepted ballot.
     pub(crate) register: Option<Option<&'a Slot>>,
-    /// A view that is known to have been established, though no promise says so.
+    /// The ballot of a view that is known to be established, even if no promise reports that.
     pub(crate) farewell: Ballot,
-    /// Which register that is, or would be.
+    /// The open witness, whether or not it promised.
     pub(crate) witness: Option<&'a WitnessSpec>,
-    /// What is wanted beside a view of these members.
+    /// The purpose of the attempt, beyond forming a view of these members.
     pub(crate) purpose: &'a Purpose,
     pub(crate) rules: &'a Rules,
 }
 
-/// What an attempt is for.
+/// The purpose of an attempt.
 #[derive(Clone, Debug, Default)]
 pub(crate) enum Purpose {
-    /// A view of the members.
+    /// An ordinary view of the members.
     #[default]
     View,
     /// A planned change of votes or witness.
     Table(Table),
-    /// The first view of all, with these votes.
+    /// The cluster's first view, with these votes.
     Create(VoteTable),
-    /// A forced quorum: these votes hold, whatever the former view says (P9).
+    /// A forced quorum: these votes apply, regardless of the previous view (P9).
     Force(VoteTable),
 }
 
-/// Votes, and of which witness they speak.
+/// A vote table and the witness that it refers to.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Table {
     pub(crate) votes: VoteTable,
     pub(crate) witness: Option<WitnessSpec>,
 }
 
-/// Whose log the new view starts with.
+/// The replica that provides the new view's initial log.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Source {
     Node(NodeId),
@@ -57,7 +57,7 @@ pub(crate) enum Source {
     Nothing,
 }
 
-/// What was decided.
+/// The result of the choice.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Choice {
     /// V*, unless the cluster is being created.
@@ -68,11 +68,11 @@ pub(crate) struct Choice {
     pub(crate) witness: Option<WitnessSpec>,
     /// The lineage of the new view.
     pub(crate) forces: Vec<Force>,
-    /// Who could have been in the new view.
+    /// The instances that were allowed in the new view, apart from fresh ones.
     pub(crate) former: BTreeSet<NodeInc>,
     /// Members that count in no majority.
     pub(crate) learners: BTreeSet<NodeId>,
-    /// Nodes whose register term of `not_before` may be dropped (P6).
+    /// Nodes for which the witness term of `not_before` may be dropped (P6).
     pub(crate) drop_register: BTreeSet<NodeId>,
 }
 
@@ -81,29 +81,29 @@ pub(crate) struct Choice {
 pub(crate) enum NoChoice {
     /// More votes are needed: try again with the witness.
     NeedWitness,
-    /// The view to go on from counts another witness than the one that was asked.
+    /// V* counts a different witness from the one that was asked.
     OtherWitness(Box<View>),
-    /// The share names a view of which no member promised: its log is with these.
+    /// Only the share names V*, and only members of V* that did not promise may have its log.
     OnlyShare(Box<View>),
-    /// Two of the views reported descend from different forces.
+    /// Two of the reported views descend from different forces.
     Forked,
-    /// This instance was excluded by V*: it must end.
+    /// V* excluded this instance, so it must restart.
     MustRestart(NodeInc),
-    /// Nobody has ever accepted a view: there is no cluster yet.
+    /// No voter has ever accepted a view: there is no cluster yet.
     NeverCreated,
-    /// A cluster is to be created, but there is one.
+    /// A cluster is to be created, but one already exists.
     AlreadyCreated,
 }
 
 struct Report<'a> {
     source: Source,
     view: &'a View,
-    /// Ends with an entry of the view's own ballot: it was established.
+    /// The log ends with an entry of the view's own ballot, so the view was established.
     own_entries: bool,
     last: Seq,
 }
 
-/// Whether this view's witness keeps no log.
+/// Whether the view's witness is a share, which keeps no log.
 fn share(view: &View) -> bool {
     view.witness.as_ref().is_some_and(|w| w.kind == WitnessKind::Share)
 }
@@ -140,13 +140,14 @@ impl Question<'_> {
         self.register.flatten().map_or(Ballot::ZERO, |s| s.bal)
     }
 
-    /// The witness of this view promised.
+    /// Whether the witness of `view` has promised.
     fn witness_of(&self, view: &View) -> bool {
         self.register.is_some()
             && (view.same_witness(self.witness) || !self.rules.holds(Rule::SameWitness))
     }
 
-    /// The promise of a node that is the same voter (store) as in `view`.
+    /// The promise of `node`, if it counts for `view`: the node is no learner and has the store
+    /// that `view` names.
     fn voter(&self, view: &View, node: NodeId) -> Option<&Promise> {
         let promise = self.promises.get(&node)?;
         let store = self.members.get(&node)?.store;
@@ -155,7 +156,8 @@ impl Question<'_> {
         counts.then_some(promise)
     }
 
-    /// One of its own voters can no longer accept it: it never was and never will be established.
+    /// Whether `view` is dead: one of its own voters has promised higher without accepting it, so
+    /// it never was and never will be established.
     fn dead(&self, view: &View) -> bool {
         let behind = |node: &NodeId| {
             self.voter(view, *node).is_some_and(|p| {
@@ -166,14 +168,15 @@ impl Question<'_> {
             || self.witness_of(view) && view.witness_in && self.register_bal() < view.ballot
     }
 
-    /// All members of this view have promised, with the stores that they had in it.
+    /// Whether all members of `view` have promised, with the stores that they had in it.
     fn all_of(&self, view: &View) -> bool {
         let promised = |node| self.members.get(node).filter(|_| self.promises.contains_key(node));
         view.members.iter().all(|(node, m)| promised(node).is_some_and(|p| p.store == m.store))
     }
 
-    /// A member of this view still has an earlier one, with the same instance in it. An established view between the two
-    /// would have been accepted by that instance, or have excluded it for good: so there is none.
+    /// Whether a member of `view` last accepted an earlier view that includes the same instance. No
+    /// view between the two was then established: that instance would have accepted it, or would
+    /// have been excluded permanently.
     fn directly_before(&self, view: &View) -> bool {
         self.promises.values().filter(|p| view.has(p.who)).any(|p| {
             p.accepted.as_ref().is_some_and(|v| v.has(p.who) && v.ballot.force == view.ballot.force)
@@ -186,7 +189,7 @@ impl Question<'_> {
     }
 }
 
-/// Decides.
+/// Chooses the base, log and votes of the new view from the promises.
 pub(crate) fn choose(q: &Question<'_>) -> Result<Choice, NoChoice> {
     let mut reports = reports(q);
     if !q.rules.holds(Rule::DeadViewCounts) && reports.iter().any(|r| !q.dead(r.view)) {
@@ -198,7 +201,7 @@ pub(crate) fn choose(q: &Question<'_>) -> Result<Choice, NoChoice> {
     if matches!(q.purpose, Purpose::Create(_)) {
         return Err(NoChoice::AlreadyCreated);
     }
-    // P9: a view that does not descend from what another one was forced to never merges with it.
+    // P9: a view never merges with a forced view from which it does not descend.
     let merges = |v: &View| top.descends_from(v.ballot.force);
     if !reports.iter().all(|r| merges(r.view)) && q.rules.holds(Rule::ForcesApart) {
         return Err(NoChoice::Forked);
@@ -247,9 +250,11 @@ pub(crate) fn choose(q: &Question<'_>) -> Result<Choice, NoChoice> {
     })
 }
 
-/// The longest log among the replicas of V*; the own copy where it is as good. A share is none: where
-/// only it has heard of V*, the log that V* was to begin with is still at one of V*'s members, and is
-/// the best among theirs when all of them are here. One is enough if it cannot have missed an update.
+/// Finds the longest log among the replicas of V*, preferring this node's on a tie.
+///
+/// A share is not a replica. If only the share names V*, the log that V* was to start with is still
+/// at one of its members. It is the best of their logs if all of them have promised. One member is
+/// enough if it cannot have missed an update.
 fn replica(q: &Question<'_>, reports: &[Report<'_>], top: &View) -> Result<Source, NoChoice> {
     let own = Source::Node(q.me);
     let rank = |r: &&Report<'_>| (r.last, r.source == own, matches!(r.source, Source::Node(_)));
@@ -262,7 +267,7 @@ fn replica(q: &Question<'_>, reports: &[Report<'_>], top: &View) -> Result<Sourc
     let whole = q.all_of(top) || q.directly_before(top);
     match any.filter(|_| whole || !q.rules.holds(Rule::ShareHasNoLog)) {
         Some(best) => Ok(best.source),
-        // A former witness has been told whom it was replaced by: the other one knows more.
+        // This is a former witness with a farewell note; its successor knows more.
         None if q.register.is_some() && top.votes.witness > 0 && !top.same_witness(q.witness) => {
             Err(NoChoice::OtherWitness(Box::new(top.clone())))
         }
@@ -270,7 +275,7 @@ fn replica(q: &Question<'_>, reports: &[Report<'_>], top: &View) -> Result<Sourc
     }
 }
 
-/// The promisers hold more than half of V*'s votes, and of the votes before them.
+/// Checks that the promisers hold more than half of the votes of V*, and of `prev` if given.
 fn enough(
     q: &Question<'_>,
     base: &View,
@@ -293,7 +298,7 @@ fn enough(
     }
 }
 
-/// Who may be in the new view; everybody asked must be among them.
+/// The instances that may be in the new view. Every proposed member must be among them or be fresh.
 fn former(q: &Question<'_>, base: &View) -> Result<BTreeSet<NodeInc>, NoChoice> {
     let mut former: BTreeSet<NodeInc> = base.instances().collect();
     if q.dead(base) && q.rules.holds(Rule::DeadViewExcludesNone) {
@@ -309,7 +314,7 @@ fn former(q: &Question<'_>, base: &View) -> Result<BTreeSet<NodeInc>, NoChoice> 
     Ok(former)
 }
 
-/// The votes of the new view, those before them, and of which witness they speak.
+/// The new view's votes, its previous votes, and the witness that they refer to.
 fn next_table(
     q: &Question<'_>,
     base: &View,
@@ -320,7 +325,8 @@ fn next_table(
     let kept = prev.cloned().filter(|_| q.rules.holds(Rule::KeepFormerVotes));
     match q.purpose {
         Purpose::Force(votes) => {
-            // The dead, and the witness, which may remember them, have no say until they are back.
+            // The dead nodes have no vote until they return. Nor has the witness, which may
+            // remember them.
             let nodes = votes.nodes.iter().map(|(&n, &v)| {
                 (n, if q.members.contains_key(&n) && !learners.contains(&n) { v } else { 0 })
             });
@@ -329,7 +335,7 @@ fn next_table(
         }
         Purpose::Table(new) if known || !q.rules.holds(Rule::TableWhenKnown) => {
             let same = base.same_witness(new.witness.as_ref());
-            // One witness at a time: the former one has lost its vote before another gets one.
+            // One witness at a time: the old one must lose its vote before a new one gets one.
             let one = same || base.votes.witness == 0 || new.votes.witness == 0;
             let named = if base.votes.witness > 0 { &base.witness } else { &new.witness };
             let counted =
@@ -343,8 +349,8 @@ fn next_table(
     (base.votes.clone(), kept, base.witness.clone())
 }
 
-/// `cluster create`: nobody may know of a view, and the founders must be a majority of the table
-/// that they create (so two creations cannot both succeed).
+/// The choice if no voter knows a view. For `cluster create` the founders must be a majority of the
+/// table that they create, so that two creations cannot both succeed.
 fn create(q: &Question<'_>) -> Result<Choice, NoChoice> {
     if let Purpose::Force(votes) = q.purpose {
         return Ok(restored(q, votes));
@@ -366,8 +372,8 @@ fn create(q: &Question<'_>) -> Result<Choice, NoChoice> {
     })
 }
 
-/// Nobody knows of a view, and a quorum is forced: a backup is restored after a loss of everything. The
-/// node goes on from the database that it was given.
+/// The choice for a forced quorum if no voter knows a view: a backup is being restored after a
+/// total loss. This node continues from the database that it was given.
 fn restored(q: &Question<'_>, votes: &VoteTable) -> Choice {
     let nodes =
         votes.nodes.iter().map(|(&n, &v)| (n, if q.members.contains_key(&n) { v } else { 0 }));
@@ -554,7 +560,7 @@ mod tests {
             Source::Node(n(1)),
             "it has missed nothing"
         );
-        // While node 1 restarted, node 2 may have gone on alone.
+        // While node 1 restarted, node 2 may have continued alone.
         old.members.get_mut(&n(1)).unwrap().inc = Incarnation(0);
         assert_eq!(question(&[1], &old), Err(NoChoice::OnlyShare(Box::new(new.clone()))));
         assert_eq!(question(&[1, 2], &old).unwrap().source, Source::Node(n(2)), "the longest log");
@@ -565,7 +571,7 @@ mod tests {
         let old = view(b(1, 1), &[1, 2, 3], table(&[1, 2, 3], 0), false);
         let mut new = view(b(2, 1), &[1, 3], table(&[1, 2, 3], 0), false);
         new.former = old.instances().collect();
-        // 3 is in the new view and promises without having accepted it: the new view is dead.
+        // Node 3 is in the new view and promises without having accepted it, so that view is dead.
         let promises = BTreeMap::from([
             promise(1, Some(new), (b(1, 1), 5)),
             promise(2, Some(old.clone()), (b(1, 1), 4)),

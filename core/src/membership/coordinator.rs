@@ -1,5 +1,6 @@
-//! The coordinator of one attempt, up to the choice of what the new view continues from (P3): ballot,
-//! promises, choice. `accepting` goes on from there.
+//! The first half of an attempt on its coordinator (P3, Cleanup 1): makes the ballot durable,
+//! collects promises, and chooses the state that the new view continues from. `accepting` has the
+//! second half.
 
 use std::time::Duration;
 
@@ -16,7 +17,7 @@ use crate::Core;
 use crate::durable::After;
 
 impl Core {
-    /// Not everybody answered in time.
+    /// Gives up an attempt that has exceeded its budget.
     pub(super) fn attempt_timed_out(&mut self, now: Instant) {
         let attempt = self.membership.attempt();
         let (step, silent) = (attempt.step(), attempt.silent());
@@ -38,12 +39,12 @@ impl Core {
         }
         self.give_up(now, Duration::ZERO, &why);
         if step == Step::Ballot && self.membership.pending.is_none() {
-            // The others see a leader that lives, and would wait with it.
+            // The other members still see a live leader and would keep waiting for it.
             self.resign(now, "cannot write a ballot in time (a slow disk?)", None);
         }
     }
 
-    /// Starts an attempt: the ballot first becomes durable.
+    /// Starts an attempt. The ballot must be durable before `Prepare` is sent.
     pub(super) fn prepare(&mut self, now: Instant, proposal: Proposal) {
         let witness = proposal.witness;
         let spec = self.witness_spec().cloned();
@@ -62,15 +63,15 @@ impl Core {
         }
     }
 
-    /// Members are lost, and it is this node's turn first: its ballot is made durable while the others may
-    /// still be heard again. A slow disk would cost the survivor its lease otherwise. Nothing is promised
-    /// and nobody is told, so nothing is lost if the turn never comes.
+    /// Makes a ballot durable ahead of this node's turn, while the lost members may still return.
+    /// Otherwise a slow disk would cost the survivor its lease. Nothing is promised or sent, so no
+    /// harm is done if the turn never comes.
     pub(super) fn write_ballot_early(&mut self) {
         self.next_ballot(self.membership.own_lineage());
     }
 
-    /// The ballot of the next attempt, above all that this node has seen or made: the early one, unless
-    /// another has overtaken it, or a new one, which is on its way to the store then.
+    /// The ballot for the next attempt, above all that this node has seen or used. Reuses the early
+    /// ballot unless another has overtaken it; otherwise creates one and queues it at the store.
     fn next_ballot(&mut self, lineage: Force) -> Ballot {
         let me = self.config.me.node;
         let m = &mut self.membership;
@@ -87,7 +88,7 @@ impl Core {
         ballot
     }
 
-    /// The forces that this node's view descends from, and that of its ballots.
+    /// The forces from which this node's accepted view descends, plus the force of its own ballots.
     pub(crate) fn lineage(&self) -> Vec<Force> {
         let m = &self.membership;
         let mut forces = m.record.accepted.as_ref().map(|v| v.forces.clone()).unwrap_or_default();
@@ -98,7 +99,8 @@ impl Core {
         forces
     }
 
-    /// An own ballot is durable. If it was written early, its attempt has not begun, or never does.
+    /// Sends `Prepare` once this node's ballot is durable. A ballot that was written early may have
+    /// no attempt yet, and may never get one.
     pub(crate) fn ballot_durable(&mut self, now: Instant, ballot: Ballot) {
         let m = &mut self.membership;
         m.record.max_ballot = m.record.max_ballot.max(ballot);
@@ -120,7 +122,7 @@ impl Core {
         }
     }
 
-    /// Ends the attempt, if there is one; a new one not before `wait` is over.
+    /// Ends the current attempt, if any, and starts no new one for `wait`.
     pub(crate) fn give_up(&mut self, now: Instant, wait: Duration, why: &str) {
         let Some(attempt) = self.membership.attempt.take() else { return };
         if attempt.proposal.witness {
@@ -150,7 +152,7 @@ impl Core {
         self.promises_complete(now);
     }
 
-    /// Looks whether all have promised, and what view can follow from it.
+    /// Chooses the next view once all voters have promised.
     fn promises_complete(&mut self, now: Instant) {
         let attempt = self.membership.attempt();
         let promises = attempt.promises();
@@ -205,7 +207,8 @@ impl Core {
                      for {}",
                     names.join(" or ")
                 );
-                // One of these may be called evicted here, though its vote counted there to the last.
+                // One of its members may be evicted according to the local database, although its
+                // vote still counted in that view.
                 self.membership.learn(*view);
                 self.give_up(now, self.yield_budget(), &why);
             }
@@ -225,9 +228,9 @@ impl Core {
         }
     }
 
-    /// The register that was asked names a view that counts another one: no coordinator has a view
-    /// accepted there that does not name it, so it was told on its farewell, after the view was
-    /// established.
+    /// Recognizes a farewell note (P5): the register holds a view that counts a different witness.
+    /// No coordinator has a register accept a view that does not name it, so a member wrote the
+    /// view there after it was established.
     fn note_farewell(&mut self, view: &View) {
         let attempt = self.membership.attempt();
         let Some(slot) = attempt.promises().register.best() else { return };
@@ -238,9 +241,9 @@ impl Core {
         }
     }
 
-    /// The promises are no majority. The witness is asked the next time; where it has promised too, or
-    /// there is none, others must come. Whether it has a vote says the newest view that a promiser has
-    /// accepted: the own one may be of a time before it got one.
+    /// Handles promises that are no majority. The next attempt includes the witness; if that has
+    /// promised too, or there is none, more nodes must appear. The newest view that a promiser has
+    /// accepted decides whether the witness has a vote, because this node's view may predate that.
     fn too_few_votes(&mut self, now: Instant, wait: Duration) {
         let promises = self.membership.attempt().promises();
         let accepted = promises.by.values().filter_map(|p| p.accepted.as_ref());

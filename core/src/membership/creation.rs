@@ -1,4 +1,4 @@
-//! `cluster create`: an attempt that nobody else may have preceded, and its answer.
+//! `cluster create` (P9): the attempt to form the very first view, and the reply to the request.
 
 use std::time::Duration;
 
@@ -10,10 +10,11 @@ use crate::membership::attempt::{Proposal, Step};
 use crate::membership::choose::Purpose;
 use crate::{Core, Output};
 
-/// A creation that others have accepted comes about without its coordinator, if at all, within this.
+/// How long to wait for other nodes to complete a creation that they may have accepted, after its
+/// coordinator has given up.
 const LATE: Duration = Duration::from_secs(15);
 
-/// What `cluster create` asks for.
+/// A `cluster create` request.
 #[derive(Clone, Debug)]
 pub(crate) struct Creation {
     pub(crate) request: u64,
@@ -21,7 +22,7 @@ pub(crate) struct Creation {
 }
 
 impl Core {
-    /// Checks what can be checked here, and begins.
+    /// Checks the request as far as is possible locally, and starts the attempt.
     pub(crate) fn on_create(&mut self, now: Instant, id: u64, mut cluster: Cluster) {
         if cluster.quorum.kind.has_witness() && cluster.quorum.witness.is_none() {
             cluster.quorum.witness = self.config.configured_witness();
@@ -84,7 +85,8 @@ impl Core {
         self.output(Output::Reply { id, reply });
     }
 
-    /// The attempt has come to nothing. Who has accepted its view may bring it about.
+    /// Handles a failed creation attempt. If it had reached the accept phase, a node that accepted
+    /// the view may still establish it, so the reply is deferred.
     pub(crate) fn creation_given_up(&mut self, now: Instant, request: u64, step: Step, why: &str) {
         if step == Step::Accept {
             self.membership.late_creation = Some((request, now + LATE));
@@ -93,12 +95,11 @@ impl Core {
         }
     }
 
-    /// A creation whose attempt was given up after others may have accepted it: it has come about, or too
-    /// much time has passed.
+    /// Sends the deferred reply to a creation, once a view is installed or the wait has timed out.
     pub(crate) fn watch_late_creation(&mut self, now: Instant) {
         let Some((request, until)) = self.membership.late_creation else { return };
         if self.membership.installed.is_some() {
-            // Its first update may not be applied everywhere yet.
+            // The view's first update may not be applied on all members yet.
             self.output(Output::Reply { id: request, reply: Reply::Done { seq: 0 } });
         } else if now >= until {
             let why = self.membership.last_failure.clone().unwrap_or_default();

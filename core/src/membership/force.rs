@@ -1,9 +1,9 @@
-//! A forced quorum (P9): an administrator asserts that the nodes which cannot be heard are dead, and
-//! the rest goes on without their votes.
+//! Forced quorum (P9): an administrator asserts that the unreachable nodes are dead, and the rest
+//! continue without their votes.
 //!
-//! The ballot of a forced view is above every ordinary one, and its force names the lineage from then
-//! on: views of two lineages of which neither contains the other never merge. Every attempt takes a
-//! force of its own, so that one force is one decision (docs/internals/protocol.md).
+//! The ballot of a forced view is above every ordinary ballot, and its force identifies the lineage
+//! from then on. Views of two lineages never merge unless one lineage contains the other. Every
+//! attempt uses a new force, so that one force is one decision (docs/internals/protocol.md).
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -20,30 +20,30 @@ use crate::database::Database;
 use crate::message_checks::FORCES_MAX;
 use crate::{Core, ExitReason, Output};
 
-/// An administrator is told after this that it did not come about.
+/// Timeout of a forced quorum, counted from when it is due. The request then fails.
 const PATIENCE: Duration = Duration::from_secs(30);
 
-/// A forced quorum that is wanted.
+/// A requested forced quorum.
 #[derive(Debug)]
 pub(super) struct Forced {
-    /// The request that waits for it.
+    /// The ID of the request that waits for the result.
     request: u64,
     dead: BTreeSet<NodeId>,
-    /// When the nodes were asserted dead: from then on they renew no lease.
+    /// When the nodes were asserted dead. They renew no lease after that.
     asserted: Instant,
-    /// When their last lease, with margin, is over on any clock.
+    /// When their last lease, plus the margin, has ended on every clock.
     due: Instant,
-    /// A backup that is to be the newest database then.
+    /// The backup that becomes the newest database, if this is a restore.
     restores: Option<Box<Database>>,
 }
 
 impl Membership {
-    /// A quorum is being forced here.
+    /// Whether this node is forcing a quorum.
     pub(crate) const fn is_forcing(&self) -> bool {
         self.forced.is_some()
     }
 
-    /// The quorum that is being forced begins with this database. If it is given up, so is the restore.
+    /// Makes the forced quorum start from `database`. If the force fails, so does the restore.
     pub(crate) fn restore(&mut self, database: Box<Database>) {
         if let Some(forced) = &mut self.forced {
             forced.restores = Some(database);
@@ -54,21 +54,21 @@ impl Membership {
         self.forced.as_ref()?.restores.as_deref()
     }
 
-    /// A restored cluster is to descend from these. Else the witness, and nodes that were off, would take it for one that
-    /// was forced apart from theirs.
+    /// Sets the forces from which a restored cluster descends. Without them, the witness and nodes
+    /// that were switched off would take it for a fork of their cluster.
     pub(crate) fn inherit(&mut self, mut forces: Vec<Force>) {
-        // The newest, and room for those to come.
+        // Keep the newest forces, and leave room for future ones.
         forces.drain(..forces.len().saturating_sub(FORCES_MAX / 2));
         self.inherited = forces;
     }
 
-    /// What the view that is being formed descends from, beyond what its members know.
+    /// The forces from which the new view descends, in addition to those that its members know.
     pub(super) fn ancestors(&self) -> Vec<Force> {
         let restores = self.restoring().is_some() && self.record.accepted.is_none();
         if restores { self.inherited.clone() } else { Vec::new() }
     }
 
-    /// The backup is this node's database.
+    /// Records that the backup has become this node's database.
     pub(super) fn restored(&mut self) {
         if let Some(forced) = &mut self.forced {
             forced.restores = None;
@@ -81,8 +81,8 @@ fn error(kind: ErrorKind, what: String, advice: &str) -> ErrorReply {
 }
 
 impl Core {
-    /// The request of an administrator on this node. `restores`: it brings a database along, so that a
-    /// machine that has none can go on too.
+    /// Handles an administrator's request to force a quorum. `restores` is true if the request
+    /// supplies a database, so that a machine without one can continue too.
     pub(crate) fn force_quorum(
         &mut self,
         now: Instant,
@@ -110,17 +110,17 @@ impl Core {
         }
     }
 
-    /// The longest lease that a node outside may hold, on any clock.
+    /// The longest lease that a node outside the view may hold, allowing for clock drift.
     pub(crate) fn longest_lease(&self) -> Duration {
         let times = &self.config.times;
         let witness = self.membership.newest().is_some_and(|v| v.witness_in);
         Times::drifted(if witness { times.lease.max(times.register_lease) } else { times.lease })
     }
 
-    /// The nodes that a quorum may be forced without.
+    /// Checks a request to force a quorum, and returns the nodes that it names as dead.
     ///
     /// # Errors
-    /// Why it may not be forced.
+    /// The reason why the quorum may not be forced.
     pub(crate) fn may_force(
         &self,
         now: Instant,
@@ -186,15 +186,16 @@ impl Core {
         self.membership.peers.get(&node).is_some_and(|p| p.reach != Reach::Unreachable)
     }
 
-    /// Starts the attempt when its time has come. Says whether a quorum is being forced.
+    /// Starts the forced attempt when it is due. Returns whether a quorum is still being forced.
     pub(super) fn consider_force(&mut self, now: Instant) -> bool {
         let Some(forced) = &self.membership.forced else { return false };
         let (request, asserted, due) = (forced.request, forced.asserted, forced.due);
         let back = forced.dead.iter().copied().find(|&n| self.is_heard(n));
         if self.has_lease(now) && self.membership.settled() {
-            // The quorum is there: this one's, or one that came about by itself.
+            // There is a quorum, whether forced or formed in the ordinary way.
             self.membership.forced = None;
-            // No update was asked for: those that the view brought are not yet visible at all members.
+            // No update was requested, and the view's own updates are not yet visible at all
+            // members.
             self.output(Output::Reply { id: request, reply: Reply::Done { seq: 0 } });
             return false;
         }
@@ -214,7 +215,7 @@ impl Core {
             self.output(Output::Reply { id: request, reply });
             return false;
         }
-        // Who tries in vain, and patiently, does not hold up the administrator.
+        // A coordinator that keeps failing with long timeouts must not hold up the administrator.
         let m = &self.membership;
         let free = m.patience.back_off().min(m.promised_at + self.yield_budget());
         if now >= due && now >= free && m.pending.is_none() {
@@ -228,8 +229,8 @@ impl Core {
         let members = self.members_of(&set);
         let database = self.membership.restoring().unwrap_or(&self.database);
         let weight = |n: NodeId| database.cluster.as_ref().map_or(1, |c| c.quorum.weight(n));
-        // Whose copy it goes on from has a vote, though that copy says that it is evicted: it leaves
-        // again when others have the database and votes of their own.
+        // This node provides the database, so it gets a vote even if that database lists it as
+        // evicted. It leaves again once other nodes have the database and votes of their own.
         let me = self.config.me.node;
         let nodes = self.config.nodes.keys().filter(|&&n| n == me || !database.is_evicted(n));
         let votes =
@@ -244,7 +245,7 @@ impl Core {
         self.prepare(now, proposal);
     }
 
-    /// The highest count of a force that this node knows of.
+    /// The highest force count that this node knows.
     fn highest_force(&self) -> u32 {
         let m = &self.membership;
         let heard = m.peers.values().filter_map(|p| p.standing.accepted).map(|b| b.force.count);
@@ -252,7 +253,7 @@ impl Core {
         heard.chain(own).chain(m.ancestors().iter().map(|f| f.count)).max().unwrap_or(0)
     }
 
-    /// Says once of each peer that its views were forced apart from this node's.
+    /// Reports, once per peer, that its views descend from a different forced quorum.
     pub(crate) fn note_fork(&mut self, node: NodeId) {
         if !self.forked(node) || !self.membership.forks.insert(node) {
             return;
@@ -266,10 +267,10 @@ impl Core {
         self.event(Severity::Error, EventKind::Forked { node }, text);
     }
 
-    /// Whether this node's copy of the cluster may be given up.
+    /// Checks whether this node's copy of the cluster database may be discarded.
     ///
     /// # Errors
-    /// It is in use.
+    /// The copy is in use: this node has quorum and knows of no fork.
     pub(crate) fn may_discard(&self, now: Instant) -> Result<(), ErrorReply> {
         let apart = !self.membership.forks.is_empty();
         if !self.has_lease(now) || apart {
@@ -279,7 +280,7 @@ impl Core {
         Err(error(ErrorKind::Invalid, what, "evict the node instead ('wolfpack node evict')"))
     }
 
-    /// This node's copy of the cluster is given up: it comes back as a learner.
+    /// Discards this node's copy of the cluster database. The node returns as a learner.
     pub(crate) fn discard(&mut self, now: Instant, request: u64) {
         if let Err(refusal) = self.may_discard(now) {
             return self.output(Output::Reply { id: request, reply: Reply::Error(refusal) });

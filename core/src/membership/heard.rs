@@ -1,4 +1,4 @@
-//! What heartbeats say of the peers.
+//! Updates the state of peers from the heartbeats that the failure detector reports.
 
 use wolfpack_types::event::{EventKind, Severity};
 use wolfpack_types::heartbeat::{self, Reach};
@@ -10,7 +10,7 @@ use crate::Core;
 use crate::communicate::Compatibility;
 
 impl Core {
-    /// A peer is heard: the first time, or with something new in its heartbeats.
+    /// Handles a peer's first heartbeat, or one whose content has changed.
     pub(crate) fn on_heard(
         &mut self,
         now: Instant,
@@ -21,8 +21,8 @@ impl Core {
         if !self.config.nodes.contains_key(&from.node) || from.node == self.config.me.node {
             return;
         }
-        // Its driver is ahead of its core, which has not yet said what it stands for: as a member
-        // with an unknown store it would count for nothing.
+        // The peer's driver is sending before its core has published a standing. As a member with
+        // an unknown store, the peer would count in no majority.
         if standing.store == StoreId::default() {
             return;
         }
@@ -33,7 +33,7 @@ impl Core {
         if peers.get(&from.node).is_some_and(|p| p.inc > from.inc) {
             return;
         }
-        // A heartbeat is a sign of life: the detector says otherwise when there is silence.
+        // A heartbeat shows that the peer is up; the detector reports any later silence.
         let peer = Peer { inc: from.inc, reach: Reach::Up, standing, row, networks };
         let known = peers.insert(from.node, peer).is_some_and(|p| p.inc == from.inc);
         if !known {
@@ -42,7 +42,7 @@ impl Core {
             self.tell_contacts(from.node);
             self.tell_evictions(now);
         }
-        // It has installed the view that I accepted: the Established that I missed.
+        // The peer has installed the view that this node accepted: that implies `Established`.
         if standing.installed > Ballot::ZERO
             && standing.installed == self.membership.accepted_ballot()
             && !self.is_out(from.node)
@@ -53,8 +53,8 @@ impl Core {
         self.note_fork(from.node);
     }
 
-    /// Whether this instance of a peer speaks what is spoken here; one that does not is no peer: it is
-    /// in no view of this node's making, and what it sends is not read.
+    /// Whether this instance of a peer shares a protocol version with this node. If not, it is
+    /// dropped as a peer: this node proposes no view with it and ignores its messages.
     fn understood(&mut self, from: NodeInc, theirs: VersionRange) -> bool {
         let ours = self.spoken();
         let Compatibility::Refused { news } = self.versions.heard(from, theirs, ours) else {

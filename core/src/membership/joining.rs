@@ -1,6 +1,7 @@
-//! Who may join the installed view (P3): whom all its members hear and who hears them all. A node
-//! that was pruned, or that keeps getting lost, must have been so for T_stable, which doubles: one
-//! sick link must not cost the others a view every few seconds.
+//! Decides which nodes may join the installed view (P3): those with two-way links to all members.
+//!
+//! A node that was pruned, or that is lost repeatedly, must have had these links for T_stable,
+//! which doubles on repetition. One flaky link must not force a new view every few seconds.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -12,26 +13,26 @@ use wolfpack_types::{Ballot, Force, Instant, NodeId, NodeInc, Rule, View};
 use super::{Membership, Peer, T_STABLE};
 use crate::Core;
 
-/// Exits of a node are remembered for this long.
+/// How long a node's exit from a view is remembered.
 const MEMORY: Duration = Duration::from_secs(300);
-/// A node that was lost this often within that time is treated as if it had been pruned.
+/// A node that was lost this often within `MEMORY` is treated as if it had been pruned.
 const LOST_OFTEN: usize = 3;
-/// T_stable doubles this often at most.
+/// Maximum number of doublings of T_stable.
 const DOUBLINGS_MAX: u32 = 2;
 
-/// What is remembered of a node that was left out.
+/// The history of a node that was left out of views.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Exits {
-    /// When it was left out.
+    /// The times at which it was left out.
     marks: Vec<Instant>,
-    /// It was heard when it was left out: its links are bad, not its power.
+    /// It was still reachable when it was last left out, so its links failed, not its power.
     pruned: bool,
     /// Since when it has had two-way links with all members.
     connected: Option<Instant>,
 }
 
 impl Exits {
-    /// How long it must be connected before it is let in.
+    /// How long the node must be connected before it may join.
     fn patience(&self) -> Duration {
         if !self.pruned && self.marks.len() < LOST_OFTEN {
             return Duration::ZERO;
@@ -48,7 +49,7 @@ impl Exits {
 }
 
 impl Membership {
-    /// A view was installed that leaves out members of the former one.
+    /// Records the members of `former` that the newly installed `view` leaves out.
     pub(crate) fn note_exits(&mut self, now: Instant, former: &View, view: &View) {
         for who in former.instances().filter(|who| !view.has_node(who.node)) {
             if self.dead.contains_key(&who) || self.leaving.contains(&who.node) {
@@ -66,7 +67,7 @@ impl Membership {
         }
     }
 
-    /// Whether both hear each other, as their newest rows say.
+    /// Whether `a` and `b` receive each other's heartbeats, according to their newest rows.
     fn linked(&self, me: NodeInc, alive: &BTreeSet<NodeId>, a: NodeId, b: NodeId) -> bool {
         let hears = |x: NodeId, y: NodeId| {
             if x == me.node {
@@ -80,7 +81,7 @@ impl Membership {
 }
 
 impl Core {
-    /// Nodes outside the installed view that its members could take in now.
+    /// Nodes outside the installed view that may join it now.
     pub(crate) fn joiners(&self, now: Instant) -> BTreeSet<NodeId> {
         let m = &self.membership;
         let Some(view) = &m.installed else { return BTreeSet::new() };
@@ -105,7 +106,7 @@ impl Core {
             .collect()
     }
 
-    /// Keeps in mind since when nodes that were left out have been connected to all.
+    /// Tracks since when each node that was left out has been connected to all members.
     pub(crate) fn watch_exits(&mut self, now: Instant) {
         if self.membership.exits.is_empty() {
             return;
@@ -127,18 +128,18 @@ impl Core {
         });
     }
 
-    /// Whether this peer may be asked to be in a view with this node at all: its views do not descend
-    /// from another force, and it is not out.
+    /// Whether this peer may be proposed for a view with this node at all: it is not shut out as
+    /// evicted, and its views do not descend from a different force.
     pub(crate) fn admissible(&self, node: NodeId) -> bool {
         !self.is_out(node) && self.descends(node)
     }
 
-    /// Evicted, and of no use any more: it does not hand over, no vote of its own counts, and others know
-    /// what it knows.
+    /// Whether `node` is evicted and no longer needed: it is not handing over groups, its vote does
+    /// not count, and other nodes have all its updates.
     ///
-    /// An evicted machine may have kept its keys, and a node that starts could be commanded by it: what it
-    /// would have as the newest view and database makes this node do anything. So until a view is
-    /// installed whom the own database or a member calls evicted is out, unless others vouch for it.
+    /// An evicted machine may have kept its keys. It could take control of a starting node by
+    /// presenting a view and database as the newest. So until a view is installed, a node is out if
+    /// the local database or a member lists it as evicted, unless other nodes vouch for it.
     pub(crate) fn is_out(&self, node: NodeId) -> bool {
         let m = &self.membership;
         if m.installed.is_none() && self.is_said_to_be_evicted(node) {
@@ -147,7 +148,7 @@ impl Core {
         if node == self.config.me.node || !self.is_evicted(node) {
             return false;
         }
-        // Its eviction has not come to its end: without its vote there may never be a view.
+        // The eviction is not complete: without this node's vote there may never be a view.
         if m.may_need_vote_of(node) {
             return false;
         }
@@ -155,9 +156,10 @@ impl Core {
         !installed.has_node(node) && !self.may_know_more(node)
     }
 
-    /// The own database, which may be old, calls the node evicted; but whom it does not call so says
-    /// otherwise: that the node was let in again, or that it leads a later view than is known here. What
-    /// this instance has accepted, and a later view that was found with others, came from such ones alone.
+    /// Whether there is evidence against the local database, which lists `node` as evicted but may
+    /// be old: a node that is not evicted reports that `node` was added again, or that it leads a
+    /// later view than is known here. Views that this instance has accepted, and later views
+    /// learned from other voters, count too, because they came only from such nodes.
     fn is_vouched_for(&self, node: NodeId) -> bool {
         let m = &self.membership;
         let accepted = m.accepted_ballot();
@@ -169,8 +171,9 @@ impl Core {
             || self.is_being_added(node)
     }
 
-    /// The own log lets it in again, though this instance does not know yet whether that was committed. If it was, the
-    /// node may lead by now, with nobody else to vouch for it.
+    /// Whether the local log adds `node` again, in an update that this instance does not yet know
+    /// to be committed. If it was committed, `node` may be the leader by now, with no other node to
+    /// vouch for it.
     pub(crate) fn is_being_added(&self, node: NodeId) -> bool {
         let added = self.log.back_to(self.database.seq()).find_map(|entry| match entry.update {
             Update::AddNode { node: n } if n == node => Some(true),
@@ -180,7 +183,8 @@ impl Core {
         added == Some(true)
     }
 
-    /// It leads a later view than is known here, in which somebody is whom nobody calls evicted.
+    /// Whether `node` leads a later view than is known here, according to another peer that is
+    /// neither listed nor reported as evicted.
     fn is_followed(&self, node: NodeId) -> bool {
         let m = &self.membership;
         let accepted = m.accepted_ballot();
@@ -192,26 +196,27 @@ impl Core {
         m.peers.iter().any(follows)
     }
 
-    /// A member has told this node, which was in no view, that the other one is evicted.
+    /// Whether a member reported `node` as evicted while this node was in no view.
     fn is_said_to_be_evicted(&self, node: NodeId) -> bool {
         self.contacts.are_evicted(node) && self.config.rules.holds(Rule::Eviction)
     }
 
-    /// Whether this peer is in the newest view that is known, which is newer than the installed one:
-    /// what that view began with may be nowhere else.
+    /// Whether the newest known view is later than the installed one and includes `node`. The
+    /// initial state of that view may exist nowhere else.
     pub(crate) fn may_know_more(&self, node: NodeId) -> bool {
         let m = &self.membership;
         let installed = m.installed.as_ref().map_or(Ballot::ZERO, |view| view.ballot);
         m.newest().is_some_and(|view| view.ballot > installed && view.has_node(node))
     }
 
-    /// Evicted. (With the rule that they stay out broken: nobody is.)
+    /// Whether the database lists `node` as evicted. Always false if the simulator has disabled
+    /// [`Rule::Eviction`].
     pub(crate) fn is_evicted(&self, node: NodeId) -> bool {
         self.database.is_evicted(node) && self.config.rules.holds(Rule::Eviction)
     }
 
-    /// This node's newest view descends from that of the peer, so the peer can go on from it. One
-    /// that is ahead by a force will itself ask this node to follow.
+    /// Whether this node's accepted view descends from the force of the peer's, so that the peer
+    /// can continue from it. A peer that is ahead by a force will itself ask this node to follow.
     pub(crate) fn descends(&self, node: NodeId) -> bool {
         let m = &self.membership;
         let Some(own) = &m.record.accepted else { return true };
@@ -220,13 +225,14 @@ impl Core {
             || !self.config.rules.holds(Rule::ForcesApart)
     }
 
-    /// The peer's newest view was forced apart from this node's.
+    /// Whether the peer's accepted view descends from a different forced quorum than this node's.
     pub(crate) fn forked(&self, node: NodeId) -> bool {
         let m = &self.membership;
         let Some(peer) = m.peers.get(&node) else { return false };
         let Some(own) = &m.record.accepted else { return false };
         let theirs = peer.standing.accepted.map_or_else(Force::default, |b| b.force);
-        // A higher count may descend from the own force: its members know, and will say so.
+        // A force with a higher count may descend from this node's. Its members know, and will
+        // report a fork themselves.
         theirs.count <= own.ballot.force.count
             && !own.descends_from(theirs)
             && self.config.rules.holds(Rule::ForcesApart)

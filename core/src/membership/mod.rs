@@ -1,20 +1,25 @@
-//! The Membership Manager: views by ballots (protocol P2, P3), the witness' part in them (P4), and
-//! the own standing towards leases (P6).
+//! The Membership Manager: decides views by ballots (protocol P2, P3), with the witness as a voter
+//! (P4), and sets the terms of this node's lease (P6).
 //!
 //! ```text
-//!           reason to regroup            own Prepare durable        all promised (and witness)
+//!           reason to regroup          own ballot durable          all promised (and witness)
 //!  installed ----------------> wanting ----------------> promising ----------------> fetching
-//!      ^   \                      | a better coordinator      | Nack, budget over       | log there
-//!      |    `--- Prepare of another, promised ---.            v                         v
+//!      ^   \                      | a better coordinator      | Nack or timeout         | log here
+//!      |    `--- promised another's Prepare -----.            v                         v
 //!      |                                         `------> back-off <--------------- accepting
-//!      `-------------------------- Established <----------------- all accepted (and witness) --'
+//!      `-------------------------- Established <----------- all accepted (and witness) -'
 //! ```
 //!
-//! One idea per file. `regroup` decides that a new view is wanted, `turn` when this node may coordinate it and
-//! `candidates` with whom. `attempt` is its state, `coordinator` brings it to its pure decision, `choose`, and
-//! `accepting` to its end; `creation`, `planned` and `force` are its special cases. `patience` remembers
-//! what has failed and says how long it may take. `voter` answers other coordinators, `witness` speaks with
-//! the register, `standing` keeps masks and lease terms true, `pruning` is the graph maths.
+//! The main modules:
+//!
+//! - `regroup` decides that a new view is needed, `turn` when this node may coordinate it, and
+//!   `candidates` which nodes it includes. `pruning` is the graph search behind that.
+//! - `attempt` is the state of one attempt. `coordinator` drives it up to the pure decision in
+//!   `choose`, and `accepting` completes it. `creation`, `planned` and `force` are special cases.
+//! - `patience` remembers failures and computes back-offs and timeouts.
+//! - `voter` answers coordinators, and `witness` drives the register.
+//! - `heard` tracks the peers, and `joining` decides which of them may join.
+//! - `standing` keeps the mask and the lease terms up to date.
 
 mod accepting;
 pub(crate) mod attempt;
@@ -52,104 +57,106 @@ use patience::Patience;
 use regroup::{NoQuorum, Want};
 use standing::DriverSettings;
 
-/// A node that was left out may come back after this.
+/// T_stable: the base time for which a node that was left out must wait before it may return.
 const T_STABLE: Duration = Duration::from_secs(10);
 
-/// What is known of a peer by its heartbeats.
+/// The state of a peer, as learned from its heartbeats.
 #[derive(Clone, Debug)]
 pub(crate) struct Peer {
     pub(crate) inc: Incarnation,
     pub(crate) reach: Reach,
     pub(crate) standing: Standing,
     pub(crate) row: NodeSet,
-    /// Whom it hears over each network.
+    /// The nodes from which the peer receives heartbeats, per network.
     pub(crate) networks: wolfpack_types::networks::NetworkRows,
 }
 
-/// The state of membership (P2), durable and volatile.
+/// The membership state (P2), durable and volatile.
 #[derive(Debug)]
 pub(crate) struct Membership {
-    /// The record as it is durable.
+    /// The record as it is on disk.
     pub(crate) record: Record,
-    /// The record as it will be when all steps handed to the store are durable.
+    /// The record as it will be once all writes queued at the store are durable.
     pub(crate) queued: Record,
     pub(crate) installed: Option<View>,
     /// When the view was installed.
     pub(crate) installed_at: Instant,
     /// When the newest promise became durable.
     pub(crate) promised_at: Instant,
-    /// A Prepare in hand: its mask is being put in force.
+    /// The `Prepare` in hand, which this node is about to promise.
     pub(crate) pending: Option<Pending>,
     pub(crate) attempt: Option<Attempt>,
-    /// A snapshot accepted and not yet durable.
+    /// A snapshot that is accepted but not yet durable.
     pub(crate) incoming: Option<Snapshot>,
     pub(crate) want: Option<Want>,
     pub(crate) no_quorum: NoQuorum,
     /// Why the last attempt failed.
     pub(crate) last_failure: Option<String>,
-    /// The request of a creation that may still come about, and until when.
+    /// The request ID and deadline of a creation whose attempt ended but which may still succeed.
     late_creation: Option<(u64, Instant)>,
-    /// What has failed, and when it may be tried again.
+    /// Past failures and their back-offs.
     pub(crate) patience: Patience,
     /// Highest counter ever seen in a ballot.
     pub(crate) counter_seen: u64,
-    /// The ballot of the next attempt, if it was written before this node's turn came.
+    /// The ballot for the next attempt, if it was written before this node's turn.
     early_ballot: Option<Ballot>,
     pub(crate) peers: BTreeMap<NodeId, Peer>,
-    /// Own times of the last acknowledgements that other voters reported (merged by Accept).
+    /// Per node: the local time of the last acknowledgement to it by any voter, merged from this
+    /// node's promises and from `Accept`.
     pub(crate) carried_ack: BTreeMap<NodeId, Instant>,
-    /// Own times up to which earlier views bound leases at the register.
+    /// Per node: the bound, in local time, that earlier views put on its lease from the register.
     pub(crate) carried_bound: BTreeMap<NodeId, Instant>,
-    /// Highest ballot of a view without witness that this instance ever accepted.
+    /// Highest ballot of a view without the witness that this instance has accepted.
     pub(crate) no_witness_since: Ballot,
     pub(crate) not_before: BTreeMap<NodeId, Instant>,
     pub(crate) lease_end: Instant,
-    /// Something else than a loss asks for a new view.
+    /// A reason for a new view other than a loss that the failure detector reports.
     pub(crate) requested: Option<RegroupRequest>,
-    /// Instances of which nothing runs, proven.
+    /// Instances that are proven to run nothing any more.
     pub(crate) dead: BTreeMap<NodeInc, Proof>,
     /// Members that want to leave.
     pub(crate) leaving: BTreeSet<NodeId>,
-    /// The newest view that others were found to have accepted.
+    /// The newest view that other voters have reported as accepted.
     learnt: Option<View>,
-    /// The view that a former witness was told on its farewell: it was established then.
+    /// The ballot of the view found in a former witness's farewell note (P5). The note is written
+    /// after the view is installed, so it proves that the view was established.
     pub(crate) farewell: Ballot,
-    /// Nodes that were left out of views, and how it went since.
+    /// The history of nodes that were left out of views.
     exits: BTreeMap<NodeId, Exits>,
-    /// A planned change of votes is not tried before this.
+    /// Earliest time for the next planned change of votes.
     next_table: Instant,
-    /// A quorum that an administrator forces.
+    /// The forced quorum in progress.
     forced: Option<Forced>,
-    /// The forces of a database that was put aside for a restore.
+    /// The lineage of a database that was put aside for a restore.
     inherited: Vec<Force>,
-    /// Peers whose views were forced apart from this node's.
+    /// Peers whose views descend from a different forced quorum.
     forks: BTreeSet<NodeId>,
-    /// Members that were evicted, and since when this node knows.
+    /// Evicted members, and when this node learned of each eviction.
     pub(crate) evicted: BTreeMap<NodeId, Instant>,
     told: DriverSettings,
 }
 
-/// A Prepare whose mask is not yet in force or whose promise is not yet durable.
+/// A `Prepare` whose mask is not yet in force or whose promise is not yet durable.
 #[derive(Clone, Debug)]
 pub(crate) struct Pending {
     pub(crate) ballot: Ballot,
     pub(crate) members: Members,
     pub(crate) from: NodeId,
     pub(crate) patience: u8,
-    /// Names the mask that must be in force first.
+    /// The number of the mask that must be in force before the promise.
     pub(crate) mask: u64,
-    /// Acknowledgements as read when the mask was in force.
+    /// The times of the last acknowledgements, read once the mask was in force.
     pub(crate) last_ack: Option<BTreeMap<NodeId, Instant>>,
 }
 
-/// What asks for a new view where no loss does.
+/// A reason for a new view other than a loss that the failure detector reports.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum RegroupRequest {
-    /// The reservation or an append at the witness was lost.
+    /// The witness's reservation was lost, or an append to its log failed.
     WitnessLost,
-    /// A member did not acknowledge an update in time, or left.
+    /// A member did not acknowledge an update in time, or its database differs.
     MemberGone,
-    /// The leader cannot reach the witness and asks this node to lead.
+    /// This node is asked to lead, for example because the leader cannot reach the witness.
     TakeOver,
 }
 
@@ -198,16 +205,16 @@ impl Membership {
         }
     }
 
-    /// The newest view known: the accepted one, or one that others reported to have accepted.
-    /// Advisory: it says whom to ask, never what is decided.
+    /// The newest known view: the accepted one, or a later one that other voters reported.
+    /// Advisory: it selects whom to ask, and never decides anything.
     pub(crate) fn newest(&self) -> Option<&View> {
         let accepted = self.record.accepted.as_ref();
         let learnt = self.learnt.as_ref();
         learnt.filter(|l| accepted.is_none_or(|a| a.ballot < l.ballot)).or(accepted)
     }
 
-    /// Whether a vote of the node may be needed: by the newest view, or by the former votes of one that is not known
-    /// to be established.
+    /// Whether the vote of `node` may be needed: it has one in the newest view, or in that view's
+    /// previous votes while the view is not known to be established.
     pub(crate) fn may_need_vote_of(&self, node: NodeId) -> bool {
         self.newest().is_some_and(|view| {
             let open = self.record.established < view.ballot;
@@ -216,7 +223,7 @@ impl Membership {
         })
     }
 
-    /// Notes a view that others have accepted.
+    /// Records a view that other voters have accepted.
     pub(crate) fn learn(&mut self, view: View) {
         if self.learnt.as_ref().is_none_or(|l| l.ballot < view.ballot) {
             self.learnt = Some(view);
@@ -227,12 +234,13 @@ impl Membership {
         self.record.accepted.as_ref().map_or(Ballot::ZERO, |v| v.ballot)
     }
 
-    /// Never accepted a view with this instance in it.
+    /// Whether this instance is fresh: it has never accepted a view that includes it (P3).
     pub(crate) fn is_fresh(&self, me: NodeInc) -> bool {
         self.installed.is_none() && !self.record.accepted.as_ref().is_some_and(|v| v.has(me))
     }
 
-    /// The installed view is the newest thing this node knows of: nothing is under way.
+    /// Whether the installed view is also the newest ballot accepted and promised here, with no
+    /// `Prepare` in hand.
     pub(crate) fn settled(&self) -> bool {
         self.installed.as_ref().is_some_and(|v| {
             v.ballot == self.accepted_ballot()
@@ -241,7 +249,8 @@ impl Membership {
         })
     }
 
-    /// After a force of its own a node stays in that lineage: its counter is kept by `max_ballot`.
+    /// The force for this node's next ballot. After forcing a quorum, a node stays in that lineage,
+    /// because `max_ballot` keeps the force.
     fn own_lineage(&self) -> Force {
         self.queued.promised.force.max(self.queued.max_ballot.force)
     }
@@ -250,14 +259,15 @@ impl Membership {
         self.counter_seen = self.counter_seen.max(counter);
     }
 
-    /// Moves a bound forward only.
+    /// Raises the bound for `node` to `at`. Never lowers it.
     pub(crate) fn merge(map: &mut BTreeMap<NodeId, Instant>, node: NodeId, at: Instant) {
         let entry = map.entry(node).or_insert(at);
         *entry = (*entry).max(at);
     }
 
-    /// The attempt under way, where something has come of it: `legal` lets no other answer pass, and what the
-    /// register was asked is cancelled with its attempt.
+    /// The attempt in progress, for handlers of its answers. It must exist: `message_checks`
+    /// rejects answers to any other attempt, and register commands are cancelled with their
+    /// attempt.
     fn attempt(&self) -> &Attempt {
         self.attempt.as_ref().expect("an answer belongs to the attempt under way")
     }
@@ -266,7 +276,7 @@ impl Membership {
         self.attempt.as_mut().expect("an answer belongs to the attempt under way")
     }
 
-    /// Age at `now`.
+    /// The time elapsed from `at` to `now`.
     pub(crate) fn age(now: Instant, at: Instant) -> Duration {
         now.since(at)
     }

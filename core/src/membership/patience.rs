@@ -1,6 +1,6 @@
-//! What has failed is tried again, ever more patiently: one rule ([`Again`]) for all of it, and one place
-//! that remembers it ([`Patience`]). Here is also how long an attempt to form a view may take, and how
-//! long those who promised wait for it.
+//! Back-offs and timeouts of regroups. All retries use one exponential back-off ([`Again`]), and
+//! [`Patience`] holds their state. This module also computes how long an attempt to form a view may
+//! take, and how long its promisers wait for it.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -13,20 +13,20 @@ use crate::Core;
 use crate::database::Database;
 use crate::membership::{Peer, T_STABLE};
 
-/// The time of an attempt is doubled so often at most.
+/// Maximum number of doublings of an attempt's timeout.
 const DOUBLINGS_MAX: u32 = 3;
-/// Where it lets a node in: the members' updates wait for it.
+/// Maximum number of doublings caused by failed joins. Lower, because updates wait during a join.
 const JOIN_DOUBLINGS_MAX: u32 = 2;
-/// A ballot leaves out 2 to the power of this counters at most.
+/// A new ballot's counter exceeds the highest one seen by at most 2 to this power.
 const LEAD_BITS_MAX: u32 = 10;
-/// A slow disk (20 MB/s) reads or writes a MiB four times.
+/// Time for a slow disk (20 MB/s) to read or write one MiB four times.
 const TRANSFER_PER_MIB: Duration = Duration::from_millis(200);
 
-/// The rule for all that is tried again: the pause doubles with every failure in a row, so often at most.
+/// Exponential back-off: the pause doubles with each consecutive failure, up to a limit.
 #[derive(Clone, Copy, Debug, Default)]
 struct Again {
     failures: u32,
-    /// Not before this.
+    /// Earliest time for the next try.
     at: Instant,
 }
 
@@ -37,40 +37,42 @@ impl Again {
     }
 }
 
-/// What this node remembers of attempts that came to nothing.
+/// This node's record of failed attempts.
 #[derive(Debug, Default)]
 pub(crate) struct Patience {
-    /// No attempt of its own before this: one was lost, or another node is to finish its own.
+    /// Earliest time for this node's next attempt, after one has failed or while another node
+    /// finishes its own.
     back_off: Instant,
-    /// Attempts to which everybody agreed and that had too few votes for all that.
+    /// Back-off after attempts in which all voters promised but had too few votes.
     fruitless: Again,
-    /// Ballots that a living view refused.
+    /// Back-off after ballots that a live view refused.
     refused: Again,
-    /// Instances that are left out of the next views though they are heard.
+    /// Instances that are left out of the next views although their heartbeats arrive.
     suspended: BTreeMap<NodeInc, Again>,
-    /// How many attempts in a row each instance has left unanswered.
+    /// Per instance: the number of attempts that it has not answered since the last view.
     silent: BTreeMap<NodeInc, u32>,
-    /// Own attempts that were not answered in time since the last view, or since somebody came.
+    /// Number of this node's attempts that timed out since the last view, or since a node appeared.
     unanswered: u32,
-    /// Nodes that did not answer when they were to be let in, since one came in.
+    /// Number of attempts that a joining node did not answer, since the last successful join.
     lost_joins: u32,
-    /// How patient the attempt is that was promised last.
+    /// Number of timeout doublings of the attempt that this node promised last.
     promised: u32,
-    /// The last own attempts that met a higher ballot, in a row; and what that was when the last one began.
+    /// Number of consecutive attempts of this node that met a higher ballot. `outbid_before` is its
+    /// value from before the latest attempt began.
     outbid: u32,
     outbid_before: u32,
     witness: WitnessPart,
 }
 
-/// What the last attempts say of the witness' part in the next one.
+/// Results of recent attempts that decide whether the witness takes part in the next one.
 #[derive(Debug, Default)]
 struct WitnessPart {
-    /// Votes were missing: the next attempt takes it in, whatever the tables say.
+    /// Votes were missing: the next attempt includes the witness, regardless of the vote tables.
     needed: bool,
-    /// It did not take part: where it is not needed, go without it.
+    /// The witness failed to take part: leave it out unless it is needed.
     spared: bool,
     failed: bool,
-    /// It failed twice: whoever has not met that goes first.
+    /// The witness failed twice: nodes that have not seen it fail coordinate first.
     out_of_reach: bool,
 }
 
@@ -79,7 +81,7 @@ impl Patience {
         Self { back_off: now, ..Self::default() }
     }
 
-    /// No attempt of this node before `at`.
+    /// Starts no attempt on this node before `at`.
     pub(crate) fn back_off_until(&mut self, at: Instant) {
         self.back_off = self.back_off.max(at);
     }
@@ -93,8 +95,8 @@ impl Patience {
         self.back_off.max(self.fruitless.at)
     }
 
-    /// Everybody heard has promised, and that was too few: the same again would come to the same.
-    /// Until somebody else is heard the pauses grow.
+    /// Records that all reachable voters promised but had too few votes. A retry would end the same
+    /// way, so the pauses grow until another node appears.
     pub(super) fn too_few(&mut self, now: Instant, pause: Duration) {
         self.fruitless.failed(now, pause, DOUBLINGS_MAX);
     }
@@ -103,7 +105,8 @@ impl Patience {
         self.fruitless.failures > 0
     }
 
-    /// A living view refused this node's ballot: while one lives, no further ones for a while.
+    /// Records that a live view refused this node's ballot. While such a view exists, this node
+    /// starts no ballot until the back-off ends.
     pub(super) fn refused(&mut self, now: Instant) {
         self.refused.failed(now, T_STABLE, 2);
     }
@@ -112,8 +115,9 @@ impl Patience {
         self.refused.at
     }
 
-    /// An attempt was not answered in time. Who never answers must not keep the others from a view: a
-    /// stranger is left out the next time, a member the time after that.
+    /// Records that an attempt timed out waiting for `by`. A node that never answers must not keep
+    /// the others from forming a view: a non-member is suspended after one timeout, a member after
+    /// two.
     pub(super) fn not_answered(&mut self, now: Instant, by: &[NodeInc], view: Option<&View>) {
         let mut joins_lost = false;
         for &who in by {
@@ -129,8 +133,8 @@ impl Patience {
         self.lost_joins += u32::from(joins_lost);
     }
 
-    /// Leaves this instance out of the next views for T_stable, and longer each time: every attempt to let in who
-    /// does not answer holds up the members.
+    /// Leaves an instance out of the next views for T_stable, and for twice as long on repetition.
+    /// Every attempt to admit an unresponsive node holds up the members.
     pub(crate) fn suspend(&mut self, who: NodeInc, now: Instant) {
         self.suspended.entry(who).or_default().failed(now, T_STABLE, 1);
     }
@@ -139,25 +143,26 @@ impl Patience {
         self.suspended.get(&who).is_some_and(|again| again.at > Instant::ZERO)
     }
 
-    /// Better a slow member than no quorum.
+    /// Lifts all suspensions: a slow member is better than no quorum.
     pub(super) fn forgive(&mut self) {
         self.suspended.clear();
     }
 
-    /// Lets those in again whose time is over.
+    /// Lifts the suspensions that have expired.
     pub(super) fn pass(&mut self, now: Instant) {
         for again in self.suspended.values_mut().filter(|again| again.at <= now) {
             again.at = Instant::ZERO;
         }
     }
 
-    /// A node is heard that was not, or another instance of it.
+    /// Resets the back-offs that a newly reachable node or a new instance makes obsolete.
     pub(crate) fn somebody_came(&mut self) {
         self.fruitless = Again::default();
         self.unanswered = 0;
     }
 
-    /// A view is installed: what was yielded to has come about, and what failed may work now.
+    /// Resets the state when a view is installed: the attempt that this node yielded to has
+    /// finished, and whatever failed before may work now.
     pub(super) fn installed(&mut self, now: Instant, former: Option<&View>, view: &View) {
         if former.is_some_and(|former| view.members.keys().any(|&n| !former.has_node(n))) {
             self.lost_joins = 0;
@@ -174,39 +179,41 @@ impl Patience {
         self.witness = WitnessPart::default();
     }
 
-    /// Somebody's ballot was promised, who says how patient the attempt is.
+    /// Records the number of timeout doublings in the `Prepare` that this node has promised.
     pub(super) fn promised_to(&mut self, patience: u8) {
         self.promised = u32::from(patience).min(DOUBLINGS_MAX);
     }
 
-    /// How often the time of an attempt is doubled: a disk or a network that is slower than the times assume
-    /// must not keep a quorum from a view, or a node out, for ever. Every second attempt that is not answered in
-    /// time doubles it, and every node that did not answer when it was to be let in.
+    /// How often an attempt's timeout is doubled. A disk or network that is slower than the
+    /// configured times assume must not block a view or a join indefinitely. Every second attempt
+    /// that times out doubles the timeout, and so does every join that was not answered.
     fn doublings(&self, joins: bool) -> u32 {
         let joins = if joins { self.lost_joins.min(JOIN_DOUBLINGS_MAX) } else { 0 };
         (self.unanswered / 2).min(DOUBLINGS_MAX).max(joins)
     }
 
-    /// The promises were too few votes: the next attempt asks the witness, whatever the tables say.
+    /// Records that the promisers had too few votes. The next attempt includes the witness,
+    /// regardless of the vote tables.
     pub(super) const fn votes_were_missing(&mut self) {
         self.witness.needed = true;
     }
 
-    /// An attempt begins. The witness is asked once for each time that votes were missing: others may have
-    /// come since.
+    /// Records the start of an attempt. Missing votes bring in the witness for one attempt only,
+    /// because other nodes may have appeared since.
     pub(super) fn begins(&mut self) {
         self.witness.needed = false;
         self.outbid_before = std::mem::take(&mut self.outbid);
     }
 
-    /// The attempt under way has met a higher ballot.
+    /// Records that the current attempt has met a higher ballot.
     pub(super) const fn was_outbid(&mut self) {
         self.outbid = self.outbid_before.saturating_add(1);
     }
 
-    /// By how much the next ballot is above the highest counter seen. That one is old when this node's turn comes:
-    /// a rival that tries more often, and never gets a view, would outbid it for ever. So the lead grows from the
-    /// second defeat in a row. The rival is not beaten twice in a row, and gets none.
+    /// How far the next ballot's counter is above the highest one seen. That counter is stale by
+    /// the time of this node's turn, so a rival that tries more often, yet never forms a view,
+    /// would outbid this node indefinitely. The lead therefore grows from the second consecutive
+    /// defeat. The rival is never beaten twice in a row and gets no lead.
     pub(super) fn lead(&self) -> u64 {
         1 << self.outbid.saturating_sub(1).saturating_mul(2).min(LEAD_BITS_MAX)
     }
@@ -215,7 +222,8 @@ impl Patience {
         self.witness.needed
     }
 
-    /// The witness has failed an attempt. `spare`: the members are a majority without it.
+    /// Records that the witness failed in an attempt. `spare` is true if the members are a majority
+    /// without it.
     pub(super) const fn witness_failed(&mut self, spare: bool) {
         self.witness.spared = spare || self.witness.failed;
         self.witness.failed = true;
@@ -225,7 +233,7 @@ impl Patience {
         self.witness.failed
     }
 
-    /// The next attempt does without the witness where it is not needed.
+    /// Whether the next attempt leaves out the witness unless it is needed.
     pub(super) const fn spares_witness(&self) -> bool {
         self.witness.spared
     }
@@ -234,14 +242,14 @@ impl Patience {
         self.witness.out_of_reach = true;
     }
 
-    /// Whoever has not found the witness out of reach goes first.
+    /// Whether this node yields its turn to nodes that have not found the witness unreachable.
     pub(super) const fn lets_others_ask_witness(&self) -> bool {
         self.witness.out_of_reach
     }
 }
 
 impl Core {
-    /// A voter did not promise. `refused`: its own view lives.
+    /// Handles a voter's `Nack`. `refused` is true if the voter is protecting its own live view.
     pub(crate) fn on_nack(&mut self, now: Instant, from: NodeInc, counter: u64, refused: bool) {
         self.membership.saw_counter(counter);
         let wait = if refused {
@@ -249,7 +257,7 @@ impl Core {
             self.refused_by(from.node);
             let instances = |p: &Peer| p.standing.installed > Ballot::default();
             if !self.membership.peers.get(&from.node).is_some_and(instances) {
-                // It is in no view either, and does not believe this node: the others go without it.
+                // The voter has no view either, but distrusts this node: go on without it.
                 self.membership.patience.suspend(from, now);
             }
             self.yield_budget() * 3
@@ -260,7 +268,7 @@ impl Core {
         self.give_up(now, wait, &format!("node {} did not promise", from.node));
     }
 
-    /// Back-off after a lost ballot: rank x 100 ms and jitter.
+    /// Back-off after a lost ballot: a third of the vote budget per rank, plus jitter.
     pub(crate) fn rank_back_off(&mut self) -> Duration {
         let me = self.config.me.node;
         let rank = self.config.nodes.keys().position(|&n| n == me).unwrap_or(0);
@@ -273,12 +281,12 @@ impl Core {
         if challenged { self.config.times.challenge_wait() } else { Duration::ZERO }
     }
 
-    /// Longest time of one attempt, with or without the witness.
+    /// The current timeout of one attempt, with or without the witness.
     pub(crate) fn attempt_budget(&self, witness: bool) -> Duration {
         self.budget(witness, self.membership.patience.doublings(false))
     }
 
-    /// The time of an attempt of so much patience.
+    /// The timeout of an attempt with the given number of doublings.
     pub(crate) fn budget(&self, witness: bool, doublings: u32) -> Duration {
         let times = &self.config.times;
         let disk =
@@ -286,17 +294,17 @@ impl Core {
         times.vote_budget * 2 * 2_u32.pow(doublings) + disk + self.transfer_time(witness)
     }
 
-    /// How patient the next attempt is. Nobody else can create a cluster meanwhile, and an administrator
-    /// would have to repeat it.
+    /// The number of timeout doublings for the next attempt. A creation gets the maximum: no other
+    /// node can create the cluster meanwhile, and an administrator would have to repeat it.
     pub(crate) fn patience(&self, members: &Members, creating: bool, witness: bool) -> u32 {
         let m = &self.membership;
         let joins = m.installed.as_ref().is_some_and(|v| members.keys().any(|&n| !v.has_node(n)));
-        // While the witness is asked it renews no lease.
+        // No extra time for a join with the witness: it renews no lease during an attempt.
         if creating { DOUBLINGS_MAX } else { m.patience.doublings(joins && !witness) }
     }
 
-    /// For a database that goes to a witness disk, or comes from a backup: it is read, carried over and
-    /// written anew, which a fixed time would cut short again and again.
+    /// Extra time for a database that goes to a witness disk or comes from a backup. It must be
+    /// read, transferred and rewritten, which a fixed timeout would abort every time.
     pub(crate) fn transfer_time(&self, witness: bool) -> Duration {
         let disk = self.witness_spec().is_some_and(|w| w.kind == WitnessKind::Disk);
         let own = if witness && disk { self.database.row_bytes() } else { 0 };
@@ -304,12 +312,12 @@ impl Core {
         TRANSFER_PER_MIB * u32::try_from(bytes >> 20).unwrap_or(u32::MAX)
     }
 
-    /// One budget, and the challenge where there may be one (P3).
+    /// One budget (P3), including the challenge if the witness has a reservation.
     pub(crate) fn yield_budget(&self) -> Duration {
         self.config.times.vote_budget * 2 + self.challenge_wait()
     }
 
-    /// How long a voter that promised somebody's ballot starts none of its own.
+    /// How long a voter that promised another node's ballot waits before it starts its own.
     pub(crate) fn time_to_finish(&self) -> Duration {
         let votes = self.config.times.vote_budget * 2;
         votes * 2_u32.pow(self.membership.patience.promised) + self.challenge_wait()
@@ -338,7 +346,7 @@ mod tests {
 
     #[test]
     fn who_tries_seldom_comes_to_outbid_a_rival_that_tries_often() {
-        /// An attempt at a voter; whether it was promised.
+        /// Makes one attempt at a voter. Returns whether the voter promised.
         fn bid((patience, seen): &mut (Patience, u64), promised: &mut u64) -> bool {
             let counter = *seen + patience.lead();
             patience.begins();

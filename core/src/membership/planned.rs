@@ -1,8 +1,9 @@
-//! Planned changes of votes and witness (P5): the database says what should be, the leader brings
-//! the view there. Here is what the next table is to be; `choose` decides whether it may be taken.
+//! Planned changes of votes and witness (P5). The database holds the wanted values, and the leader
+//! moves the view towards them. This module computes the next vote table; `choose` decides whether
+//! it may be adopted.
 //!
-//! One witness at a time: a witness is replaced in two steps, by way of a view in which no witness
-//! has a vote and only members have one (docs/internals/protocol.md).
+//! A view has one witness, so replacing it takes two steps. In the intermediate view no witness has
+//! a vote, and only members have votes (docs/internals/protocol.md).
 
 use std::time::Duration;
 
@@ -14,23 +15,24 @@ use super::choose::Table;
 use crate::Core;
 use crate::database::Database;
 
-/// After a change of votes was tried, the next one waits this long.
+/// Minimum time between two attempts to change the votes.
 pub(crate) const TABLE_PERIOD: Duration = Duration::from_secs(2);
 
-/// What the leader knows of the open witness.
+/// The health of the open witness, as the leader sees it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Health {
-    /// The last renewal at it was good.
+    /// The last renewal succeeded.
     Good,
-    /// Nothing is known, or it has failed for a short time.
+    /// No renewal has completed yet, or renewals have been failing for less than T_stable.
     Doubtful,
-    /// It has failed for T_stable.
+    /// Renewals have been failing for T_stable.
     Failed,
 }
 
-/// The table that the database asks for, given who is in the view.
+/// The table that the database asks for, given the members of the view.
 ///
-/// A node that never was a member has no vote yet: nobody waits for a machine that was never there.
+/// A node that has never been a member has no vote yet, so the cluster does not wait for a machine
+/// that was never there.
 pub(crate) fn target(database: &Database, view: &View, health: Health) -> Option<Table> {
     let config = &database.cluster.as_ref()?.quorum;
     let counts_nodes = !matches!(config.kind, QuorumType::Disk | QuorumType::Local);
@@ -46,7 +48,7 @@ pub(crate) fn target(database: &Database, view: &View, health: Health) -> Option
     }
     let usable = match health {
         Health::Good => true,
-        // A vote that it has, it keeps; a new one it gets when it has answered.
+        // The witness keeps a vote that it has, but gets a new one only after it has answered.
         Health::Doubtful => view.votes.witness > 0,
         Health::Failed => view.votes.witness > 0 && !dynamic,
     };
@@ -64,8 +66,8 @@ pub(crate) fn target(database: &Database, view: &View, health: Health) -> Option
     Some(Table { votes, witness })
 }
 
-/// With an even number of votes one member loses its own, so that of two halves one is more: the one
-/// that has none already, else the highest that does not lead.
+/// Removes one member's vote if the total is even, so that no split is a tie. Prefers a member that
+/// already has no vote in the view, then the highest ID that is not the leader.
 fn make_odd(votes: &mut VoteTable, view: &View) {
     if votes.total() % 2 == 1 {
         return;
@@ -79,7 +81,7 @@ fn make_odd(votes: &mut VoteTable, view: &View) {
     }
 }
 
-/// The next table on the way to the target; none when the view is there.
+/// The next table on the way to the target, or `None` if no change is due.
 pub(crate) fn step(view: &View, target: Table) -> Option<Table> {
     let same = view.same_witness(target.witness.as_ref());
     if view.votes.witness > 0 && target.votes.witness > 0 && !same {
@@ -92,9 +94,9 @@ pub(crate) fn step(view: &View, target: Table) -> Option<Table> {
     Some(if introduces(view, &target) { introduced(view, target) } else { target })
 }
 
-/// The members alone would have no majority of the target: from the moment in which they accept it
-/// their leases hang on the register, which has granted nothing to a view without it. So it is taken
-/// in first, without a vote, and grants before it counts.
+/// Whether the new witness must first join a view without a vote. This is so if the members alone
+/// are no majority of the target. Once they accept the target, their leases depend on the register,
+/// which grants nothing to a view without it. It must therefore grant before it counts.
 fn introduces(view: &View, target: &Table) -> bool {
     let members = view.members.keys().copied();
     let in_view = view.witness_in && view.same_witness(target.witness.as_ref());
@@ -104,13 +106,13 @@ fn introduces(view: &View, target: &Table) -> bool {
         && !target.votes.exceeds_half(members, false)
 }
 
-/// The votes as they are, and the new witness in the view.
+/// The current votes, with the new witness in the view but without a vote.
 fn introduced(view: &View, target: Table) -> Table {
     Table { votes: VoteTable { witness: 0, ..view.votes.clone() }, witness: target.witness }
 }
 
-/// The witness has no vote any more, and the members have it all: what the former witness still
-/// remembers is never needed again.
+/// The table that retires the witness: the members hold all votes, so the state of the former
+/// witness is never needed again.
 fn retired(view: &View) -> Table {
     let vote = |n: NodeId| u8::try_from(view.votes.of(n)).unwrap_or(u8::MAX).max(1);
     let outside = view.votes.nodes.keys().filter(|n| !view.has_node(**n)).map(|&n| (n, 0));
@@ -121,8 +123,8 @@ fn retired(view: &View) -> Table {
 }
 
 impl Core {
-    /// The change of votes or witness that is due, and whether the open witness is to be asked for
-    /// it. For the leader of an established view that all its members have installed.
+    /// The change of votes or witness that is due, and whether the open witness takes part in it.
+    /// Call only on the leader of an established view that all members have installed.
     pub(crate) fn wanted_table(&self, now: Instant) -> Option<(Table, bool)> {
         let m = &self.membership;
         let view = m.installed.as_ref()?;
@@ -138,7 +140,7 @@ impl Core {
         let right = open.is_some() && named.as_ref().map(|w| w.id) == open;
         let votes = voted || table.votes.witness > 0 || introduces;
         let asks = right && votes && self.witness_health(now) == Health::Good;
-        // A witness that comes must have accepted the view that counts it.
+        // A new witness must accept the view that counts it.
         if !voted && (table.votes.witness > 0 || introduces) && !asks {
             return None;
         }
@@ -151,7 +153,7 @@ impl Core {
         enough.then_some((table, asks))
     }
 
-    /// The witness was taken into the view so that it can have a vote in the next one.
+    /// Whether the witness is in the view only so that it can get a vote in the next one.
     pub(crate) fn introduces_witness(&self, now: Instant, view: &View) -> bool {
         let target = target(&self.database, view, self.witness_health(now));
         view.witness_in
@@ -159,7 +161,7 @@ impl Core {
             && target.is_some_and(|t| t.votes.witness > 0 && view.same_witness(t.witness.as_ref()))
     }
 
-    /// (With the rule that they lose it broken: evicted nodes keep their votes.)
+    /// Lets evicted nodes keep their votes if the simulator has disabled [`Rule::Eviction`].
     fn kept(&self, mut target: Table) -> Table {
         if !self.config.rules.holds(Rule::Eviction) {
             let evicted = self.database.nodes.values().filter(|n| n.evicted).map(|n| (n.id, 1));
@@ -168,7 +170,7 @@ impl Core {
         target
     }
 
-    /// No lease lives outside the view when its votes change (P5).
+    /// Whether all leases outside the view have ended, as a change of votes requires (P5).
     fn past_outside(&self, now: Instant, view: &View) -> bool {
         let m = &self.membership;
         let over = |n: &NodeId| {
@@ -177,8 +179,8 @@ impl Core {
         self.config.nodes.keys().all(over) || !self.config.rules.holds(Rule::OutsideWait)
     }
 
-    /// Whether updates of the installed view are committed only with the witness' log (P8). A share
-    /// has none; and a witness without a vote is never needed to find what was committed.
+    /// Whether updates of the installed view commit only once they are in the witness's log (P8). A
+    /// share has no log, and a witness without a vote is never needed to find committed updates.
     pub(crate) fn logs_at_witness(&self) -> bool {
         let disk = |w: &WitnessSpec| w.kind == WitnessKind::Disk;
         self.membership.installed.as_ref().is_some_and(|v| {
@@ -186,13 +188,13 @@ impl Core {
         })
     }
 
-    /// The open witness is that of the installed view.
+    /// Whether the open witness is the one that the installed view names.
     pub(crate) fn witness_is_right(&self) -> bool {
         let view = self.membership.installed.as_ref();
         view.is_some_and(|v| v.same_witness(self.witness_spec()))
     }
 
-    /// How the open witness is, if it is the one that the database names.
+    /// The health of the open witness, judged by its renewals.
     pub(crate) fn witness_health(&self, now: Instant) -> Health {
         match self.witness.failing_for(now) {
             Some(span) if span >= T_STABLE => Health::Failed,
@@ -271,10 +273,10 @@ mod tests {
         assert_eq!(votes(&target(&db, &v, Health::Good).unwrap()), (vec![1, 1, 1, 0], 0));
         let v = view(&[1, 2, 3], &[(1, 1), (2, 1), (3, 1), (4, 0)], 0);
         assert_eq!(step(&v, target(&db, &v, Health::Good).unwrap()), None);
-        // The last two: the leader keeps its vote, and it is the last man standing.
+        // Of the last two members, the leader keeps its vote and is the last man standing.
         let v = view(&[2, 3], &[(1, 1), (2, 1), (3, 1), (4, 0)], 0);
         assert_eq!(votes(&target(&db, &v, Health::Good).unwrap()), (vec![0, 1, 0, 0], 0));
-        // Who has no vote already is not the one to get it at another's expense.
+        // A member without a vote does not get one at another member's expense.
         let v = view(&[2, 3], &[(1, 0), (2, 0), (3, 1), (4, 0)], 0);
         assert_eq!(votes(&target(&db, &v, Health::Good).unwrap()), (vec![0, 0, 1, 0], 0));
     }
@@ -286,7 +288,7 @@ mod tests {
         assert_eq!(votes(&target(&db, &v, Health::Good).unwrap()), (vec![1, 1, 1], 0));
         let v = view(&[1, 2], &[(1, 1), (2, 1), (3, 1)], 0);
         assert_eq!(votes(&target(&db, &v, Health::Good).unwrap()), (vec![1, 1, 0], 1));
-        // A witness that has not answered gets no vote; one that fails for long loses it.
+        // A witness that has not answered gets no vote, and one that keeps failing loses its vote.
         assert_eq!(votes(&target(&db, &v, Health::Doubtful).unwrap()), (vec![1, 0, 0], 0));
         let v = view(&[1, 2], &[(1, 1), (2, 1), (3, 0)], 1);
         assert_eq!(votes(&target(&db, &v, Health::Doubtful).unwrap()), (vec![1, 1, 0], 1));

@@ -1,19 +1,20 @@
-//! Pruning: the heaviest set of nodes that all hear each other, in bounded time.
+//! Pruning: finds the fully connected set of nodes with the most votes, in bounded time.
 //!
-//! Advisory: which set is chosen decides who survives, never whether that is safe.
+//! The result is advisory: it decides which nodes survive, but safety does not depend on it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use wolfpack_types::{NodeId, NodeSet, VoteTable};
 
-/// Who hears whom: the row of a node is the set of peers that it hears.
+/// The connectivity matrix: a node's row is the set of peers whose heartbeats it receives.
 pub(crate) type Rows = BTreeMap<NodeId, NodeSet>;
 
-/// Search steps before the best set so far is taken. A step weighs at most 64 sets, each in some
-/// nanoseconds: the core asks after every input while it regroups.
+/// Number of search steps after which the best set so far is taken. A step ranks at most 64 sets,
+/// each in a few nanoseconds. The bound matters because the core prunes after every input during a
+/// regroup.
 const STEPS_MAX: u32 = 2_000;
 
-/// Nodes as bits of a word.
+/// A set of nodes as a bit mask.
 type Bits = u64;
 
 fn bit(node: NodeId) -> Bits {
@@ -24,17 +25,17 @@ fn bits<'a>(nodes: impl IntoIterator<Item = &'a NodeId>) -> Bits {
     nodes.into_iter().fold(0, |all, &n| all | bit(n))
 }
 
-/// What makes one set better than another: votes, then having the leader, then size, then low ids.
+/// The order of sets: by votes, then by containing the leader, then by size, then by lowest IDs.
 type Rank = (u32, bool, u32, Bits);
 
 struct Search {
-    /// By node: those that it has two-way links with.
+    /// Per node: the nodes with which it has two-way links.
     links: [Bits; 64],
-    /// The nodes whose number of votes has the binary digit 1, 2, 4, ... so that a set's votes are summed
-    /// at once.
+    /// Votes as bit planes: `votes[k]` holds the nodes whose number of votes has bit `k` set. A
+    /// set's votes can then be summed with eight population counts.
     votes: [Bits; 8],
     leader: Bits,
-    /// Who may be in the set, in the order in which they are tried.
+    /// The nodes that may be in the set, in the order in which they are tried.
     candidates: Vec<NodeId>,
     best: Bits,
     steps: u32,
@@ -65,8 +66,8 @@ impl Search {
         self.rank(set) > self.rank(self.best)
     }
 
-    /// Looks for a better set than the best so far: `set`, which is one, and some of `rest`, who all have
-    /// links with all of it.
+    /// Searches for a better set than the best so far by adding nodes of `rest` to `set`. `set` is
+    /// fully connected, and every node of `rest` has links to all of it.
     fn extend(&mut self, set: Bits, mut rest: Bits) {
         self.steps += 1;
         if self.is_better(set) {
@@ -77,7 +78,7 @@ impl Search {
             if rest & bit(next) == 0 {
                 continue;
             }
-            // Even all of them together may be no better.
+            // Stop if even all of `rest` would not improve on the best set.
             if self.steps >= STEPS_MAX || !self.is_better(set | rest) {
                 return;
             }
@@ -86,8 +87,8 @@ impl Search {
         }
     }
 
-    /// A first good set: whoever has the most links among the rest is taken next. It is what the
-    /// bounded search can only improve on.
+    /// Finds a good initial set by repeatedly adding the node with the most links among the rest,
+    /// after the leader and nodes with votes. The bounded search can only improve on it.
     fn greedy(&mut self, me: NodeId) {
         self.best = bit(me);
         let mut rest = bits(&self.candidates);
@@ -104,7 +105,7 @@ impl Search {
     }
 }
 
-/// Two-way links, as bits. One-way links count as broken: both must hear each other.
+/// The two-way links of each node, as bit masks. A one-way link counts as broken.
 fn links(rows: &Rows) -> [Bits; 64] {
     let mut out = [0; 64];
     for (&a, row) in rows {
@@ -114,7 +115,7 @@ fn links(rows: &Rows) -> [Bits; 64] {
     out
 }
 
-/// The heaviest fully connected set that contains `me`, out of `alive`.
+/// The fully connected subset of `alive` that contains `me` and has the most votes.
 pub(crate) fn prune(
     me: NodeId,
     alive: &BTreeSet<NodeId>,
@@ -125,14 +126,14 @@ pub(crate) fn prune(
     let links = links(rows);
     let mut candidates: Vec<NodeId> =
         alive.iter().copied().filter(|&n| links[me.index()] & bit(n) != 0).collect();
-    // Mostly all hear each other, and no set is better than all of them.
+    // Usually all nodes are connected, and no subset is better than the whole.
     let among = bits(&candidates);
     let all = among | bit(me);
     if candidates.iter().all(|&n| (links[n.index()] | bit(n)) & all == all) {
         candidates.push(me);
         return candidates.into_iter().collect();
     }
-    // The best linked first: good sets come early, and the bound cuts off the rest.
+    // Try the best-connected nodes first: good sets are found early, and the bound cuts the rest.
     let degree = |n: NodeId| (links[n.index()] & among).count_ones();
     candidates.sort_by_key(|&n| (Some(n) != leader, std::cmp::Reverse(degree(n)), n));
     let mut search = Search::new(links, candidates, votes, leader);
@@ -214,7 +215,7 @@ mod tests {
         }
     }
 
-    /// As [`Search::rank`], word for word.
+    /// A literal implementation of the order that [`Search::rank`] computes.
     fn rank(set: &[NodeId], votes: &VoteTable, leader: Option<NodeId>) -> Rank {
         let has_leader = leader.is_some_and(|l| set.contains(&l));
         let low = set.iter().fold(0, |low, n| low | 1 << (63 - n.index()));
@@ -222,7 +223,7 @@ mod tests {
         (votes.sum(set.iter().copied(), false), has_leader, size, low)
     }
 
-    /// The best set by looking at all of them.
+    /// Finds the best set by exhaustive search.
     fn by_exhaustion(
         me: NodeId,
         ids: &[u8],
@@ -278,7 +279,8 @@ mod tests {
         let mut search = Search::new(links(&rows), candidates, &votes, None);
         search.extend(bit(n(1)), all);
         assert!(search.steps <= STEPS_MAX, "{}", search.steps);
-        // And it is as large as any can be: one of each pair, and the two that lack nothing.
+        // The result is still maximal: one node of each pair, and the two that have all their
+        // links.
         let got = prune(n(1), &set(&ids), &rows, &votes, None);
         assert_eq!(got.len(), 33);
     }

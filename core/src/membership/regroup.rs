@@ -1,12 +1,14 @@
-//! Where a lost node is turned into a regroup (P3: Activate, Closing, Pruning).
+//! Starts a regroup when a node is lost (P3: Activate, Closing, Pruning).
 //!
 //! ```text
-//!  detector: "unreachable" --> on_reach --> consider_regroup --> reason: Loss --> (its turn) --> regroup --> prepare
+//!  detector: "unreachable" --> on_reach --> consider_regroup --> reason: Loss
+//!                                                                    |
+//!                                     prepare <-- regroup <-- (this node's turn)
 //! ```
 //!
-//! Every other reason for a new view takes the same way, from [`Core::consider_regroup`] on, which is called after
-//! each input. `turn` says when it is this node's turn, `candidates` who may be in the view, and `coordinator`
-//! brings it about.
+//! Every other reason for a new view takes the same path from [`Core::consider_regroup`], which
+//! runs after each input. `turn` decides when it is this node's turn, `candidates` selects the
+//! members, and `coordinator` runs the attempt.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -22,43 +24,43 @@ use super::choose::Purpose;
 use super::planned::TABLE_PERIOD;
 use crate::Core;
 
-/// An evicted member is given this time to hand its groups over and to leave by itself.
+/// Time for an evicted member to hand over its groups and leave by itself.
 const EVICT_PATIENCE: Duration = Duration::from_secs(25);
 
-/// A new view is wanted: since when, and why.
+/// The need for a new view: since when it has existed, and why.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Want {
     since: Instant,
     pub(super) reason: Reason,
-    /// When this node, by its rank, may coordinate.
+    /// When this node may coordinate, according to its rank.
     pub(super) due: Instant,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) enum Reason {
-    /// No view with this instance in it is installed.
+    /// No view that includes this instance is installed.
     NotInstalled,
-    /// A newer view was accepted, or a ballot promised, and nothing came of it.
+    /// A newer view was accepted or a newer ballot promised, but no view was installed.
     Unfinished,
-    /// Members are silent, or live a new instance.
+    /// Members are silent or have restarted as new instances.
     Loss(BTreeSet<NodeInc>),
     Requested(RegroupRequest),
-    /// Nodes are to be let in.
+    /// Nodes are ready to join.
     Join,
-    /// The witness is no longer needed: leases need not wait for it.
+    /// The witness is no longer needed. Without it, a failover need not wait for its longer lease.
     DropWitness,
-    /// Votes or witness are to be others.
+    /// The votes or the witness must change.
     Table,
 }
 
 impl Reason {
-    /// Kinds are compared: a second loss does not start the clock anew.
+    /// Compares only the variants, so that a second loss does not restart the wait.
     fn same_kind(&self, other: &Self) -> bool {
         std::mem::discriminant(self) == std::mem::discriminant(other)
     }
 }
 
-/// That this node lacks a quorum, and for whom it was last said to wait.
+/// Whether this node lacks quorum, and which nodes it last reported as missing.
 #[derive(Debug, Default)]
 pub(crate) struct NoQuorum {
     noted: bool,
@@ -66,24 +68,24 @@ pub(crate) struct NoQuorum {
 }
 
 impl NoQuorum {
-    /// It was found when this node last wanted a view.
+    /// Whether quorum was missing when this node last tried to regroup.
     pub(crate) const fn is_noted(&self) -> bool {
         self.noted
     }
 
-    /// If it comes again, it is news again.
+    /// Forgets the missing nodes, so that the next loss of quorum is reported again.
     pub(super) fn is_over(&mut self) {
         self.missing.clear();
     }
 }
 
 impl Core {
-    /// The failure detector hears a node again, or does not hear it any more.
+    /// Handles a change in a node's reachability, reported by the failure detector.
     pub(crate) fn on_reach(&mut self, now: Instant, node: NodeId, reach: Reach, silence: Duration) {
         if let Some(peer) = self.membership.peers.get_mut(&node) {
             peer.reach = reach;
         }
-        // One that was only late is no news.
+        // A node that was merely late does not reset the back-off.
         if reach == Reach::Up && silence >= self.config.times.detect() {
             self.membership.patience.somebody_came();
         }
@@ -105,7 +107,7 @@ impl Core {
         }
     }
 
-    /// Looks whether a new view is wanted, and starts an attempt when it is this node's turn.
+    /// Checks whether a new view is needed, and starts an attempt if it is this node's turn.
     pub(crate) fn consider_regroup(&mut self, now: Instant) {
         self.membership.patience.pass(now);
         self.watch_exits(now);
@@ -120,7 +122,7 @@ impl Core {
             self.membership.want = None;
             return;
         }
-        // A Prepare in hand is about to be promised: its coordinator has the turn.
+        // This node is about to promise the `Prepare` in hand, so its coordinator has the turn.
         let in_hand = self.membership.pending.is_some();
         if self.membership.record.accepted.is_none() || in_hand || self.exiting {
             self.membership.want = None;
@@ -128,7 +130,7 @@ impl Core {
         }
         let Some(reason) = self.reason(now) else {
             self.membership.want = None;
-            // Who was missing is back, without a new view.
+            // Any missing nodes have returned without a new view.
             self.membership.no_quorum = NoQuorum::default();
             return;
         };
@@ -148,7 +150,7 @@ impl Core {
         }
     }
 
-    /// Members are lost. Who is to coordinate writes its ballot at once.
+    /// Enters Activate after a loss of members. The first in turn writes its ballot immediately.
     fn activate(&mut self, now: Instant, reason: &Reason) {
         self.stage(Stage::Activate, self.membership.queued.promised);
         let set = self.pruned(now);
@@ -158,7 +160,7 @@ impl Core {
         }
     }
 
-    /// Why a new view is wanted, if it is.
+    /// The reason for a new view, if there is one.
     fn reason(&self, now: Instant) -> Option<Reason> {
         let m = &self.membership;
         let Some(view) = m.installed.as_ref() else { return Some(Reason::NotInstalled) };
@@ -192,7 +194,7 @@ impl Core {
         drop.then_some(Reason::DropWitness)
     }
 
-    /// Members of the view that are silent, dead, or live a new instance.
+    /// The members of the view that are silent, dead, expelled or replaced by a new instance.
     fn gone(&self, now: Instant, view: &View) -> BTreeSet<NodeInc> {
         let m = &self.membership;
         view.instances()
@@ -207,11 +209,11 @@ impl Core {
             .collect()
     }
 
-    /// An evicted member has had its time to leave by itself, and the others can do without its vote
-    /// and its log.
+    /// Whether an evicted member is to be removed: its time to leave by itself is over, and the
+    /// others need neither its vote nor its log.
     pub(super) fn expelled(&self, now: Instant, node: NodeId) -> bool {
         let m = &self.membership;
-        // What still ends there in order has its time on top.
+        // Allow extra time for the orderly stop of resources that still run there.
         let slowest = || self.running_by(|by| by.node == node).1;
         let late = m.evicted.get(&node).is_some_and(|&since| {
             now - since > EVICT_PATIENCE && now - since > EVICT_PATIENCE + slowest()
@@ -223,7 +225,7 @@ impl Core {
             })
     }
 
-    /// It is this node's turn: an attempt to form a view of those that hear each other.
+    /// Takes this node's turn: starts an attempt to form a view of the fully connected nodes.
     fn regroup(&mut self, now: Instant) {
         let set = self.pruned(now);
         let promised = self.membership.queued.promised;
@@ -242,7 +244,8 @@ impl Core {
             self.stage(Stage::Pruning, promised);
         }
         let members = self.members_of(&set);
-        // Who would be left out by a change of votes may still hold a lease under the present ones (P5).
+        // Change votes only with unchanged members: a node that is left out may still hold a lease
+        // under the current votes (P5).
         let same = self.membership.installed.as_ref().is_some_and(|v| v.members == members);
         if table && same {
             return self.change_table(now, members);
@@ -251,7 +254,7 @@ impl Core {
         self.prepare(now, Proposal::view(members, witness));
     }
 
-    /// A planned change of votes, among the members that there are.
+    /// Starts a planned change of votes among the current members.
     fn change_table(&mut self, now: Instant, members: Members) {
         let Some((table, asks)) = self.wanted_table(now) else { return };
         self.membership.next_table = now + TABLE_PERIOD;
@@ -262,7 +265,7 @@ impl Core {
         self.prepare(now, proposal);
     }
 
-    /// Says that there is no quorum and for whom this node waits; once, until that changes.
+    /// Reports that quorum is lost and which nodes are missing, once for each set of missing nodes.
     fn note_lost_quorum(&mut self, now: Instant, set: &BTreeSet<NodeId>) {
         self.membership.patience.back_off_until(now + self.config.times.vote_budget);
         self.membership.no_quorum.noted = true;
@@ -280,12 +283,12 @@ impl Core {
         self.membership.no_quorum.missing = missing;
     }
 
-    /// The next time at which membership has something to do.
+    /// The next deadline of the Membership Manager.
     pub(crate) fn membership_deadline(&self) -> Option<Instant> {
         let m = &self.membership;
         let attempt = m.attempt.as_ref().map(|a| a.started + a.budget + Duration::from_nanos(1));
         let want = m.want.as_ref().map(|w| w.due);
-        // Who may join, a table that is due, a forced quorum: the tick looks.
+        // Joins, changes of votes and forced quorums need no deadline: the tick checks them.
         attempt.into_iter().chain(want).min()
     }
 }

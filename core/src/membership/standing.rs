@@ -1,5 +1,6 @@
-//! The own standing: whom the driver may acknowledge, what the heartbeats say, what counts for the
-//! own lease (P6). Recomputed whenever something it follows from changes.
+//! Settings that the core gives the network driver (P6): the mask of instances to acknowledge, the
+//! standing that heartbeats announce, and the terms of this node's lease. They are recomputed
+//! whenever their inputs change.
 
 use std::collections::BTreeSet;
 
@@ -8,7 +9,7 @@ use wolfpack_types::{Ballot, Instant, NodeInc, Rule};
 
 use crate::{Core, Output};
 
-/// What the driver was told last.
+/// The settings last sent to the driver.
 #[derive(Debug, Default)]
 pub(super) struct DriverSettings {
     /// The number of the newest mask.
@@ -18,8 +19,9 @@ pub(super) struct DriverSettings {
 }
 
 impl Core {
-    /// accepted.members and promised.M and the M of the Prepare in hand; empty if this instance is not
-    /// in both of the first two. Only an accept widens it.
+    /// The instances that this node may acknowledge: the intersection of the accepted members, the
+    /// promised members and the members of the `Prepare` in hand. Empty unless this instance is in
+    /// both of the first two. Only an accept widens the mask.
     pub(crate) fn mask(&self) -> BTreeSet<NodeInc> {
         let me = self.config.me;
         let m = &self.membership;
@@ -27,7 +29,7 @@ impl Core {
         let mut mask: BTreeSet<NodeInc> = view
             .instances()
             .filter(|&who| wolfpack_types::same_members(&m.record.promised_members, who))
-            // On its way to the store, perhaps superseded by a Prepare in hand: it counts as well.
+            // A promise that is not yet durable counts too, even if a newer `Prepare` is in hand.
             .filter(|&who| wolfpack_types::same_members(&m.queued.promised_members, who))
             .collect();
         if !mask.contains(&me) {
@@ -39,7 +41,7 @@ impl Core {
         mask
     }
 
-    /// Tells the driver the mask; returns the number under which it will be confirmed.
+    /// Sends the mask to the driver. Returns the number with which the driver will confirm it.
     pub(crate) fn set_mask(&mut self) -> u64 {
         self.membership.told.mask += 1;
         let id = self.membership.told.mask;
@@ -48,7 +50,7 @@ impl Core {
         id
     }
 
-    /// Tells the driver what heartbeats say and what counts for the lease.
+    /// Sends the standing and the lease terms to the driver, if they have changed.
     pub(crate) fn publish_standing(&mut self) {
         let m = &self.membership;
         let standing = Standing {
@@ -93,7 +95,8 @@ impl Core {
         LeaseTerms { tables, accepted: accepted.ballot, register_counts, witness }
     }
 
-    /// A view with this instance in it is installed and the lease holds (P6, without the owner).
+    /// Whether a view with this instance is installed and the lease holds. This is authority (P6)
+    /// without the condition on the group's owner.
     pub(crate) fn has_lease(&self, now: Instant) -> bool {
         let me = self.config.me;
         self.membership.installed.as_ref().is_some_and(|v| v.has(me))

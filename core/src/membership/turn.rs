@@ -1,4 +1,4 @@
-//! Whose turn it is to coordinate the next view, and when (P3: Activate, and the turn by rank).
+//! Decides which node coordinates the next view, and when (P3: Activate, and turns by rank).
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -12,7 +12,8 @@ use super::regroup::Reason;
 use crate::Core;
 
 impl Core {
-    /// Activate, and the turn by rank.
+    /// When this node may start an attempt: after the wait of Activate and the turns of the nodes
+    /// that rank before it.
     pub(super) fn due(&self, now: Instant, since: Instant, reason: &Reason) -> Instant {
         let m = &self.membership;
         let times = &self.config.times;
@@ -20,13 +21,15 @@ impl Core {
         let set = self.pruned(now);
         let mut due = since;
         match reason {
-            // One own tick proves the own timer; suspected ones get two.
+            // One tick proves that the local timer works. Wait two if lost members may still be
+            // running.
             Reason::Loss(gone) if gone.iter().all(|w| m.dead.contains_key(w)) => due += tick,
             Reason::Loss(_) => due += times.suspected_wait,
             Reason::NotInstalled => {
-                // P9: try to be let in first.
+                // Try to join an existing view first (P9).
                 due = due.max(self.clock.started + times.detect() + Duration::from_secs(1));
-                // Not by whom it does not believe: that one would outbid it at the witness during every such wait.
+                // Do not wait to be admitted by a node that is distrusted as evicted: it would
+                // outbid this node at the witness during every such wait.
                 let hosts = m.peers.iter().any(|(&n, p)| {
                     p.reach == Reach::Up && p.standing.installed > Ballot::ZERO && !self.is_out(n)
                 });
@@ -35,7 +38,7 @@ impl Core {
                     due = due.max(m.patience.refused_until());
                 }
             }
-            // The coordinator that was promised last may have a large database to write.
+            // The last coordinator that this node promised may have a large database to write.
             Reason::Unfinished
                 if m.queued.promised.node() != Some(self.config.me.node)
                     && !self.transfer_time(true).is_zero() =>
@@ -75,8 +78,9 @@ impl Core {
         })
     }
 
-    /// Whose turn it is: the leader of the installed view first (it holds the quorum resource),
-    /// then lowest ids; who is asked to take over goes first, who leaves goes last.
+    /// This node's position in the order of coordinators. The leader of the installed view comes
+    /// first, because it holds the quorum resource, then the others by ascending ID. A node that is
+    /// asked to take over goes first, and a leaving node goes last.
     pub(super) fn rank(&self, set: &BTreeSet<NodeId>, reason: &Reason) -> u32 {
         let m = &self.membership;
         let me = self.config.me.node;
@@ -84,7 +88,7 @@ impl Core {
             return 0;
         }
         let leader = m.installed.as_ref().map(View::leader);
-        // A new instance of a member, or a node that comes, coordinates nothing yet.
+        // A restarted member or a joining node ranks after the current members.
         let member = |n: NodeId| {
             let inc =
                 if n == me { Some(self.config.me.inc) } else { m.peers.get(&n).map(|p| p.inc) };
@@ -96,7 +100,7 @@ impl Core {
         u32::try_from(order.iter().position(|&n| n == me).unwrap_or(0)).unwrap_or(u32::MAX)
     }
 
-    /// The witness is needed, and somebody who may live owns it.
+    /// Whether the witness is needed and its owner is lost but may still be running.
     fn must_win_witness(&self, set: &BTreeSet<NodeId>, reason: &Reason) -> bool {
         let Reason::Loss(gone) = reason else { return false };
         let leader = self.membership.installed.as_ref().map(View::leader);
@@ -105,9 +109,12 @@ impl Core {
         owner_lost && self.needs_witness(set)
     }
 
-    /// `D_tie (1 + lost share)`: larger parts and the owner come first. An owner that defends a reservation
-    /// has its time within the challenge; with both, the survivor of two nodes would lose its own lease. It
-    /// would too where the witness is on another machine, and takes its time to answer.
+    /// The head start that this node gives its rivals at the witness: `D_tie (1 + lost share)`, so
+    /// that the owner and larger partitions come first.
+    ///
+    /// The constant term is omitted in two cases, where it would cost the survivor of two nodes its
+    /// own lease: an owner that defends a reservation already gets its time during the challenge,
+    /// and a witness on another machine needs time to answer.
     fn head_start(&self, set: &BTreeSet<NodeId>) -> Duration {
         let Some(view) = &self.membership.installed else { return Duration::ZERO };
         let all = view.votes.sum(view.members.keys().copied(), false).max(1);

@@ -1,4 +1,4 @@
-//! The voter: answers Prepare and Accept of a coordinator (P3, Cleanup 1 and 2), installs views.
+//! The voter: answers `Prepare` and `Accept` (P3, Cleanup 1 and 2), and installs views.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -55,7 +55,8 @@ impl Core {
         }
     }
 
-    /// A half-connected stranger cannot disturb a healthy view.
+    /// Whether to refuse a coordinator outside the installed view. While the lease holds, a
+    /// half-connected node must not disturb a healthy view.
     fn refuses(&self, now: Instant, from: NodeInc) -> bool {
         let m = &self.membership;
         let (Some(view), Some(accepted)) = (&m.installed, &m.record.accepted) else {
@@ -66,7 +67,8 @@ impl Core {
         stands && !accepted.has(from) && now < m.lease_end
     }
 
-    /// The mask of the Prepare in hand is in force: no acknowledgement outside it leaves any more.
+    /// Makes the promise durable once the mask of the `Prepare` in hand is in force. From now on
+    /// the driver sends no acknowledgement outside that mask.
     pub(crate) fn mask_in_force(
         &mut self,
         now: Instant,
@@ -102,7 +104,7 @@ impl Core {
         }
         m.patience.promised_to(pending.patience);
         if pending.from != self.config.me.node {
-            // Let it finish: one budget, and the challenge where there may be one.
+            // Give the coordinator time to finish: one budget, including a possible challenge.
             let until = now + self.time_to_finish();
             self.membership.patience.back_off_until(until);
             self.membership.want = None;
@@ -161,8 +163,9 @@ impl Core {
         self.copies.stop_receiving();
         let m = &mut self.membership;
         m.queued.accepted = Some(view.clone());
-        // Others were a majority without this store when they let it into this view, which has all that
-        // was decided before. What it promises and accepts from here on it remembers (docs/internals/protocol.md, P10).
+        // The other voters were a majority without this store when they admitted it to this view,
+        // which contains all earlier decisions. The store remembers everything that it promises and
+        // accepts from now on (docs/internals/protocol.md, P10).
         m.queued.learner = false;
         for (node, age) in accept.ack_ages {
             Membership::merge(&mut m.carried_ack, node, now.before(age));
@@ -185,8 +188,9 @@ impl Core {
         self.persist(step, After::Accepted { view: Box::new(view), to: from.node });
     }
 
-    /// What of a view's first log is new here: what is committed here is in it already, and stays.
-    /// None: it does not continue what this node has; not from a coordinator that knows my promise.
+    /// The part of a view's initial log that is new to this node. Entries that are committed here
+    /// are already in that log and are kept. Returns `None` if the log does not continue this
+    /// node's, which cannot happen with a coordinator that has this node's promise.
     fn usable_log(
         &self,
         after: Seq,
@@ -219,7 +223,7 @@ impl Core {
         m.record.learner = false;
         m.record.accepted = Some(view);
         if let Some(snapshot) = m.incoming.take() {
-            // If a backup was to be restored here, this is it.
+            // If this node was restoring a backup, this snapshot is that backup.
             if ballot.node() == Some(self.config.me.node) {
                 m.restored();
             }
@@ -230,7 +234,7 @@ impl Core {
         self.send(to, PeerMessage::Accepted { ballot });
     }
 
-    /// The view of this ballot is established, and everything up to `commit` is committed.
+    /// Installs the view of `ballot`, now established, and commits everything up to `commit`.
     pub(crate) fn on_established(&mut self, now: Instant, ballot: Ballot, commit: Seq) {
         if self.membership.accepted_ballot() != ballot {
             return;
@@ -260,7 +264,8 @@ impl Core {
         m.want = None;
         m.requested = None;
         m.no_quorum.is_over();
-        // An instance that has come since takes groups. One that is leaving says so again.
+        // A new instance of a node that left may take groups. If it is leaving too, it reports that
+        // again.
         let stays = |who: NodeInc| who == me || former.as_ref().is_some_and(|f| f.has(who));
         m.leaving.retain(|&n| view.instances().any(|who| who.node == n && stays(who)));
         m.queued.established = m.queued.established.max(ballot);
@@ -289,7 +294,7 @@ impl Core {
         self.view_installed(now);
     }
 
-    /// An established view excludes this instance.
+    /// Handles `Restart`: an established view excludes this instance.
     pub(crate) fn on_restart(&mut self, you: NodeInc, because: Ballot) {
         if you != self.config.me || because <= self.membership.accepted_ballot() {
             return;

@@ -1,4 +1,5 @@
-//! The witness: one register command at a time, renewals, defence, proxy grants (P4).
+//! The core's use of the witness (P4): issues register commands one at a time, renews the lease,
+//! defends the reservation, and grants leases by proxy.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
@@ -17,53 +18,55 @@ use crate::{Core, Output};
 
 /// A leader that cannot reach the witness for this long asks another member to lead.
 const WITNESS_PATIENCE: Duration = Duration::from_millis(1000);
-/// And does so at most this often: the other may be no better.
+/// Minimum time between two such requests, because the next leader may do no better.
 const RESIGN_PERIOD: Duration = Duration::from_secs(30);
-/// Whoever was asked to lead has this time for it.
+/// Time that a member has to take over after it was asked to lead.
 const TAKE_OVER_PATIENCE: Duration = Duration::from_secs(5);
-/// A witness disk that a stranger defends is challenged again after this long, where nothing hangs on it:
-/// each challenge breaks the stranger's reservation.
+/// Time between challenges of a witness disk that a foreign initiator defends, if the view does not
+/// depend on the witness. Each challenge breaks that initiator's reservation.
 const STOLEN_REST: Duration = Duration::from_secs(10);
 
-/// So many renewals say how quick the witness is.
+/// Number of recent renewals from which the witness's latency is estimated.
 const RENEWALS: usize = 4;
 
-/// What the core knows of its register machine.
+/// The core's state of its register machine.
 #[derive(Debug, Default)]
 pub(crate) struct Witness {
-    /// The register to which the commands go.
+    /// The register that receives the commands.
     open: Option<WitnessSpec>,
     last_id: u64,
     busy: Option<(u64, Job)>,
     busy_since: Instant,
     queue: VecDeque<RegisterCommand>,
     next_renew: Instant,
-    /// How long the last renewals took: the first of a session takes more than one answer.
+    /// Durations of the last renewals. Several are kept because the first of a session takes more
+    /// than one round trip.
     took: VecDeque<Duration>,
-    /// The reservation is held, as far as is known (exclusion `reserve`).
+    /// This node holds the reservation, as far as it knows (exclusion `reserve`).
     holds: bool,
-    /// Somebody defends it against this node, and a regroup was asked for because of that.
+    /// Another initiator defends the reservation, and a regroup was already requested for that.
     stolen: bool,
-    /// Since when every renewal failed.
+    /// Start of the current run of failed renewals.
     failing_since: Option<Instant>,
     pub(crate) failure: Option<String>,
-    /// Why it failed in the last regroup; said once.
+    /// Why the witness failed in the last regroup. Kept so that it is reported only once.
     attempt_failure: Option<String>,
     resigned: Option<Instant>,
-    /// Who was asked last to lead.
+    /// The member that was last asked to lead.
     asked_to_lead: Option<NodeId>,
     answered: bool,
-    /// The view of the renewal under way.
+    /// The ballot of the view under which the current renewal was sent.
     renewed_under: Ballot,
-    /// The view that it accepted for this node, and when that was begun.
+    /// The ballot that the register accepted for this node, and the send time of that accept.
     accepted: Option<(Ballot, Instant)>,
-    /// A note of the members' heartbeats was asked for, under this number.
+    /// The ID of the outstanding request to the driver to note the members' newest heartbeats.
     note: Option<u64>,
     noted: BTreeMap<NodeInc, Instant>,
-    /// What a renewal excluded, while it waits for its note without [`Rule::ProxyFromSending`].
+    /// The instances that a renewal found excluded, kept until the note arrives. Used only without
+    /// [`Rule::ProxyFromSending`].
     excluded: BTreeSet<NodeInc>,
     grants: BTreeMap<NodeId, ProxyGrant>,
-    /// The one that was open before, until it is told of the view that counts its successor.
+    /// The previous witness, kept until it is sent the view that counts its successor.
     former: Option<WitnessSpec>,
 }
 
@@ -90,24 +93,25 @@ impl Job {
 }
 
 impl Witness {
-    /// With the witness that is open at the start.
+    /// Creates the state for the witness that is open at the start.
     pub(crate) fn new(open: Option<WitnessSpec>) -> Self {
         Self { open, ..Self::default() }
     }
 
-    /// For how long every renewal has failed; none if the last one was good, or there was none.
+    /// How long renewals have been failing. `None` if the last one succeeded or there was none.
     pub(crate) fn failing_for(&self, now: Instant) -> Option<Duration> {
         self.failing_since.map(|since| now - since)
     }
 
-    /// A renewal at it was good since it was opened.
+    /// Whether a renewal has succeeded since this witness was opened.
     pub(crate) const fn answered(&self) -> bool {
         self.answered
     }
 }
 
 impl Core {
-    /// There is a witness, and it answers, as far as is known: mostly the leader alone asks it.
+    /// Whether there is a witness and it responds, as far as this node knows. Usually only the
+    /// leader sends it commands.
     pub(crate) fn witness_answers(&self, now: Instant) -> bool {
         let view = self.membership.installed.as_ref();
         let asks = view.is_none_or(|v| v.witness_in || v.leader() == self.config.me.node);
@@ -117,8 +121,9 @@ impl Core {
             && !view.is_some_and(|v| v.leader() != self.config.me.node && fails(v))
     }
 
-    /// Members whose way to the witness is broken: each looks after its own all the time, used or not.
-    /// (Nodes of the first version say when it breaks, and not when it works again.)
+    /// The members that cannot reach the witness. Each member checks its own access continuously,
+    /// whether or not the witness is in use. Nodes of protocol version 1 are ignored: they report a
+    /// loss of access, but not its recovery.
     pub(crate) fn members_without_witness(&self) -> BTreeSet<NodeId> {
         let cut = |n: &NodeId| self.events.witness.is_cut_off(*n);
         let tells = |n: &NodeId| self.versions.newest(*n) >= VersionRange::SECOND;
@@ -129,12 +134,12 @@ impl Core {
         all.into_iter().filter(|n| has_witness && cut(n) && tells(n)).collect()
     }
 
-    /// It is on another machine.
+    /// Whether the witness is a program on another machine.
     pub(super) fn witness_is_remote(&self) -> bool {
         self.witness_spec().is_some_and(|witness| is_remote_witness(&witness.place))
     }
 
-    /// How long a witness on another machine took to answer lately.
+    /// The shortest recent response time of a witness on another machine.
     fn witness_took(&self) -> Option<Duration> {
         self.witness.took.iter().min().copied().filter(|_| self.witness_is_remote())
     }
@@ -144,7 +149,7 @@ impl Core {
         self.witness_took().is_some_and(|took| took > self.config.times.witness_answer())
     }
 
-    /// The same, in words.
+    /// A sentence for users that compares the witness's response time with its limit.
     pub(crate) fn witness_time(&self) -> Option<String> {
         witness_time::in_words(self.witness_took()?, &self.config.times)
     }
@@ -158,12 +163,12 @@ impl Core {
         self.witness_spec().map(|w| w.exclusion)
     }
 
-    /// The open witness has a vote in some table that a next view must exceed.
+    /// Whether the open witness has a vote in a table in which the next view needs a majority.
     pub(crate) fn witness_votes(&self) -> bool {
         self.witness.open.is_some() && self.tables().iter().any(|t| t.witness > 0)
     }
 
-    /// The register that is to be open: the one that the newest view counts; where it counts none,
+    /// The register that should be open: the one that the newest view counts or, if it counts none,
     /// the one that is to be counted next.
     fn wanted_witness(&self) -> Option<&WitnessSpec> {
         let target = self.database.cluster.as_ref().map(|c| c.quorum.witness.as_ref());
@@ -174,7 +179,7 @@ impl Core {
         }
     }
 
-    /// Has the register opened that is to be open; never in the middle of an attempt.
+    /// Switches to the register that should be open, but never during an attempt.
     pub(crate) fn open_wanted_witness(&mut self) {
         let wanted = self.wanted_witness();
         let same = wanted.map(|w| w.id) == self.witness.open.as_ref().map(|w| w.id);
@@ -190,9 +195,10 @@ impl Core {
             let text = "the witness that did not answer is no longer in use".to_owned();
             self.event(Severity::Info, EventKind::WitnessBack, text);
         }
-        // One that was given up and is taken again is no former one.
+        // A witness that was given up and is now used again is not a former witness.
         let former = self.witness.open.take().or_else(|| self.witness.former.take());
-        // Nor is the first witness, where it is sealed: the configuration has only its unsealed identity.
+        // Nor is the first witness if it is sealed: the configuration has only its unsealed
+        // identity.
         let former = former
             .filter(|f| wanted.as_ref().is_none_or(|w| ![f.id, sealed(f.id)].contains(&w.id)));
         self.witness = Witness {
@@ -204,8 +210,8 @@ impl Core {
         self.output(Output::OpenWitness(wanted));
     }
 
-    /// A cluster is created with this witness. The service may have prepared it as a sealed one, of which the
-    /// configuration has the unsealed identity.
+    /// Opens the witness with which a cluster is being created. The service may have prepared it as
+    /// a sealed witness, whereas the configuration has its unsealed identity.
     pub(crate) fn open_first_witness(&mut self, witness: &WitnessSpec) {
         if self.witness_spec().is_none_or(|open| open.id != witness.id) {
             let last_id = self.witness.last_id;
@@ -214,8 +220,8 @@ impl Core {
         }
     }
 
-    /// A view is installed: if it counts another witness than before, the former one is told, by every
-    /// member, each in its own slot: a leader that dies now leaves somebody who tells.
+    /// Writes the farewell note (P5) to the former witness, if the installed view counts a new one.
+    /// Every member writes its own slot, so the note is written even if the leader dies now.
     pub(crate) fn leave_former_witness(&mut self) {
         let Some(view) = &self.membership.installed else { return };
         if view.votes.witness == 0 || !view.same_witness(self.witness.open.as_ref()) {
@@ -227,8 +233,8 @@ impl Core {
         }
     }
 
-    /// The register that was asked names a view that counts another one: it was moved while this node
-    /// was away.
+    /// Reports that the witness was replaced while this node was away: the open register holds a
+    /// view that counts a different one.
     pub(crate) fn witness_was_moved(&mut self, view: &View) {
         let (Some(open), Some(new)) = (self.witness.open.as_ref(), view.witness.as_ref()) else {
             return;
@@ -248,7 +254,8 @@ impl Core {
         self.witness.last_id
     }
 
-    /// Hands a command to the register machine as soon as it is free; a Promise supersedes all.
+    /// Passes a command to the register machine as soon as that is idle. A `Promise` supersedes all
+    /// earlier commands.
     pub(crate) fn register_now(&mut self, now: Instant, command: RegisterCommand) {
         if matches!(command, RegisterCommand::Promise { .. }) {
             self.witness.queue.clear();
@@ -276,8 +283,9 @@ impl Core {
         }
     }
 
-    /// It has failed an attempt. The next one does without it where it is not needed; but if the members'
-    /// leases stand on its vote, only when it fails again: who leaves it out ends them.
+    /// Records that the witness failed in an attempt. The next attempt leaves it out unless it is
+    /// needed. If the members' leases depend on its vote, that takes a second failure, because
+    /// leaving it out ends those leases.
     pub(crate) fn witness_fails(&mut self) {
         let m = &mut self.membership;
         let spared = m
@@ -287,7 +295,7 @@ impl Core {
         m.patience.witness_failed(spared);
     }
 
-    /// It has not answered what the attempt under way asked of it.
+    /// Whether a register command of the current attempt is still unanswered.
     pub(crate) fn witness_is_silent(&self) -> bool {
         let waits = self.witness.queue.iter().any(|command| Job::of(command) == Job::Attempt);
         waits || matches!(self.witness.busy, Some((_, Job::Attempt)))
@@ -417,9 +425,10 @@ impl Core {
         }
     }
 
-    /// The challenge at a renewal was lost. Whoever won it may be a part of this cluster that goes on
-    /// without this node: one regroup finds out. If the members are a majority without the witness and it
-    /// is still defended after that, a stranger has it, and further regroups would change nothing.
+    /// Handles a challenge that was lost during a renewal. The winner may be a partition of this
+    /// cluster that continues without this node; one regroup finds that out. If the members are a
+    /// majority without the witness and it is still defended afterwards, a foreign initiator holds
+    /// it, and further regroups would change nothing.
     fn witness_stolen(&mut self, now: Instant) {
         self.witness.holds = false;
         let needed = self.membership.installed.as_ref().is_none_or(|view| view.witness_in);
@@ -431,13 +440,14 @@ impl Core {
         self.witness.stolen = true;
     }
 
-    /// A renewal was good: the grant to this node, and with `reserve` the grants by proxy.
+    /// Handles a successful renewal: grants a lease to this node and, with `reserve`, to the other
+    /// members by proxy.
     fn renewed(&mut self, sent: Instant, excluded: &BTreeSet<NodeInc>) {
         let me = self.config.me;
         self.witness.answered = true;
         self.witness.stolen = false;
         self.witness.failing_since = None;
-        // Both were said.
+        // Both kinds of failure were reported, so report the recovery from either.
         let said = [self.witness.failure.take(), self.witness.attempt_failure.take()];
         if said.iter().any(Option::is_some) {
             self.event(
@@ -483,8 +493,8 @@ impl Core {
         self.output(Output::Heartbeat(HeartbeatCommand::SetProxyGrants(grants)));
     }
 
-    /// What the register accepted for this node's view, with nobody's higher ballot in its slots, is as
-    /// good as a renewal: a survivor whose lease is about to end need not wait for one more write.
+    /// Counts the register's accept of this node's view as a renewal, since it found no higher
+    /// ballot in any slot. A survivor whose lease is about to end need not wait for another write.
     pub(crate) fn accept_renews(&mut self, view: &View) {
         let accepted = self.witness.accepted.take_if(|(ballot, _)| *ballot == view.ballot);
         let Some((_, sent)) = accepted else { return };
@@ -493,7 +503,8 @@ impl Core {
         }
     }
 
-    /// A new view: grants of the former one are void, and the first renewal under it is due.
+    /// Drops the proxy grants of the previous view, and makes the first renewal under the new view
+    /// due.
     pub(crate) fn reset_proxies(&mut self, now: Instant) {
         self.witness.grants.clear();
         self.witness.next_renew = now;
@@ -508,14 +519,14 @@ impl Core {
         }
     }
 
-    /// The defence, each period.
+    /// Renews at the witness once per period, which also defends the reservation.
     pub(crate) fn witness_tick(&mut self, now: Instant) {
         if self.witness.open.is_none() || now < self.witness.next_renew || self.exiting {
             return;
         }
         self.witness.next_renew = now + self.renew_period();
         if matches!(self.witness.busy, Some((_, Job::Renew))) {
-            // A renewal that does not end is a renewal that fails.
+            // A renewal that hangs counts as failed.
             let since = self.witness.busy_since;
             if now - since > self.config.times.command_timeout {
                 self.witness.failing_since.get_or_insert(since);
@@ -537,14 +548,14 @@ impl Core {
                 }
             }
             Some(view) if !reserve => {
-                // Every member of a view with the witness; of others the leader: the storage
-                // heartbeat, by which it knows in time that the witness cannot be reached.
+                // If the witness takes part in the view, every member renews. Otherwise the leader
+                // does, as a storage heartbeat that reveals early when the witness is unreachable.
                 if view.witness_in || view.leader() == me.node {
                     self.renew(now, view);
                 } else if self.witness_is_remote() {
-                    // The first command of an instance, and of a session, needs many answers one after the other. That
-                    // must not be when this node takes over. And whoever has not used it for the time of a lease
-                    // has to wait then.
+                    // Keep the session warm. The first command of an instance or session takes
+                    // several round trips, too many during a takeover. A node that has not used the
+                    // witness for L_r would also have to wait that long.
                     self.witness.next_renew = now + self.config.times.register_lease / 2;
                     self.renew(now, view);
                 }
@@ -577,7 +588,7 @@ impl Core {
         self.register_now(now, RegisterCommand::Renew { id, view });
     }
 
-    /// The newest heartbeat of each member is noted before the RESERVE is sent.
+    /// Notes the newest heartbeat of each member before the RESERVE is sent (P4).
     fn note_then_renew(&mut self, now: Instant, view: View) {
         if self.config.rules.holds(Rule::ProxyFromSending) {
             self.ask_note();
@@ -611,18 +622,18 @@ impl Core {
         }
     }
 
-    /// The leader cannot reach the witness: another member is to lead.
+    /// Asks another member to lead if this leader has been unable to reach the witness.
     fn maybe_resign(&mut self, now: Instant) {
         let Some(since) = self.witness.failing_since else { return };
-        // A stranger keeps the others out as well.
+        // A foreign initiator locks out the other members too.
         if now - since >= WITNESS_PATIENCE && !self.witness.stolen {
             let cause = self.events.causes.witness_cause();
             self.resign(now, "cannot reach the witness", cause);
         }
     }
 
-    /// This node leads and should not: asks another member to. Says whether one takes over, as far as is
-    /// known: the other may be no better.
+    /// Asks another member to lead, at most once per `RESIGN_PERIOD`, because that member may do no
+    /// better. Returns whether a takeover can be expected.
     pub(crate) fn resign(&mut self, now: Instant, why: &str, cause: Option<EventId>) -> bool {
         match self.witness.resigned.filter(|&at| now - at < RESIGN_PERIOD) {
             Some(at) => now - at < TAKE_OVER_PATIENCE,
@@ -630,7 +641,7 @@ impl Core {
         }
     }
 
-    /// Asks the next living member, each time another one.
+    /// Asks a live member to lead, choosing the members in rotation.
     fn ask_another_to_lead(&mut self, now: Instant, why: &str, cause: Option<EventId>) -> bool {
         let me = self.config.me.node;
         let Some(view) = &self.membership.installed else { return false };
@@ -649,7 +660,7 @@ impl Core {
         true
     }
 
-    /// Somebody else is to lead by an administrator's will: this node does not ask for it again soon.
+    /// Keeps this node from resigning for a while, after an administrator has moved the leadership.
     pub(crate) fn witness_rests(&mut self, now: Instant) {
         self.witness.resigned = Some(now);
     }

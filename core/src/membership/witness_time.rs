@@ -1,13 +1,13 @@
-//! Whether a failover has the time that a witness on another machine takes to answer. Pure.
+//! Checks whether a witness on another machine answers fast enough for a failover. Pure.
 
 use std::time::Duration;
 
 use wolfpack_types::Times;
 
-/// Quicker answers are no matter.
+/// Shorter response times are not reported, unless they reach the limit.
 const NOTABLE: Duration = Duration::from_millis(20);
 
-/// The sentence about a witness that answers after `took`; none if it is quick.
+/// Describes a witness that answers after `took`. Returns `None` if it is fast.
 pub(super) fn in_words(took: Duration, times: &Times) -> Option<String> {
     let most = times.witness_answer();
     if took < NOTABLE.min(most) {
