@@ -1,4 +1,4 @@
-//! What can go wrong between an administrator and the service, each with what to do about it.
+//! Errors in the communication with the service. Each message tells the administrator what to do.
 
 use std::io;
 use std::path::{Path, PathBuf};

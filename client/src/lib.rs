@@ -1,8 +1,8 @@
-//! A blocking client of the service's local API: one JSON object per line over a Unix socket.
+//! A blocking client for the service's local API: one JSON object per line over a Unix socket.
 //!
-//! It does not interpret what the service says and never retries a change by itself: whether a
-//! request was carried out when the connection broke is for the caller to find out. Used by the
-//! command line and by the laboratories.
+//! It does not interpret replies and never retries a change: if the connection breaks, the caller
+//! must find out whether the request was executed. Used by the command line, the other Wolfpack
+//! programs and the test labs.
 
 #![forbid(unsafe_code)]
 

@@ -1,7 +1,7 @@
-//! Lines over a stream, each bounded in length and in the time it takes.
+//! Line I/O over a stream, with a length limit and a deadline for each line.
 //!
-//! A socket's own timeout bounds one `read`, so that a peer which drips single bytes could hold a
-//! caller for ever; here the whole line has one deadline.
+//! A socket timeout bounds only one `read`, so a peer that trickles single bytes could block a
+//! caller indefinitely. Here one deadline covers the whole line.
 
 use std::io::{self, Read, Write};
 use std::os::fd::AsFd;

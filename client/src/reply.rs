@@ -1,8 +1,8 @@
-//! From a line to a [`Reply`].
+//! Decodes a line into a [`Reply`].
 //!
-//! To find the tag of an enum, serde first copies the whole text into a tree, which takes several times the memory of
-//! the answer and most of the time. The service writes the tag first, so the answers that grow with the cluster are
-//! read directly.
+//! To find the tag of an enum, serde first buffers the whole text as a tree, which takes several
+//! times the reply's size in memory and most of the decoding time. The service writes the tag
+//! first, so the replies that grow with the cluster are decoded directly.
 
 use serde::Deserialize;
 use wolfpack_types::api::{GroupStatus, Reply, ResourceStatus};

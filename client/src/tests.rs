@@ -1,4 +1,4 @@
-//! The client against a hand-made service on a real socket.
+//! Tests of the client against a mock service on a real socket.
 
 use std::io::{BufRead, BufReader, Write};
 use std::os::unix::net::{UnixListener, UnixStream};

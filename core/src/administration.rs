@@ -1,8 +1,9 @@
-//! Administrators' requests as updates: names become identities, what is asked becomes changes.
+//! Translates administrators' requests into updates: resolves names to identities and builds the
+//! requested changes.
 //!
-//! Pure: it changes nothing and decides nothing that the locker does not evaluate again
-//! ([`crate::database::Database::check`]). What cannot be understood is refused in words that say
-//! what to do.
+//! Pure: it changes nothing, and the locker checks every decision made here again
+//! ([`crate::database::Database::check`]). An invalid request is refused with a message that
+//! explains what to do.
 
 mod membership;
 mod noted;

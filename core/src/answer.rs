@@ -1,4 +1,4 @@
-//! Answers to questions: gathers the facts of this node for `status`.
+//! Answers read-only requests: collects this node's state for `status`.
 
 mod tree;
 

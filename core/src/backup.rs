@@ -1,5 +1,5 @@
-//! Backup and restore: the file's format, and whether a file may be restored here. Pure: who reads
-//! and writes files is the service.
+//! Backup and restore: the file format, and the check whether a file may be restored here. Pure:
+//! the service reads and writes the files.
 //!
 //! ```text
 //!  8  magic "WPBACKUP"
@@ -8,9 +8,10 @@
 //!  4  CRC-32C of the bytes 8..24 and of the body, 4 zero bytes
 //!  -  body: postcard of (header, snapshot)
 //! ```
-//! A backup is taken on any member: committed updates are the same on all, so one node's database
-//! at one position is the cluster's. A restore is authoritative: it is the same operation as
-//! forming a view by force, with the backup for the newest database (P9).
+//!
+//! A backup can be taken on any member: committed updates are identical on all members, so one
+//! node's database at a given position is the cluster's. A restore is authoritative: it is the same
+//! operation as a forced view, with the backup as the newest database (P9).
 
 use wolfpack_types::backup::{Backup, BackupHeader};
 use wolfpack_types::{ClusterId, codec};

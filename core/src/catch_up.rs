@@ -1,17 +1,21 @@
-//! Bringing a node near before it joins (P9): a large database goes to it in pieces, while updates
-//! go on, and then the updates since; only when little is missing is it let into a view.
+//! Catch-up: sends the database to a lagging node before it joins (P9). A large database is sent in
+//! pieces while updates continue, followed by the updates committed since. The node is admitted to
+//! a view only when little is missing.
 //!
-//! The receiver is in no installed view. It makes the copy durable in place of its own database and
-//! log, and nothing else: its record (promise, accepted view) stays as it is. That is safe because
-//! a copy is only ever of *committed* updates and reaches at least as far as the receiver's own log
-//! (checked when it begins and again when it ends): every committed update that the receiver held
-//! as a replica of some view is in the copy too. See `docs/internals/database.md`.
+//! The receiver is in no installed view. It durably replaces its database and log with the
+//! transferred state and changes nothing else: its record (promise, accepted view) stays as it is.
+//! This is safe because a transfer contains only *committed* updates and reaches at least as far as
+//! the receiver's own log (checked at its start and again at its end). So it includes every
+//! committed update that the receiver held as a replica of any view. See
+//! `docs/internals/database.md`.
 //!
 //! ```text
 //!  sender  --Begin--> --Rows 1..n--> --End--> --Entries ...-->   receiver
 //!          <------- Ack of each, when it is durable there --------
 //! ```
-//! One message is under way; what is not acknowledged in time is given up and begun again.
+//!
+//! One message is in flight at a time. If it is not acknowledged in time, the transfer is abandoned
+//! and restarted.
 
 use std::time::Duration;
 

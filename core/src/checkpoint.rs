@@ -1,29 +1,31 @@
-//! The Checkpoint Manager: files that belong to a resource travel with it. While the resource is
-//! online they are watched and copied to the cluster's database in batches; before it comes online
-//! elsewhere they are put back.
+//! The Checkpoint Manager: makes a resource's files travel with it. While the resource is online,
+//! they are watched and saved to the cluster database in batches. They are restored before it comes
+//! online elsewhere.
 //!
-//! Pure: when to read, what to save and what to put back, as data; who watches, reads and writes
-//! files (a resource monitor) and who carries out transactions drives it. It decides nothing about
-//! ownership: only the owner's monitor runs it.
+//! Pure: it outputs when to read, what to save and what to restore. It is driven by the code that
+//! watches, reads and writes the files (a resource monitor) and executes the transactions. It makes
+//! no decision about ownership: only the owner's monitor runs it.
 //!
-//! **Older content never replaces newer.** Before anything is read, the new owner takes hold of the
-//! resource's copies ([`hold`]): a value that every later transaction must find unchanged. So what a
-//! former owner saves comes before that, and is put back, or is refused. And a node that was the last to
-//! run the resource ([`run`]) has the newest files: nothing is put back over them (`newest`).
+//! **Older content never replaces newer.** Before reading anything, the new owner claims the
+//! resource's checkpoints ([`hold`]) by writing a value that every later transaction must find
+//! unchanged. A former owner's save therefore either precedes the claim and is restored, or is
+//! refused. The node that last ran the resource ([`run`]) has the newest files, so nothing is
+//! restored over them (`newest`).
 //!
 //! ```text
-//!          Begin                 all put back             Changed, quiet for SETTLE
+//!          Begin                 all restored             Changed, quiet for SETTLE
 //!   (none) -----> Restoring(n) ----------------> Watching --------------------------> Reading
 //!                    | one failed                  ^  ^                                  | content
 //!                    v                       Saved |  +---- the same as saved -----------+
 //!                 Failed                           +------ Saving (step by step) <-------+
-//!   End: what has changed is read and saved first, then Ended. Lost: nothing more, at once.
+//!   End: reads and saves pending changes first, then Ended. Lost: stops immediately.
 //! ```
-//! In the tree a checkpoint is the key `Checkpoints/<resource>/<number>`: values `Path`,
-//! `Generation`, `Bytes`, `Crc`, and a subkey per generation with the pieces. An empty copy says that
-//! there is no such file any more; what was never there is not copied. The last transaction
-//! of a copy names the new generation and deletes the former one, so readers see one copy or the
-//! other, never parts of both.
+//!
+//! In the tree, a checkpoint is the key `Checkpoints/<resource>/<number>`, with the values `Path`,
+//! `Generation`, `Bytes` and `Crc`, and one subkey per generation that holds the pieces. An empty
+//! checkpoint means that the file was deleted; a file that never existed is not saved. The last
+//! transaction of a save switches to the new generation and deletes the previous one, so readers
+//! see one generation or the other, never a mix.
 
 mod pieces;
 #[cfg(test)]

@@ -1,9 +1,9 @@
-//! The Communication Manager: which versions of the protocol the peers speak, and requests to a
-//! peer's core that have one answer, a deadline, and an end with the instance that was asked.
+//! The Communication Manager: tracks the protocol versions that peers support, and calls to a
+//! peer's core. A call has one reply and a deadline, and ends when the called instance ends.
 //!
-//! Pure and small: sessions, order and repetition are the network driver's. Membership and updates
-//! do not go through [`Calls`]: their messages are answered by ballots and positions, which say more
-//! than a number.
+//! Pure and small: the network driver handles sessions, ordering and retransmission. Membership and
+//! updates do not use [`Calls`]: their replies are matched by ballot and position, which carry more
+//! information than a call number.
 
 use std::collections::{BTreeMap, BTreeSet};
 

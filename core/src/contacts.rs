@@ -1,14 +1,18 @@
-//! Nodes that joined the running cluster: no configuration file names them, the database does.
+//! Contacts: nodes that joined the running cluster, and are therefore listed in the database but in
+//! no configuration file.
 //!
-//! A node hears only whom it knows, and there may be no view without the newcomer. So what the database
-//! says is told to the driver at once, and two nodes that meet tell each other whom they know: one that
-//! was away while a machine joined needs no view to learn of it.
+//! A node accepts traffic only from nodes that it knows, and a view may be impossible without the
+//! new node. So contacts in the database are passed to the network driver immediately, and two
+//! nodes exchange their contacts when they meet. A node that was down during a join needs no view
+//! to learn of it.
 //!
-//! What others say is good for hearing somebody, and for nothing else: it goes into no file and to no
-//! third node, and once a view is installed the own database, which is current then, takes its place.
+//! Contacts learned from a peer serve only to accept traffic: they are not written to a file or
+//! forwarded to a third node. Once a view is installed, the local database is current and replaces
+//! them.
 //!
-//! The same for evictions: a node that was away when another was evicted would believe that machine, which has
-//! kept its keys. So members tell every instance outside their view who is evicted.
+//! Evictions spread in the same way. A node that was down during an eviction would trust the
+//! evicted machine, which still has its keys. So members send the list of evicted nodes to every
+//! instance outside their view.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,6 +1,8 @@
-//! What a manager is given beside its own state: the time, what is known, to be read, and the ways out.
-//! `context!(self, now)` borrows each part of the core by name, so that the manager can be borrowed
-//! beside them.
+//! The context that a manager receives in addition to its own state: the time, read-only shared
+//! state, the event log and the outbox.
+//!
+//! `context!(self, now)` borrows each field of the core by name, so that the manager can be
+//! borrowed at the same time.
 
 use std::collections::VecDeque;
 

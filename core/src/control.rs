@@ -1,4 +1,5 @@
-//! Control codes: a request goes to the plug-in of a resource that runs here, and its answer comes back.
+//! Control codes: forwards a request to the plug-in of a locally running resource and returns its
+//! reply.
 
 use wolfpack_types::api::Reply;
 use wolfpack_types::monitor::{CONTROL_BYTES_MAX, CONTROL_OWN, MonitorCommand};

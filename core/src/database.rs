@@ -1,10 +1,13 @@
-//! The replicated database: what the log of updates adds up to, on every node the same.
+//! The replicated database: the result of applying the update log, identical on every node.
 //!
-//! Typed objects (groups, resources) and a tree of keys and values beside them. Pure data with three doors: [`Database::check`] (the locker's evaluation), [`Database::apply`]
-//! (a committed update; total and deterministic) and [`Database::apply_volatile`] (resource states:
-//! same order, not durable). It decides nothing about membership, ownership or time; the core
-//! drives it. Invariant: every resource's group and dependencies exist, dependencies stay within
-//! the group and form no cycle. Volatile state is in no row and in no digest.
+//! It holds typed objects (groups, resources) and a tree of keys and values. It is pure data with
+//! three entry points: [`Database::check`] (the locker's validation), [`Database::apply`] (a
+//! committed update; total and deterministic) and [`Database::apply_volatile`] (resource states:
+//! ordered in the same way, but not durable). The core drives it; it makes no decision about
+//! membership, ownership or time.
+//!
+//! Invariant: every resource's group and dependencies exist, and dependencies stay within the group
+//! and form no cycle. Volatile state is part of no row and no digest.
 
 mod apply;
 mod check;

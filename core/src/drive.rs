@@ -1,5 +1,5 @@
-//! One input at a time: hands each to the manager it concerns, then lets everything that follows
-//! from it happen.
+//! Input dispatch: passes one input at a time to the responsible manager, then runs all resulting
+//! work.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,4 @@
-//! Durable before visible: what follows a step waits until the store says that it is durable.
+//! Durable before visible: defers the effects of a step until the store reports it durable.
 
 use std::collections::BTreeMap;
 

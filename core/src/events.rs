@@ -1,9 +1,9 @@
-//! The Event Processor: numbers, stamps and relates every event of this node, and keeps the newest
-//! of all nodes for those that missed them.
+//! The Event Processor: numbers, timestamps and links every event of this node, and retains the
+//! newest events of all nodes for peers that missed them.
 //!
-//! It is the one authority over the numbers of its node: what other parts of the service have to
-//! say comes in as [`crate::Input::Report`]. It decides nothing, and nothing is decided by it.
-//! `cause` knows what led to an event, `replicate` brings events to the other nodes.
+//! It is the only source of this node's event numbers: other parts of the service submit their
+//! events as [`crate::Input::Report`]. It makes no decisions, and no decision depends on it.
+//! `cause` determines the cause of each event; `replicate` sends events to the other nodes.
 
 pub(crate) mod cause;
 mod mirrors;

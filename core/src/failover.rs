@@ -1,10 +1,11 @@
-//! Which node is to own a group: the leader's plan, as a pure function of what it knows.
+//! Failover planning: the leader's choice of an owner for each group, as a pure function of what
+//! the leader knows.
 //!
-//! It proposes; the locker commits; the resource managers act. It never takes a group from an instance
-//! that may still run it (protocol P7): a lost owner is replaced only when it has released the
-//! group, is proven dead, has come back as a newer instance, or its `not_before` has passed.
-//! Where a group goes is [`placement`]'s; when it goes back, [`failback`]'s; who makes room for whom,
-//! [`room`]'s.
+//! The planner proposes, the locker commits, and the resource managers act. A group is never taken
+//! from an instance that may still run it (P7): a lost owner is replaced only when it has released
+//! the group, is proven dead, has returned as a newer instance, or its `not_before` has passed.
+//! [`placement`] chooses the node, [`failback`] decides when a group returns, and [`room`] decides
+//! which groups give way to others.
 
 mod failback;
 #[cfg(test)]

@@ -1,13 +1,17 @@
-//! Ending a lost node from outside: when an agent is asked for, and what its answer means (P7).
+//! Fencing: decides when to run a fencing agent against a lost node, and interprets the result
+//! (P7).
 //!
-//! It is one proof of death among others, sought while the lease of the lost owner runs out anyway,
-//! and required only where the end of the lease proves too little (`failover::outside`). Only the leader of an established view asks, so only a side that has the quorum;
-//! and only for an instance that the view excludes, that owns groups, that is not heard any more and of
-//! which nobody has proven that it is over. An instance is fenced once (again after a failure where
-//! the proof is required), and a node [`OFTEN_MAX`] times within [`OFTEN`] at most: machines that boot into
-//! the same trouble are not ended in a circle.
+//! Fencing is one proof of death among several. It is attempted while the lost owner's lease runs
+//! out anyway, and is required only where the end of the lease proves too little
+//! (`failover::outside`).
 //!
-//! The agents themselves are run by the service; here nothing waits for them.
+//! Only the leader of an established view requests it, so only the side with quorum fences. The
+//! target must be an instance that the view excludes, that owns groups, that is unreachable, and
+//! that is not yet proven dead. An instance is fenced once; a failed attempt is retried where the
+//! proof is required. A node is fenced at most [`OFTEN_MAX`] times within [`OFTEN`], so that a
+//! machine that reboots into the same fault is not fenced in a loop.
+//!
+//! The service runs the agents; nothing here blocks on them.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;

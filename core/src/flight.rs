@@ -1,8 +1,8 @@
-//! The flight recorder's format: everything that one instance of a core was told, and a digest of every
-//! answer, so that `wolfpack-sim replay` can run the instance again and say where it takes another turn.
+//! The flight recorder's format: every input to one instance of the core, and a digest of every
+//! output, so that `wolfpack-sim replay` can rerun the instance and report where it diverges.
 //!
-//! Pure: bytes in, bytes out. The service writes them to a file, the simulator reads them; nobody
-//! else depends on them. A file is
+//! Pure: bytes in, bytes out. The service writes them to a file and the simulator reads them;
+//! nothing else depends on them. The file layout is:
 //!
 //! ```text
 //! "WPFLIGHT" | version u16 LE | frame ...
@@ -10,9 +10,10 @@
 //! payload = kind u8 | postcard
 //! ```
 //!
-//! with one [`Header`] first, then one [`Step`] per input, then perhaps an end in words. A file that
-//! breaks off in the midst of a frame (the machine lost power) is good up to there. Requests and
-//! replies are JSON inside: their tagged form needs a format that describes itself.
+//! One [`Header`] comes first, then one [`Step`] per input, then optionally the reason why the
+//! recording ended. A file truncated in the middle of a frame (by a power loss) is valid up to that
+//! frame. Requests and replies are embedded as JSON, because their tagged form needs a
+//! self-describing format.
 
 use serde::{Deserialize, Serialize};
 use wolfpack_types::Instant;

@@ -1,5 +1,5 @@
-//! What goes into the core and what comes out: plain data, so that the simulator and the daemon
-//! drive the same code.
+//! The core's inputs and outputs. They are plain data, so that the simulator and the daemon drive
+//! the same code.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -1,4 +1,5 @@
-//! A clean leave (P7): hand over every group, say that nothing runs, go. No detection window.
+//! Clean leave (P7): the node hands over every group, announces that nothing runs, and exits. No
+//! failure detection time applies.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -1,8 +1,8 @@
-//! The functional level: the version of the protocol that the cluster speaks. It is kept in the tree, and
-//! stays where it is while the releases of the nodes are replaced one by one, so that each of them can
-//! go back to what it was. An administrator raises it when all nodes can speak more; there is no way back.
+//! The functional level: the protocol version that the cluster uses, stored in the tree. It stays
+//! unchanged while nodes are upgraded one by one, so that each can be rolled back. An administrator
+//! raises it once all nodes support a newer version; this cannot be undone.
 //!
-//! What a later version of the protocol adds may be written or said only from its level on.
+//! Anything that a later protocol version adds may be written or sent only from that level on.
 
 use wolfpack_types::tree::{Precondition, Transaction, TreeOp, TreeValue};
 use wolfpack_types::update::Update;

@@ -6,10 +6,10 @@
 //!
 //! # Contract
 //!
-//! One input by [`Core::handle`], drain [`Core::poll_output`] until it is empty, next input; call
-//! with [`Input::Deadline`] when [`Core::next_deadline`] has come. Outputs are carried out in
-//! order. What depends on a durable step is held back inside until [`Input::Persisted`] has come.
-//! `now` never goes back.
+//! Pass one input to [`Core::handle`], then drain [`Core::poll_output`] before passing the next.
+//! Pass [`Input::Deadline`] when [`Core::next_deadline`] is reached. Execute outputs in order. The
+//! core holds back anything that depends on a durable step until it receives [`Input::Persisted`].
+//! `now` must never decrease.
 #![forbid(unsafe_code)]
 
 mod administration;

@@ -1,5 +1,5 @@
-//! The log of updates in memory: what follows the database, and a tail of what is already in it,
-//! kept to bring members that lag behind up to date without a snapshot.
+//! The in-memory update log: the entries not yet applied to the database, and a tail of applied
+//! ones, retained so that lagging members can catch up without a snapshot.
 
 use std::collections::VecDeque;
 

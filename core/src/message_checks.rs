@@ -1,6 +1,6 @@
-//! Whether a message of a peer fits the state it meets. Every message is decodable when it comes
-//! here; what does not fit is refused with a reason, counted by kind, and changes nothing. The
-//! handlers trust nothing for that: this is where a refusal gets its name.
+//! Checks a peer's message against the receiver's state. Messages arrive here already decoded. One
+//! that does not fit is refused with a reason, counted by kind, and changes nothing. The handlers
+//! do not rely on these checks; their purpose is to give each refusal a name.
 
 use wolfpack_types::membership::Illegal;
 use wolfpack_types::peer::{Accept, CopyMessage, PeerMessage, Promise};

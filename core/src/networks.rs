@@ -1,7 +1,8 @@
-//! Networks and interfaces: the leader judges them by the reports of all members (`judge`), lets
-//! each judgement settle, and tells every member; and what administrators see of it.
+//! Network and interface states: the leader derives them from the reports of all members (`judge`),
+//! waits for each verdict to settle, and sends it to every member. This module also builds what
+//! administrators see of them.
 //!
-//! Nothing is decided by it: membership goes by who is heard on *any* path.
+//! No decision depends on these states: membership counts a node as reachable over *any* path.
 
 mod judge;
 #[cfg(test)]

@@ -1,6 +1,6 @@
-//! Nodes as administrators want them: paused, evicted, added again; and the quorum resource's place.
-//! The database holds what is wanted, the members act on it: the failover plan places and drains groups,
-//! the leader changes views and votes.
+//! Node administration: pausing, evicting and re-adding nodes, and the location of the quorum
+//! resource. The database holds the wanted state and the members act on it: the failover planner
+//! places and drains groups, and the leader changes views and votes.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,4 @@
-//! What the simulator, and tests, may see of a core. Read only; the daemon does not need it.
+//! Read-only access to the core's state for the simulator and tests. The daemon does not need it.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,6 +1,6 @@
-//! The door for requests: every request that reaches this core comes in here, and is answered by the manager that its
-//! verb belongs to. What a verb needs and does is in the table ([`wolfpack_types::verbs`]); who may ask was checked by
-//! the service.
+//! Request dispatch: every request to the core enters here and is answered by the manager
+//! responsible for its verb. The verb table ([`wolfpack_types::verbs`]) lists what each verb
+//! requires and does. The service has already checked the caller's rights.
 
 use std::collections::BTreeSet;
 

@@ -1,11 +1,12 @@
-//! The resource manager of one node: brings what runs here in line with what the database wants
-//! of this instance.
+//! The resource manager of one node: reconciles the locally running resources with the state that
+//! the database wants for this instance.
 //!
-//! Groups that this instance owns are brought online in dependency order and offline in reverse;
-//! failures are restarted, then moved; a group that moves is released once nothing of it runs. It
-//! starts nothing without authority (P6), and ends at once what it does not own. It talks to
-//! monitors and to the locker by outputs alone; the core drives it. What ends everything at lease
-//! end is the guard, not this.
+//! It brings the groups that this instance owns online in dependency order, and offline in reverse.
+//! A failed resource is restarted; if that does not help, its group moves. A moving group is
+//! released once none of its resources runs. The manager starts nothing without authority (P6), and
+//! immediately terminates anything that it does not own. The core drives it, and it reaches
+//! monitors and the locker only through outputs. Terminating everything at lease end is the guard's
+//! job, not this module's.
 //!
 //! ```text
 //!            Online           Done             Offline           Done

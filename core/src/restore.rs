@@ -1,13 +1,13 @@
-//! Authoritative restore (P9): the cluster begins anew from a backup. It is a forced quorum of this
-//! node alone, with the backup for the newest database: both become durable in one step, or neither does.
+//! Authoritative restore (P9): restarts the cluster from a backup. It is a forced quorum of this
+//! node alone, with the backup as the newest database. Both become durable in one atomic step.
 //!
-//! The positions of the log jump far ahead ([`GAP`]), beyond anything that a lost member may have
-//! committed: whoever comes back takes the restored database as a whole, and no position ever
-//! stands for two updates.
+//! The log position jumps far ahead ([`GAP`]), past anything that a lost member may have committed.
+//! So a returning node receives the whole restored database, and no position ever refers to two
+//! updates.
 //!
-//! A cluster that runs makes way first: its members end their groups, put their databases aside and start again.
-//! Without a database none of them can bring the former cluster back, wherever a network breaks meanwhile, so they
-//! need not be dead and take part in the forced view.
+//! A running cluster stops first: its members stop their groups, set their databases aside and
+//! restart. Without a database, none of them can revive the former cluster, whatever network
+//! partition occurs meanwhile. They therefore need not be dead, and take part in the forced view.
 
 use std::collections::BTreeSet;
 

@@ -1,7 +1,7 @@
-//! What administrators see: the database and the facts of this node as API types, and the
-//! arithmetic of the quorum in plain words.
+//! Status for administrators: presents the database and this node's state as API types, and
+//! explains the quorum arithmetic in plain language.
 //!
-//! Read only; it works without quorum, and then says what it cannot know.
+//! Read-only. It also works without quorum, and then states what it cannot know.
 
 mod explain;
 mod forecast;

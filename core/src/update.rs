@@ -1,5 +1,5 @@
-//! The Global Update Manager (protocol P8): requests go to the locker, which checks, logs, has all
-//! members log, commits, and answers when all members have applied.
+//! The Global Update Manager (P8). Requests go to the locker, which checks and logs each update,
+//! replicates it to all members, commits it, and replies once all members have applied it.
 //!
 //! ```text
 //!  initiator --Request--> locker: check --Append--> every member (and the witness): durable
@@ -7,10 +7,10 @@
 //!  initiator <--RequestDone-- locker <--Applied-- all
 //! ```
 //!
-//! One batch is in flight; what arrives meanwhile becomes the next batch (group commit). The locker
-//! is the leader of the view; nothing is appended while a regroup is under way. The asker's side is
-//! in [`initiator`], the look-out for members that hold updates up in [`progress`]. Why it is safe:
-//! `docs/internals/database.md`.
+//! One batch is in flight at a time; requests that arrive meanwhile form the next batch (group
+//! commit). The locker is the leader of the view, and appends nothing during a regroup.
+//! [`initiator`] is the requesting side, and [`progress`] detects members that delay updates. For
+//! the safety argument, see `docs/internals/database.md`.
 
 mod initiator;
 mod progress;

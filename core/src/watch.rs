@@ -1,6 +1,6 @@
-//! Change notification: clients that watch keys of the tree, each told of every change there.
+//! Change notification: clients watch keys of the tree and are notified of every change to them.
 //!
-//! A watch ends when its client hangs up ([`crate::Input::Unwatch`]), or with this instance.
+//! A watch ends when its client disconnects ([`crate::Input::Unwatch`]) or this instance ends.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! The clock of leases.
+//! The clock used for leases.
 
 use nix::time::{ClockId, clock_gettime};
 use wolfpack_types::Instant;

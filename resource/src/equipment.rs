@@ -1,4 +1,5 @@
-//! Whether this machine has what a resource needs. It only looks at files: nothing is started, loaded or asked.
+//! Checks whether this machine has the equipment that a resource needs. It only inspects files:
+//! nothing is started, loaded or queried.
 
 use std::io::ErrorKind;
 use std::os::unix::fs::PermissionsExt;

@@ -1,8 +1,8 @@
-//! What a resource type is: the entry points that a resource monitor calls.
+//! The interface of a resource type: the entry points that a resource monitor calls.
 //!
-//! Entry points of one resource are never called two at a time, but for [`Terminator::terminate`],
-//! which may overtake any other. The monitor records every call in the section before it makes
-//! it, so a type that crashes or hangs is known by name.
+//! The entry points of one resource are never called concurrently, except for
+//! [`Terminator::terminate`], which may overtake any other. The monitor records every call in the
+//! section before making it, so a type that crashes or hangs can be identified.
 
 use std::fmt;
 use std::os::fd::BorrowedFd;

@@ -1,7 +1,7 @@
-//! What the service, the guard and the resource monitors share: the section (lease and crash
-//! record in memory), the packets between them, and what a resource type is.
+//! Code shared by the service, the guard and the resource monitors: the section (lease and crash
+//! record in shared memory), the packets between them, and the interface of a resource type.
 //!
-//! It decides nothing and starts nothing: the programs do. Unsafe code is in [`sys`] alone.
+//! This crate makes no decisions and starts nothing; the programs do. Only [`sys`] has unsafe code.
 
 mod clock;
 pub mod equipment;

@@ -1,8 +1,9 @@
-//! The only unsafe code of this crate: words of shared memory, the local time, and who may use a local socket.
+//! All unsafe code of this crate: access to shared memory, local time, and access control for local
+//! sockets.
 //!
-//! A mapping is of a memfd whose size is sealed, so an access within its length cannot fault, and
-//! is only ever read and written as whole aligned 64-bit atomics, so other processes may do the
-//! same at any time.
+//! Each mapping is backed by a memfd whose size is sealed, so an access within its length cannot
+//! fault. It is only ever read and written as whole, aligned 64-bit atomics, so other processes may
+//! do the same at any time.
 
 use std::collections::BTreeSet;
 use std::ffi::CString;

@@ -1,5 +1,5 @@
-//! Who may change a program that runs as root is root: what is asked of programs, scripts, agents and plug-ins
-//! before they run.
+//! Ownership and permission checks on programs, scripts, agents and plug-ins before they run.
+//! Anyone who can modify a program that runs as root is effectively root.
 
 use std::fs::{self, Metadata};
 use std::os::unix::fs::MetadataExt;

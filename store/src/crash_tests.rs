@@ -1,5 +1,5 @@
-//! Crashes at every byte of every write: what is read back is the state before the step or the
-//! state after it, never anything else.
+//! Crash tests at every byte of every write: recovery yields the state before the step or the state
+//! after it, never anything else.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

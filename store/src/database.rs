@@ -1,7 +1,7 @@
-//! The rows of the cluster database in a redb file, moved forward by whole checkpoints.
+//! The rows of the cluster database in a redb file, which advances by whole checkpoints.
 //!
-//! Between checkpoints the log has what the file lacks, so the file is written rarely and always in
-//! one synchronous transaction together with the position that it then stands for.
+//! Between checkpoints, the log holds the updates that the file lacks. So the file is written
+//! rarely, and always in one synchronous transaction that includes its new log position.
 
 use std::collections::BTreeMap;
 use std::io::ErrorKind;

@@ -1,4 +1,4 @@
-//! What can go wrong with the store, each with what to do about it.
+//! Store errors. Each message explains what to do.
 
 use std::io;
 use std::path::PathBuf;

@@ -1,5 +1,5 @@
-//! The few operations on files that the store is made of, behind a trait so that tests can tear and
-//! fail each of them.
+//! The few file operations that the store uses, behind a trait so that tests can tear or fail each
+//! of them.
 //!
 //! An operation that returned `Ok` is durable.
 

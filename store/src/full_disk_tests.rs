@@ -1,5 +1,5 @@
-//! A disk that is full: what was durable stays, and nothing ends before it must. On a real file system of
-//! a few MiB, mounted in a namespace of the test's own.
+//! Full-disk tests: durable data survives, and nothing fails earlier than it must. They use a real
+//! file system of a few MiB, mounted in the test's own namespace.
 
 use std::fs::{File, OpenOptions};
 use std::io::{ErrorKind, Write};

@@ -1,4 +1,4 @@
-//! For `tests/fuzz/` alone: the decoders of the store's files.
+//! Exposes the decoders of the store's files, for `tests/fuzz/` only.
 
 /// Reads bytes as each of the files.
 pub fn files(data: &[u8]) {

@@ -1,15 +1,15 @@
-//! The durable part of one node: its record (ballots, promise, accepted view), its log of updates,
-//! and its copy of the database.
+//! The durable state of one node: its record (ballots, promise, accepted view), its update log, and
+//! its replica of the database.
 //!
-//! It carries out [`wolfpack_types::store::Persist`] steps in order and takes no decision. Each
-//! step is whole or not at all after a crash; nothing is reported done before it is durable. Damage is
-//! an error and never counts as an empty store: one that silently forgot a promise would break the
-//! protocol (P2).
+//! The store executes [`wolfpack_types::store::Persist`] steps in order and makes no decisions.
+//! Each step is atomic across a crash, and none is reported done before it is durable. Corruption
+//! is an error and is never treated as an empty store: a store that silently forgot a promise would
+//! break the protocol (P2).
 //!
-//! Three files and their order make a step whole: the *record* names the *log* that counts, so a
-//! new log is written first and the record is the commit point; the *database* follows later, from
-//! the log. The layouts are in `docs/format.md`. Driven by [`StoreThread`], which belongs to the
-//! service.
+//! Atomicity comes from the order in which three files are written. The *record* names the current
+//! *log*, so a new log is written first and the record is the commit point. The *database* is
+//! updated later, from the log. The layouts are in `docs/format.md`. The service owns the
+//! [`StoreThread`] that drives the store.
 
 #![forbid(unsafe_code)]
 

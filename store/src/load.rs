@@ -1,4 +1,4 @@
-//! Opening: from what the files say to a state that fits together, or to a refusal in words.
+//! Opens the store: recovers a consistent state from its files, or fails with an explanation.
 
 use std::path::Path;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};

@@ -1,5 +1,5 @@
-//! One service per store: an exclusive lock on a file of the directory, held while the process
-//! lives. It says who holds it.
+//! The store lock: an exclusive lock on a file in the store's directory, held while the process
+//! lives, so that only one service uses the store. The file names the holder's PID.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, Read, Seek, Write};

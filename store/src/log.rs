@@ -1,5 +1,5 @@
-//! The log file: frames, each written by one synchronous write and so torn, if at all, only at the
-//! end.
+//! The log file: a sequence of frames. Each frame is one synchronous write, so only the last one
+//! can be torn.
 //!
 //! ```text
 //!  file:   8  magic "WPLOGLOG"
@@ -12,9 +12,11 @@
 //!          4  CRC-32C of generation, length, number and body
 //!          -  body: postcard of `Frame`
 //! ```
-//! Behind the last frame follow zeros, as many as there are. Frame 0 belongs to the file from its creation (which is one step) and must be whole. A broken
-//! frame with no whole later one behind it was never acknowledged: the log ends before it. A broken
-//! frame that is followed by a whole later one had been acknowledged: that is damage. Pure.
+//!
+//! Any number of zero bytes may follow the last frame. Frame 0 is written when the file is created,
+//! which is one atomic step, and must be intact. A broken frame with no intact frame after it was
+//! never acknowledged, so the log ends before it. A broken frame followed by an intact one had been
+//! acknowledged, so the log is corrupt. This module is pure.
 
 use serde::{Deserialize, Serialize};
 use wolfpack_types::store::Snapshot;

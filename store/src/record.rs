@@ -1,5 +1,5 @@
-//! The record pair (P2): two slots of one preallocated file, written in turn, the newest whole one
-//! counts.
+//! The record pair (P2): two slots in one preallocated file, written alternately. The newest intact
+//! slot is the current one.
 //!
 //! ```text
 //!  offset  size
@@ -12,8 +12,9 @@
 //!      28     4  zero
 //!      32     -  body: postcard of (generation of the log, record)
 //! ```
-//! All numbers are little-endian. A torn write destroys the slot that was not the newest, so the
-//! state before it remains. Pure: reading and writing is the caller's.
+//!
+//! All numbers are little-endian. A torn write destroys only the older slot, so the previous state
+//! survives. Pure: the caller does the reading and writing.
 
 use serde::{Deserialize, Serialize};
 use wolfpack_types::codec;

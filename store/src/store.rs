@@ -1,18 +1,19 @@
-//! The open store: turns steps into writes, in the order that makes each of them whole.
+//! The open store: turns steps into writes, in an order that makes each step atomic.
 //!
 //! ```text
 //!  Record   record slot
 //!  Append   one frame at the end of the log          (several Appends: one frame)
-//!  Apply    memory; every APPLIES_MAX, and every four hours, a checkpoint
+//!  Apply    memory; a checkpoint every APPLIES_MAX applies and every four hours
 //!  Accept   new log file, record slot naming it      <- commit point
-//!           then, with a snapshot, the database
-//!  Retire   a mark: the next start puts these files aside and makes a new store
-//! checkpoint database (by a thread of its own), then a new log file without what the database has,
-//!           record slot naming it
+//!           then the database, if there is a snapshot
+//!  Retire   a marker: the next start sets these files aside and creates a new store
+//! checkpoint database (on its own thread), then a new log file without the entries that the
+//!           database now has, record slot naming it
 //! ```
-//! The log file is filled with zeros ahead of its end, so that an Append changes no metadata of the
-//! file: it is one synchronous write. What the database lacks is in the log all the while, so the
-//! checkpoint may take its time beside it.
+//!
+//! The log file is zero-filled ahead of its end, so that an Append changes no file metadata and is
+//! one synchronous write. The log always holds the updates that the database lacks, so a checkpoint
+//! can take its time in the background.
 
 use std::mem;
 use std::path::Path;

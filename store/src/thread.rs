@@ -1,6 +1,6 @@
-//! The store's own thread: a slow disk must never hold up the core.
+//! The store's thread, which keeps a slow disk from ever blocking the core.
 //!
-//! Steps that arrive while the disk is busy are carried out together (group commit).
+//! Steps that arrive while the disk is busy are executed together (group commit).
 
 use std::io;
 use std::sync::{Arc, Mutex, PoisonError};

@@ -1,15 +1,15 @@
-//! Who may use the Cluster API, as the cluster keeps it in its tree below the key [`ACCESS_KEY`]:
+//! Access control for the Cluster API, stored in the tree below the key [`ACCESS_KEY`]:
 //!
 //! ```text
 //! Access/Api           enabled, port, names
-//! Access/Authority     certificate, key, fingerprint: of the authority that vouches for the nodes
-//! Access/Certificate   certificate, key, fingerprint: the administrator's own, in the place of those of the authority
-//! Access/Tokens/NAME   hash, right, made, ends: one token each; the token itself is kept nowhere
-//! Access/Sessions      by identity: when a session that was ended would have ended by itself
-//! Access/Users         by name: until when sessions that have begun are ended
+//! Access/Authority     certificate, key, fingerprint: the CA that signs the nodes' certificates
+//! Access/Certificate   certificate, key, fingerprint: the administrator's own; overrides those
+//! Access/Tokens/NAME   hash, right, made, ends: one per token; the token itself is never stored
+//! Access/Sessions      by identity: the original expiry time of each revoked session
+//! Access/Users         by name: the time up to which the user's sessions are revoked
 //! ```
 //!
-//! The command line writes it, the Cluster API reads it.
+//! The command line writes these keys, and the Cluster API reads them.
 
 use std::collections::BTreeMap;
 use std::fmt;

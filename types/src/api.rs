@@ -1,7 +1,8 @@
 //! The local management protocol: one JSON object per line over the service's Unix socket.
 //!
-//! A client sends one [`Request`] per line, perhaps with what [`crate::call::Call`] has beside it, and receives one
-//! [`Reply`] per line for it; `events` with `follow` receives [`Reply::Event`] lines until it hangs up.
+//! A client sends one [`Request`] per line, optionally with the extra fields of
+//! [`crate::call::Call`], and receives one [`Reply`] line for each. For `events` with `follow`, it
+//! receives [`Reply::Event`] lines until it disconnects.
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,5 @@
-//! A backup: a consistent copy of the cluster database, taken on any member, and what a restore
-//! asks for. The file's format is `docs/format.md`; reading and checking it is the core's.
+//! Backups (consistent snapshots of the cluster database, taken on any member) and restore
+//! requests. `docs/format.md` specifies the file format; the core parses and validates it.
 
 use serde::{Deserialize, Serialize};
 

@@ -1,4 +1,4 @@
-//! A request as it is handed on: with who asks, and whether it is only a trial.
+//! A request in transit, together with its caller and whether it is a dry run.
 
 use serde::{Deserialize, Serialize};
 

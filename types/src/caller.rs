@@ -1,4 +1,5 @@
-//! Who asks for something, and by which way: part of every request, and of the event that tells of it.
+//! The caller of a request and the channel that it used. Part of every request, and of the event
+//! that records it.
 
 use serde::{Deserialize, Serialize};
 

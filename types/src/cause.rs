@@ -1,4 +1,4 @@
-//! Why a group came to need another owner, and who proved the death of the former one.
+//! The reasons why a group needs a new owner, and the proofs of the former owner's death.
 
 use std::fmt;
 

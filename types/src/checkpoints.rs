@@ -1,7 +1,8 @@
-//! The property `checkpoints`: files and directories on the nodes' own disks that travel with a resource.
+//! The `checkpoints` property: files and directories on the nodes' local disks that travel with a
+//! resource.
 //!
-//! Only what can be seen in the words: absolute, plain, few, and nothing of the kernel's or the
-//! cluster's. What is there is for the resource monitor to find out.
+//! Only the text is validated here: the paths must be absolute, plain and few, and must not belong
+//! to the kernel or the cluster. The resource monitor checks what actually exists.
 
 use std::collections::BTreeMap;
 use std::fmt;

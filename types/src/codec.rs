@@ -1,4 +1,4 @@
-//! The one way in which values become bytes: postcard, bounded, with an error that names the type.
+//! The single binary encoding of values: postcard, size-limited, with errors that name the type.
 
 use serde::{Serialize, de::DeserializeOwned};
 

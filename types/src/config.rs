@@ -1,7 +1,7 @@
-//! A node's own configuration: one TOML file. Everything else lives in the replicated database.
+//! A node's local configuration: one TOML file. Everything else is in the replicated database.
 //!
-//! Reading a file is the caller's; here text becomes a checked value or an error that names line
-//! and reason.
+//! The caller reads the file. This module parses the text into a validated value, or returns an
+//! error with the line and the reason.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;

@@ -1,6 +1,7 @@
-//! Mirrored disks as people see them: the record, the reports and who is up, in one judgement and without the secret.
+//! The status of mirrored disks: combines the record, the nodes' reports and which nodes are up
+//! into one assessment, without the secret.
 //!
-//! The core fills it in for `status`; whoever shows a mirror takes its words from here.
+//! The core fills it in for `status`. All code that displays a mirror takes its wording from here.
 
 use std::net::SocketAddr;
 

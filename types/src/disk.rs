@@ -1,5 +1,5 @@
-//! Disk commands as data: what the pure machines of `diskarb` ask of a disk thread (or of the
-//! simulator's device), and what comes back.
+//! Disk commands as data: the requests that the pure state machines of `diskarb` send to a disk
+//! thread (or to the simulator's device), and their results.
 
 use serde::{Deserialize, Serialize};
 

@@ -1,8 +1,8 @@
-//! Disks as the cluster knows them: how one is named, by what it is told from all others, under
-//! which key a node holds it, and what the database keeps of it.
+//! The cluster's model of a disk: how it is named, how it is uniquely identified, the key under
+//! which a node reserves it, and what the database stores about it.
 //!
-//! Words only: `diskarb` opens, proves and holds disks; the database keeps [`Disk`] objects as keys
-//! of its tree.
+//! Types only: `diskarb` opens, tests and reserves disks, and the database stores [`Disk`] objects
+//! as keys in its tree.
 
 use std::fmt;
 

@@ -1,5 +1,6 @@
-//! What a machine must have to run a resource, beside its disks. Each node looks for it before a failover needs it, and
-//! keeps what it lacks in the tree. Looking is in `wolfpack_resource::equipment`.
+//! Equipment: what a machine needs to run a resource, apart from its disks. Each node checks for it
+//! before a failover depends on it, and records anything missing in the tree. The checks are in
+//! `wolfpack_resource::equipment`.
 
 use std::collections::BTreeMap;
 use std::fmt;

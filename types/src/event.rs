@@ -1,8 +1,8 @@
-//! Events: what happened, to what, because of what.
+//! Events: what happened, to which objects, and why.
 //!
-//! An [`Event`] is what happened; a [`StampedEvent`] is the entry of the log: with its identity, the
-//! event that led to it, the objects that it is about, and its time. The core numbers and stamps
-//! every event of its node, those too that other parts of the service report to it.
+//! An [`Event`] describes what happened. A [`StampedEvent`] is the log entry, which adds an
+//! identity, the event that caused it, the objects concerned, and the time. The core numbers and
+//! stamps every event of its node, including those that other parts of the service report to it.
 
 mod chain;
 mod query;

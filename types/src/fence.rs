@@ -1,7 +1,8 @@
-//! Fencing: which agents may end a node from outside, and what came of asking them (P7: a fencing
-//! agent's success is one proof of death among others; it is never required).
+//! Fencing: the agents that may switch off a node from outside, and the results of running them. An
+//! agent's success is one proof of death among several (P7); it is needed only for work that may
+//! outlive the lease, and only if no other proof is available.
 //!
-//! Words only: the core decides when, the service runs the agents.
+//! Types only: the core decides when to fence, and the service runs the agents.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;

@@ -1,5 +1,5 @@
-//! What would follow if something happened: asked by `wolfpack what-if`, computed on a copy by the
-//! planner that decides in earnest.
+//! Forecasts of the consequences of a hypothetical event: requested by `wolfpack what-if`, and
+//! computed by the real planner on cloned state.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! What heartbeats say, and what the failure detector and the core say to each other.
+//! The contents of heartbeats, and the messages between the failure detector and the core.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Identifiers and counters. Each is its own type, so that a node is never taken for a vote.
+//! Identifiers and counters. Each has its own type, so that a node cannot be mistaken for a vote.
 
 use std::fmt;
 use std::str::FromStr;

@@ -1,6 +1,6 @@
-//! The built-in resource types: each has a file here with its schema and the rules of its properties, and a line in
-//! [`TYPES`]. What its resources do is in `node/resmon/src/kinds/`. All other code knows types by their [`TypeSchema`],
-//! which plug-ins and agents have too.
+//! The built-in resource types. Each has a file here with its schema and property validation, and
+//! an entry in [`TYPES`]. Their behaviour is implemented in `node/resmon/src/kinds/`. All other
+//! code knows a type only by its [`TypeSchema`], which plug-ins and agents have too.
 
 pub mod file_share;
 pub mod generic_application;

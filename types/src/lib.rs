@@ -1,7 +1,7 @@
-//! The types that all crates share: identities, time, ballots, views, configuration, and every message
-//! between nodes, threads and processes, to disks and to administrators.
+//! The types that all crates share: identities, time, ballots, views, configuration, and every
+//! message between nodes, threads and processes, to disks and to administrators.
 //!
-//! Data and the arithmetic on it: no socket, file, thread or clock, and no decision.
+//! Only data and arithmetic on it: no sockets, files, threads, clocks or decisions.
 
 #![forbid(unsafe_code)]
 

@@ -1,4 +1,4 @@
-//! What the programs of a node write to their logs.
+//! Logging types for a node's programs: levels, configuration, and lines of the object log.
 
 use std::fmt;
 use std::str::FromStr;

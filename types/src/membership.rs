@@ -1,4 +1,5 @@
-//! What membership says to the outside: stages, quorum, and who is waited for.
+//! The externally visible state of membership: regroup stages, quorum, and the nodes being waited
+//! for.
 
 use std::collections::BTreeMap;
 

@@ -1,8 +1,8 @@
-//! Mirrored disks as the database keeps them: where the two copies are, which of them is good, and what their nodes
-//! say of them (P12).
+//! Mirrored disks as stored in the database: the locations of the two copies, which of them are
+//! good, and their nodes' reports (P12).
 //!
-//! Words only. The rules are in `wolfpack_mirror::keeper`. Each mirror is a key of the tree, whose values are JSON, so
-//! that a later release can add fields.
+//! Types only: the rules are in `wolfpack_mirror::keeper`. Each mirror is a key in the tree. Its
+//! values are JSON, so that a later release can add fields.
 
 use std::fmt;
 use std::net::SocketAddr;

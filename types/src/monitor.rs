@@ -1,5 +1,5 @@
-//! Between the service, the guard and the resource monitors: what to do with resources, how it
-//! ended, and the shared section in numbers.
+//! The protocol between the service, the guard and the resource monitors: commands for resources,
+//! their results, and the numeric codes used in the shared section.
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,5 @@
-//! States of networks and interfaces, and the figures of paths: what nodes tell each other about
-//! their networks, and what is shown of it.
+//! Network and interface states, and path statistics: the reports that nodes exchange about their
+//! networks, and the form in which they are displayed.
 
 use std::collections::BTreeMap;
 use std::fmt;

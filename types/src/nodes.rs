@@ -1,5 +1,5 @@
-//! Sets and maps of nodes that cost no allocation where every heartbeat carries them: nodes are
-//! numbered 1 to 64, so a set is one word, and a map of one entry lies inline.
+//! Node sets and maps that need no allocation in heartbeats, each of which carries them. Nodes are
+//! numbered 1 to 64, so a set is one machine word, and a map with one entry is stored inline.
 
 use std::collections::BTreeSet;
 use std::fmt;

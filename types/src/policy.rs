@@ -1,5 +1,5 @@
-//! What administrators decide about groups, resources and nodes beforehand: where a group may run,
-//! when it moves, when it goes back. Names and defaults are those of the Windows cluster.
+//! Policies that administrators set for groups, resources and nodes: where a group may run, when it
+//! moves, and when it fails back. Names and defaults follow the Windows cluster.
 
 use std::collections::BTreeSet;
 use std::fmt;

@@ -1,7 +1,8 @@
-//! Words with which two nodes prove together that a disk's reservations exclude: one leads, the other
-//! does at its own path to the disk what it is told, step by step.
+//! Messages with which two nodes jointly prove that a disk's reservations exclude other nodes. One
+//! node leads; the other executes each requested step over its own path to the disk.
 //!
-//! Only these few steps can be asked of a node; a block is written back with what was read from it.
+//! Only these few steps can be requested from a node. A write only puts back the data that was read
+//! from that block.
 
 use serde::{Deserialize, Serialize};
 

@@ -1,5 +1,6 @@
-//! Properties that many types have in common, and what the properties of several types are made of. Pure, so that
-//! the locker checks with it before a resource is made and the resource monitor reads with it before one is started.
+//! Properties common to many resource types, and building blocks for the properties of several
+//! types. Pure, so that the locker can validate with it before a resource is created, and the
+//! resource monitor can parse with it before a resource is started.
 
 pub mod outside;
 pub mod resolved;

@@ -1,5 +1,5 @@
-//! The register: the witness as a voter (protocol P4). Content of a slot, and what core and
-//! register machine say to each other.
+//! The register: the witness as a voter (P4). Defines the contents of a slot, and the messages
+//! between the core and the register state machine.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,5 +1,6 @@
-//! The command line from afar: what `wolfpack` and the program that connects it to a Cluster API (`wolfpack-api connect`)
-//! say to each other first, a line of JSON each way. After that come requests and replies as on the socket of a node.
+//! Remote use of the command line: the handshake between `wolfpack` and the program that connects
+//! it to a Cluster API (`wolfpack-api connect`), one JSON line in each direction. Requests and
+//! replies then follow as on a node's socket.
 
 use std::fmt;
 

@@ -1,7 +1,7 @@
-//! The rules of the protocol that can be switched off, one by one.
+//! Protocol rules that can be switched off individually.
 //!
-//! The daemon always runs [`Rules::ALL`]. The simulator takes a rule away and must then find the
-//! violation: a check that cannot fail proves nothing. Each name says what *holds*.
+//! The daemon always runs with [`Rules::ALL`]. The simulator removes one rule and must then find a
+//! violation, because a check that cannot fail proves nothing. Each name states what *holds*.
 
 use std::collections::BTreeSet;
 

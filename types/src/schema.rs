@@ -1,10 +1,10 @@
-//! What a resource type says of itself: its properties with types, ranges and defaults, what its
-//! resources need, how they are watched unless somebody says otherwise.
+//! The schema of a resource type: its properties with types, ranges and defaults, the requirements
+//! of its resources, and their default monitoring.
 //!
-//! One form for all types: those that are built in ([`crate::kinds`]) and those that are registered
-//! with the cluster (plug-ins, agents), whose schema is kept in the cluster database under
-//! [`REGISTRY_KEY`]. `wolfpack resource-type list` and `show` print it, and
-//! the locker checks the properties of resources against it. Pure data and its checks.
+//! All types use the same form, whether built in ([`crate::kinds`]) or registered with the cluster
+//! (plug-ins, agents). The schemas of registered types are stored in the cluster database under
+//! [`REGISTRY_KEY`]. `wolfpack resource-type list` and `show` print a schema, and the locker
+//! validates resource properties against it. This module is pure data and validation.
 
 mod traits;
 

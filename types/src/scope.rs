@@ -1,5 +1,6 @@
-//! What a resource may ask of the cluster for itself, though its program is not root: its own key of the tree, and the
-//! state and events of its group. The resource monitor asks in its place.
+//! The access that a resource has to the cluster even if its program does not run as root: its own
+//! key in the tree, and the state and events of its group. The resource monitor makes the requests
+//! on its behalf.
 
 use crate::api::{ErrorKind, ErrorReply, Request};
 use crate::event::{EventFilter, EventQuery};

@@ -1,4 +1,5 @@
-//! What those may not see who may not change the configuration: values in which passwords are kept.
+//! Redaction: hides values that may contain passwords from users who may not change the
+//! configuration.
 
 use crate::api::{Reply, ResourceStatus};
 use crate::kinds;

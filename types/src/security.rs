@@ -1,6 +1,6 @@
-//! Words for the protection of cluster traffic: level, cipher, and the names of static node keys.
+//! Types for the protection of cluster traffic: level, cipher, and the names of static node keys.
 //!
-//! What they do is `netdrv`'s business (`docs/internals/network.md`).
+//! `netdrv` implements the protection (`docs/internals/network.md`).
 
 use std::fmt;
 

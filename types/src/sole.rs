@@ -1,5 +1,6 @@
-//! What only one resource can have: a disk, an address, a systemd unit, a name in DNS, a mount point, and what a
-//! registered type calls unique. Each is written in one way here, however an administrator has written it.
+//! Exclusive items, which only one resource may have: a disk, an address, a systemd unit, a DNS
+//! name, a mount point, and anything that a registered type declares unique. Each has one canonical
+//! form here, however the administrator spelled it.
 
 use std::collections::BTreeMap;
 use std::fmt;

@@ -1,4 +1,5 @@
-//! What must be durable, as data: the core says what, the store does it in order and says when.
+//! Durable steps as data: the core requests them, and the store executes them in order and reports
+//! their completion.
 
 use serde::{Deserialize, Serialize};
 

@@ -1,6 +1,6 @@
-//! The one time of the pure code: nanoseconds of a machine's CLOCK_BOOTTIME.
+//! The only time base of the pure code: nanoseconds of a machine's CLOCK_BOOTTIME.
 //!
-//! Instants of two machines are never compared; ages travel, not times.
+//! Instants from different machines are never compared: nodes exchange ages, not times.
 
 use std::fmt;
 use std::ops::{Add, AddAssign, Sub};

@@ -1,4 +1,4 @@
-//! The times of the cluster (protocol P11) and the inequalities that tie them (P6).
+//! The cluster's timing parameters (P11) and the inequalities that they must satisfy (P6).
 
 use std::time::Duration;
 

@@ -1,9 +1,9 @@
-//! The tree: keys with typed values, beside the typed objects of the cluster database.
+//! The tree: keys with typed values, stored alongside the typed objects of the cluster database.
 //!
-//! Like the cluster registry of MSCS (MS-CMRP 2.2.3): keys are paths such as
-//! `Groups/web/Parameters`, each with named values of a type. Changes come as transactions: all or
-//! nothing, and only if their preconditions hold. This module is the words, their bounds and the
-//! check of the bounds; the database manager carries transactions out.
+//! As in the MSCS cluster registry (MS-CMRP 2.2.3), keys are paths such as `Groups/web/Parameters`,
+//! each with named, typed values. Changes are atomic transactions that apply only if their
+//! preconditions hold. This module defines the types and their limits, and checks those limits; the
+//! database manager executes transactions.
 
 use std::fmt;
 

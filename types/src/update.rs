@@ -1,4 +1,5 @@
-//! Global updates: every change of the replicated database, as data. Applying one is deterministic.
+//! Global updates: every change to the replicated database, as data. Applying an update is
+//! deterministic.
 
 use std::cell::Cell;
 

@@ -1,8 +1,8 @@
-//! Values as people type them, in the one form in which they are stored and compared: durations, sizes,
-//! switches, netmasks, words in capitals, blanks at the ends.
+//! Normalises values as users type them into the canonical form in which they are stored and
+//! compared: durations, sizes, booleans, netmasks, upper-case keywords, and surrounding whitespace.
 //!
-//! Everything here gives a value back as it came where it does not understand it: whoever checks values
-//! then refuses it in the user's own words. Pure.
+//! Pure. An unrecognised value is returned unchanged, so that validation can later refuse it in the
+//! user's own spelling.
 
 use std::borrow::Cow;
 use std::net::Ipv4Addr;

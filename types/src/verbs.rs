@@ -1,5 +1,6 @@
-//! The table of verbs: for each request the right that it needs, who serves it, and what it does. All dispatch and all
-//! checks come from here; a verb without a row does not compile.
+//! The verb table: for each request, the right that it requires, the component that serves it, and
+//! its effect. All dispatch and all checks derive from this table; a verb without a row does not
+//! compile.
 
 use std::collections::BTreeMap;
 

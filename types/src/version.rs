@@ -1,4 +1,5 @@
-//! Protocol versions: what a release can speak, and what a cluster of several releases speaks.
+//! Protocol versions: the range that a release supports, and the version that a cluster of mixed
+//! releases uses.
 
 use std::fmt;
 

@@ -1,4 +1,5 @@
-//! Ballots and views (protocol P2): who the members are, by whose decision, counted by which table.
+//! Ballots and views (P2): the members, the ballot that decided them, and the vote table that
+//! applies.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;

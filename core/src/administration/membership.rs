@@ -1,4 +1,4 @@
-//! Requests about nodes and quorum as updates.
+//! Translates node and quorum requests into updates.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,5 +1,7 @@
-//! Which properties were set: noted in the tree beside each change, so that a text which was exported before does not
-//! take it back unasked ([`NOTES_KEY`]). Every release can carry the notes out; one that does not know them makes none.
+//! Change notes: each update records in the tree which properties it set ([`NOTES_KEY`]), so that
+//! applying an older configuration export does not silently revert them.
+//!
+//! Every release can apply the notes; a release that predates them writes none.
 
 use std::collections::BTreeSet;
 

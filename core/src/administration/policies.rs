@@ -1,5 +1,5 @@
-//! Policies of groups that are kept in the tree ([`POLICIES_KEY`]), since the rows of groups cannot get other fields. They
-//! are checked like all properties; the same update then writes them.
+//! Group policies that are stored in the tree ([`POLICIES_KEY`]), because group rows cannot gain
+//! new fields. They are validated like any other property and written by the same update.
 
 use wolfpack_types::GroupId;
 use wolfpack_types::policy::{FAILBACK_LIMIT, POLICIES_KEY};

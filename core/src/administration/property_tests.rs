@@ -1,4 +1,5 @@
-//! Properties by name: what is taken, what is refused, and two administrators at work at once.
+//! Tests of setting properties by name: accepted values, refused values, and concurrent changes by
+//! two administrators.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,4 @@
-//! Requests and the updates that they become, and the words of refusals.
+//! Tests of the translation from requests to updates, and of refusal messages.
 
 use std::collections::{BTreeMap, BTreeSet};
 

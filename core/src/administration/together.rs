@@ -1,5 +1,6 @@
-//! Several changes of groups, resources and their types as one update: each is understood on what the ones before
-//! it leave, and all mistakes are named, not only the first.
+//! Combines several changes to groups, resources and resource types into one update. Each change is
+//! evaluated against the result of the preceding ones, and all errors are reported, not only the
+//! first.
 
 use std::collections::BTreeSet;
 

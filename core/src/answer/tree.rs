@@ -1,4 +1,4 @@
-//! Questions about the tree of keys, answered within the bounds of a line of the local protocol.
+//! Answers queries on the key tree, keeping each reply within the local protocol's line limit.
 
 use std::ops::ControlFlow;
 

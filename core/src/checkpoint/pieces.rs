@@ -1,4 +1,5 @@
-//! A checkpoint in the tree: cut into pieces that fit into transactions, and put together again.
+//! Checkpoint storage in the tree: splits the content into pieces that fit into transactions, and
+//! reassembles them.
 
 use std::collections::VecDeque;
 

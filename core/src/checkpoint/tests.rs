@@ -1,4 +1,4 @@
-//! The instance of checkpoints against a real database, and files as a map.
+//! Tests of the checkpoint life cycle against a real database, with a map in place of the files.
 
 use std::collections::BTreeMap;
 

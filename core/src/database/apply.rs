@@ -1,5 +1,6 @@
-//! Applying updates: total and deterministic. What makes no sense (any more) changes nothing and
-//! says why; it never panics, because the log may hold what two nodes asked at the same time.
+//! Applies updates, totally and deterministically. An update that is invalid, or has become so,
+//! changes nothing and returns the reason. It never panics, because the log may contain concurrent
+//! requests from two nodes.
 
 use std::collections::BTreeSet;
 

@@ -1,6 +1,8 @@
-//! Whether an update makes sense: for the locker with all limits, for every node (when it applies)
-//! by structure alone. Structure is what all nodes must agree on at one position of the log, so it
-//! never looks at volatile state; limits may differ between versions and bind only the locker.
+//! Update validation: the locker checks structure and all limits; every node checks only the
+//! structure when it applies the update.
+//!
+//! All nodes must reach the same structural verdict at a given log position, so that check never
+//! reads volatile state. Limits may differ between versions and bind only the locker.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,5 +1,6 @@
-//! Whether a new link closes a circle. It is looked for from both ends in turns: a chain that is built link by
-//! link costs each link only the shorter side, which has mostly one object, and not the whole chain.
+//! Cycle detection for a new link. The search alternates between both ends. When a chain is built
+//! link by link, each link therefore costs only the shorter side, usually one object, and not the
+//! whole chain.
 
 use std::collections::{BTreeMap, VecDeque};
 

@@ -1,4 +1,5 @@
-//! What updates do to objects, for the object log that each node keeps in a file. Nothing is decided by it.
+//! Describes the effects of updates on objects, for the object log file that each node writes. No
+//! decision depends on it.
 
 use wolfpack_types::disks::DISKS_KEY;
 use wolfpack_types::log::ObjectChange;

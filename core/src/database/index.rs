@@ -1,5 +1,5 @@
-//! What is found by more than its identity: names, the resources of a group, dependents. Kept in
-//! step with the objects by [`Database::reindex`], so that no update walks over all objects.
+//! Secondary indexes: names, the resources of each group, and dependents. [`Database::reindex`]
+//! keeps them consistent with the objects, so that no update scans all objects.
 
 use std::collections::{BTreeMap, BTreeSet};
 

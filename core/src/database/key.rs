@@ -1,4 +1,4 @@
-//! Names of the rows of the database, as the store and snapshots know them.
+//! Row keys of the database, as used by the store and in snapshots.
 
 use wolfpack_types::tree::{check_key, check_name};
 use wolfpack_types::{GroupId, Guid, NodeId, ResourceId};

@@ -1,5 +1,5 @@
-//! The largest database there may be: 16,000 objects and 100 MB. Costs are counted, not timed: what
-//! an update touches, what a message holds.
+//! Tests of a database of the maximum size: 16,000 objects and 100 MB. Costs are counted, not
+//! timed: how much an update touches, and how much a message holds.
 
 use wolfpack_types::objects::{OBJECTS_MAX, Resource};
 use wolfpack_types::tree::{Bytes, Transaction, TreeOp, TreeValue};

@@ -1,4 +1,4 @@
-//! Objects by name, with a hint where a name is close to one that exists.
+//! Looks up objects by name, and suggests a similar existing name if there is no match.
 
 use wolfpack_types::disks::Disk;
 use wolfpack_types::objects::{Group, Node, Resource};

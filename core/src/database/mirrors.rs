@@ -1,6 +1,7 @@
-//! Mirrored disks, read from the tree: on which nodes a group finds a good copy, and what the locker refuses (P12).
+//! Mirrored disks, read from the tree: which nodes have a good copy for a group, and which updates
+//! the locker refuses (P12).
 //!
-//! It changes no record: the nodes' `wolfpack-mirror` and people do that.
+//! This module changes no mirror record: only the nodes' `wolfpack-mirror` and administrators do.
 
 use wolfpack_types::codec::DecodeError;
 use wolfpack_types::copies::{left_in_words, to_go};

@@ -1,5 +1,5 @@
-//! The object log: identity and name of every object, and of those lately deleted, so that an
-//! event about an object can be read after the object is gone.
+//! The object log: identity and name of every existing or recently deleted object, so that an event
+//! remains readable after its object is gone.
 
 use serde::{Deserialize, Serialize};
 use wolfpack_types::api::ObjectName;

@@ -1,8 +1,9 @@
-//! Properties of groups, resources and nodes by name, as text: what administrators see and set.
+//! Named properties of groups, resources and nodes, as the text that administrators read and set.
 //!
-//! Names of nodes and groups stand for their identities; one table per object reads, one writes. A
-//! change names the value that its asker saw, so that of two administrators who change the same
-//! thing at the same time one is told ([`Refusal::Precondition`]).
+//! Nodes and groups are referred to by name instead of identity. Each kind of object has one table
+//! for reading and one for writing. A change includes the value that the requester saw, so if two
+//! administrators change the same property concurrently, one is refused
+//! ([`Refusal::Precondition`]).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::str::FromStr;

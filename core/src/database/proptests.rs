@@ -1,5 +1,5 @@
-//! Whatever the log holds: applying is total and deterministic, rows and digest follow it, and the
-//! invariants of the database hold.
+//! Property tests with arbitrary logs: applying is total and deterministic, rows and digest stay
+//! consistent with it, and the database invariants hold.
 
 use proptest::collection::vec;
 use proptest::prelude::*;

@@ -1,5 +1,5 @@
-//! Updates about who takes part: quorum configuration, pause, eviction. What they are asked to be is
-//! kept here; the leader brings the views there ([`crate::membership`]).
+//! Updates that affect node participation: quorum configuration, pause and eviction. The database
+//! stores the wanted state; the leader changes the views to match ([`crate::membership`]).
 
 use wolfpack_types::membership::{QuorumConfig, QuorumType, WITNESS_NODES_MAX};
 use wolfpack_types::objects::{Contact, Group, Node};

@@ -1,4 +1,4 @@
-//! What changes how objects hang together while they exist: other names, other dependencies.
+//! Renames existing objects and changes their dependencies.
 
 use wolfpack_types::ResourceId;
 use wolfpack_types::objects::{Resource, ResourceState};

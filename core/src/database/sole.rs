@@ -1,5 +1,7 @@
-//! Who has what only one resource can have ([`Sole`]). The locker gives each such thing once. A database of an earlier
-//! release may have one twice: then [`Database::rivals`] says so to the node that is to start the second.
+//! Tracks the holders of exclusive items, which only one resource may have ([`Sole`]).
+//!
+//! The locker grants each item once. A database from an earlier release may contain a duplicate;
+//! [`Database::rivals`] then reports it to the node that is about to start the second resource.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,4 +1,4 @@
-//! What only one resource may have is given once, however it is written.
+//! Tests that an exclusive item is granted to only one resource, however it is spelled.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! Exact effects of single updates, and the fixtures of the other modules' tests.
+//! Tests of the exact effects of single updates, and fixtures for the tests of other modules.
 
 use std::collections::BTreeMap;
 

@@ -1,7 +1,8 @@
-//! Resources change their group.
+//! Moves resources to another group.
 //!
-//! Both groups must have the same owner, and neither may be on its way: then the instance that would know of anything that
-//! still runs of a resource stays responsible for it, and no second node comes into play without P7.
+//! Both groups must have the same owner, and neither may be moving. The instance that would know of
+//! anything still running for a resource then stays responsible for it, and no second node becomes
+//! involved without P7.
 
 use std::collections::BTreeSet;
 

@@ -1,7 +1,7 @@
-//! The tree of keys and typed values (CMRP 2.2.3), as part of the database: structure and the
-//! effect of single operations. All or nothing is the caller's ([`super::undo`]).
+//! The database's tree of keys and typed values (CMRP 2.2.3): its structure and the effect of
+//! single operations. The caller provides atomicity ([`super::undo`]).
 //!
-//! Invariant: every key but the root has its parent; every value has its key.
+//! Invariant: every key except the root has a parent, and every value belongs to an existing key.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;

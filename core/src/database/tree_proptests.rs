@@ -1,5 +1,5 @@
-//! The tree against a model that could not be simpler: a sorted map of paths. All or nothing, the
-//! preconditions, and taking back.
+//! Property tests of the tree against a minimal model, a sorted map of paths. They cover atomicity,
+//! preconditions and rollback.
 
 use std::collections::BTreeMap;
 

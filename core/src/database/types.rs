@@ -1,5 +1,6 @@
-//! Resource types as the cluster has them: the built-in ones, and those that are registered in the tree, whose schemas
-//! are decoded once. What a type is special in is in its traits; nothing here or above knows a type by its name.
+//! The cluster's resource types: built-in types, and types registered in the tree, whose schemas
+//! are decoded once. A type's traits describe any special handling; no code here or in higher
+//! layers recognises a type by name.
 
 use std::collections::BTreeMap;
 

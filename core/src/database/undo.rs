@@ -1,6 +1,6 @@
-//! Taking back: what a change of the database is about to touch is kept, so that a change that
-//! turns out to be impossible half-way, or was only a trial, leaves nothing behind. The cost is
-//! that of what is touched; no copy of the database is made.
+//! Rollback: saves the data that a change is about to touch, so that a change that fails halfway,
+//! or is only a dry run, leaves no trace. The cost is proportional to the data touched; the
+//! database is never copied.
 
 use std::collections::BTreeMap;
 

@@ -1,6 +1,6 @@
-//! The tree as readers see it: what programs keep, and in the same tree, read only, the typed
-//! objects with the private properties of resources (the layout of the cluster registry: `Cluster`,
-//! `Nodes`, `Groups`, `Resources`, and `Parameters` below a resource).
+//! The tree as readers see it: the data that programs store, plus a read-only projection of the
+//! typed objects and the private properties of resources. The layout is that of the cluster
+//! registry: `Cluster`, `Nodes`, `Groups`, `Resources`, and `Parameters` below each resource.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;

@@ -1,5 +1,5 @@
-//! Work counted for tests: rows indexed or encoded, steps of a search. What an update costs is then a
-//! number that does not depend on the machine. Outside tests nothing is counted.
+//! Work counters for tests: rows indexed or encoded, and search steps. They give the cost of an
+//! update as a machine-independent number. Nothing is counted outside tests.
 
 #[cfg(test)]
 thread_local! {

@@ -1,10 +1,10 @@
-//! What led to an event: the rules by which every event of this node names its cause.
+//! Event causes: the rules that link each event of this node to the event that caused it.
 //!
-//! The managers say *what* happened; here it is known what came before: the last sign of each node,
-//! the stages of the regroup under way, what drives each group, how each resource was last seen, and
-//! what the input that is being handled follows from. So the rules are in one place, and a manager
-//! that says something new need not know the story that it is part of. Causes are for people:
-//! nothing is decided by them.
+//! The managers report *what* happened; this module tracks what preceded it: the last sign of each
+//! node, the stages of the current regroup, the event that drives each group, the last observed
+//! state of each resource, and the cause of the current input. This keeps the rules in one place,
+//! and a manager can emit a new event without knowing the chain that it belongs to. Causes are
+//! informational: no decision depends on them.
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,5 @@
-//! What the event log says of mirrored disks: which copies are good, and that one has failed or diverged. Progress is
-//! for `status`, and the plan has a secret: neither is logged.
+//! Events for mirrored disks: which copies are good, and when a copy has failed or diverged.
+//! Progress belongs in `status`, and the plan contains a secret, so neither is logged.
 
 use wolfpack_types::NodeId;
 use wolfpack_types::event::{EventKind, Severity};

@@ -1,15 +1,15 @@
-//! The Event Log Replication Manager: events of this node go to the others in batches, and an instance
-//! that comes into a view asks for those that it missed.
+//! The Event Log Replication Manager: sends this node's events to the other members in batches. An
+//! instance that enters a view fetches the events that it missed.
 //!
-//! Best effort, and last in line: a batch goes out when it is full or 50 ms old, one at a time with a
-//! pause between two, so that a regroup never waits behind events. What is kept for the others is
-//! bounded; what falls out before anybody had it is counted and said. Nothing is decided by what
-//! comes in: the worst that a wrong event can do is to be shown.
+//! Replication is best effort and has the lowest priority. A batch is sent when it is full or 50 ms
+//! old, one at a time and with a pause in between, so that a regroup never waits behind events. The
+//! buffer is bounded; events dropped before any peer received them are counted and reported. No
+//! decision depends on received events: at worst, a wrong event is displayed.
 //!
 //! ```text
-//!  own events --> kept --- full, 50 ms old, or somebody came ---> EventBatch to every other member
-//!  first view of this instance: EventFetch{after} --> the leader; EventBatch{call, more} ... until done
-//!  a batch that does not continue what is here: EventFetch --> its sender, likewise
+//!  own events --> buffer --- full, 50 ms old, or a join ---> EventBatch to the other members
+//!  instance's first view: EventFetch{after} --> leader; EventBatch{call, more} ... until done
+//!  a batch that leaves a gap: EventFetch --> its sender, likewise
 //! ```
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};

@@ -1,4 +1,5 @@
-//! How the witness is, as the nodes have logged last, each of its own way to it.
+//! Witness health, derived from the latest events in which each node reported its own access to the
+//! witness.
 
 use std::collections::BTreeMap;
 

@@ -1,8 +1,10 @@
-//! When a group goes back to a preferred owner that has returned: if its policy wants that, within
-//! the hours that it allows, once the node has been stable for a while, and not again and again.
+//! Failback: returns a group to a preferred owner that has come back. The group's policy must ask
+//! for it, the time must be within the allowed hours, and the node must have been stable for a
+//! while. The number of failbacks per failover period is limited.
 //!
-//! Only what a loss or a drain has moved goes back. A move by an administrator is an event and leaves
-//! nothing behind that would undo it; a group that failed on a node is not sent back there.
+//! Only groups moved by a node loss or a drain fail back. An administrator's move is a one-time
+//! event and leaves no state that would undo it. A group that failed on a node is not sent back
+//! there.
 
 use std::time::Duration;
 

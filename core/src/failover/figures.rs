@@ -1,7 +1,8 @@
-//! How long it takes to plan the failover of one node of a large cluster: a part of
-//! `cargo xtask bench policy`, which makes the same cluster for Pacemaker and compares. Not a test.
+//! Benchmark of planning the failover of one node in a large cluster. It is not a test, but part of
+//! `cargo xtask bench policy`, which builds the same cluster for Pacemaker and compares the two.
 //!
-//! The only place of this crate with a clock: the planner cannot be reached from outside.
+//! This is the only code in the crate that reads a clock. It is here because the planner is not
+//! accessible from outside the crate.
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,6 @@
-//! The Failover Manager of a node: when it plans while it leads, what it says of its plans, and what it has seen of
-//! the members that a plan depends on. Every member keeps that, as it may have to lead.
+//! The Failover Manager of one node: schedules planning while the node leads, reports on its plans,
+//! and tracks the member history that plans depend on. Every member tracks that history, because it
+//! may become the leader.
 
 use std::collections::BTreeMap;
 

@@ -1,10 +1,10 @@
-//! Groups whose work another daemon does (a virtual machine, a container): the end of their lost owner's
-//! lease does not end them, so another node takes them only on proof, or where a watchdog resets the
-//! machine whose guard does not come to its end (P7).
+//! Failover of groups whose work runs under another daemon (a virtual machine, a container). The
+//! end of a lost owner's lease does not stop such work. So another node takes the group only with
+//! proof, or if a watchdog resets the machine when its guard fails to finish (P7).
 //!
-//! What each node has for that (a watchdog that works, fencing agents for others) it says in the tree, where
-//! the next leader finds it. It is said, and the rule holds, from the second version of the protocol on,
-//! and nothing is said where no such resource is.
+//! Each node records its means for this (a working watchdog, fencing agents for other nodes) in the
+//! tree, where the next leader finds them. Both the records and the rule apply from functional
+//! level 2 on. Nothing is recorded in a cluster without such resources.
 
 use wolfpack_types::event::{Cause, Proof};
 use wolfpack_types::monitor::WatchdogState;

@@ -1,4 +1,5 @@
-//! When groups leave a lost node whose work may outlive its lease: which proof counts for which work.
+//! Tests of failover from a lost node whose work may outlive its lease: which proof suffices for
+//! which kind of work.
 
 use std::collections::BTreeMap;
 

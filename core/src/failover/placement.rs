@@ -1,25 +1,28 @@
-//! Which node takes a group: the rules of the preferred owners, and what else speaks for and against
-//! a node. Every choice comes with its reasons ([`Decision`]).
+//! Placement: chooses a node for a group, from its preferred owners and the other criteria for and
+//! against each node. Every choice records its reasons ([`Decision`]).
 //!
 //! ```text
-//! all nodes
-//!   - not a member, leaving, paused, evicted            a node that takes nothing
-//!   - no possible owner of one of the group's resources
-//!   - has no good copy of a mirrored disk of the group
-//!   - the former owner                                  unless nobody else is left
-//!   - has not the group's disk                          unless none that is left has it
-//!   - lacks a program, unit, agent or network for it    unless all that are left do
-//!   - was lost again and again                          unless all that are left were
-//!   - runs a group of the same anti-affinity class      unless all that are left do
-//!   - has no room for the group's load                  unless none that is left has
-//!   - has none even without groups of lower priority    likewise
-//!   - has none because of groups of higher priority     likewise
-//!   - the group failed there before it failed here      likewise; only without a list
-//! then the preferred list; where it does not help: the former owner's site, no strained machine, the
-//! least load, at random
+//! start with all nodes, and remove each node that
+//!   - accepts no groups: not a member, leaving, paused, in maintenance or evicted
+//!   - is not a possible owner of one of the resources
+//!   - has no good copy of one of the mirrored disks
+//!   - is the former owner                                 unless no other node would remain
+//!   - lacks the group's disk                              likewise
+//!   - lacks a required program, unit, agent or network    likewise
+//!   - was lost repeatedly                                 likewise
+//!   - runs a group of the same anti-affinity class        likewise
+//!   - has no capacity for the group's load                likewise
+//!   - has none even without its lower-priority groups     likewise
+//!   - has none because of higher-priority groups          likewise
+//!   - would displace higher priorities than another node  likewise
+//!   - is where the group failed before this failure       likewise; only without a preferred list
+//! then use the preferred list; if that does not decide: the former owner's site, a machine that is
+//! not strained, the lowest load, a random choice
 //! ```
-//! A rule with 'unless' gives way before the group stays without a node: an outage is worse. A group that
-//! could not run where it came is sent to no node twice; one that runs, to none without its disk.
+//!
+//! An 'unless' rule is waived rather than leave the group without a node, because an outage is
+//! worse. A group that could not run where it was placed is never sent to the same node twice. A
+//! running group is never sent to a node that lacks its disk.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,9 +1,11 @@
-//! The policy corpus: `core/tests/policy/TOPIC/CASE.txt`. Each is a cluster, events, and what the
-//! failover manager decides about them and why. Lines that are not indented are written by hand; the
-//! indented ones are the answers, renewed with `WOLFPACK_BLESS=1` and read in review.
+//! Runs the policy corpus, `core/tests/policy/TOPIC/CASE.txt`. Each case has a cluster, events, and
+//! the failover manager's decisions with their reasons. Unindented lines are written by hand.
+//! Indented lines are the expected output: regenerate them with `WOLFPACK_BLESS=1` and check them
+//! in review.
 //!
-//! The plan is played on until nothing more follows: owners release what is to move, what is given to
-//! a node comes online there. That it ends is part of each case. See `core/tests/policy/README.md`.
+//! Planning is repeated until nothing changes: owners release the groups that must move, and groups
+//! come online on their new nodes. Every case also checks that this terminates. See
+//! `core/tests/policy/README.md`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;

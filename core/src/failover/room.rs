@@ -1,10 +1,10 @@
-//! Room on nodes whose capacity is used up: groups of lower priority make it for those of higher
-//! priority, and come back when there is some.
+//! Pre-emption: on a node without free capacity, lower-priority groups give way to higher-priority
+//! ones, and return when capacity is available.
 //!
-//! It is looked for when a group gets a node, never because a weight or a capacity has changed: what
-//! runs is not stopped by a number. A group that has to go moves to a node with room for it, so that
-//! nothing follows from that; where there is none, it is *pre-empted*: offline, whatever is wanted, on
-//! the node that it is on. Groups of the same priority never stop each other.
+//! This happens only when a group is placed, never because a weight or a capacity changed: editing
+//! a number does not stop a running group. A displaced group moves to a node with enough capacity,
+//! so that it displaces no other. If there is none, it is *pre-empted*: it stays offline on its
+//! current node, whatever its wanted state. Groups of equal priority never stop each other.
 
 use std::cmp::Reverse;
 

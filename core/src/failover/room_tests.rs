@@ -1,6 +1,6 @@
-//! Whatever fails, returns or is moved among nodes of any capacity: the plan ends, nobody makes room
-//! for a group that is not more important, and nobody stays offline while there is room for it. The
-//! corpus's player ([`super::policy_tests`]) checks all three.
+//! Property tests with arbitrary failures, returns, moves and node capacities: planning terminates,
+//! a group gives way only to one of higher priority, and no group stays offline while there is
+//! capacity for it. The corpus runner ([`super::policy_tests`]) checks all three.
 
 use std::fmt::Write as _;
 

@@ -1,4 +1,5 @@
-//! The plan, table by table, and what it must never do, whatever the situation.
+//! Tests of the planner: its decisions case by case, and the invariants that must hold in every
+//! situation.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -1,19 +1,20 @@
-//! From who hears whom over each network to states of networks and interfaces, in words.
+//! Derives network and interface states, with explanations, from the reachability between nodes on
+//! each network.
 //!
-//! Pure, and a function of its input alone. It judges by pairs that hear each other both ways, among
-//! the nodes that are up and whose interface is not known to be broken:
+//! A pure function of its input. It considers only nodes that are up and whose interface is not
+//! known to be broken. A pair of them is *connected* if each receives from the other:
 //!
-//! | over the network | network | interfaces |
+//! | on this network | network | interfaces |
 //! |---|---|---|
-//! | all pairs hear each other | Up | Up |
-//! | some pairs do; a node is in none of them, the others are in one at least | as without it | that node's Failed |
-//! | some pairs do, among the rest some do not | Partitioned | those of broken pairs Unreachable |
-//! | no pair does | Down | Unreachable |
-//! | a node says that its interface is broken | as without it | that node's Failed |
+//! | all pairs are connected | Up | Up |
+//! | only one node belongs to no connected pair | as without it | its own: Failed |
+//! | of the rest, some pairs are connected, some not | Partitioned | in broken pairs: Unreachable |
+//! | no pair is connected | Down | Unreachable |
+//! | a node reports that its interface is broken | as without it | its own: Failed |
 //! | fewer than two nodes are up | Unavailable | |
 //!
-//! What happens to one node's interface alone is that interface's fault; what happens to everybody is
-//! the network's.
+//! A fault that affects only one node is attributed to its interface; a fault that affects all
+//! nodes is attributed to the network.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! When a judgement is told.
+//! Tests of when a verdict has settled and is published.
 
 use super::*;
 

@@ -1,5 +1,5 @@
-//! What follows from a failure where the group does not simply move: maintenance, resources that rest
-//! until their retry period is over, groups that are tried again.
+//! Failure handling where the group does not simply move: maintenance, resources that stay failed
+//! until their retry period ends, and group retries.
 
 use wolfpack_types::event::Severity;
 use wolfpack_types::monitor::MonitorCommand;

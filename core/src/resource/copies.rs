@@ -1,6 +1,9 @@
-//! Groups whose owner has no good copy of their mirrored disk (P12, M5). Of such a group nothing is started: it goes
-//! to a node that has one, or waits until the record or a report changes. What runs is left alone; only the owner
-//! knows for certain what does, so this is not the leader's.
+//! Groups whose owner has no good copy of their mirrored disk (P12, M5). No resource of such a
+//! group is started: the group moves to a node with a good copy, or waits until the record or a
+//! report changes.
+//!
+//! A running group is left alone. Only the owner knows for certain what runs, so the owner makes
+//! this decision, not the leader.
 
 use std::collections::{BTreeMap, BTreeSet};
 

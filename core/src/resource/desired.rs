@@ -1,4 +1,5 @@
-//! What the database wants of this node: which resources are to be online here, in which order.
+//! The desired state of this node, derived from the database: which resources should be online
+//! here, and in which order.
 
 use std::collections::{BTreeMap, BTreeSet};
 

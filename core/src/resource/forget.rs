@@ -1,5 +1,5 @@
-//! What stays of a resource while it is offline, such as a name in DNS, goes when the resource is deleted: the owner of
-//! its group tells a monitor, once.
+//! Cleanup after a resource is deleted: removes state that persists while it is offline, such as a
+//! DNS name. The owner of its group sends the command to a monitor once.
 
 use std::collections::BTreeSet;
 

@@ -1,5 +1,5 @@
-//! The load that resources report at their checks: smoothed here, and told to the others when it has
-//! changed by enough, and not too often. It counts where groups are placed, and moves nothing.
+//! Resource load, as reported by health checks: smooths it, and publishes significant changes at a
+//! limited rate. Load affects placement, but never triggers a move.
 
 use std::time::Duration;
 

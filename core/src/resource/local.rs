@@ -1,4 +1,4 @@
-//! One resource as it is on this node.
+//! The local state of one resource.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;

@@ -1,8 +1,8 @@
-//! Which resource monitor has which resource, and what follows when one dies or hangs.
+//! Assigns resources to resource monitors, and handles a monitor's crash or hang.
 //!
-//! The default monitor runs what needs no other. A resource that asks for it (`separate_monitor`),
-//! or that was to blame for the death of its monitor again and again, gets one of its own; so does a
-//! registered type that wants it, for all its resources together.
+//! Resources run in the default monitor unless they need another. A resource gets its own monitor
+//! if it requests one (`separate_monitor`) or has repeatedly caused the death of its monitor. A
+//! registered type can also request one, which all its resources share.
 
 use wolfpack_types::event::{EventKind, Severity};
 use wolfpack_types::monitor::{Blame, DEFAULT_MONITOR, MONITORS_MAX, MonitorCommand};

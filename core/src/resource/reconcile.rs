@@ -1,4 +1,5 @@
-//! One pass that turns the difference between the desired and the present state into commands and proposals.
+//! Reconciliation: one pass that turns the difference between desired and actual state into
+//! commands and proposals.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,6 +1,7 @@
-//! What only one resource may have, and two have: databases of earlier releases took that, and a resource that was given
-//! something else uses what it had until it is restarted. The second is not started, so that two applications
-//! never write to one disk, and it says why.
+//! Conflicts in which two resources have the same exclusive item. Databases of earlier releases
+//! allowed this, and a reconfigured resource keeps using its old item until it is restarted. The
+//! second resource is not started, so that two applications never write to one disk, and the reason
+//! is reported.
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! The manager against a played monitor and locker: exact commands and proposals, in order.
+//! Tests of the resource manager against a mock monitor and locker: the exact commands and
+//! proposals, in order.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -1,6 +1,6 @@
-//! What the owner of a resource tells the others beside its state stands in the reason, in fixed words, for
-//! the message between nodes has no other place: that it could not be ended, and after how long it is
-//! restarted. The status finds it there again.
+//! Fixed phrases in the reason of a resource's state: that the resource could not be terminated,
+//! and the delay before its restart. The message between nodes has no other field for them, so the
+//! owner encodes them in the reason and the status code parses them back.
 
 use std::borrow::Cow;
 use std::time::Duration;

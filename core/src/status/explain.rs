@@ -1,5 +1,5 @@
-//! `quorum explain`: the arithmetic in plain words, what can still fail, and who is waited for. One
-//! sentence per line.
+//! `quorum explain`: describes the vote arithmetic, which further failures the cluster can survive,
+//! and which nodes it is waiting for. One sentence per line.
 
 use std::collections::BTreeSet;
 

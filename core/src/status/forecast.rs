@@ -1,5 +1,5 @@
-//! `what-if`: the plan for a situation that has not come about. The planner is the one that decides in
-//! earnest; it is only given copies.
+//! `what-if`: the failover plan for a hypothetical situation. It runs the real planner on cloned
+//! state.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,4 @@
-//! Mirrored disks in `status`, and what a group waits for because of them.
+//! Mirrored disks in `status`, and the reasons why a group is waiting for one.
 
 use wolfpack_types::copies::{MirrorStatus, STAYS};
 use wolfpack_types::objects::{Group, Wanted};

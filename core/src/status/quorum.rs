@@ -1,4 +1,5 @@
-//! The quorum in numbers and in words: who counts, who is there, what can still fail.
+//! Quorum status, as numbers and text: the voters, which of them are present, and which further
+//! failures the cluster can survive.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,5 @@
-//! Since when resources are in their states, as this node has seen it. Nothing is decided by it.
+//! The time at which each resource entered its current state, as observed by this node. No decision
+//! depends on it.
 
 use std::collections::BTreeMap;
 

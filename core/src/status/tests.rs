@@ -1,4 +1,4 @@
-//! What is shown, in and out of quorum, and the quorum's arithmetic in words.
+//! Tests of the status with and without quorum, and of the explanation of the quorum arithmetic.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

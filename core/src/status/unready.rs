@@ -1,5 +1,5 @@
-//! Disks and equipment that a member does not have, and the groups that could not go there: each node looks for its own,
-//! used or not, and keeps what is missing in the tree of keys.
+//! Disks and equipment that a member lacks, and the groups that therefore could not run there. Each
+//! node checks its own, whether in use or not, and records what is missing in the tree.
 
 use std::collections::{BTreeMap, BTreeSet};
 

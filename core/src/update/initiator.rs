@@ -1,9 +1,9 @@
-//! The asker's side of a global update: numbers requests, asks the locker, asks the next one again,
-//! and answers the administrator.
+//! The initiator's side of a global update: numbers requests, sends them to the locker, resends
+//! them to a new locker, and replies to the administrator.
 //!
-//! The database remembers the last [`REQUESTS_KEPT`] requests of an instance, so no request is ever asked
-//! that is further than that ahead of the oldest one without an answer: what the database has
-//! forgotten was answered, and a repetition is always recognised (P8).
+//! The database remembers the last [`REQUESTS_KEPT`] requests of each instance, so a request is
+//! never sent further than that ahead of the oldest unanswered one. Every request that the database
+//! has forgotten was therefore answered, and a duplicate is always recognised (P8).
 
 use std::collections::BTreeMap;
 

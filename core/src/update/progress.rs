@@ -1,4 +1,5 @@
-//! Who holds updates up: said after a second, shown in the status, removed after T_upd (P8).
+//! Detects members that delay updates. They are reported after one second, shown in the status, and
+//! removed after T_upd (P8).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -1,10 +1,11 @@
-//! What the witness disk can keep of the database, and which updates are refused for it (P4, P8).
+//! Witness disk capacity: how large a database fits, and which updates are refused to stay within
+//! that size (P4, P8).
 //!
-//! A view that counts the witness disk begins with a checkpoint there: the database as it was
-//! committed and the updates behind it, at most one batch. One that does not fit would keep every
-//! such view from coming about, and with it any failover. So the locker keeps `database + batch`
-//! within the witness' room. What the cluster itself has to say (ownership, moves, failures) is
-//! never refused: a part of the room is kept back for it.
+//! A view that counts the witness disk begins by writing a checkpoint there: the committed database
+//! and at most one batch of later updates. A checkpoint that does not fit would prevent every such
+//! view, and thus any failover. So the locker keeps `database + batch` within the capacity of the
+//! witness. The cluster's own updates (ownership, moves, failures) are never refused: part of the
+//! capacity is reserved for them.
 
 use wolfpack_types::View;
 use wolfpack_types::membership::{QuorumConfig, WitnessSpec};

@@ -1,5 +1,5 @@
-//! The C ABI of `wolfpack_resource.h` as Rust types; that header says what everything means. Layouts
-//! are compared with the header's by a test of `wolfpack-resmon`.
+//! The C ABI of `wolfpack_resource.h` as Rust types; that header documents them. A test in
+//! `wolfpack-resmon` compares the layouts with the header's.
 
 #![allow(missing_docs, reason = "the header documents each name")]
 

@@ -1,5 +1,5 @@
-//! Write a resource type for Wolfpack in Rust: implement [`Resource`], name it in [`export!`], build
-//! a `cdylib`, and put it into `/usr/lib/wolfpack/resources/`.
+//! Write a resource type for Wolfpack in Rust: implement [`Resource`], pass it to [`export!`],
+//! build a `cdylib`, and install it in `/usr/lib/wolfpack/resources/`.
 //!
 //! ```ignore
 //! struct Flag { host: Host, path: String }
@@ -14,8 +14,8 @@
 //! wolfpack_plugin::export!(Flag);
 //! ```
 //!
-//! The rules are those of `resource/include/wolfpack_resource.h`. A panic is a failure of the call, not
-//! a crash of the monitor. This crate has no dependency and knows nothing of the cluster.
+//! The rules in `resource/include/wolfpack_resource.h` apply. A panic fails the call; it does not
+//! crash the monitor. This crate has no dependencies and knows nothing about the cluster.
 
 pub mod abi;
 #[doc(hidden)]

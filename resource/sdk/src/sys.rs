@@ -1,5 +1,5 @@
-//! The edge to C: tables and functions made of an implementation of [`Resource`], and the monitor's
-//! callbacks. All unsafe code of a plug-in that is written with this crate is here.
+//! The FFI layer: the C tables and functions generated from an implementation of [`Resource`], and
+//! the monitor's callbacks. It holds all the unsafe code of a plug-in written with this crate.
 
 use std::ffi::{CStr, CString, c_char, c_void};
 use std::fmt;

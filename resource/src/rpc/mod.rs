@@ -1,9 +1,9 @@
-//! Packets between service, guard and monitors: one postcard message per SOCK_SEQPACKET packet,
-//! bounded, with descriptors beside it where a message carries some.
+//! Packets between the service, the guard and the monitors: one size-limited postcard message per
+//! SOCK_SEQPACKET packet, with file descriptors attached where the message carries any.
 //!
-//! A packet is whole or not there, so there is no framing to lose. What a peer sends is not
-//! trusted: a packet that is too long, malformed or of another type is an error, never a panic;
-//! the caller then closes the channel. Nothing here waits longer than its caller allows.
+//! A packet arrives whole or not at all, so there is no framing to lose. A peer's data is
+//! untrusted: a packet that is too long, malformed or of the wrong type is an error, never a panic,
+//! and the caller then closes the channel. No call blocks for longer than its caller allows.
 
 mod socket;
 #[cfg(test)]

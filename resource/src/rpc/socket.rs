@@ -1,4 +1,4 @@
-//! The sockets under the channels: sending, receiving and listening, with deadlines.
+//! The sockets underlying the channels: send, receive and listen, with deadlines.
 
 use std::fs;
 use std::io::{self, ErrorKind, IoSlice, IoSliceMut};

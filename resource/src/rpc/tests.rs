@@ -1,4 +1,4 @@
-//! Channels on real sockets, and what hostile bytes do to them.
+//! Tests of channels on real sockets, including hostile input.
 
 use std::collections::BTreeMap;
 use std::fs::File;

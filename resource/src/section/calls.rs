@@ -1,17 +1,17 @@
-//! The crash record: before a monitor calls an entry point of a resource it writes here which
-//! one, and clears it afterwards. After SIGKILL, SIGSEGV or a hang the service reads what was
-//! under way.
+//! The crash record: a monitor records each entry point of a resource here before calling it, and
+//! clears the entry afterwards. After SIGKILL, SIGSEGV or a hang, the service reads which calls
+//! were in progress.
 //!
 //! ```text
-//! head    0 resources held   8 thread that got a deadly signal   16 beat   24.. zero
+//! head    0 resources held   8 thread that got a fatal signal   16 beat   24.. zero
 //! slot   64 + 64 i:   0 claimed by (thread id, 0: free)    8 sequence (odd: being written)
 //!        16 entry point (code, 0: none)   24, 32 resource (high, low half)
 //!        40 thread id   48 start (CLOCK_BOOTTIME ns)   56 zero
 //! ```
 //!
-//! Lock-free: a thread claims a slot once, by compare-and-swap, and writes its calls there (see
-//! [`super::record`]). A writer that died half way leaves an odd sequence: the entry point had not
-//! begun or was over, so a torn slot blames nobody; it is counted.
+//! Lock-free: a thread claims a slot once, by compare-and-swap, and records its calls there (see
+//! [`super::record`]). A writer that dies halfway leaves an odd sequence. The entry point had then
+//! either not started or already returned, so a torn slot is counted but blames no resource.
 
 use std::os::fd::BorrowedFd;
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -1,5 +1,5 @@
-//! The lease in the section: the service's driver thread writes it on every change, guard and
-//! monitors read it (protocol P6, "at lease end four independent hands act").
+//! The lease in the section: the service's driver thread writes it on every change, and the guard
+//! and the monitors read it (P6: "at lease end four mechanisms act independently").
 
 use std::os::fd::BorrowedFd;
 use std::time::Duration;

@@ -1,9 +1,10 @@
-//! The shared section: a sealed memfd in which the service publishes its lease, the guard says
-//! that everything was ended, and each resource monitor records which entry point it is about to
-//! call, readable after any death of the writer.
+//! The shared section: a sealed memfd in which the service publishes its lease, the guard reports
+//! that everything was terminated, and each resource monitor records the entry point that it is
+//! about to call. It stays readable however the writer dies.
 //!
-//! One section belongs to one instance of the service. A new instance gets a new section from the guard,
-//! so a process of a former instance that wakes late can only write where nobody looks any more.
+//! A section belongs to one instance of the service. The guard gives each new instance a new
+//! section, so a process of a former instance that wakes up late can only write to memory that is
+//! no longer read.
 //!
 //! ```text
 //!       0  magic          8  version
@@ -15,9 +16,9 @@
 //!   20480  area of monitor 2 ...
 //! ```
 //!
-//! All fields are little-endian (native) 64-bit words, accessed as atomics. The guard maps all of
-//! it, the service writes page 0 only, a monitor reads page 0 and writes its own area only: what
-//! a wild write of a resource type can reach is its own crash record.
+//! All fields are little-endian (native) 64-bit words, accessed atomically. The guard maps the
+//! whole section. The service writes only page 0. A monitor reads page 0 and writes only its own
+//! area, so a stray write by a resource type can reach only that monitor's crash record.
 
 mod calls;
 mod lease;

@@ -1,10 +1,11 @@
-//! One slot of the crash record: how a call is written before it is made, and how another process
-//! reads it at any time, also after the writer's death between any two stores.
+//! One slot of the crash record: a call is written here before it is made, and another process can
+//! read it at any time, even if the writer died between any two stores.
 //!
-//! A sequence lock. The writer owns its slot; it makes the sequence odd, writes the fields, makes it
-//! even again, and only then the entry point is called. The end of a call is one store. A reader
-//! believes a slot only if the sequence is even and the same before and after. Pure over [`Words`],
-//! so that a model checker can run the very same code as the monitor.
+//! The slot is a sequence lock. The writer owns its slot: it makes the sequence odd, writes the
+//! fields, makes the sequence even again, and only then calls the entry point. Ending a call takes
+//! one store. A reader trusts a slot only if the sequence is even and the same before and after
+//! reading. The code is pure and generic over [`Words`], so that a model checker can run exactly
+//! the code that the monitor runs.
 
 use std::sync::atomic::Ordering;
 

@@ -1,5 +1,5 @@
-//! The section between real processes: leases seen at once, crash records that survive SIGKILL,
-//! torn entries that blame nobody.
+//! Tests of the section between real processes: leases are visible immediately, crash records
+//! survive SIGKILL, and torn entries blame no resource.
 
 use std::fs::File;
 use std::io::{BufRead, BufReader, Write};

@@ -1,11 +1,12 @@
-//! The nodes that joined the running cluster, as a file beside the configuration: kept by the service
-//! from what the database says, so that a start without a database still finds them.
+//! The file of nodes that joined the running cluster, stored next to the configuration. The service
+//! maintains it from the database, so that a node that starts without a database still finds them.
 //!
-//! It has `[[peer]]` sections like the configuration, with the addresses with which each machine joined.
-//! They hold, also where the configuration names the node with others: it may have been evicted, and have
-//! come back elsewhere, or another machine has taken its place. But an administrator may have changed the
-//! configuration since: so the file remembers what that said when the node joined, and if it says anything
-//! else now, that holds. Fencing agents are in the configuration alone.
+//! Like the configuration, it has `[[peer]]` sections, here with the addresses that each machine
+//! joined with. These take precedence even if the configuration lists other addresses for the node:
+//! it may have been evicted and have rejoined elsewhere, or another machine may have replaced it.
+//! However, an administrator may have edited the configuration since the join. So the file also
+//! records what the configuration contained at that time; if that has changed, the configuration
+//! wins. Fencing agents are set only in the configuration.
 
 use std::collections::BTreeMap;
 use std::fmt::Write;

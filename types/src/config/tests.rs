@@ -1,4 +1,4 @@
-//! Configuration files, good and bad.
+//! Tests of valid and invalid configuration files.
 
 use super::*;
 

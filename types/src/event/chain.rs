@@ -1,4 +1,5 @@
-//! Chains of causes: this because of that, back to what began it; and one timeline of many nodes.
+//! Causal chains: traces an event back to its root cause, and merges the events of many nodes into
+//! one timeline.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;

@@ -1,4 +1,4 @@
-//! Which events a reader wants: filters, and from where on.
+//! Event queries: filters and the starting point.
 
 use serde::{Deserialize, Serialize};
 

@@ -1,4 +1,4 @@
-//! The entry of an event log: identity, cause, objects, time; and how entries travel.
+//! Event log entries (identity, cause, objects, time), and their transfer between nodes.
 
 use std::fmt;
 

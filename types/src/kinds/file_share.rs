@@ -1,5 +1,6 @@
-//! Properties of a File Share: what is shared by NFS or SMB, with whom, and how. What the options mean is
-//! for the programs to judge that take them; here they are kept from meaning something else.
+//! Properties of a File Share: the directory shared over NFS or SMB, its clients, and its options.
+//! The programs that receive the options interpret them; this module only ensures that an option
+//! cannot be parsed as something else.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! Generic Service: a service, timer or socket of systemd that runs where its resource is online.
+//! Generic Service: a systemd service, timer or socket that runs where its resource is online.
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,5 @@
-//! Properties of a Network Name: a name, where it is made known, and the addresses that the core reads from
-//! the IP Address resources on which it depends.
+//! Properties of a Network Name: the name, where it is published, and the addresses that the core
+//! reads from the IP Address resources that it depends on.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};

@@ -1,5 +1,5 @@
-//! Properties of a Physical Disk: which disk, and what is to be done with it on the node that owns
-//! it (volume group, file system, mount).
+//! Properties of a Physical Disk: the disk, and how its owner sets it up (volume group, file
+//! system, mount).
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;

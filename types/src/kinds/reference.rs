@@ -1,4 +1,4 @@
-//! The type of a resource, by its name, and how that is stored and sent.
+//! A reference to a resource type by name, and its encoding on disk and on the wire.
 
 use std::fmt;
 

@@ -1,10 +1,11 @@
-//! Work that another daemon of the node does for a resource: a virtual machine of libvirt, a container of
-//! Docker. It is no process below the guard, so it may go on when the lease has ended, and the end of all
-//! processes below the guard does not prove its end.
+//! Resources whose work runs under another daemon on the node, such as a libvirt virtual machine or
+//! a Docker container. That work is not a process below the guard, so it may continue after the
+//! lease has ended, and the end of all processes below the guard does not prove that it has
+//! stopped.
 //!
-//! Which resources are so is known of some agents and programs; of others an administrator says it, by
-//! the property [`NAME`]. The core alone reads that property: resource monitors never get it, so that
-//! agents and plug-ins need not know it.
+//! Some agents and programs are known to work this way; for others, an administrator sets the
+//! property [`NAME`]. Only the core reads that property. Resource monitors never receive it, so
+//! agents and plug-ins need not know about it.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;

@@ -1,5 +1,6 @@
-//! What the core adds to the properties that a resource monitor gets: what the database knows of the disk that a
-//! resource names, and the addresses of the resources on which it depends. People cannot set these properties.
+//! Properties that the core adds for the resource monitor: the database's information about the
+//! disk that a resource names, and the addresses of the resources that it depends on. Users cannot
+//! set these properties.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;

@@ -1,5 +1,6 @@
-//! What the cluster does for resources of a type, and with which of their properties. Because a type says it here,
-//! no crate above this one has to know any type by its name.
+//! Traits of a resource type: the special handling that the cluster gives its resources, and the
+//! properties involved. Types declare it here so that no higher-level crate has to recognise a type
+//! by name.
 
 use std::collections::BTreeMap;
 

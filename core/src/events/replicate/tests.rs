@@ -1,4 +1,4 @@
-//! Replication among machines on a made-up network.
+//! Tests of event replication between machines on a simulated network.
 
 use proptest::prelude::*;
 use wolfpack_types::event::{Event, EventKind, Severity};

@@ -1,4 +1,4 @@
-//! What dead switches, cables, interfaces and nodes look like, and that the judge can be trusted.
+//! Tests of the verdicts for dead switches, cables, interfaces and nodes, and of their soundness.
 
 use proptest::prelude::*;
 

@@ -1,4 +1,4 @@
-//! Names in DNS go with their resources.
+//! Tests that DNS names are removed when their resources are deleted.
 
 use wolfpack_types::objects::{Resource, ResourceType};
 

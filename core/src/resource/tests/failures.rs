@@ -1,4 +1,4 @@
-//! Failures of resources, of their monitor, and of what was believed of ownership.
+//! Tests of resource failures, monitor failures, and mistaken assumptions about ownership.
 
 use std::time::Duration;
 

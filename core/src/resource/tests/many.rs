@@ -1,4 +1,4 @@
-//! More resources than are looked at after each word of a monitor.
+//! Tests with too many resources to reconcile after every monitor report.
 
 use super::*;
 

@@ -1,4 +1,4 @@
-//! What reaches the monitor of a resource while it is online.
+//! Tests of the commands sent to a resource's monitor while the resource is online.
 
 use wolfpack_types::objects::{Resource, ResourceType};
 use wolfpack_types::properties::checkpoints;

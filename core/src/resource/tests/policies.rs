@@ -1,5 +1,5 @@
-//! What follows from a failure by policy: restart actions, the retry period, maintenance,
-//! alternatives among dependencies, order between groups.
+//! Tests of failure policies: restart actions, the retry period, maintenance, alternative
+//! dependencies, and ordering between groups.
 
 use wolfpack_types::event::Cause;
 use wolfpack_types::monitor::MonitorEvent;

@@ -1,4 +1,5 @@
-//! Whatever monitors, lockers and administrators do in whatever order: what must always hold.
+//! Randomised tests: the invariants hold for any actions of monitors, lockers and administrators,
+//! in any order.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! What only one resource may have, in a database that gives it to two: one of them runs.
+//! Tests with a database that gives an exclusive item to two resources: only one of them runs.
 
 use wolfpack_types::objects::{Resource, ResourceType};
 use wolfpack_types::update::{Object, PropertyChange};
