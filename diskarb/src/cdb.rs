@@ -1,4 +1,4 @@
-//! Command descriptor blocks: pure bytes, shared by both transports.
+//! SCSI command descriptor blocks, shared by the iSCSI and SG_IO transports. Pure.
 
 use wolfpack_types::disk::{DiskOp, DiskOutcome, PrIn, PrOut, Rewrite, WE_RO};
 use wolfpack_types::disks::{DiskId, IdKind};

@@ -1,16 +1,17 @@
-//! A data disk in a resource monitor: taken and defended by an [`Arbiter`] (protocol P7), read and
-//! written through the same session. For a disk of the kernel the session is used for the exclusion
-//! alone; applications reach it through the gate.
+//! A data disk in a resource monitor. An [`Arbiter`] acquires and defends it (protocol P7), and
+//! reads and writes use the same session. For a kernel device the session serves only the
+//! exclusion; applications access the disk through the gate.
 //!
 //! ```text
 //!  handles (export, any thread) ──requests──▶ ┌─────────────┐ ──▶ device (one session)
 //!  DataDisk (the resource)      ──requests──▶ │ disk thread │      defence every R first,
 //!  on_event ◀──Lost, once──────────────────── └─────────────┘      requests in between
 //! ```
-//! One thread owns the session, so that the defence never waits for more than one request. It never
-//! takes the disk again by itself: whoever took it is an owner that the cluster chose, or somebody
-//! whom the administrator must hear of. A disk without answer, and a session that ended, are lost
-//! too: the resource fails, and its restart takes the disk anew, under the lease of then.
+//! One thread owns the session, so the defence never waits for more than one request. The thread
+//! never reacquires a lost disk: the new holder is either an owner that the cluster chose, or an
+//! initiator that the administrator must know about. A disk that stops responding, or whose session
+//! ends, also counts as lost. The resource then fails, and its restart acquires the disk again
+//! under the lease that is valid at that time.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -1,8 +1,8 @@
-//! One logical unit through one session, blocking: the trait behind which the transports stand,
-//! and how a disk is named and opened.
+//! Blocking access to one logical unit through one session: the trait that all transports
+//! implement, and the naming and opening of disks.
 //!
-//! It translates and decides nothing: no retry, no reservation policy, no reconnect of its own. A
-//! device is used by one thread at a time and has one command in flight at most.
+//! A device only translates; it has no retries, no reservation policy and no automatic reconnect.
+//! It is used by one thread at a time and has at most one command in flight.
 
 use std::fmt;
 use std::path::Path;

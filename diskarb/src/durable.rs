@@ -1,8 +1,8 @@
-//! Writes that are on the medium when they have ended: with FUA where the unit knows it, else by
-//! SYNCHRONIZE CACHE behind them. Shared by the transports that speak SCSI.
+//! Durable writes for the SCSI transports: data is on the medium when the write completes. Uses FUA
+//! if the unit supports it, otherwise SYNCHRONIZE CACHE after the write.
 //!
-//! A unit without a volatile cache may refuse the FUA bit (LIO without `emulate_write_cache` does):
-//! its writes are durable without.
+//! A unit without a volatile cache may reject the FUA bit, as LIO does without
+//! `emulate_write_cache`. Its writes are durable without the bit.
 
 use wolfpack_types::disk::DiskOutcome;
 

@@ -1,9 +1,10 @@
-//! Proves that a unit's reservation excludes, before the unit is accepted.
+//! Exclusion test on one node: proves that a unit's reservation keeps other initiators out, before
+//! the unit is accepted.
 //!
-//! Some units answer GOOD to RESERVE of everybody and exclude nobody (a disk that a hypervisor
-//! shares, for one): with such a unit challenge and defence would be a play. So it is tried, with two
-//! sessions of this node, which are two I_T nexuses (SAM-5 section 4.8). A disk of the kernel has one
-//! nexus per node, so for it the proof needs two nodes and is refused here.
+//! Some units, such as a disk shared by a hypervisor, answer GOOD to every RESERVE and exclude no
+//! initiator. Challenge and defence would have no effect there. The test uses two sessions of this
+//! node, which are two I_T nexuses (SAM-5 section 4.8). A kernel device has only one nexus per
+//! node, so its test needs two nodes and is refused here.
 
 use std::time::Duration;
 

@@ -1,13 +1,13 @@
-//! Serves a held data disk to the node's applications as a network block device (NBD, fixed
+//! NBD export: serves a held data disk to the node's applications as a network block device (fixed
 //! newstyle) on a Unix socket.
 //!
-//! A session of userspace iSCSI gives no block device of the kernel, so this is the counterpart of
-//! the gate: what applications reach is not the disk but its owner, which answers EIO from the
-//! moment on at which its authority ends, and closes. Authority is asked right before each write
-//! command is sent. Every write is durable (FUA) before it is answered, so FLUSH has nothing to do.
-//! `nbd-client -unix SOCKET /dev/nbd0` works too.
+//! A userspace iSCSI session provides no kernel block device, so the export takes the place of the
+//! gate. Applications talk to the disk's owner, never to the disk itself. As soon as the owner's
+//! authority ends, it answers EIO and closes the connection. Authority is checked immediately
+//! before each write command is sent. Every write is durable (FUA) before its reply, so FLUSH is a
+//! no-op. `nbd-client -unix SOCKET /dev/nbd0` also works.
 //!
-//! One thread accepts, one per connection serves, request after request.
+//! One thread accepts connections. Each connection has a thread that serves its requests in order.
 
 use std::fs;
 use std::io::{self, BufReader, Read, Write};

@@ -1,9 +1,9 @@
-//! Which devices of this node are which disk, by what the disk says of itself: reads the kernel's
-//! `/sys/block`, sends nothing to any disk and decides nothing.
+//! Disk discovery: maps this node's devices to disks by the identity that each disk reports. It
+//! only reads `/sys/block`; it sends no command to a disk and makes no decisions.
 //!
-//! The kernel keeps the identification pages of SCSI disks as it read them at discovery (`vpd_pg83`,
-//! `vpd_pg80`), and names of NVMe namespaces. A disk that was exchanged behind a device is noticed
-//! when it is opened: it is asked again then.
+//! The kernel caches the identification pages of SCSI disks from the time of discovery (`vpd_pg83`,
+//! `vpd_pg80`), and the names of NVMe namespaces. If the disk behind a device was replaced, opening
+//! it detects that, because the identity is queried again then.
 
 use std::fs;
 use std::io;

@@ -1,8 +1,9 @@
-//! Prepares a disk as a witness, and refuses to overwrite what is not ours.
+//! Witness formatting: prepares a disk as a witness, and refuses to overwrite foreign data.
 //!
-//! A disk counts as empty if its first MiB and its last MiB are zeros: there every common format has
-//! something (partition tables at both ends, superblocks and labels in the first MiB, RAID metadata
-//! at the end). What is found is named, so that the administrator knows whose it is.
+//! A disk counts as empty if its first and last MiB are all zeros. Every common format writes
+//! there: partition tables at both ends, superblocks and labels in the first MiB, RAID metadata at
+//! the end. The error names the format that was found, so that the administrator knows whose disk
+//! it is.
 
 use std::time::Duration;
 

@@ -2,14 +2,17 @@
 //! (challenge and defence), data disks and their export to applications.
 //!
 //! ```text
-//!  service: RegisterThread ── Register (pure, P4) ── Layout (pure)      monitor: DataDisk ── Export (NBD)
-//!                 │                                                        │
-//!                 └───────────────── ScsiDevice (one session) ─────────────┘
-//!                    iscsi/ (libiscsi)   sg (SG_IO)   files/ (witness on a share or in a file)   remote (on another machine)   program
+//!  service: RegisterThread ── Register (pure, P4) ── Layout (pure)
+//!                 │                                              monitor: DataDisk ── Export (NBD)
+//!                 │                                                          │
+//!                 └───────────────── ScsiDevice (one session) ───────────────┘
+//!                    iscsi/ (libiscsi)   sg/ (SG_IO)   blockdev/ (NVMe, other block devices)
+//!                    witness only: files/ (share or file)   remote (another machine)   program
 //! ```
 //!
-//! The pure parts (`register`, `layout`, `cdb`, `sense`) know no socket, thread or clock. Nothing
-//! here knows of groups, views beyond their bytes, or leases beyond a yes-or-no closure.
+//! The pure modules (`register`, `layout`, `cdb`, `sense`) use no sockets, threads or clocks. The
+//! crate has no notion of groups. It treats a view as opaque bytes, and a lease as a closure that
+//! returns yes or no.
 
 #![deny(unsafe_code)]
 

@@ -1,5 +1,6 @@
-//! The one device of the kernel that a disk is on this node: what a gate is opened to. Chosen among
-//! what [`crate::find`] shows; in doubt nothing is chosen.
+//! Device selection: picks the one kernel device that represents a disk on this node, and to which
+//! a gate is opened. The candidates come from [`crate::find`]; if the choice is ambiguous, none is
+//! picked.
 
 use std::io;
 use std::path::{Path, PathBuf};

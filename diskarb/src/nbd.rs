@@ -1,5 +1,5 @@
-//! The words of the network block device protocol that server and client here share
-//! (NetworkBlockDevice/nbd, `doc/proto.md`): fixed newstyle negotiation, simple replies.
+//! Definitions of the network block device protocol (NetworkBlockDevice/nbd, `doc/proto.md`) shared
+//! by this crate's server and client: fixed newstyle negotiation and simple replies.
 
 use std::io::{self, Read};
 

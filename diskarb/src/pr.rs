@@ -1,4 +1,4 @@
-//! What PERSISTENT RESERVE IN says, decoded: pure, for bytes that may be anything.
+//! Decoders for PERSISTENT RESERVE IN data. Pure, and safe on any input.
 
 use std::collections::BTreeSet;
 

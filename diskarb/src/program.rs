@@ -1,8 +1,9 @@
-//! A witness of one's own type (`program:/PATH ARGUMENT ...`): a program keeps its blocks, in whatever store it likes.
-//! Exclusion: none.
+//! Custom witness (`program:/PATH ARGUMENT ...`): an external program keeps the blocks in a store
+//! of its choice. Exclusion: none.
 //!
-//! It is started for each session, and answers one line of JSON to each (docs/witness.md). The register's rules stay
-//! here: all that the program must promise is that of a disk, and that its opening ends this node's former session.
+//! The program is started once per session and answers each line of JSON with one line
+//! (docs/witness.md). The register's rules stay in this crate. The program only has to give the
+//! guarantees of a disk, and to end this node's previous session when a new one is opened.
 
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::os::fd::OwnedFd;

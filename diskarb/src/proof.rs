@@ -1,12 +1,13 @@
-//! Proves from two places that a disk's reservations exclude, before the disk is accepted.
+//! Exclusion test from two initiators: proves that a disk's reservations keep others out, before
+//! the disk is accepted.
 //!
-//! Some disks answer GOOD to every reservation and exclude nobody (one that a hypervisor shares, for
-//! one): with such a disk all exclusion would be a play. So it is tried, from two I_T nexuses: two
-//! nodes, each at its own path; for userspace iSCSI two sessions of one node will do. Nothing is
-//! changed: what is written is what was read.
+//! Some disks, such as one shared by a hypervisor, answer GOOD to every reservation and exclude no
+//! initiator, which would make all exclusion ineffective. The test uses two I_T nexuses: two nodes,
+//! each with its own path, or for userspace iSCSI two sessions of one node. It changes no data,
+//! because it writes back what it read.
 //!
-//! [`prove`] decides what is asked and what the answers mean; it knows no device. [`Bench`] is one
-//! place: it carries out steps at a device. Between nodes the steps travel as messages.
+//! [`prove`] chooses the steps and interprets their results, without access to a device. [`Bench`]
+//! is one initiator: it executes steps on a device. Between nodes, steps travel as messages.
 
 use std::fs::OpenOptions;
 use std::os::unix::fs::OpenOptionsExt;

@@ -1,13 +1,14 @@
-//! Keeps the cluster's disks read-only where they are not owned: the kernel then refuses writes to their
-//! devices, whoever makes them and by whatever command. Reservations do that at the disk, but some disks
-//! keep strangers from WRITE alone, and while its group is offline a disk is reserved for nobody.
+//! Read-only protection: keeps the cluster's disks read-only on nodes that do not own them. The
+//! kernel then refuses writes to their devices, from any process and by any command. Reservations
+//! do this at the disk, but some disks block only WRITE for other initiators, and a disk is not
+//! reserved while its group is offline.
 //!
-//! A disk is in use while a gate stands on one of its devices. There is no lock between who closes
-//! ([`shut`]) and who opens ([`open_up`]): the owner makes the devices writable before its gate is there and
-//! once more after it, and whoever shuts a disk looks again for a gate afterwards. So the last word is
-//! always that of the gate.
+//! A disk is in use while one of its devices has a gate on top. No lock serializes [`shut`] and
+//! [`open_up`]. Instead, the owner makes the devices writable both before and after it creates the
+//! gate, and `shut` checks for a gate again after it has made them read-only. So the presence of a
+//! gate always decides the final state.
 //!
-//! SCSI commands (reservations, the witness) are not concerned: they do not pass the block layer.
+//! SCSI commands (reservations, the witness) are not affected, because they bypass the block layer.
 
 use std::fs::{File, OpenOptions};
 use std::io;

@@ -1,7 +1,8 @@
-//! A witness on another machine, reached over the network (`wolfpack-witness1-...`). Exclusion: none.
+//! A witness on another machine, reached over the network (`wolfpack-witness1-...`). Exclusion:
+//! none.
 //!
-//! A session that is opened ends the former one of this node at the witness, before it is answered: so a
-//! command whose session is gone is over as soon as there is a new one.
+//! The witness ends this node's previous session before it confirms a new one. A command of a lost
+//! session can therefore no longer execute once a new session is open.
 
 use std::time::{Duration, Instant};
 

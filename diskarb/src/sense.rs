@@ -1,4 +1,4 @@
-//! Status and sense data as outcomes: pure, shared by both transports.
+//! Decodes SCSI status and sense data into outcomes, for the iSCSI and SG_IO transports. Pure.
 
 use wolfpack_types::disk::DiskOutcome;
 

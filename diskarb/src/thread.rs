@@ -1,21 +1,22 @@
 //! The register's disk thread in the service: drives the pure [`Register`] with one real device,
-//! reconnects, and never takes a late completion for a fresh one.
+//! reconnects, and never mistakes a late completion for a current one.
 //!
 //! ```text
 //!  core ──command──▶ ┌────────────┐ ──execute──▶ device      connector (short-lived thread):
 //!                    │ disk thread│ ◀──outcome──             opens the disk, up to 3 s, while the
 //!  core ◀──notice─── └────────────┘ ◀──new device── ◀─────── disk thread answers "not reachable"
 //! ```
-//! **When former instances are dead.** At most one service runs on a node (it holds a lock), so the
-//! process of a former instance was reaped, or the machine was rebooted: it sends nothing any more. Its
-//! session, if the target still has one, is ended by the first login of this instance, which has the
-//! same initiator name and ISID; after that login and [`NEXUS_QUARANTINE`] no command of a former
-//! instance can be executed. (A disk of the kernel: a process is reaped only when its SG_IO has
-//! returned.) The same argument makes a timed-out command dead whose session was dropped.
+//! **When former instances are dead.** At most one service runs on a node, because it holds a lock.
+//! So the process of a former instance has been reaped, or the machine has rebooted, and it sends
+//! nothing more. If the target still has its session, this instance's first login ends it, because
+//! it uses the same initiator name and ISID. After that login plus [`NEXUS_QUARANTINE`], no command
+//! of a former instance can execute. (With a kernel device, a process is reaped only after its
+//! SG_IO has returned.) By the same argument, a timed-out command is dead once its session was
+//! dropped.
 //!
-//! **A share** has no session that could be dropped: a call that does not return is waited for, and
-//! no slot is written before it has. After the process that made it has ended, the server may still
-//! have it in hand: [`SHARE_QUARANTINE`].
+//! **A share** has no session to drop. The thread waits for a hung call, and writes no slot until
+//! it has returned. The file server may still be processing a call after the calling process has
+//! exited; [`SHARE_QUARANTINE`] covers that.
 
 use std::sync::Arc;
 use std::thread::JoinHandle;

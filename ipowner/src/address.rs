@@ -1,4 +1,5 @@
-//! An address with its prefix and interface, as an administrator gives it. Pure: parsing and checks.
+//! An IP address with its prefix and interface, as an administrator enters it: parsing and
+//! validation. Pure.
 
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};

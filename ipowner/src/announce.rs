@@ -1,15 +1,17 @@
-//! When to say that an address is here. Pure: the caller sends, and tells the time.
+//! Announcement schedule: decides when to announce an address. Pure: the caller sends the packets
+//! and supplies the time.
 //!
-//! A gratuitous ARP may be lost, and a switch may still be learning: so it is said at once, five
-//! times more within four seconds, and then every minute for neighbours that came later (the same
-//! thought as RFC 5227 section 2.3, which asks for two). A change of the view says it all again: a
-//! node that was thought dead may have announced the address in between.
+//! A gratuitous ARP may be lost, and a switch may still be learning. An address is therefore
+//! announced at once, five more times within four seconds, and then every minute for neighbours
+//! that appear later. (RFC 5227 section 2.3 asks for two announcements for the same reason.) A view
+//! change restarts the schedule, because a node that was presumed dead may have announced the
+//! address meanwhile.
 //!
 //! ```text
 //!            Online, Again                    Deadline, after the last step
 //!  silent ------------------> burst(step) -----------------------------------> steady (60 s)
 //!     ^                          |   ^  |                                         |
-//!     |         Offline          |   +--+ Deadline                               |
+//!     |         Offline          |   +--+ Deadline                                |
 //!     +--------------------------+-----------------------------------------------+
 //! ```
 

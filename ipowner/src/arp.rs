@@ -1,11 +1,11 @@
-//! ARP packets of Ethernet and IPv4 (RFC 826), without the Ethernet header. Pure bytes: building,
-//! reading, and what a packet says about an address (RFC 5227).
+//! ARP packets for Ethernet and IPv4 (RFC 826), without the Ethernet header: encoding, decoding,
+//! and what a packet implies about an address (RFC 5227). Pure.
 //!
 //! ```text
-//!  0        2        4    5    6        8              14            18              24            28
-//!  +--------+--------+----+----+--------+---------------+-------------+---------------+-------------+
-//!  | 1 Eth. | 0x0800 | 6  | 4  | op 1/2 | sender MAC    | sender IP   | target MAC    | target IP   |
-//!  +--------+--------+----+----+--------+---------------+-------------+---------------+-------------+
+//!  0        2        4   5   6        8            14          18           24          28
+//!  +--------+--------+---+---+--------+------------+-----------+------------+-----------+
+//!  | 1 Eth. | 0x0800 | 6 | 4 | op 1/2 | sender MAC | sender IP | target MAC | target IP |
+//!  +--------+--------+---+---+--------+------------+-----------+------------+-----------+
 //! ```
 
 use std::fmt;

@@ -1,5 +1,4 @@
-//! A netlink socket on which one asks the kernel and waits for its answer. Not for subscriptions:
-//! see `watch`.
+//! A netlink socket for blocking requests to the kernel. For subscriptions, see `watch`.
 
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd};

@@ -1,4 +1,4 @@
-//! What can go wrong with an address: what, where, and what to do.
+//! Errors of address operations. Each states what failed, where, and what to do about it.
 
 use std::io;
 use std::net::IpAddr;

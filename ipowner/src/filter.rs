@@ -1,21 +1,23 @@
-//! The filter that makes a lease real: packets of an owned address pass only while its lease
-//! element lives, and the kernel alone lets it die.
+//! The packet filter that enforces a lease: packets of an owned address pass only while its lease
+//! element exists, and the kernel expires that element by itself.
 //!
-//! Two tables of one name, because the ARP family has sets of its own:
+//! There are two tables with the same name, because the ARP family has its own sets:
 //!
-//! | table | set | holds | rule |
+//! | table | set | contains | drop rule |
 //! |---|---|---|---|
-//! | `inet` | `owned` | what is, or lately was, the cluster's here | in or out, not in `leased`: drop |
-//! | `inet` | `leased` | those with a lease, each with its timeout | |
-//! | `arp` | `owned`, `leased` | the same | sent with such a sender address without lease: drop |
-//! | `inet` | `owned6`, `leased6`, `homes6` | the same for IPv6, whose neighbour discovery passes here too | in or out, not in `leased6`: drop |
-//! | `arp` | `homes` | address and interface | a reply through another interface: drop |
+//! | `inet` | `owned` | current and recent cluster addresses here | in or out, not in `leased` |
+//! | `inet` | `leased` | addresses with a lease, each with its timeout | |
+//! | `arp` | `owned`, `leased` | the same | sent from an owned address without a lease |
+//! | `inet` | `owned6`, `leased6`, `homes6` | the same for IPv6 | in or out, not in `leased6` |
+//! | `arp` | `homes` | address and interface | a reply through another interface |
 //!
-//! What is sent *to* an address is looked at twice: where it is delivered, and before anybody translates
-//! it (see [`early`]), for the port of a container is delivered to the container.
+//! IPv6 neighbour discovery also passes through the `inet` table.
 //!
-//! The rules are written once by `nft`; elements are renewed by netlink directly. Elements outlive
-//! every process: that is what they are for.
+//! Packets *to* an address are checked twice: on local delivery, and before address translation
+//! (see [`early`]), because traffic for a container's published port is forwarded to the container.
+//!
+//! `nft` writes the rules once; elements are renewed directly over netlink. By design, elements
+//! outlive every process.
 
 use std::io::{self, Write};
 use std::net::{IpAddr, Ipv4Addr};

@@ -1,13 +1,13 @@
-//! Address take-over: an IP address that answers on this node only while a lease lives.
+//! Address take-over: an IP address that answers on this node only while its lease is valid.
 //!
-//! Four things make an address "here": a filter that drops every packet of it without a lease, the
-//! address on its interface, a lease element in the filter that the kernel itself lets run out, and
-//! an announcement that turns the neighbours. [`IpOwner`] does them by netlink and AF_PACKET;
-//! [`announce::Schedule`] (pure) says when to announce again; [`Watch`] tells what the kernel and
-//! the wire say about the address afterwards.
+//! Owning an address takes four things: a filter that drops all its packets unless it has a lease,
+//! the address on its interface, a lease element in the filter that the kernel itself expires, and
+//! an announcement that updates the neighbours' caches. [`IpOwner`] provides them through netlink
+//! and AF_PACKET. [`announce::Schedule`] (pure) decides when to announce again, and [`Watch`]
+//! reports later events for the address from the kernel and the network.
 //!
-//! This crate knows nothing of groups, views or who ought to own what: the resource monitors and
-//! the guard drive it. All calls are blocking and short (a probe takes a quarter of a second).
+//! This crate has no notion of groups, views or who should own an address: the resource monitors
+//! and the guard drive it. All calls are blocking and short (a probe takes a quarter of a second).
 //! See `docs/internals/address.md`.
 
 mod address;

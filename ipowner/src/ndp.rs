@@ -1,6 +1,7 @@
-//! Neighbour discovery for IPv6 (RFC 4861), as far as an address that moves needs it: the question
-//! whether somebody has it (RFC 4862 section 5.4), and the unsolicited advertisement that turns the
-//! neighbours. Whole IPv6 packets, because they are sent below the kernel's own IPv6. Pure bytes.
+//! IPv6 neighbour discovery (RFC 4861), limited to what a moving address needs: the duplicate
+//! address probe (RFC 4862 section 5.4), and the unsolicited advertisement that updates the
+//! neighbours' caches. Works on whole IPv6 packets, because they bypass the kernel's IPv6 stack.
+//! Pure.
 
 use std::net::Ipv6Addr;
 

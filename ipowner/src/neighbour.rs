@@ -1,5 +1,4 @@
-//! What is said of addresses between neighbours, whatever the protocol: ARP for IPv4, neighbour
-//! discovery for IPv6.
+//! Neighbour messages, independent of the protocol: ARP for IPv4, neighbour discovery for IPv6.
 
 use std::io;
 use std::net::IpAddr;

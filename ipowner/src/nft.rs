@@ -1,8 +1,8 @@
-//! The words of nftables over nfnetlink (`linux/netfilter/nf_tables.h`) that a lease needs: elements
-//! of sets, added, deleted and read in one transaction. Pure bytes.
+//! The nftables messages over nfnetlink (`linux/netfilter/nf_tables.h`) that a lease needs: adding,
+//! deleting and reading set elements in one transaction. Pure.
 //!
-//! Tables, chains and rules are written once by the program `nft` (see `filter`); elements are
-//! renewed many times a second and must not wait for a fork.
+//! The `nft` program writes tables, chains and rules once (see `filter`). Elements are renewed many
+//! times a second, and cannot wait for a fork.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::time::Duration;

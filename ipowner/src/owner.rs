@@ -1,6 +1,6 @@
-//! The acts on addresses: shut, add, lease, announce, remove. Driven by a resource monitor (take and
-//! give up) and by the guard (renew, end everything); both may hold one at the same time, because
-//! all state is the kernel's.
+//! Address operations: block, add, lease, announce, remove. A resource monitor uses them to take
+//! over and release an address, and the guard to renew leases and to remove everything. Both may
+//! have an `IpOwner` at the same time, because all state is in the kernel.
 
 use std::net::IpAddr;
 use std::time::Duration;

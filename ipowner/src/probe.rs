@@ -1,6 +1,7 @@
-//! Duplicate detection before an address is taken (RFC 5227 section 2.1.1, RFC 4862 section 5.4), with shorter waits:
-//! two probes 100 ms apart and 150 ms of listening after the last. A failover must not take the
-//! seconds of the RFC; a host on a cluster's network answers within milliseconds.
+//! Duplicate address detection before a take-over (RFC 5227 section 2.1.1, RFC 4862 section 5.4),
+//! with shorter waits: two probes 100 ms apart, then 150 ms of listening. A failover cannot afford
+//! the seconds that the RFCs specify, and a host on a cluster's network answers within
+//! milliseconds.
 
 use std::io;
 use std::time::{Duration, Instant};

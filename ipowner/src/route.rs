@@ -1,5 +1,5 @@
-//! Interfaces and addresses by route netlink. The library's types stay inside: its releases break
-//! them every month or two.
+//! Interfaces and addresses over route netlink. The netlink library's types stay private to this
+//! module, because its releases break them every month or two.
 
 use std::io;
 use std::net::IpAddr;

@@ -1,7 +1,9 @@
-//! Keeps the other addresses of a subnet when its first one leaves the interface.
+//! Secondary addresses: keeps a subnet's other addresses on an interface when its primary address
+//! is removed.
 //!
-//! Linux takes them along unless `promote_secondaries` is 1, for the interface or for all. Some
-//! distributions set it, Debian 12 and Ubuntu do not; and one group's address must not end another's.
+//! Linux deletes them too, unless `promote_secondaries` is 1 for the interface or for `all`. Some
+//! distributions set it, but Debian 12 and Ubuntu do not. Removing one group's address must not
+//! remove another group's.
 
 use std::fs;
 use std::io;

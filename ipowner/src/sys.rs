@@ -1,8 +1,8 @@
-//! AF_PACKET sockets for ARP and neighbour discovery: the one place of this crate with `unsafe`, because no kept library
-//! makes a `sockaddr_ll`.
+//! AF_PACKET sockets for ARP and neighbour discovery. This is the crate's only `unsafe` code,
+//! needed because no maintained library constructs a `sockaddr_ll`.
 //!
-//! Such a socket is outside the packet filter: what is sent here is not dropped by the address
-//! filter, so callers check the lease first.
+//! These sockets bypass the packet filter, so the address filter does not drop what they send.
+//! Callers must check the lease first.
 
 use std::io;
 use std::mem::MaybeUninit;

@@ -1,8 +1,10 @@
-//! What happens to addresses that are here: events from the kernel and the wire, not polls.
+//! Address watcher: reports changes to this node's addresses, from kernel and network events rather
+//! than by polling.
 //!
-//! Sockets behind one pollable descriptor: route netlink (links and addresses) and AF_PACKET
-//! (what everybody says of addresses). When the kernel drops netlink messages because nobody read them in time, the
-//! whole state is read again and compared, so no loss of an address goes unnoticed.
+//! One pollable descriptor covers the sockets: route netlink (links and addresses) and AF_PACKET
+//! (ARP and neighbour discovery traffic). If the kernel drops netlink messages because they were
+//! not read in time, the whole state is read again and compared, so the loss of an address never
+//! goes unnoticed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;

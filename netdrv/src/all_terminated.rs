@@ -1,13 +1,14 @@
-//! AllTerminated: the guard's word that nothing of an instance runs any more (P7).
+//! `AllTerminated`: the guard's proof that nothing of an instance is still running (P7).
 //!
-//! Sent by the guard itself, when the service is dead, so it needs no session. It states a fact that
-//! never becomes false again, so a replay is harmless. The incarnation travels in the header's counter;
-//! there is no body.
+//! The guard itself sends it when the service is dead, so it needs no session. It states a fact
+//! that never becomes false again, so a replay is harmless. The header's counter carries the
+//! incarnation; there is no body.
 //!
-//! Who is believed decides whether a group may start while it still runs elsewhere, so it takes the keys
-//! of the pair of nodes ([`seal_for`]). The first release says it to all under a key that every holder of
-//! the cluster key has ([`seal`]). A guard cannot know who listens and says both; the *listener* decides by
-//! the cluster's functional level, which it has from its own database, and not by anything that is said.
+//! A forged message could start a group that still runs elsewhere, so it is authenticated with the
+//! keys of the pair of nodes ([`seal_for`]). The first release instead sends one datagram to all
+//! peers, under a key that every holder of the cluster key has ([`seal`]). A guard cannot know
+//! which release receives it, and sends both forms. The *receiver* decides which to accept by the
+//! cluster's functional level, which it takes from its own database and never from a datagram.
 
 use wolfpack_types::security::PublicKey;
 use wolfpack_types::{Incarnation, NodeId, NodeInc};

@@ -1,4 +1,4 @@
-//! What the driver is told at its start, and what it tells: configuration, events, errors.
+//! The driver's interface types: start-up configuration, events and errors.
 
 use std::collections::BTreeMap;
 use std::fmt;

@@ -1,4 +1,4 @@
-//! The one clock of the daemons: CLOCK_BOOTTIME, which also counts while the machine is suspended.
+//! The clock of all daemons: CLOCK_BOOTTIME, which keeps counting while the machine is suspended.
 
 use nix::time::{ClockId, clock_gettime};
 use wolfpack_types::Instant;

@@ -1,5 +1,5 @@
-//! Secret bytes as a word that people can copy: 32 digits of five bits each, without those that look like
-//! others.
+//! Base-32 encoding of secrets that people copy: five bits per character, and no characters that
+//! are easily confused.
 
 const DIGITS: &[u8; 32] = b"0123456789abcdefghjkmnpqrstvwxyz";
 

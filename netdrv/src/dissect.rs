@@ -1,8 +1,8 @@
-//! Captured datagrams in words, as far as the keys at hand allow.
+//! The dissector: describes captured datagrams as text, as far as the available keys allow.
 //!
-//! With the cluster key: whether hellos and the guard's words are authentic. With a key log: bodies
-//! of sessions, and the messages in them if the capture begins before them. Without: headers, and
-//! bodies that are not encrypted. Nothing here is trusted: a capture is bytes from anywhere.
+//! Without keys it shows headers and unencrypted bodies. With the cluster key it verifies hellos
+//! and `AllTerminated`. With a key log it decrypts session bodies, and shows the messages in them
+//! if the capture begins before they do. All input is untrusted: a capture can contain any bytes.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt::Write;

@@ -1,7 +1,9 @@
-//! What was refused: counted by network and reason, told at a limited rate.
+//! Drop counters: counts rejected datagrams by network and reason, and reports them at a limited
+//! rate.
 //!
-//! Bounded: a reason names at most a configured peer and a number of the packet, and at most
-//! [`REASONS_MAX`] different ones are told apart; anything beyond counts as [`DropReason::Foreign`].
+//! Memory is bounded. A reason contains at most a configured peer and one number from the packet.
+//! At most [`REASONS_MAX`] distinct reasons are tracked, and any further one counts as
+//! [`DropReason::Foreign`].
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,8 +1,9 @@
-//! All of the driver but the sockets: sessions, failure detector, streams, and what goes where.
+//! The engine: the whole driver except its sockets. It combines sessions, failure detector and
+//! streams, and routes data between them.
 //!
-//! Pure. The loop gives what came in and what was commanded, then the deadline, and sends what
-//! [`Engine::poll_output`] yields. A datagram is looked at in this order, and counted where it stops:
-//! form, cluster, address, receiver, session, replay, body.
+//! Pure. The event loop feeds it received datagrams and commands, then the deadline, and sends what
+//! [`Engine::poll_output`] yields. A datagram is checked in this order, and counted under the first
+//! check that it fails: format, cluster, address, receiver, session, replay, body.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::IpAddr;

@@ -1,8 +1,8 @@
-//! What the error queue of a socket says: ICMP errors and errors of the own kernel, about a
-//! destination (ip(7) IP_RECVERR, ipv6(7) IPV6_RECVERR). Pure: bytes in, meaning out.
+//! Decoder for a socket's error queue: ICMP errors and local kernel errors for a destination (ip(7)
+//! IP_RECVERR, ipv6(7) IPV6_RECVERR). Pure.
 //!
-//! Anybody on the wire can forge an ICMP error. It is a hint to probe, and for the path's size never
-//! less than every network must carry ([`PATH_MTU_MIN`]).
+//! Any host on the network can forge an ICMP error. It is therefore only a hint to probe, and never
+//! lowers the path MTU below the size that every network must carry ([`PATH_MTU_MIN`]).
 
 use std::net::IpAddr;
 

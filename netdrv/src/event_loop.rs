@@ -2,11 +2,11 @@
 //!
 //! ```text
 //!   send what is queued, wait until the engine's deadline (absolute, so ticks do not drift)
-//!     -> datagrams to the engine -> commands to the engine -> engine's tick -> queue, tell
+//!     -> datagrams to the engine -> commands to the engine -> engine's tick -> queue, report
 //! ```
-//! It decides nothing. What it knows of the protocol is that all which waited is given before the
-//! tick, so that an own stall is not taken for the peers' silence. By what it waits for the kernel
-//! (io_uring or epoll) is `sys::port`'s business; all else is the same for both.
+//! The loop makes no decisions. Its only protocol rule is to deliver all pending input before the
+//! tick, so that a local stall is not mistaken for silent peers. `sys::port` hides whether it waits
+//! with io_uring or epoll; everything else is the same for both.
 
 use std::collections::VecDeque;
 use std::os::fd::AsFd;

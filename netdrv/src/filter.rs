@@ -1,10 +1,11 @@
-//! What the kernel refuses for us while a network is flooded: a classic BPF program on the socket.
+//! Flood filter: a classic BPF program on the socket, with which the kernel drops invalid datagrams
+//! while a network is flooded.
 //!
-//! In ordinary times every datagram comes up, so that what is refused can be counted and told with
-//! its reason. But a refused datagram costs a microsecond or two up here; so when too many come, the
-//! kernel is given the cheap half of the rules (form, version, cluster, address of a peer) until the
-//! flood is over. One in [`SAMPLE`] of what it refuses comes up all the same: by that the flood, and
-//! its end, are seen.
+//! Normally every datagram reaches userspace, so that rejected ones can be counted and reported
+//! with their reason. But each rejection there costs a microsecond or two. When there are too many,
+//! the kernel takes over the cheap checks (format, version, cluster, peer address) until the flood
+//! ends. It still passes one in [`SAMPLE`] of the datagrams that it would drop, so that the driver
+//! can observe the flood and its end.
 
 use std::net::IpAddr;
 use std::time::Duration;

@@ -1,4 +1,5 @@
-//! For `tests/fuzz/` alone: the decoders, and what stands behind them, fed as a peer would.
+//! Fuzzing entry points, only for `tests/fuzz/`: feed the decoders and the code behind them as a
+//! peer would.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};

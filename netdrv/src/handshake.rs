@@ -1,10 +1,12 @@
-//! The handshake of two instances: what a hello says, and the keys that two hellos make.
+//! The handshake between two instances: the content of a hello, and the keys derived from two
+//! hellos.
 //!
-//! The keys come from four Diffie-Hellman secrets (ephemeral and static, as in the pattern KK of the
-//! Noise framework, but without roles, because both sides start at once), the cluster key as a
-//! pre-shared secret, and everything that both hellos said. `docs/internals/network.md` argues it.
+//! The keys are derived from four Diffie-Hellman secrets, the cluster key as a pre-shared secret,
+//! and the content of both hellos. The secrets combine ephemeral and static keys as in the Noise
+//! pattern KK, but without roles, because both sides start at once. `docs/internals/network.md`
+//! gives the rationale.
 //!
-//! Pure: the seed of all ephemeral keys is given.
+//! Pure: the caller supplies the seed of all ephemeral keys.
 
 use hkdf::Hkdf;
 use sha2::{Digest, Sha256};

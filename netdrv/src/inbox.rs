@@ -1,9 +1,9 @@
-//! What ordinary threads give to the driver's real-time one.
+//! The inbox: a queue from ordinary threads to the driver's real-time thread.
 //!
-//! A lock-free channel will not do. Its reader spins on a place that a writer has claimed and not yet filled; if the
-//! reader has just taken the processor from that writer, it spins until the kernel throttles it, for a second, and
-//! neither heartbeats nor the guard run meanwhile. Here the reader never waits: it comes again, because each writer
-//! wakes it afterwards.
+//! A lock-free channel is not suitable. Its reader spins on a slot that a writer has claimed but
+//! not yet filled. If the reader has just preempted that writer, it spins for a second, until the
+//! kernel throttles it, and neither heartbeats nor the guard run meanwhile. Here the reader never
+//! waits: it retries later, because each writer wakes it after writing.
 
 use std::collections::VecDeque;
 use std::sync::{Mutex, PoisonError, TryLockError};

@@ -1,8 +1,9 @@
-//! Interfaces and addresses of this machine, as rtnetlink(7) tells of them. Pure: messages in, a
-//! picture out; `netlink` reads the socket.
+//! This machine's interfaces and addresses, as rtnetlink(7) reports them. Pure: builds a picture of
+//! them from messages, while `netlink` reads the socket.
 //!
-//! Only what a cluster network needs is read: name, flags, MTU, and usable addresses. A whole parser
-//! crate would be read by nobody and change every month; these are five attributes.
+//! Only what a cluster network needs is parsed: name, flags, MTU and usable addresses. For these
+//! five attributes, a full parser crate that changes every month and would go unreviewed is not
+//! worth having.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};

@@ -1,19 +1,19 @@
-//! The channel by which a machine joins a cluster whose key it does not have yet.
+//! The join channel: lets a machine join a cluster whose key it does not have yet.
 //!
-//! Both ends hold the secret of a token that an administrator carried from the one to the other. They
-//! agree on keys as two instances do ([`crate::handshake`]): with the token's secret in the place of the
-//! cluster key, ephemeral keys, and the machines' static keys, which each learns of the other here. So
-//! only who has the token is understood, on either side, and what was said stays secret when the token
-//! becomes known later.
+//! Both ends hold the secret of a token that an administrator carried from one to the other. They
+//! agree on keys as two instances do ([`crate::handshake`]), from the token's secret (in place of
+//! the cluster key), ephemeral keys, and the machines' static keys, which they exchange here. Each
+//! side can therefore talk only to a holder of the token, and the traffic stays secret even if the
+//! token leaks later.
 //!
 //! ```text
 //!   guest                                    host
-//!   | name of the token, greeting --------->|
+//!   | token name, greeting ---------------->|
 //!   |<--------------------------- greeting  |
-//!   | sealed: who I am -------------------->|  opens it: the guest has the token
-//!   |<------------- sealed: cluster key, .. |  opens it: the host has it, too
+//!   | sealed: guest's identity ------------>|  decrypts: the guest has the token
+//!   |<------------- sealed: cluster key, .. |  decrypts: so does the host
 //! ```
-//! Pure: whatever carries the bytes, and the randomness, is the caller's.
+//! Pure: the caller provides transport and randomness.
 
 use std::fmt;
 

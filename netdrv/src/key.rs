@@ -2,16 +2,16 @@
 //!
 //! ```text
 //!   first key -------HKDF-SHA256--- "wolfpack cluster id"  first 16 bytes: ClusterId
-//!   each generation --HKDF-SHA256-+- "wolfpack generation" first 4 bytes: its name in datagrams
+//!   each generation --HKDF-SHA256-+- "wolfpack generation" first 4 bytes: its id in datagrams
 //!                                 +- "wolfpack hello" ..   authenticates hello datagrams
-//!                                 +- "wolfpack guard"      authenticates AllTerminated
-//!                                 +- "wolfpack psk"        goes into the keys of sessions
+//!                                 +- "wolfpack guard" ..   authenticates AllTerminated
+//!                                 +- "wolfpack psk"        input to the session keys
 //!                                 +- "wolfpack witness" .. wraps the secret of a sealed witness
 //! ```
-//! The file has one line, the key, until the key is changed. While it is changed, and afterwards,
-//! there are more: `also KEY` is accepted beside the key in use, `cluster ID` keeps the identity
-//! that the first key gave. So a change is: the new key as `also` on every node, then the two
-//! exchanged on every node, then the old one removed from every node; traffic goes on meanwhile
+//! The file has one line, the key, until the key is first changed. During and after a change it has
+//! more: `also KEY` is accepted in addition to the key in use, and `cluster ID` preserves the
+//! identity derived from the first key. A change has three steps, each on every node: add the new
+//! key as `also`, swap the two keys, remove the old key. Traffic continues throughout
 //! ([`ClusterKey::ways_to`]).
 
 mod change;

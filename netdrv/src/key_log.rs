@@ -1,5 +1,5 @@
-//! The key log: the keys of all sessions in a file, so that captured traffic can be read. For
-//! debugging alone, and only if the configuration says so.
+//! The key log: writes all session keys to a file, so that captured traffic can be decrypted. Only
+//! for debugging, and only if the configuration enables it.
 
 use std::fs::File;
 use std::io::Write;

@@ -1,19 +1,19 @@
 //! The cluster network driver: UDP on every cluster network, sessions, heartbeats, reliable
-//! messages, path choice.
+//! messages and path selection.
 //!
-//! It carries messages between instances of two nodes without knowing what they mean. [`start`] runs it
-//! on a thread of its own, with the failure detector of `wolfpack-heartbeat` inside.
+//! It carries opaque messages between the instances of two nodes. [`start`] runs it on its own
+//! thread, together with the failure detector of `wolfpack-heartbeat`.
 //!
 //! ```text
 //!   sockets <-> event_loop (thread) <-> engine (pure) -+- session  (keys of two instances; replay)
 //!                   ^                                  +- stream   (reliable, ordered messages)
 //!  commands, eventfd|                                  +- Detector (heartbeats, leases)
-//!                Driver                                +- drops    (refused datagrams, counted)
+//!                Driver                                +- drops    (rejected datagrams, counted)
 //! ```
 //!
-//! The pure part (`engine` and below it) takes the time as a parameter and does no input or output.
-//! `event_loop`, `links` and `socket` translate between it and the kernel, and decide nothing. System
-//! calls without a safe wrapper are in `sys` alone. See `docs/internals/network.md`.
+//! The pure part (`engine` and everything below it) takes the time as a parameter and does no I/O.
+//! `event_loop`, `links` and `socket` translate between it and the kernel, and make no decisions.
+//! System calls that have no safe wrapper are confined to `sys`. See `docs/internals/network.md`.
 
 pub mod all_terminated;
 mod api;

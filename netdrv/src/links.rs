@@ -1,4 +1,4 @@
-//! The networks of the loop: their sockets, what happens to their interfaces, floods on them.
+//! Per-network state of the event loop: sockets, interface changes and floods.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;

@@ -1,13 +1,13 @@
-//! What the kernel tells of links and addresses, for the event loop.
+//! Netlink monitor: gives the event loop the kernel's state of links and addresses.
 //!
 //! ```text
-//!   event loop: socket of the groups, non-blocking: changes as they happen --> Picture
-//!   thread "wolfpack-links": asks for everything, at the start and after a loss ---^
+//!   event loop: multicast socket, non-blocking: changes as they happen --------> Picture
+//!   thread "wolfpack-links": full dump, at the start and after lost messages ------^
 //! ```
-//! Asking takes the kernel's one lock for all network configuration, and so does reading the answer: who
-//! resets a network card holds it for seconds, and nothing can interrupt the wait. So only that thread asks,
-//! on a socket of its own. The thread of the heartbeats never waits for the lock; it goes on with the
-//! picture that it has.
+//! Requesting a dump takes the kernel's global lock for network configuration, and so does reading
+//! the reply. A reset of a network card holds that lock for seconds, and the wait cannot be
+//! interrupted. So only the helper thread requests dumps, on its own socket. The heartbeat thread
+//! never waits for the lock; it continues with the picture that it has.
 
 use std::collections::VecDeque;
 use std::io;

@@ -1,8 +1,9 @@
-//! The static key of this machine (X25519): its file, made at the first start.
+//! The node key: this machine's static X25519 key and its file, created at the first start.
 //!
-//! It says *which* node speaks; that it is a node of the cluster is the cluster key's to say. Where
-//! none is configured, a key stands in that is derived from the cluster's identity and the node's
-//! number. It is no secret: then every holder of the cluster key can speak as every node.
+//! The node key proves *which* node is sending; the cluster key proves that the node belongs to the
+//! cluster. If no node key is configured, a substitute is derived from the cluster's identity and
+//! the node's number. The substitute is not secret, so every holder of the cluster key can then
+//! impersonate every node.
 
 use std::fmt;
 use std::io::{ErrorKind, Write};

@@ -1,5 +1,5 @@
-//! How punctual this machine is: measured at the start, before times are relied on that it cannot
-//! hold. (The failure detector goes on measuring itself while it runs.)
+//! Scheduling latency: measures it at start-up, before the node relies on timings that the machine
+//! cannot meet. (The failure detector keeps measuring its own latency while it runs.)
 
 use std::io;
 use std::thread;

@@ -16,10 +16,10 @@
 //!   | authentication code (16)                      |
 //!   +-----------------------------------------------+
 //! ```
-//! Hello and AllTerminated datagrams have keys of their own (HMAC-SHA256, first 16 bytes), and the
-//! generation of the cluster key where others have the session. All others are sealed by the cipher
-//! of their session. Whether the sender may say what it says is the business of `session`; here is
-//! only form.
+//! Hello and AllTerminated datagrams have their own keys (HMAC-SHA256, first 16 bytes), and carry
+//! the generation of the cluster key in the session field. All others are sealed with their
+//! session's cipher. This module handles only the format; `session` decides whether the sender is
+//! authorized.
 
 use subtle::ConstantTimeEq;
 use wolfpack_types::security::{Cipher, SecurityLevel};

@@ -1,6 +1,6 @@
-//! Files of captured traffic (classic pcap): frame by frame, and what of a frame is a UDP datagram.
+//! Reader for capture files (classic pcap): iterates over frames and extracts UDP datagrams.
 //!
-//! Everything in such a file may be wrong; a frame that makes no sense is passed over.
+//! The whole file is untrusted input. A malformed frame is skipped.
 
 use std::io::{self, Read};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};

@@ -1,6 +1,7 @@
-//! The replay window: which counters of one sender were seen already.
+//! The replay window: tracks which counters of one sender have already been seen.
 //!
-//! The sliding window of RFC 4303 (section 3.4.3), in whole words.
+//! This is the sliding window of RFC 4303 (section 3.4.3), stored as a bitmap of whole 64-bit
+//! words.
 
 /// Counters below the highest by less than this are told apart; older ones are refused. One
 /// network delivers in order but for a few, so this is ample.

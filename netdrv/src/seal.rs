@@ -1,7 +1,8 @@
-//! Keys ready for use: authentication codes outside of sessions, ciphers inside.
+//! Keys ready for use: authentication codes outside sessions, ciphers within them.
 //!
-//! The ciphers are RustCrypto's; here is how they are applied. `encrypt`: the body is encrypted, the
-//! header authenticated. `sign`: header and body are authenticated and readable.
+//! The ciphers come from RustCrypto; this module defines how they are applied. `encrypt` encrypts
+//! the body and authenticates the header. `sign` authenticates header and body, and leaves both
+//! readable.
 
 use std::fmt;
 

@@ -1,27 +1,28 @@
-//! Sessions: who may speak, and that nobody speaks twice.
+//! Sessions: peer authentication and replay protection.
 //!
-//! Two instances agree on session keys by hello datagrams; every other datagram is sealed under them and
-//! counted.
+//! Two instances agree on session keys by exchanging hello datagrams. Every other datagram is
+//! sealed under those keys and carries a counter.
 //!
 //! ```text
 //!   A                                               B
 //!   | hello{inc, salt, offer a, echo -, answer!} -->|
-//!   |<- hello{inc, salt, offer b, echo a, answer!} -|  A: my offer came back: B lives now. Session.
+//!   |<- hello{inc, salt, offer b, echo a, answer!} -|  A: offer echoed, so B is live. Session.
 //!   | hello{inc, salt, offer a, echo b, agreed} --->|  B: likewise. Session, confirmed.
 //!   |<============ heartbeats, messages ===========>|  A: confirmed: no more hellos
 //! ```
-//! An offer is an ephemeral key, made anew for every session, so a recorded hello never has the right
-//! echo, and a recorded datagram never the right key. Nothing is computed but an authentication code
-//! before the echo is right: strangers and repetitions cost next to nothing, and no memory. Until
-//! both sides have the session, hellos go on with every heartbeat. A session of two instances is
-//! replaced by another of the same two in time (rekeying): the old one speaks until the new one is
-//! known to both.
+//! An offer is an ephemeral key, generated for each session. A recorded hello therefore never has
+//! the right echo, and a recorded datagram never has the right key. Until the echo is right, only
+//! an authentication code is computed, so unknown senders and replays cost almost no time and no
+//! memory. Hellos are repeated with every heartbeat until both sides have the session. Two
+//! instances replace their session periodically (rekeying), and send under the old one until both
+//! have the new one.
 //!
-//! A session with *another* instance takes the place of the present one when a datagram of it was opened:
-//! a hello needs no more than this node's own keys, a datagram needs the peer's. An instance that really
-//! began has nothing else to speak under, so that costs one heartbeat.
+//! A session with *another* instance replaces the current one only after one of its datagrams has
+//! been authenticated. This node's own keys suffice to forge a hello, but a session datagram
+//! requires the peer's. A genuine new instance has no other session to send under, so this rule
+//! costs one heartbeat.
 //!
-//! Pure: the seed is given, time is a parameter.
+//! Pure: the caller supplies the seed and the time.
 
 mod peer;
 

@@ -1,5 +1,5 @@
-//! The socket of one network: bound to its interface, address and port, and to be had again when
-//! they went away.
+//! The socket of one network: bound to its interface, address and port, and reopened after they
+//! were lost.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr, SocketAddrV6};

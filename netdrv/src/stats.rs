@@ -1,4 +1,4 @@
-//! How the loop fares: written by its thread, read by any, without locks.
+//! Event loop statistics: written by the loop's thread and readable by any thread, without locks.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;

@@ -1,13 +1,13 @@
-//! Reliable, ordered messages between two instances: pieces, acknowledgements, retransmission, path
-//! choice.
+//! Reliable, ordered messages between two instances: pieces, acknowledgements, retransmission and
+//! path selection.
 //!
-//! Each class of messages is a stream of bytes of its own: its messages one after the other. Pieces of
-//! the streams go into datagrams, as many as fit, control before bulk, acknowledgements with them. The
-//! receiver acknowledges everything up to a place and the ranges that it has beyond it, and gives back
-//! the sender's mark of the newest datagram, so that a round trip is measured even of what was sent
-//! twice, and what the newest has overtaken is known to be lost. What is not acknowledged in a round
-//! trip and some is sent again, over the next path. A stream lives and dies with its two instances;
-//! nothing of it outlasts either.
+//! Each message class is a separate byte stream of consecutive messages. A datagram carries
+//! acknowledgements and as many pieces of the streams as fit, control before bulk. The receiver
+//! acknowledges everything up to an offset, plus the ranges that it holds beyond it. It also echoes
+//! the sender's mark of the newest datagram. The sender can thus measure the round trip even of
+//! retransmitted data, and treats whatever that datagram overtook as lost. Data that is not
+//! acknowledged within a round trip plus a margin is retransmitted over the next path. A stream
+//! belongs to its two instances, and none of its state outlives either.
 //!
 //! Pure: driven by `engine`.
 

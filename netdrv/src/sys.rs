@@ -1,4 +1,4 @@
-//! The system calls without a safe wrapper elsewhere. All `unsafe` of the crate is here.
+//! System calls for which no library has a safe wrapper. All `unsafe` code of the crate is here.
 
 pub(crate) mod epoll;
 pub(crate) mod errors;

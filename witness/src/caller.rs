@@ -1,5 +1,6 @@
-//! Where the nodes cannot reach the witness: it connects to them. It has one connection waiting at each node, and
-//! makes the next as soon as the node uses that one. From then on nothing is different: the node greets first.
+//! Reverse connections: the witness connects to nodes that cannot reach it. It keeps one idle
+//! connection at each node, and opens the next as soon as the node uses that one. From then on the
+//! protocol is the same in both directions: the node starts the handshake.
 
 use std::collections::BTreeSet;
 use std::io::{self, ErrorKind};

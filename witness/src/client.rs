@@ -1,4 +1,5 @@
-//! A node's session with a witness: one request at a time, whose answer may come late.
+//! The client: a node's session with a witness. One request is in flight at a time, and its reply
+//! may arrive late.
 
 use std::io;
 use std::net::TcpStream;

@@ -1,4 +1,5 @@
-//! What administrators ask a running server on its machine, over a socket: words by lines, and an answer.
+//! The control socket: carries an administrator's commands to the running server on the same
+//! machine. A request has one argument per line, and gets one reply.
 
 use std::io::{self, Read, Write};
 use std::net::Shutdown;

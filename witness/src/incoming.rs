@@ -1,5 +1,6 @@
-//! The connections that witnesses have made to this node, where nodes cannot connect to them. They wait here until a
-//! session needs one. Who it is that connects is shown by the greeting that follows, as in the other direction.
+//! Incoming reverse connections: holds the connections that witnesses open to this node if nodes
+//! cannot reach them, until a session needs one. The handshake that follows authenticates the peer,
+//! as it does in the other direction.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io::{self, ErrorKind, Read};

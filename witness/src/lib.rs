@@ -1,13 +1,13 @@
-//! A witness on any machine, reached over the network: it keeps the blocks of the register (protocol P4)
-//! for clusters that share no disk.
+//! A witness on any machine, reached over the network. It stores the blocks of the register
+//! (protocol P4) for clusters that share no disk.
 //!
 //! ```text
-//!  node: diskarb ── Session ── Link ═══ one TCP port ═══ Link ── Server ── Register ── Store (a file)
-//!                   client     sealed messages                             sessions    blocks, Memory
-//!                   incoming ◀── connects, where the nodes cannot ── caller
+//!  node: diskarb ── Session ── Link ══ one TCP port ══ Link ── Server ── Register ── Store (file)
+//!                   client           sealed messages                     sessions    blocks,
+//!                   incoming ◀── connects, if the nodes cannot ── caller             Memory
 //! ```
-//! The server knows nothing of slots, views or logs: nodes seal what they write. Every write is durable
-//! before its answer. [`Memory`] makes sure that a copy which has forgotten something is not used.
+//! The server has no notion of slots, views or logs: nodes seal what they write. Every write is
+//! durable before its reply. [`Memory`] ensures that a state which has lost writes is not used.
 
 #![forbid(unsafe_code)]
 

@@ -1,4 +1,4 @@
-//! The line that names a witness: where it is, and the secret of one cluster there.
+//! The witness line: the string that names a witness, with its address and one cluster's secret.
 
 use wolfpack_netdrv::digits::{decode, encode};
 use wolfpack_netdrv::join::{TokenSecret, checksum};

@@ -1,7 +1,9 @@
-//! Sealed messages over a TCP connection, each with its length, for callers with deadlines.
+//! The link: sealed, length-prefixed messages over a TCP connection, for callers that have
+//! deadlines.
 //!
-//! The two ends agree on keys as a machine that joins a cluster does ([`wolfpack_netdrv::join`]): only who
-//! has the secret of the line is understood, and what was recorded stays closed.
+//! The two ends use the same key agreement as a machine that joins a cluster
+//! ([`wolfpack_netdrv::join`]). Only a holder of the witness line's secret can communicate, and
+//! recorded traffic cannot be decrypted later.
 
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::TcpStream;

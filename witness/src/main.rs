@@ -1,4 +1,4 @@
-//! `wolfpack-witness`: the program of a machine that is the witness of clusters elsewhere.
+//! `wolfpack-witness`: the program for a machine that serves as the witness of remote clusters.
 
 #![forbid(unsafe_code)]
 

@@ -1,15 +1,17 @@
-//! What a register remembers of its own history, so that it cannot forget unnoticed. Pure.
+//! Rollback detection: a register's record of its own history, so that it cannot lose writes
+//! unnoticed. Pure.
 //!
-//! Every write is counted. Each answer tells the node the count, as a [`Mark`], and a node that comes back
-//! shows the newest mark that it has seen.
+//! Every write is counted. Each reply carries the count as a [`Mark`], and a node that reconnects
+//! presents the newest mark that it has seen.
 //!
 //! ```text
-//!  machine starts ──▶ waits ──a node knows the last write, or all are back that wrote──▶ served, a new term
-//!                       │                                                                  │
-//!                       └────────── a mark of something that is not here ──────────────────┴──▶ lost, for good
+//!  start ──▶ waiting ──a node has the last mark, or all writers are back──▶ served, in a new term
+//!               │                                                              │
+//!               └────────── a mark of a write that is not here ────────────────┴──▶ lost for good
 //! ```
-//! A state that was set back holds what was there at some time, so it cannot know by itself that it is old.
-//! A node that holds a lease from the witness runs, and remembers: its mark ends the use of the old state.
+//! A rolled-back state was valid at some earlier time, so it cannot detect by itself that it is
+//! stale. But a node that holds a lease from the witness is running and still has its mark, and
+//! that mark ends the use of the stale state.
 
 use wolfpack_types::NodeId;
 

@@ -1,5 +1,6 @@
-//! One register as its nodes use it: sessions that replace each other, and one request at a time. So each
-//! cluster has at most one write at the disk, however many it asks for, and none can starve the others.
+//! One register as its nodes use it: a new session replaces the previous one, and requests execute
+//! one at a time. Each cluster therefore has at most one write in flight on the disk, however many
+//! it requests, and cannot starve other clusters.
 
 use std::collections::BTreeMap;
 use std::fmt;

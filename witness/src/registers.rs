@@ -1,4 +1,5 @@
-//! All registers of a machine: a file of the state directory for each, by the name that `invite` gave it.
+//! All registers of a machine. Each is one file in the state directory, under the name that was
+//! given to `invite`.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};

@@ -1,4 +1,4 @@
-//! `status` and the metrics as text.
+//! Text output for `status` and the metrics.
 
 use std::fmt::Write;
 

@@ -1,5 +1,6 @@
-//! What a node knows of the witnesses that it uses. It outlasts the sessions, and most of it the process: a witness
-//! that was set back to an older state is recognised by it.
+//! A node's record of the witnesses that it uses, by which a witness that was rolled back to an
+//! older state is detected. The record outlives sessions, and most of it also survives a restart of
+//! the process.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;

@@ -1,4 +1,4 @@
-//! The server: one port, a thread for each connection, and bounds for whoever is careless or hostile.
+//! The server: one port, one thread per connection, and limits against careless or hostile clients.
 
 use std::collections::BTreeMap;
 use std::io;

@@ -1,4 +1,4 @@
-//! TCP sockets: listening on all addresses, and reaching a host in time.
+//! TCP sockets: listening on all addresses, and connecting to a host within a deadline.
 
 use std::io::{self, ErrorKind};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, TcpStream, ToSocketAddrs};

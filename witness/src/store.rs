@@ -1,12 +1,15 @@
-//! The file of one register: who it belongs to, its memory, and its blocks.
+//! The file of one register: its owner, its write history (`Memory`) and its blocks.
 //!
 //! ```text
-//!  | head | copy | head | copy | block 0 | block 1 | ...     each 4096 bytes; blocks never written take no room
+//!  | head | copy | head | copy | block 0 | block 1 | ...
 //! ```
-//! **A block is written whole or not at all**, as the register machine expects of its slots, though a power cut
-//! may tear what was on its way to the disk. A single block goes into the copy first, behind the head that counts
-//! the write. When both are durable it is answered, and the block is written in its place, where the next write
-//! makes it durable. Heads are written in turns, so after a power cut the copies put right what may be torn.
+//! Each part has 4096 bytes. The file is sparse: unwritten blocks take no space.
+//!
+//! **A block is written atomically**, as the register machine requires for its slots, although a
+//! power cut can tear a write in progress. A single block is first written to the copy that follows
+//! the head which counts the write. Once both are durable, the block is written in place and the
+//! request is answered; the next write makes the in-place block durable. The two heads are written
+//! alternately, so after a power cut the copies repair any block that may be torn.
 
 use std::fmt;
 use std::fs::{self, File, OpenOptions};

@@ -1,20 +1,20 @@
-//! What node and server say to each other, as bytes: pure.
+//! Wire format of the messages between node and server. Pure.
 //!
-//! | | message | bytes after the first, little-endian |
+//! | sender | first byte, message | following fields, with sizes in bytes; little-endian |
 //! |---|---|---|
-//! | node | 1 open | cluster 16, node 1, purpose 1, and if it has one the newest mark 16 |
+//! | node | 1 open | cluster 16, node 1, purpose 1, newest mark 16 (if it has one) |
 //! | | 2 test | |
 //! | | 3 read | first block 8, blocks 4 |
-//! | | 4 write | first block 8, then read 8 + 4 (0 blocks: nothing), content |
-//! | server | 1 opened | mark 16, blocks of the register 8 |
+//! | | 4 write | first block 8, span to read afterwards 8 + 4 (0 blocks: none), content |
+//! | server | 1 opened | mark 16, blocks in the register 8 |
 //! | | 2 refused | text |
 //! | | 3 done | mark 16, content |
 //! | | 4 outside the register | |
 //! | | 5 no space | |
 //! | | 6 failed | text |
 //!
-//! *Content*: its length (4), a bit for each 512 bytes that are not all zeros, and these. Most of a
-//! register is zeros, and the line may be slow.
+//! *Content* is sparse: its length (4), a bitmap that marks each 512-byte chunk that is not all
+//! zeros, then those chunks. Most of a register is zeros, and the link may be slow.
 
 use wolfpack_types::{ClusterId, Guid, NodeId};
 

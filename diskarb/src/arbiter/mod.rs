@@ -1,15 +1,15 @@
-//! The arbiter of a data disk (protocol P4, P7): pure. Takes the disk for one instance of a node, defends
-//! it every R, and says when it is lost.
+//! The arbiter of a data disk (protocol P4, P7): a pure state machine that acquires the disk for
+//! one instance of a node, defends it every R, and reports its loss.
 //!
 //! ```text
-//!  Claim ─▶ taking ─▶ Held ─every R─▶ look ─mine alone─▶ Held
-//!             │                        ├─ a foreign key ─▶ PREEMPT it, under the lease (defence)
-//!             ▼                        ├─ nothing at all (target restarted) ─▶ take anew, under the lease
-//!           Failed                     └─ mine is gone ─▶ Lost: never taken back by itself
+//!  Claim ─▶ taking ─▶ Held ─every R─▶ check ─only our key─▶ Held
+//!             │                        ├─ foreign key ─▶ PREEMPT it, under the lease (defence)
+//!             ▼                        ├─ no keys (target restarted) ─▶ reacquire, under the lease
+//!           Failed                     └─ our key is gone ─▶ Lost: never reacquired automatically
 //! ```
-//! One command is in flight at most; nothing is sent after `Lost`, `Failed` or `Released`. Who drives
-//! it says with each input whether the node still has authority (its lease) over the disk: no key is
-//! removed and no registration is made without it. It reads no clock.
+//! At most one command is in flight, and none is sent after `Lost`, `Failed` or `Released`. With
+//! each input the caller states whether the node still has authority (its lease) over the disk.
+//! Without it the arbiter neither removes a key nor registers one. It reads no clock.
 
 mod persistent;
 mod reserve;

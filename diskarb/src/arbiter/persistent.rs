@@ -1,15 +1,17 @@
 //! Exclusion `persistent`: SCSI-3 persistent reservations, Write Exclusive - Registrants Only.
 //!
 //! ```text
-//!  Look ▶ Register ▶ [wait ▶ Recheck] ▶ Holder ▶ Reserve | Preempt.. ▶ VerifyKeys ▶ VerifyHolder ▶ Held
+//!  Look ▶ Register ▶ [wait ▶ Recheck] ▶ Holder ▶ Reserve | Preempt.. ▶ VerifyKeys ▶ VerifyHolder
+//!       ▶ Held
 //!  every R: Watch ▶ [Preempt..] ▶ [Check ▶ Register]
 //! ```
-//! A holder that must register anew (a new path, a target that has forgotten it) has its gate held first,
-//! until it was seen to be the holder under its lease. That REGISTER may be carried out late, after
-//! another node has taken the disk: then no old write may stand behind it.
+//! A holder may have to register again, for a new path or because the target lost the registration.
+//! Its gate is suspended first, until the node is confirmed as the holder under its lease. That
+//! REGISTER may execute late, after another node has acquired the disk, so no stale write may be
+//! queued behind it.
 //!
-//! Only keys that were *seen* are preempted, by name. A key that appears later belongs to somebody
-//! who is there now: it is met in the next round, or by the defence.
+//! Only keys that were *observed* are preempted, each by its value. A key that appears later
+//! belongs to a live initiator; the next round or the defence handles it.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

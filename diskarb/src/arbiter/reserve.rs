@@ -2,10 +2,12 @@
 //!
 //! ```text
 //!  RESERVE ─good─▶ Held ─every R─▶ RESERVE ─conflict─▶ Lost
-//!     └conflict▶ LUN RESET ▶ (a former owner: at once | else 2R + margin) ▶ RESERVE ─conflict─▶ challenge,
-//!                                                                            then Defended
+//!     └conflict▶ LUN RESET ▶ wait 2R + margin ▶ RESERVE ─conflict─▶ Defended
 //! ```
-//! The reservation is the nexus' own and ends with it; SCSI-2 does not say who holds one.
+//! If the holder is a former owner, the first reset is followed by RESERVE at once. Only another
+//! conflict then starts the full challenge shown above.
+//!
+//! The reservation belongs to the I_T nexus and ends with it. SCSI-2 cannot report who holds one.
 
 use wolfpack_types::Instant;
 use wolfpack_types::disk::{DiskOp, DiskOutcome};

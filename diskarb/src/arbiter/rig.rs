@@ -1,4 +1,5 @@
-//! A unit with persistent reservations, RESERVE(6) and unit attentions, and arbiters at it.
+//! Test rig: a simulated logical unit with persistent reservations, RESERVE(6) and unit attentions,
+//! and arbiters that use it.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;

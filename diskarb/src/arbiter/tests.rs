@@ -1,4 +1,4 @@
-//! What the arbiter does, against a unit that does what the standards say.
+//! Tests of the arbiter against a simulated logical unit that follows the standards.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

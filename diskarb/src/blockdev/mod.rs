@@ -1,10 +1,11 @@
-//! A block device without SG_IO, NVMe above all: blocks are read and written past the page cache.
-//! Persistent reservations are made by NVMe commands, and elsewhere by the kernel's own calls
-//! (`linux/pr.h`).
+//! Transport for block devices without SG_IO, mainly NVMe. Reads and writes bypass the page cache.
+//! Persistent reservations use NVMe commands on NVMe, and the kernel's ioctls (`linux/pr.h`) on
+//! other devices.
 //!
-//! The kernel's calls have no deadline: they are made by a thread of the device, and one that does not
-//! return is waited for ([`crate::files::worker`]). They say less than SCSI does: a check condition
-//! comes without its sense data, and is taken for a unit attention, which is asked again.
+//! These system calls have no timeout, so a worker thread of the device makes them, and a call that
+//! hangs must be waited for ([`crate::files::worker`]). They also report less than SCSI does: a
+//! check condition comes without sense data. It is treated as a unit attention, and the command is
+//! retried.
 
 mod nvme;
 mod report;

@@ -1,8 +1,8 @@
-//! Reservations of an NVMe namespace by the commands themselves (NVMe base specification, "Reservation
-//! Register", "Acquire", "Release", "Report"): which command means what, and what its status says. Pure.
+//! NVMe reservation commands (NVMe base specification, "Reservation Register", "Acquire",
+//! "Release", "Report"): maps operations to commands, and status codes to outcomes. Pure.
 //!
-//! The kernel's own calls (`linux/pr.h`) do not do: with most kernels a registration that is taken back
-//! leaves the host registered under key 0, and some give a conflict as an error of the medium.
+//! The kernel's ioctls (`linux/pr.h`) are not adequate. With most kernels, unregistering leaves the
+//! host registered under key 0, and some report a conflict as a medium error.
 
 use wolfpack_types::disk::{DiskOutcome, PrOut, Rewrite};
 

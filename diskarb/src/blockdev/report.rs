@@ -1,5 +1,5 @@
-//! The reservation report of an NVMe namespace (NVM Command Set specification 1.0, section 3.2.6),
-//! decoded, and said in the form of PERSISTENT RESERVE IN: pure, for bytes that may be anything.
+//! Decoder for the reservation report of an NVMe namespace (NVM Command Set specification 1.0,
+//! section 3.2.6); converts it to the format of PERSISTENT RESERVE IN. Pure, and safe on any input.
 
 use wolfpack_types::disk::WE_RO;
 

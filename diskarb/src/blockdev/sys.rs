@@ -1,5 +1,5 @@
-//! The ioctls of block devices that are used, behind safe functions: sizes, read-only devices,
-//! `linux/pr.h`, NVMe commands.
+//! Safe wrappers for block device ioctls: sizes, the read-only flag, `linux/pr.h` and NVMe
+//! commands.
 
 #![expect(unsafe_code, reason = "ioctls with pointers to structures")]
 

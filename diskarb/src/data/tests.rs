@@ -1,4 +1,5 @@
-//! The disk thread's own rules, at a device that answers as told. (With a real target: `tests/tgt/`.)
+//! Tests of the disk thread against a scripted device. Tests with a real target are in
+//! `tests/tgt/`.
 
 use wolfpack_types::{ClusterId, Guid, NodeId};
 

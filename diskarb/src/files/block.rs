@@ -1,5 +1,5 @@
-//! A witness in a file or a block device that is no SCSI disk (`file:/path`): read and written past
-//! the page cache where the file system allows it, durable when a write returns. Exclusion: none.
+//! A witness in a file or on a non-SCSI block device (`file:/path`). I/O bypasses the page cache if
+//! the file system allows it, and a write is durable when it returns. Exclusion: none.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, ErrorKind, Seek, SeekFrom};

@@ -1,11 +1,11 @@
-//! Witnesses that are files: a directory on a file share (`share:/path`), and a file or block
-//! device that is no SCSI disk (`file:/path`).
+//! File-based witnesses: a directory on a file share (`share:/path`), and a file or non-SCSI block
+//! device (`file:/path`).
 //!
-//! The kernel's calls on files have no deadline of their own, and on a share that hangs they never
-//! return: they are made by a thread of the device ([`worker`]), and the caller waits as long as it
-//! wants. A call that has not returned *may still be carried out*, and no session can be dropped to
-//! end it: such a device says so ([`ScsiDevice::ends_with_session`]), and its driver sends nothing
-//! else until the call has returned.
+//! File system calls have no timeout, and never return on a hung share. A thread of the device
+//! ([`worker`]) therefore makes them, and the caller chooses how long to wait. A call that has not
+//! returned *may still execute*, and there is no session to drop in order to cancel it. Such a
+//! device reports this ([`ScsiDevice::ends_with_session`]), and its driver sends nothing else until
+//! the call has returned.
 
 mod block;
 mod mount;

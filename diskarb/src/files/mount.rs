@@ -1,8 +1,8 @@
-//! Whether a directory may be a witness, by how it is mounted.
+//! Mount check: decides from its mount options whether a directory can be a witness.
 //!
-//! The register reads what others have written *last*. A client of a network file system that
-//! answers from its cache, or gives up on a call that the server still carries out, breaks that
-//! quietly; so a mount that allows it is refused, with the options that are needed.
+//! The register must read the *latest* writes of other nodes. A network file system client silently
+//! breaks this if it serves reads from its cache, or abandons a call that the server still
+//! executes. A mount that allows either is refused, and the error names the required options.
 
 use std::path::Path;
 

@@ -1,15 +1,15 @@
-//! The witness on a file share: one file per (node, incarnation parity), replaced as a whole.
+//! The witness on a file share: one file per (node, incarnation parity), replaced atomically.
 //!
 //! ```text
 //!  /mnt/witness/wolfpack-<cluster>/superblock   as on a disk, written by `cluster create`
 //!                                  n01-0.slot   one block; empty: never written
-//!                                  n01-0.body-0 of a slot that does not fit into its block
-//!                                  n01.key      of a sealed witness: the wrapped secret
+//!                                  n01-0.body-0 for a slot that does not fit into its block
+//!                                  n01.key      sealed witness only: the wrapped secret
 //! ```
-//! A file is written beside (`.new`), made durable, and renamed over the old one: a reader sees the
-//! one or the other. All slot files are made at once by `prepare`, so that a file that is missing
-//! later is damage (a promise would be forgotten), and so is one that is all zeros. A share has no
-//! logs: views only (P4).
+//! Each file is written under a temporary name (`.new`), synced, and renamed over the old one, so a
+//! reader sees either the old or the new content. `prepare` creates all slot files at once. A file
+//! that is later missing or all zeros therefore counts as damage: otherwise a promise would be
+//! forgotten. A share stores only views, no logs (P4).
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, ErrorKind, Read, Write};

@@ -1,4 +1,4 @@
-//! One thread that makes blocking calls, one at a time, for a caller with deadlines.
+//! Worker thread: makes blocking calls, one at a time, for a caller that has deadlines.
 
 use std::fmt;
 use std::thread;

@@ -1,4 +1,4 @@
-//! Device-mapper's control device: one call for each command, with its answer as values.
+//! The device-mapper control device: one function per command, each returning a decoded reply.
 
 use std::fs::{File, OpenOptions};
 use std::io;

@@ -1,8 +1,8 @@
-//! What is said to device-mapper, as bytes: `struct dm_ioctl` (linux/dm-ioctl.h, interface 4) with
-//! its targets and parameters. Pure; the one call into the kernel is in `sys`.
+//! Device-mapper messages: encodes and decodes `struct dm_ioctl` (linux/dm-ioctl.h, interface 4)
+//! with its targets and parameters. Pure; the ioctl itself is in `sys`.
 //!
-//! Own layer instead of a library: nine calls with one structure are less than any binding of them,
-//! and what the guard does at lease end should be readable to the last byte.
+//! No library is used: nine calls that share one structure are less code than any binding, and the
+//! guard's actions at the end of a lease should be auditable down to the byte.
 
 use super::table::Table;
 

@@ -1,23 +1,24 @@
-//! The gate: what stands between the node's applications and a disk of the kernel. A device of
-//! device-mapper, `/dev/mapper/wolfpack-NAME`, whose table passes every request to the disk
-//! (`linear`) or fails it (`error`).
+//! The gate: the device through which the node's applications access a kernel disk. It is a
+//! device-mapper device, `/dev/mapper/wolfpack-NAME`, whose table either passes every request to
+//! the disk (`linear`) or fails it (`error`).
 //!
 //! ```text
 //!            open              close               discard
 //!   (none) ---------> linear ---------> error ----------------> (none)
-//!                                         |  somebody has it open: renamed
-//!                                         +  to NAME.dead-N, goes with him
+//!                                         |  still open: renamed to NAME.dead-N,
+//!                                         +  removed on the last close
 //! ```
 //!
-//! **Closing is for ever.** A gate that was closed is never opened again: the next opening makes a
-//! new device. So whoever still has the old one (a file system that could not be unmounted, with
-//! pages of a former owner's time in memory) reaches nothing through it, whatever happens later.
+//! **Closing is permanent.** A closed gate is never reopened; the next open creates a new device. A
+//! remaining user of the old device can therefore never reach the disk through it. An example is a
+//! file system that could not be unmounted and still has pages from the former ownership in memory.
 //!
-//! **Closed is proven** when [`Gate::close`] has returned: the kernel replaces a table only when the
-//! requests that went through it have come back. From the call on, no new one passes. The call may
-//! take as long as the disk keeps a request, so it belongs into a thread of its own; see [`act`].
+//! **The gate is provably closed** once [`Gate::close`] has returned, because the kernel replaces a
+//! table only after all requests that passed through it have completed. No new request passes after
+//! the call begins. The call can block for as long as the disk holds a request, so it needs its own
+//! thread; see [`act`].
 //!
-//! A linear gate also claims its disk: the kernel lets nobody mount the disk itself meanwhile.
+//! A linear gate also claims its disk: meanwhile the kernel refuses to mount the disk directly.
 
 mod control;
 mod devices;

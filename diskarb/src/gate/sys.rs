@@ -1,4 +1,4 @@
-//! The one call into device-mapper.
+//! Safe wrapper for the device-mapper ioctl.
 
 #![expect(unsafe_code, reason = "an ioctl with a pointer to a buffer")]
 

@@ -1,4 +1,4 @@
-//! The tables of a gate. Pure.
+//! The device-mapper tables of a gate. Pure.
 
 use super::message::Number;
 

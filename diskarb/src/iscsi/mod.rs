@@ -1,8 +1,8 @@
-//! A logical unit over userspace iSCSI: no kernel initiator, no block device; the session ends with
-//! the process, and with it the reservation of a well-behaved target.
+//! Userspace iSCSI transport: accesses a logical unit without kernel initiator or block device. The
+//! session ends with the process, and on a well-behaved target so does the reservation.
 //!
-//! Deadlines below a second are kept by own polling. A command that timed out is not cancelled: it
-//! stays in flight until its end comes or the session is dropped.
+//! The transport does its own polling to meet sub-second deadlines. A command that times out is not
+//! cancelled: it stays in flight until it completes or the session is dropped.
 
 mod sys;
 mod url;

@@ -1,10 +1,10 @@
-//! The dozen functions of libiscsi that are used, behind a safe session. All `unsafe` of the iSCSI
-//! transport is here.
+//! Bindings for the libiscsi functions in use, wrapped in a safe session type. All `unsafe` code of
+//! the iSCSI transport is here.
 //!
-//! libiscsi (1.19 was examined) calls back from inside `iscsi_service` and `iscsi_destroy_context`
-//! only, on the thread that calls them; it keeps pointers to the data of a command until its
-//! callback has come. A session therefore owns everything that libiscsi may point to, has one
-//! command at most, and destroys the context before it drops any of it.
+//! libiscsi (1.19 was examined) invokes callbacks only from inside `iscsi_service` and
+//! `iscsi_destroy_context`, on the calling thread. It keeps pointers to a command's data until that
+//! command's callback has run. A session therefore owns everything that libiscsi may point to, has
+//! at most one command in flight, and destroys the context before it drops any of that memory.
 
 #![expect(unsafe_code, reason = "foreign functions of libiscsi")]
 

@@ -1,4 +1,4 @@
-//! `iscsi://host:port/target/lun`.
+//! iSCSI URLs: `iscsi://host:port/target/lun`.
 
 /// A logical unit of an iSCSI target.
 #[derive(Clone, PartialEq, Eq, Debug)]

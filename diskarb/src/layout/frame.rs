@@ -1,12 +1,13 @@
-//! A frame: the one way in which a value stands in blocks of the disk, so that a torn, foreign or
-//! never written block is told from a good one.
+//! Frames: the single encoding of a value in disk blocks. It distinguishes a valid block from a
+//! torn, foreign or unwritten one.
 //!
 //! ```text
 //!  0       4        8        12
 //!  | magic | length | crc32c | payload (postcard), length bytes | zeros up to whole blocks
 //! ```
-//! Little-endian; the checksum (Castagnoli) covers magic, length and payload. On a sealed witness the
-//! payload is encrypted ([`super::seal`]): the checksum tells a torn block, the tag a forged one.
+//! Fields are little-endian. The checksum (Castagnoli) covers magic, length and payload. On a
+//! sealed witness the payload is encrypted ([`super::seal`]): the checksum detects a torn block,
+//! and the authentication tag a forged one.
 
 use serde::{Serialize, de::DeserializeOwned};
 use wolfpack_types::codec;

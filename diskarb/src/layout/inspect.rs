@@ -1,5 +1,5 @@
-//! Reading a witness from outside, block by block: for checks and for people. The register machine
-//! itself reads by disk commands of its own.
+//! Witness inspection: reads a witness block by block, for checks and for display. The register
+//! machine does not use this; it issues its own disk commands.
 
 use wolfpack_types::disk::DiskOp;
 use wolfpack_types::register::Slot;

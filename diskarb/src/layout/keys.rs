@@ -1,5 +1,5 @@
-//! The secret of a sealed register: each node keeps it in a block of its own, wrapped under the cluster key
-//! that the node has in use.
+//! Key blocks: each node stores the secret of a sealed register in its own block, wrapped under the
+//! cluster key that it currently uses.
 
 use wolfpack_types::NodeId;
 use wolfpack_types::disk::DiskOp;

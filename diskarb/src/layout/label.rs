@@ -1,5 +1,5 @@
-//! The label of a witness disk: which cluster has prepared it, for people. It stands in the block of
-//! the superblock, behind it, and nothing depends on it: a disk of an older release has none.
+//! The label of a witness disk: shows people which cluster prepared the disk. It follows the
+//! superblock in the same block. Nothing depends on it, and a disk from an older release has none.
 
 use wolfpack_types::{ClusterId, Guid};
 

@@ -1,10 +1,11 @@
 //! Log regions: two checkpoint areas and a ring of records.
 //!
-//! A checkpoint (snapshot and entries) carries a generation, counted up by the region's writer, and
-//! the ballot under which it was accepted. Records count only with the generation of the checkpoint
-//! in force. The checkpoint in force for a slot is the newest whole one with the slot's `bal`: one
-//! that was written for a ballot that the slot never took is no part of it. What a replay yields
-//! beyond the slot's `last_seq` was never taken either and is cut; one that ends before is refused.
+//! A checkpoint (snapshot and entries) carries a generation, which the region's writer increments,
+//! and the ballot under which it was accepted. The current checkpoint of a slot is the newest
+//! intact one with the slot's `bal`; a checkpoint written for a ballot that the slot never accepted
+//! is ignored. Records are valid only if they have the current checkpoint's generation. Entries
+//! beyond the slot's `last_seq` were never accepted either, so replay truncates them. A log that
+//! ends before `last_seq` is rejected.
 
 use std::collections::VecDeque;
 

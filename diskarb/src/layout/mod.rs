@@ -1,15 +1,15 @@
-//! Where everything is on the witness disk, and how it is encoded: pure.
+//! Layout and encoding of the witness disk. Pure.
 //!
 //! ```text
-//!  block 0      slots              (keys)   bodies                   log regions
-//!  | superblock | n1/0 n1/1 n2/0 n2/1 ..    | 2 per slot, 16 KiB     | n1/0: ckpt ckpt ring | n1/1 ..
+//!  block 0      slots             (keys)  bodies               log regions
+//!  | superblock | n1/0 n1/1 n2/0 n2/1 ..  | 2 per slot, 16 KiB | n1/0: ckpt ckpt ring | n1/1 ..
 //! ```
-//! One slot, two bodies and one log region per (node, parity of the incarnation); all are written
-//! only by their node. Every size is in the superblock. Every decoder is bounded and never panics,
-//! whatever the disk says. Byte layout: `docs/format.md`.
+//! Each (node, incarnation parity) has one slot, two bodies and one log region, which only that
+//! node writes. All sizes are in the superblock. Every decoder is bounded and never panics,
+//! whatever the disk contains. The byte layout is in `docs/format.md`.
 //!
-//! A sealed witness ([`seal`]) has format version 3, and a key block for each node. Whether it is sealed is
-//! in its identity ([`wolfpack_types::register::is_sealed`]).
+//! A sealed witness ([`seal`]) has format version 3 and a key block for each node. Its identity
+//! shows whether it is sealed ([`wolfpack_types::register::is_sealed`]).
 
 mod frame;
 mod inspect;

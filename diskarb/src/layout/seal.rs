@@ -1,19 +1,22 @@
-//! Sealing: the content of a sealed witness is encrypted, and authenticated together with its place. Pure.
+//! Sealing: encrypts the content of a sealed witness, and authenticates it together with its
+//! location. Pure.
 //!
 //! ```text
-//!  cluster key ─HKDF─▶ wrapping key ─seals─▶ secret of the register, in a block of each node
-//!  secret ─HKDF─┬▶ "cipher" ─seals─▶ slots, bodies, checkpoints, records:  | nonce 24 | ciphertext | tag 16 |
+//!  cluster key ─HKDF─▶ wrapping key ─seals─▶ register secret, in each node's key block
+//!  secret ─HKDF─┬▶ "cipher" ─seals─▶ slots, bodies, checkpoints, records:
+//!               │                    | nonce 24 | ciphertext | tag 16 |
 //!               └▶ "nonce"  ─HMAC─▶ their nonces
 //! ```
-//! XChaCha20-Poly1305; kind, block number and station are associated data, so a block that was copied to
-//! another place is refused. The nonce is a keyed hash of associated data and content: no source of
-//! randomness is needed, and the same nonce means the same bytes at the same place.
+//! The cipher is XChaCha20-Poly1305. Kind, block number and station are associated data, so a block
+//! that was copied to another location is rejected. The nonce is a keyed hash of associated data
+//! and content. This needs no source of randomness, and equal nonces imply the same bytes at the
+//! same location.
 //!
-//! The secret is random and stays when the cluster key is changed. So blocks of a node that is away during
-//! any number of changes can be read.
+//! The secret is random and does not change with the cluster key. The blocks of a node therefore
+//! stay readable, however many key changes it misses.
 //!
-//! An earlier block that is put back at its place has a good tag. The register refuses what is older than
-//! what it has read before (`register::newest`).
+//! An old block that is restored to its original location has a valid tag. The register rejects
+//! anything older than what it has already read (`register::newest`).
 
 use std::borrow::Cow;
 use std::fmt;

@@ -1,6 +1,7 @@
-//! Slots as blocks: in the slot's own block where they fit (a block is written whole or not at
-//! all), else in one of two bodies, with the block naming body, length and checksum. The body is
-//! written first, and the one that the disk's slot names is never overwritten.
+//! Slot encoding. A slot is stored in its own block if it fits, because a block is written
+//! atomically. Otherwise it goes into one of two bodies, and the block records which body, its
+//! length and its checksum. The body is written first, and the body that the on-disk slot refers to
+//! is never overwritten.
 
 use serde::{Deserialize, Serialize};
 use wolfpack_types::disk::DiskOp;

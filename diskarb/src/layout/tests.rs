@@ -1,4 +1,5 @@
-//! The layout: regions do not overlap, and no bytes of a disk make a decoder panic or believe.
+//! Tests of the layout: regions do not overlap, and no disk content makes a decoder panic or accept
+//! invalid data.
 
 use proptest::prelude::*;
 use wolfpack_types::register::{Slot, sealed};

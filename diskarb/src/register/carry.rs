@@ -1,5 +1,5 @@
-//! What reads bring: the superblock, the slots of all, and, once in an instance, the own slots and log that
-//! are carried over into this instance's slot and region.
+//! Read results and carry-over: processes the superblock and all slots. Once per instance, it
+//! carries the node's own slots and log over into this instance's slot and region.
 
 use std::collections::VecDeque;
 

@@ -1,5 +1,5 @@
-//! What a crash between any two writes leaves: the other node still reads the former state, whole.
-//! Each of these breaks if the writer overwrites what the disk's slot may name.
+//! Crash tests: after a crash between any two writes, the other node still reads the previous state
+//! intact. Each test fails if the writer overwrites data that the on-disk slot may refer to.
 
 use wolfpack_types::disk::DiskOutcome;
 use wolfpack_types::register::{Exclusion, RegisterEvent};

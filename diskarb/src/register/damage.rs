@@ -1,11 +1,10 @@
-//! Blocks that the medium cannot give back (MEDIUM ERROR, SPC-4 section 4.5.6): which slot it is, and
-//! its repair by writing it again.
+//! Unreadable blocks (MEDIUM ERROR, SPC-4 section 4.5.6): finds the damaged slot, and repairs it by
+//! rewriting it.
 //!
-//! A slot is written by its node alone, so only its node can repair it, and does so without knowing by
-//! its next renewal. What cannot be read is never taken for empty: the slot of a node that does not
-//! come back keeps the register from being used until the witness is moved. Of a log there are two
-//! checkpoints; of one that cannot be read the other is taken if it reaches as far
-//! ([`crate::layout::LogReader`]).
+//! Only a slot's own node writes it, so only that node can repair it; its next renewal does so as a
+//! side effect. An unreadable slot is never treated as empty. If its node does not return, the
+//! register stays unusable until the witness is moved. A log has two checkpoints: if one is
+//! unreadable, the other is used, provided that it reaches as far ([`crate::layout::LogReader`]).
 
 use wolfpack_types::disk::{DiskOp, DiskOutcome};
 use wolfpack_types::register::RegisterFailure;

@@ -1,4 +1,5 @@
-//! Damaged blocks at the in-memory unit: what is repaired, what is named, what is never believed.
+//! Tests with damaged blocks on the in-memory unit: damage is repaired or reported, and never
+//! accepted as data.
 
 use wolfpack_types::register::{Exclusion, RegisterEvent, RegisterFailure};
 use wolfpack_types::{NodeInc, Seq};

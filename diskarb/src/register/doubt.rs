@@ -1,7 +1,10 @@
-//! A witness on another machine may have been set back to an older state while this node did not reach it, and then
-//! lacks the newest promises and views. So a node that comes back to it gets nothing from it until every lease that it
-//! may have granted to others is over. Whoever was there within the time of a lease goes on at once: nobody else can
-//! have taken over meanwhile.
+//! Doubt: the waiting period for a node that returns to a witness on another machine.
+//!
+//! While the node could not reach it, the witness may have been rolled back to an older state,
+//! which lacks the newest promises and views. The node therefore gets nothing from the witness
+//! until every lease that the witness may have granted to other nodes has expired. A node that used
+//! it within one lease duration continues at once, because no other node can have taken over
+//! meanwhile.
 
 use std::time::Duration;
 

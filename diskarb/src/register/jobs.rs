@@ -1,5 +1,5 @@
-//! What each command of the core means: its stages, what it changes in the own slot, and how the
-//! slots read at its end are judged (protocol P4).
+//! Jobs: defines for each command of the core its stages, its change to this instance's slot, and
+//! how the slots that are read at the end are evaluated (protocol P4).
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 

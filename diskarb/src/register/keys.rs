@@ -1,8 +1,8 @@
-//! The secret of a sealed register: found in the nodes' key blocks, and kept in the own one under the cluster
-//! key that is in use.
+//! The secret of a sealed register: recovers it from the nodes' key blocks, and keeps this node's
+//! key block wrapped under the current cluster key.
 //!
-//! Each new session reads the key blocks, and so does each change of the cluster key. An instance that knows the
-//! secret needs none of them, and writes its own again.
+//! The key blocks are read in each new session and after each change of the cluster key. An
+//! instance that already knows the secret needs none of them, and rewrites its own.
 
 use std::ops::Range;
 

@@ -1,18 +1,24 @@
-//! The register machine (protocol P4): pure. Turns the core's [`RegisterCommand`]s into disk
-//! commands, one at a time, and their outcomes into [`RegisterEvent`]s.
+//! The register machine (protocol P4): turns the core's [`RegisterCommand`]s into disk commands,
+//! one at a time, and their outcomes into [`RegisterEvent`]s. Pure.
 //!
-//! It reads no clock and retries nothing but RESERVE after a unit attention; the disk thread (or
-//! the simulator) drives it: one input, then all outputs, then the next input.
+//! It reads no clock, and does not retry a failed job. Within a job it repeats, a bounded number of
+//! times, RESERVE and RELEASE after a unit attention, and the read of the slots after a body was
+//! replaced or a slot repaired. The disk thread (or the simulator) drives it: one input, then all
+//! outputs, then the next input.
 //!
 //! ```text
-//!  command ──▶ job = list of stages ──▶ stage ──▶ one disk command ──▶ its end ──▶ next stage
+//!  command ──▶ job = list of stages ──▶ stage ──▶ one disk command ──▶ outcome ──▶ next stage
 //!                                                     │ Timeout: the job has failed; nothing is
-//!                                                     ▼ sent until the command is known dead
+//!                                                     ▼ sent until the command is known to be dead
 //!                                                  stalled ──Dead──▶ next command of the core
 //! ```
-//! Invariants: never two commands in flight; own `mbal` and `bal` never decrease; no slot is written
-//! before the commands of former instances are dead and the own slots are carried over; nothing is written by
-//! a session that has not seen the superblock of this register.
+//! Invariants:
+//!
+//! - At most one command is in flight.
+//! - This instance's `mbal` and `bal` never decrease.
+//! - No slot is written until the commands of former instances are dead and the node's own slots
+//!   are carried over.
+//! - A session writes nothing until it has seen the superblock of this register.
 
 mod carry;
 #[cfg(test)]

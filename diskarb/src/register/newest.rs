@@ -1,6 +1,8 @@
-//! Slots never go back (P10.6). If all slots of a node are older than this instance has read before, somebody has
-//! put an old block back, or the whole disk was set back: what that node has promised since would be
-//! forgotten. (Of its two slots the one of its former instance means nothing: it was carried over.)
+//! Rollback detection: slots never go back (P10.6).
+//!
+//! If all slots of a node are older than what this instance has already read, an old block or the
+//! whole disk was restored, and that node's later promises would be forgotten. Of a node's two
+//! slots, that of its former instance is irrelevant, because it was carried over.
 
 use std::collections::BTreeMap;
 

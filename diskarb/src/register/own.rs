@@ -1,5 +1,5 @@
-//! What this instance knows of its own slot and log region: the slot as it is meant to be, whether the
-//! disk is known to hold it, and the log behind it.
+//! This instance's slot and log region: the intended content of the slot, whether the disk is known
+//! to hold it, and the log that belongs to it.
 
 use std::collections::VecDeque;
 

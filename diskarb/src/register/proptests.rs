@@ -1,5 +1,5 @@
-//! Random commands, faults and restarts of two nodes at one unit: what is promised stays promised,
-//! what is appended stays readable, slots and regions have one writer.
+//! Property tests with random commands, faults and restarts of two nodes on one unit: promises are
+//! kept, appended entries stay readable, and each slot and region has one writer.
 
 use proptest::prelude::*;
 use wolfpack_types::disk::DiskOutcome;

@@ -1,5 +1,5 @@
-//! An in-memory unit (reservation, unit attentions, queued faults) and registers of several instances
-//! at it, for the tests.
+//! Test rig: an in-memory unit (reservation, unit attentions, queued faults), and registers of
+//! several instances that use it.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;

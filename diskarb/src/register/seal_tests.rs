@@ -1,5 +1,5 @@
-//! A sealed register at the in-memory unit: the cluster's nodes use it, also through changes of the cluster
-//! key, and blocks that somebody else has made, moved, cut or put back are refused.
+//! Tests of a sealed register on the in-memory unit: the cluster's nodes can use it, also across
+//! changes of the cluster key, and forged, moved, truncated or restored blocks are rejected.
 
 use wolfpack_types::disk::DiskOp;
 use wolfpack_types::register::{Exclusion, RegisterEvent, RegisterFailure, Slot};

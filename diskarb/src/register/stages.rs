@@ -1,9 +1,9 @@
-//! The stages of which jobs are made: what each sends, and what the end of its disk command means.
+//! The stages of a job: the disk command that each one sends, and how it handles the outcome.
 //!
 //! ```text
-//!  Reserve ─good─▶ Prepare ─▶ [Superblock ▶ Drain ▶ Gather ▶ Carry ▶ Head 0,1 ▶ CarryLog ▶ CarryWrite]
-//!     │ conflict                                                     (once in an instance)
-//!     │                         Superblock ─sealed─▶ Keys ▶ Unlock     (in each session)
+//!  Reserve ─good─▶ Prepare ─▶ [Superblock ▶ Drain ▶ Gather ▶ Carry ▶ Head 0,1 ▶ CarryLog
+//!     │ conflict               ▶ CarryWrite]                        (once per instance)
+//!     │                        Superblock ─sealed─▶ Keys ▶ Unlock   (in each session)
 //!     ▼
 //!  Reset ▶ Wait 2R+margin ▶ Reserve ─conflict─▶ Defended
 //!

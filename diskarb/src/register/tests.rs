@@ -1,4 +1,4 @@
-//! The register against an in-memory unit: every job, every way in which a command can end.
+//! Tests of the register on an in-memory unit: every job, and every possible outcome of a command.
 
 use wolfpack_types::disk::{DiskOp, DiskOutcome};
 use wolfpack_types::register::{

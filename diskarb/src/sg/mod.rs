@@ -1,9 +1,9 @@
-//! A SCSI disk of the kernel (`/dev/sdX`, `/dev/sgX`) by SG_IO.
+//! SG_IO transport: accesses a kernel SCSI disk (`/dev/sdX`, `/dev/sgX`).
 //!
-//! The ioctl returns only when the kernel is done with the command: a deadline that passes sets off
-//! its error handler (abort, then reset), which may take many seconds. So a call may outlast its
-//! deadline, but a command that has timed out is dead when the call returns. The sense data that
-//! says so is given as it is; nothing is repeated here.
+//! The ioctl returns only when the kernel has finished with the command. A timeout starts the
+//! kernel's error handler (abort, then reset), which can take many seconds. A call may therefore
+//! outlast its deadline, but a timed-out command is dead when the call returns. The sense data that
+//! reports this is passed on unchanged; nothing is retried here.
 
 mod paths;
 mod sys;

@@ -1,11 +1,14 @@
-//! A disk of the kernel with all its paths: registrations go over every path, everything else over
-//! one of them.
+//! Multipath: a kernel disk with all its paths. Registrations are sent over every path, all other
+//! commands over one active path.
 //!
-//! Which path that is changes when the one in use has failed and the caller reconnects, and when the
-//! array gives no access by it (its controller is in standby): then nothing was carried out, and another
-//! path is asked. A command whose fate is not known is never repeated here. A path that comes later is
-//! opened by [`ScsiDevice::refresh_paths`], and registered by the arbiter before anything else goes over
-//! it; one in standby is registered as well, since it is in use from the moment the controllers change.
+//! The active path changes when it has failed and the caller reconnects. It also changes when the
+//! array denies access through it because its controller is in standby: the command was then not
+//! executed, and is tried on another path. A command whose outcome is unknown is never retried
+//! here.
+//!
+//! A path that appears later is opened by [`ScsiDevice::refresh_paths`], and the arbiter registers
+//! it before any other command uses it. Standby paths are registered too, because they are in use
+//! as soon as the controllers fail over.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! The two ioctls of the SCSI generic interface, behind safe functions.
+//! Safe wrappers for the two ioctls of the SCSI generic interface.
 
 #![expect(unsafe_code, reason = "ioctls with pointers to buffers")]
 

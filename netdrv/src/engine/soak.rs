@@ -1,9 +1,10 @@
-//! Hours of sessions and streams in seconds: three nodes over two networks that lose, repeat, delay,
-//! reorder and fall silent; nodes that restart; clocks that jump; keys that change. Every message
-//! arrives once and in the order of its class for each pair of instances, and memory stays bounded.
+//! Soak test: simulates hours of sessions and streams in seconds. Three nodes use two networks that
+//! lose, duplicate, delay and reorder datagrams, or go silent. Nodes restart, clocks jump and keys
+//! change. For each pair of instances, every message must arrive exactly once and in order within
+//! its class, and memory must stay bounded.
 //!
-//! `WOLFPACK_SOAK_HOURS` says how long (default: a minute), `WOLFPACK_SOAK_SEED` which
-//! run. The driver here is deterministic: a failure names its seed and can be looked at again.
+//! `WOLFPACK_SOAK_HOURS` sets the duration (default: one minute), and `WOLFPACK_SOAK_SEED` selects
+//! the run. The test is deterministic: a failure prints its seed and can be reproduced.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

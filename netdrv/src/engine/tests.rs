@@ -1,4 +1,5 @@
-//! Engines without sockets: what passes between two of them, and what must stop at the door.
+//! Tests of the engine without sockets: traffic between two engines, and datagrams that must be
+//! rejected.
 
 use std::time::Duration;
 

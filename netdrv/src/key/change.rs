@@ -1,9 +1,10 @@
-//! A change of the cluster key: what the key files of all nodes have on the way from one key to the next,
-//! and how a file is replaced.
+//! Cluster key change: the sequence of states that all nodes' key files pass through, and the
+//! replacement of a key file.
 //!
-//! Two nodes understand each other when each accepts the key that the other uses. So all nodes take one
-//! step before any takes the next. Each step says what a file is to have, not what is to be done to it: a
-//! change that was broken off anywhere, on any nodes, is brought to an end by beginning again.
+//! Two nodes can communicate if each accepts the key that the other uses. All nodes therefore
+//! complete one step before any takes the next. Each step specifies the content of the file, not an
+//! edit to it. A change that was interrupted at any point, on any nodes, is completed by starting
+//! it again.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};

@@ -1,4 +1,4 @@
-//! What is known of one peer: its keys, its present session, and those that may take its place.
+//! Session state of one peer: its keys, its current session, and the sessions that may replace it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Two sides of the handshake, and everything that must not pass for one.
+//! Tests of sessions: both sides of the handshake, and everything that must not be accepted as one.
 
 use proptest::prelude::*;
 

@@ -1,7 +1,7 @@
-//! The receiving half of a class: puts pieces in order and messages together, each exactly once.
+//! The receiving half of a class: orders pieces and reassembles messages, each exactly once.
 //!
-//! Bounded: at most a window of bytes out of order, and one unfinished message, which grows with what
-//! really arrived and never by what was announced.
+//! Memory is bounded by one window of out-of-order bytes and one incomplete message. That message
+//! grows with the bytes that have arrived, never with its announced length.
 
 use std::collections::{BTreeMap, VecDeque};
 

@@ -1,7 +1,7 @@
-//! Which path a datagram takes: the best that works.
+//! Path selection: sends each datagram over the best working path.
 //!
-//! The failure detector needs a T_detect to see that a path is gone; a stream sees it within a round
-//! trip, and leaves the path until something arrives over it again or a second has passed.
+//! The failure detector needs T_detect to notice a failed path. A stream notices within a round
+//! trip, and avoids the path until something arrives over it again or one second has passed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

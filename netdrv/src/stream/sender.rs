@@ -1,4 +1,4 @@
-//! The sending half of a class: the messages that wait, and what of them is under way.
+//! The sending half of a class: the queued messages, and the parts of them that are in flight.
 
 use std::collections::VecDeque;
 use std::time::Duration;

@@ -1,5 +1,5 @@
-//! Two streams over a network that loses, doubles, delays and reorders: every message once, in the
-//! order of its class, and all of them in the end.
+//! Tests of two streams over a network that loses, duplicates, delays and reorders datagrams: every
+//! message eventually arrives, exactly once and in order within its class.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

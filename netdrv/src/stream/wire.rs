@@ -5,28 +5,29 @@
 //!   +-------+ 0                        +-------+ 0
 //!   | flags |                          |   3   |
 //!   +-------+-------+ 1                +-------+-------------------+ 1
-//!   | serial (4)    |                  | all before this came (8)  |
+//!   | serial (4)    |                  | cumulative offset (8)     |
 //!   +---------------+ 5                +-------+-------------------+ 9
 //!   | stamp (4)     |                  | pairs |
 //!   +---------------+ 9                +-------+-------+ 10
-//!   | echoed serial |                  | gap (4)       | these are not here,
+//!   | echoed serial |                  | gap (4)       | bytes missing, then
 //!   +---------------+ 13               +---------------+
-//!   | echoed stamp  |                  | length (4)    | these are; again
+//!   | echoed stamp  |                  | length (4)    | bytes received; once per pair
 //!   +---------------+ 17               +---------------+
 //!
-//!   piece (1: control, 2: bulk)        The stream of a class is its messages one after the other,
-//!   +-------+ 0                        each with its length (4) before it.
+//!   piece (1: control, 2: bulk)        A class's stream is the sequence of its messages,
+//!   +-------+ 0                        each prefixed with its length (4).
 //!   |   1   |
 //!   +-------+-------------------+ 1
-//!   | place in the stream (8)   |
+//!   | offset in the stream (8)  |
 //!   +---------------+-----------+ 9
 //!   | length (2)    |
 //!   +---------------+ 11
 //!   | bytes         |
 //! ```
-//! All little-endian. Serials count the datagrams of the stream, cut to 32 bits. Stamps are
-//! microseconds of the sender's clock, likewise cut. The echo (flag 1) is of the newest datagram with
-//! pieces that came; its stamp is put forward by the time that it waited for the acknowledgement.
+//! All fields are little-endian. Serials count the stream's datagrams, and stamps are microseconds
+//! of the sender's clock; both are truncated to 32 bits. The echo (flag 1) refers to the newest
+//! received datagram that had pieces. Its stamp is advanced by the time for which the
+//! acknowledgement was delayed.
 
 use wolfpack_types::peer::Class;
 

@@ -1,10 +1,10 @@
-//! The event loop on mio (epoll), recvmmsg and sendmmsg, where io_uring is not to be had (old kernels,
+//! The epoll backend: mio, recvmmsg and sendmmsg, for systems without io_uring (old kernels,
 //! `kernel.io_uring_disabled`, seccomp filters of containers).
 //!
-//! mio reports a socket once when something comes in, so each is marked until it was read to its end.
-//! It is read in batches: what is left comes with the next turn, after the other sockets had theirs.
-//! mio waits for whole milliseconds, a tenth of a heartbeat of the fastest profile, so a timer of the
-//! kernel ends the waits.
+//! mio is edge-triggered, so a socket stays marked as readable until it has been drained. Sockets
+//! are read in batches; the remainder is read in the next turn, after the other sockets. mio's
+//! timeouts are whole milliseconds, a tenth of a heartbeat in the fastest profile, so a kernel
+//! timer ends the waits instead.
 
 use std::io;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, RawFd};

@@ -1,4 +1,4 @@
-//! Options and the error queue of a UDP socket: what nix and socket2 have no words for.
+//! UDP socket options and the error queue, as far as nix and socket2 do not cover them.
 
 use std::io;
 use std::os::fd::{AsRawFd, BorrowedFd};

@@ -1,5 +1,5 @@
-//! The datagrams that wait to be taken by the kernel: in memory that never moves, with the headers
-//! that sendmsg reads. Shared by both event loops; knows nothing of either.
+//! The send queue: datagrams that wait for the kernel, with the headers that sendmsg reads, in
+//! memory that never moves. Shared by both backends, and independent of either.
 
 use std::os::fd::RawFd;
 

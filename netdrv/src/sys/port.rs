@@ -1,5 +1,5 @@
-//! What both event loops offer, in the same words: receive on sockets, queue datagrams, watch
-//! descriptors, wait until something happens or a time has come.
+//! The common interface of the io_uring and epoll backends: receive on sockets, queue datagrams,
+//! watch descriptors, and wait for an event or a deadline.
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};

@@ -1,10 +1,10 @@
-//! io_uring for one thread: multishot receive on sockets into provided buffers, sends that leave
-//! with the wait, watched descriptors, a wait with a deadline.
+//! The io_uring backend, for one thread: multishot receive into provided buffers, sends that are
+//! submitted with the wait, watched descriptors, and a wait with a deadline.
 //!
-//! The kernel writes into memory that this module owns (the buffers, and the rings that hand them
-//! out), and reads headers and datagrams that it owns. It is the only place that knows. The ring
-//! belongs to the thread that made it. Each link has buffers of its own, so that a flood on one
-//! network cannot take those of another.
+//! The kernel writes to memory that this module owns (the buffers, and the rings that provide
+//! them), and reads headers and datagrams that it owns. No other module is aware of this. The ring
+//! belongs to the thread that created it. Each link has its own buffers, so that a flood on one
+//! network cannot exhaust those of another.
 
 use std::io;
 use std::os::fd::{AsRawFd, BorrowedFd};

@@ -1,4 +1,4 @@
-//! The register over a share: real files, the real thread, and a call that hangs.
+//! Tests of the register on a share, with real files, the real thread, and a call that hangs.
 
 use std::collections::BTreeSet;
 use std::os::unix::fs::OpenOptionsExt;
