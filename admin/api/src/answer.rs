@@ -1,4 +1,4 @@
-//! What a handler gives back, and what it works with.
+//! A handler's response type, and the context in which it runs.
 
 use std::sync::Arc;
 

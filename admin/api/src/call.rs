@@ -1,4 +1,4 @@
-//! A request as its handler gets it: decoded and bounded, with who asks. Pure.
+//! A request as a handler receives it: decoded, bounded, and with the caller's identity. Pure.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,5 @@
-//! Changes: each becomes one of the service's, which checks it and says whether it is made.
+//! Handlers for changes. Each becomes a request to the service, which validates it and reports
+//! whether it was applied.
 
 use std::collections::BTreeMap;
 

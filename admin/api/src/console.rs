@@ -1,7 +1,8 @@
-//! The console: pages for people, drawn by the browser from what this node's API answers.
+//! The web console: pages that the browser renders from the responses of this node's API.
 //!
-//! The page files are part of the program. What they show beside the API's own answers is put together here, by
-//! functions that can be tested; what they do goes through the same routes as every program's changes.
+//! The page files are embedded in the program. Data that they need beyond the regular API responses
+//! is assembled here, in testable functions. Their changes use the same routes as any other
+//! client's.
 
 mod check;
 mod create;

@@ -1,7 +1,9 @@
-//! The events of all nodes as this node gets them: one reader of the service for all clients, who go on where they were.
+//! The event feed: a single reader fetches the events of all nodes from the local service on behalf
+//! of all clients, which can resume where they left off.
 //!
-//! A client's place is a [`Cursor`]: of each node the number of the last event that it has. Numbers of a node only grow,
-//! and every node gets them in their order, so it can go on at any node of the cluster.
+//! A client's position is a [`Cursor`]: for each node, the number of the last event received. A
+//! node's event numbers only grow, and every node receives them in order, so a client can resume at
+//! any node of the cluster.
 
 use std::collections::{BTreeMap, HashSet, VecDeque};
 use std::fmt;

@@ -1,5 +1,4 @@
-//! Who may try how often: limits on connections and on wrong tokens by the address that they come from, and on requests
-//! by user. Pure.
+//! Rate limits: connections and invalid tokens per source address, and requests per user. Pure.
 
 use std::collections::HashMap;
 use std::net::{IpAddr, Ipv6Addr};

@@ -1,4 +1,4 @@
-//! The port: connections in, each with TLS and its limits, as long as the API is on.
+//! The listener: accepts TLS connections and applies their limits while the API is enabled.
 
 use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};

@@ -1,5 +1,6 @@
-//! Who asks: a program by its token, a person by a session. Browsers keep either in a cookie, and send it along with
-//! whatever the page of another site has them ask; so changes by cookie must come from a page of this API.
+//! Authentication: programs present a token, people a session. A browser stores either in a cookie
+//! and also attaches it to requests made by pages of other sites, so a change that is authenticated
+//! by cookie must come from a page of this API.
 
 use std::sync::Arc;
 

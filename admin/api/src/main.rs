@@ -1,8 +1,10 @@
-//! `wolfpack-api`, the Cluster API: what the command line can do, over HTTPS, for programs and consoles.
+//! `wolfpack-api`, the Cluster API: the functions of the command line over HTTPS, for programs and
+//! consoles.
 //!
-//! A process of its own without any privilege, which asks the service of its node as every client does: if it falls,
-//! nothing else does. It decides nothing about the cluster, and stores nothing. Whether it listens, and who may what, is in
-//! the cluster's database (`wolfpack api`, `wolfpack access`); until it is switched on it only waits for that.
+//! It is a separate, unprivileged process and an ordinary client of its node's service, so its
+//! failure affects nothing else. It makes no cluster decisions and stores nothing. The cluster
+//! database determines whether it listens and who has which rights (`wolfpack api`,
+//! `wolfpack access`). Until it is enabled, it only waits.
 
 #![forbid(unsafe_code)]
 

@@ -1,7 +1,8 @@
-//! The cluster in figures, in the text format of Prometheus. Pure.
+//! Cluster metrics in the Prometheus text format. Pure.
 //!
-//! Names follow its rules: `wolfpack_`, then the thing, then the unit. What is per resource would be ten thousand lines:
-//! resources are counted by state, and only those that have failed are named.
+//! Names follow the Prometheus conventions: `wolfpack_`, the subject, then the unit. Per-resource
+//! series would take ten thousand lines, so resources are counted by state and only failed ones are
+//! named.
 
 use std::collections::BTreeMap;
 use std::fmt::{Display, Write};

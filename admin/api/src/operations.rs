@@ -1,5 +1,5 @@
-//! Changes that take their time: each is followed until it has come to its end, as `--wait` does it. They are kept by the
-//! node that began them, the newest so many.
+//! Long-running operations: tracks each change until it finishes, as `--wait` does. The node that
+//! started them keeps a bounded number of the most recent.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

@@ -1,5 +1,5 @@
-//! Passwords of users of this node: asked of `wolfpack-login`, a small program of root's that systemd starts for each
-//! question. This process itself can read none.
+//! Checks the passwords of this node's users through `wolfpack-login`, a small program that systemd
+//! starts as root for each check. This process cannot read any stored password.
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::os::unix::net::UnixStream;

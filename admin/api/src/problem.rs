@@ -1,4 +1,5 @@
-//! What went wrong with a request, as RFC 9457 has it: with the advice and the exit code that the command line gives.
+//! Error responses as RFC 9457 problem details, with the same advice and exit code as the command
+//! line gives.
 
 use hyper::StatusCode;
 use serde::Serialize;

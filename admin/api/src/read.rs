@@ -1,4 +1,4 @@
-//! Questions: each becomes one of the service's, or several.
+//! Handlers for queries. Each becomes one or more requests to the service.
 
 use serde_json::json;
 use wolfpack_insight::incident::incidents;

@@ -1,8 +1,9 @@
-//! Requests of the service's socket, over HTTPS: what `wolfpack` sends after `wolfpack login`. One request, and its
-//! answers as they come, one a line; an empty line says that there is none yet.
+//! Relays requests for the service's socket over HTTPS; `wolfpack` sends these after
+//! `wolfpack login`. Each call carries one request and streams its replies, one per line. An empty
+//! line means that there is no reply yet.
 //!
-//! So every command works from afar as on a node, with the right of who has logged in: the service checks it, and hides
-//! what they may not see.
+//! Commands therefore work remotely as they do on a node, with the rights of the logged-in user.
+//! The service checks those rights and hides what the user may not see.
 
 use std::io;
 use std::path::Path;

@@ -1,9 +1,9 @@
-//! The other end: a client of the Cluster API for `wolfpack` after `wolfpack login`, which has no TLS of its own. It is
-//! started for each connection and speaks on standard input, a socket: first [`Opening`] and [`Opened`], then requests and
-//! replies as the socket of a node has them.
+//! The Cluster API client that `wolfpack`, which has no TLS of its own, uses after
+//! `wolfpack login`. It is started for each connection and communicates over standard input, which
+//! is a socket: first [`Opening`] and [`Opened`], then requests and replies as on a node's socket.
 //!
-//! A cluster is known by the fingerprint of its authority, as a machine is to ssh: all of its nodes are as good, under
-//! whatever name or address they were reached.
+//! A cluster is identified by the fingerprint of its certificate authority, as ssh identifies a
+//! host. All its nodes are trusted equally, under whatever name or address they are reached.
 
 use std::io::{self, BufRead, BufReader, Write};
 use std::net::Shutdown;

@@ -1,4 +1,4 @@
-//! From the address of a request to its route. Pure.
+//! Maps a request's path to its route. Pure.
 
 use crate::call::decode;
 use crate::console;

@@ -1,4 +1,4 @@
-//! All that can be asked of the API: one table, which the server, the description of the API and the tests go by.
+//! The route table: the single source for the server, the OpenAPI document and the tests.
 
 use wolfpack_insight::overview::Overview;
 use wolfpack_insight::problems::Problem as Trouble;

@@ -1,7 +1,8 @@
-//! From a request over HTTP to its handler, and back: who asks, whether he may, within which bounds.
+//! Dispatches HTTP requests to their handlers: authentication, authorization and limits.
 //!
-//! Handlers wait for the service, so they run on threads of their own, a few at a time: however many clients there are,
-//! the service is asked by so many at once. What several ask in the same moment is asked once.
+//! Handlers block on the service, so they run on separate threads, a few at a time. This bounds the
+//! concurrent requests to the service regardless of the number of clients. Identical concurrent
+//! queries are sent to it once.
 
 use std::collections::HashMap;
 use std::convert::Infallible;

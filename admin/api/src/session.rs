@@ -1,6 +1,9 @@
-//! Sessions of people: who has logged in gets a token that says who they are and until when, signed with the key of the
-//! cluster's authority. No node keeps it, so that all nodes know it, also those without quorum: then most of all somebody
-//! has to look. Only sessions that were ended before their time are in the cluster's database. Pure, but for the identity.
+//! Login sessions. A user who logs in gets a token that states identity and expiry, signed with the
+//! key of the cluster's certificate authority.
+//!
+//! No node stores the token, so every node can verify it, including one without quorum, which is
+//! when an administrator needs access most. Only sessions that were ended early are recorded in the
+//! cluster database. Pure except for generating the session id.
 
 use hmac::{Hmac, KeyInit, Mac};
 use serde::{Deserialize, Serialize};

@@ -1,4 +1,4 @@
-//! What the cluster's database says about access, followed as it changes.
+//! Watches the access settings in the cluster database.
 
 use std::sync::Arc;
 use std::thread;

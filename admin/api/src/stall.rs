@@ -1,5 +1,5 @@
-//! A connection whose other end has to read: one that takes nothing for a while, though something waits for it, is
-//! given up. (Reading has no such limit here: who listens to events says nothing for days.)
+//! A write timeout for connections: drops a peer that accepts no data for a while although data is
+//! pending. Reads have no such limit here, because an event subscriber may send nothing for days.
 
 use std::io;
 use std::pin::Pin;

@@ -1,4 +1,4 @@
-//! Server-sent events: one client each, at its own pace, from where it was.
+//! Server-sent events: one stream per client, at the client's pace and from its last position.
 
 use std::sync::Arc;
 use std::time::Duration;

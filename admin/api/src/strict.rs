@@ -1,6 +1,8 @@
-//! Reads JSON without serde's leniency: at any depth, a field that the type lacks is refused, and so is a list in place
-//! of an object. The service's own types must skip what newer releases add; in a request that is a slip of the pen,
-//! and a transaction with `precondition` for `preconditions` would be made unconditionally.
+//! Strict JSON decoding: rejects unknown fields at any depth, and an array in place of an object.
+//!
+//! The service's own types must ignore fields that newer releases add. In a request such a field is
+//! a typo: a transaction with `precondition` instead of `preconditions` would be applied
+//! unconditionally.
 
 use std::collections::BTreeSet;
 use std::fmt;

@@ -1,4 +1,4 @@
-//! The API from the outside: over TLS, before a service that the test plays.
+//! Black-box tests of the API, over TLS and against a mock service.
 
 #[path = "console/tests.rs"]
 mod console;

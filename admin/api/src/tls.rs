@@ -1,5 +1,6 @@
-//! Certificates: an authority of the cluster, kept in its database, and for each address of this node a certificate of
-//! that authority. Those live in memory only, and are made anew long before they end.
+//! Certificates: the cluster's certificate authority, stored in its database, and a certificate
+//! issued by it for each address of this node. Node certificates exist only in memory and are
+//! renewed long before they expire.
 
 use std::collections::HashMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};

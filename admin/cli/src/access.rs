@@ -1,6 +1,6 @@
 //! `wolfpack access`: tokens for programs that use the Cluster API.
 //!
-//! The database has only their hashes: a token is shown once, when it is made.
+//! The database stores only their hashes, so a token is shown once, when it is created.
 
 use clap::Subcommand;
 use serde_json::json;

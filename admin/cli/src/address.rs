@@ -1,5 +1,6 @@
-//! `wolfpack cluster set --address --name`: where clients find the cluster's API, whichever nodes are healthy. The address
-//! is a resource in a group of its own, so it moves as everything else does; the names are for the certificates.
+//! `wolfpack cluster set --address --name`: the address at which clients reach the Cluster API,
+//! whichever nodes are healthy. It is a resource in its own group, so it fails over like any other.
+//! The names go into the certificates.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;

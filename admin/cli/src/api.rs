@@ -1,6 +1,6 @@
-//! `wolfpack api`: the Cluster API, switched on and off on all nodes at once.
+//! `wolfpack api`: enables or disables the Cluster API on all nodes at once.
 //!
-//! `wolfpack-api` runs on every node and waits for these settings in the cluster's database.
+//! `wolfpack-api` runs on every node and watches these settings in the cluster database.
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};

@@ -1,5 +1,5 @@
-//! Commands that need no service but the cluster driver's words: captured traffic, and the public
-//! half of a node's key.
+//! Commands that use the network driver's formats and need no service: decoding captured traffic,
+//! and printing a node's public key.
 
 use std::fs::File;
 use std::io::{self, Read};

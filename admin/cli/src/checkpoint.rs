@@ -1,5 +1,5 @@
-//! `wolfpack resource checkpoint`: has the files that travel with a resource copied now. The word goes
-//! through the cluster's database to the node where the resource is online, and the answer comes back.
+//! `wolfpack resource checkpoint`: copies a resource's checkpoints now. The request travels through
+//! the cluster database to the node where the resource is online, and the result comes back.
 
 use std::thread;
 use std::time::{Duration, Instant, SystemTime};

@@ -1,6 +1,7 @@
-//! Completion in shells: beside commands and flags the names of what there is in the cluster now. The
-//! shell calls this program with `WOLFPACK_COMPLETE` set, which then asks the service of this node; where
-//! that does not answer at once, names are not completed.
+//! Shell completion of commands, flags and the names of current cluster objects.
+//!
+//! The shell calls this program with `WOLFPACK_COMPLETE` set, and the program queries the local
+//! service. If that does not reply promptly, names are not completed.
 
 use std::ffi::OsStr;
 

@@ -1,4 +1,5 @@
-//! `wolfpack config export|diff|apply`: groups and resources as a text, compared with the cluster and made so.
+//! `wolfpack config export|diff|apply`: exports groups and resources as text, compares such a text
+//! with the cluster, and applies it.
 
 mod agents;
 

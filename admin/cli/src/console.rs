@@ -1,4 +1,4 @@
-//! `wolfpack console`: a link that opens the console in a browser, once.
+//! `wolfpack console`: prints a one-time link that opens the console in a browser.
 
 use std::io::Write as _;
 use std::net::IpAddr;

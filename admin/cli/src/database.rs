@@ -1,4 +1,4 @@
-//! `wolfpack database`: the tree of keys and typed values that programs keep in the cluster.
+//! `wolfpack database`: the tree of keys and typed values that programs store in the cluster.
 
 use std::path::PathBuf;
 

@@ -1,5 +1,5 @@
-//! `wolfpack demo`: starts the program that shows a failover on this machine alone. It is a program of its
-//! own, because nothing of it belongs to a cluster.
+//! `wolfpack demo`: starts the program that demonstrates a failover on a single machine. It is a
+//! separate program because none of it belongs in a cluster.
 
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};

@@ -1,5 +1,5 @@
-//! `wolfpack diagnose`: one archive with what somebody needs who is to find out what happened. Keys are
-//! never read for it, and what looks like a secret is taken out of the rest.
+//! `wolfpack diagnose`: collects the data needed to investigate an incident into one archive. Keys
+//! are never read, and anything that looks like a secret is redacted from the rest.
 
 use std::fs::{self, OpenOptions};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};

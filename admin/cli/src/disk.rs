@@ -1,6 +1,8 @@
-//! `wolfpack disk`: the disks of the cluster, and the proof that their reservations exclude.
+//! `wolfpack disk`: manages the cluster's disks, and proves that their reservations exclude other
+//! nodes.
 //!
-//! Disks are kept in the tree below `Disks/`; what is shown is read from there. Mirrored disks are in the modules below.
+//! Disks are stored in the tree under `Disks/`, and listings are read from there. The submodules
+//! handle mirrored disks.
 
 mod change;
 mod create;

@@ -1,5 +1,6 @@
-//! Warns when a resource is made or changed that this node could not run. It is no refusal: what is missing may be
-//! installed later, or be meant for other nodes. Those say in `status` what they lack.
+//! Warns when a resource is created or changed that this node could not run. This is not an error:
+//! the missing part may be installed later, or the resource may be meant for other nodes, which
+//! report what they lack in `status`.
 
 use std::collections::BTreeMap;
 use std::sync::LazyLock;

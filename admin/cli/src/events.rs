@@ -1,4 +1,4 @@
-//! `wolfpack events`: the events of this node as they are logged, or one with its causes.
+//! `wolfpack events`: prints this node's events as they are logged, or one event with its causes.
 
 use clap::Args as ClapArgs;
 use wolfpack_types::NodeId;

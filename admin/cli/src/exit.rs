@@ -1,4 +1,4 @@
-//! How the command ends: exit codes by kind of failure, and the failure in words.
+//! Exit codes by kind of failure, and the error messages that go with them.
 
 use std::process::ExitCode;
 

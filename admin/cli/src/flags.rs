@@ -1,4 +1,4 @@
-//! Values of flags that several commands have.
+//! Parsers for flag values that several commands share.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

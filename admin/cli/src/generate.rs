@@ -1,4 +1,4 @@
-//! Manual pages and shell completions, made from the command line's own definition.
+//! Generates manual pages and shell completions from the command-line definition.
 
 use std::fs;
 use std::path::Path;

@@ -1,8 +1,8 @@
-//! `wolfpack import`: the configuration of another cluster as the text that `config apply` takes, and a
-//! report of what was carried over, what was changed, and what could not be and why.
+//! `wolfpack import`: converts another cluster's configuration into input for `config apply`, and
+//! reports what was carried over, what was changed, and what could not be converted and why.
 //!
-//! Nothing is guessed: what has no equal here is left out and said. The file is foreign: its size is
-//! bounded, and all that is wrong with it is told with its line.
+//! Nothing is guessed: a setting without an equivalent is omitted and reported. The file is
+//! untrusted: its size is bounded, and every error is reported with its line.
 
 mod keepalived;
 mod pacemaker;

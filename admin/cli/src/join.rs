@@ -1,14 +1,15 @@
-//! `wolfpack node token` and `wolfpack node join`: how a machine becomes a node of a running cluster.
+//! `wolfpack node token` and `wolfpack node join`: add a machine to a running cluster.
 //!
 //! ```text
 //!   member                                          new machine
-//!   node token: secret, where it can be reached --> node join TOKEN   (carried by the administrator)
-//!   node admit <== TCP, port of the cluster ======> who I am, my key, my addresses
-//!     NodeAdmit: all members know it
+//!   node token: secret, member's addresses -------> node join TOKEN (carried by the administrator)
+//!   node admit <== TCP, cluster port =============> its identity, key and addresses
+//!     NodeAdmit: all members learn of it
 //!     configuration, cluster key =================> written; units started; it joins by itself
 //! ```
-//! The conversation is that of [`wolfpack_netdrv::join`]. `wolfpackd` has no part in it: a process of its
-//! own listens, and only while a token is good.
+//!
+//! The handshake is defined in [`wolfpack_netdrv::join`]. `wolfpackd` takes no part in it: a
+//! separate process listens, and only while a token is valid.
 
 mod config;
 mod guest;

@@ -1,4 +1,4 @@
-//! Single keys from the terminal, for what is shown until somebody has seen enough.
+//! Reads single key presses from the terminal, so that the user can quit a live display.
 
 use std::io;
 use std::time::Duration;

@@ -1,7 +1,7 @@
-//! Resource types: what they are in words, and the registration of plug-ins and agents.
+//! Resource types: displays them, and registers plug-ins and agents.
 //!
-//! A plug-in is looked at by `wolfpack-resmon --describe` in a process of its own: what crashes there
-//! harms nobody. This module only hands its description to the service.
+//! A plug-in is inspected by `wolfpack-resmon --describe` in a separate process, where a crash is
+//! harmless. This module only passes the description on to the service.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};

@@ -1,4 +1,4 @@
-//! Commands that need no service: the cluster key and the check of a configuration.
+//! Commands that need no service: managing the cluster key and checking a configuration.
 
 use std::fs::{self, OpenOptions};
 use std::io::{self, Write};

@@ -1,5 +1,5 @@
-//! `wolfpack log`: one timeline of all nodes, and single incidents cut out of it with where their time
-//! went.
+//! `wolfpack log`: one timeline for all nodes, and individual incidents with a breakdown of their
+//! time.
 
 use std::fmt::Write as _;
 

@@ -1,6 +1,7 @@
-//! `wolfpack login` and `logout`: the same commands for a cluster elsewhere, over its Cluster API.
+//! `wolfpack login` and `logout`: run the usual commands against a remote cluster, through its
+//! Cluster API.
 //!
-//! Like ssh it asks once whether the other side is the right one, and remembers it.
+//! Like ssh, it asks once for confirmation of the server's identity, and remembers it.
 
 use std::fs;
 use std::io::{self, BufRead, IsTerminal, Read, Write};

@@ -1,4 +1,4 @@
-//! What this machine is: its name, its identity, its networks, and disks that could be a witness.
+//! Inspects this machine: its name, identity, networks, and disks that could be a witness.
 
 use std::ffi::OsString;
 use std::fs::{self, File};

@@ -1,8 +1,8 @@
-//! `wolfpack`, the command line of an administrator: turns commands into requests to the service of
-//! this node and answers into readable tables or JSON.
+//! `wolfpack`, the administrator's command line: turns commands into requests to this node's
+//! service, and replies into tables or JSON.
 //!
-//! It decides nothing about the cluster and holds no state. Exit codes are those of
-//! [`exit::Exit`], which `--help` lists.
+//! It makes no cluster decisions and holds no state. Its exit codes are defined by [`exit::Exit`]
+//! and listed by `--help`.
 
 #![forbid(unsafe_code)]
 

@@ -1,4 +1,4 @@
-//! `wolfpack quorum` and `wolfpack node`: who counts, who takes part.
+//! `wolfpack quorum` and `wolfpack node`: votes and membership.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! Networks, interfaces and paths as text. Pure.
+//! Renders networks, interfaces and paths as text. Pure.
 
 use wolfpack_types::api::{DelayStatus, DriverStatus, InterfaceStatus, NetworkStatus, PathDetail};
 

@@ -1,5 +1,5 @@
-//! Where words go: results to standard output (text or JSON), progress and failures to standard
-//! error. A reader that has gone away ends the command quietly.
+//! Command output: results go to standard output (text or JSON), progress and errors to standard
+//! error. A closed pipe ends the command quietly.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, Write};

@@ -1,6 +1,7 @@
-//! `wolfpack status`: the overview as text. Pure.
+//! `wolfpack status`: renders the overview as text. Pure.
 //!
-//! Where the screen has a size, what does not fit is counted instead of shown, the healthy first.
+//! If the screen size is known, items that do not fit are counted instead of listed, healthy ones
+//! first.
 
 use wolfpack_insight::overview::{GroupLine, NodeLine, Overview, QuorumLine};
 use wolfpack_types::api::NodeState;

@@ -1,5 +1,5 @@
-//! The documents beside the command line: every command that a page names exists, with its flags. What the commands
-//! do is tested by the guides themselves.
+//! Checks the documentation against the command line: every command that a page names must exist,
+//! with its flags. The tests of the guides cover what the commands do.
 
 use std::fs;
 use std::path::Path;

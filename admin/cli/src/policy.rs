@@ -1,5 +1,5 @@
-//! `group set`, `resource set`, `node set` and `cluster set`: properties after creation. Each flag is a property of
-//! the same name; the service reads the values.
+//! `group set`, `resource set`, `node set` and `cluster set`: change properties after creation.
+//! Each flag sets the property of the same name; the service parses the values.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! What a command is about: a cluster, which may be elsewhere, or this machine.
+//! Determines a command's target: a cluster, which may be remote, or this machine.
 
 use crate::args::{Args, Cluster, Command};
 use crate::database::Database;

@@ -1,5 +1,5 @@
-//! Clusters elsewhere that this user has logged in to, and the way to them. `wolfpack-api connect` makes each connection,
-//! since this program knows no TLS; what it gives back speaks as the socket of a node does.
+//! Remote clusters that this user has logged in to, and connections to them. This program has no
+//! TLS, so `wolfpack-api connect` makes each connection; the result behaves like a node's socket.
 
 use std::collections::BTreeMap;
 use std::fmt;

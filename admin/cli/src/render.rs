@@ -1,4 +1,4 @@
-//! Answers as text: what is wrong comes first, then tables. Pure.
+//! Renders replies as text: problems first, then tables. Pure.
 
 use std::collections::BTreeMap;
 

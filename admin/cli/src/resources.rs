@@ -1,4 +1,5 @@
-//! Commands about resources that are more than one request: `resource restart`, `resource status --node`.
+//! Resource commands that take more than one request: `resource restart` and
+//! `resource status --node`.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

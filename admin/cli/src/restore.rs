@@ -1,4 +1,5 @@
-//! `wolfpack database restore`: the cluster begins anew from a backup, if need be after it has made way for it.
+//! `wolfpack database restore`: restarts the cluster from a backup, first stopping the running
+//! cluster if necessary.
 
 use std::path::PathBuf;
 use std::thread;

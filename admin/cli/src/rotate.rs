@@ -1,5 +1,5 @@
-//! `wolfpack key rotate-step`: rewrites this node's cluster key file for one step of a change of the
-//! key. The service reads it when told to ('wolfpack key reload'); nothing else is done here.
+//! `wolfpack key rotate-step`: rewrites this node's cluster key file for one step of a key
+//! rotation, and does nothing else. The service rereads the file on `wolfpack key reload`.
 
 use std::path::Path;
 

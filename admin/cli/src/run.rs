@@ -1,4 +1,4 @@
-//! From a command to its request, its answer and its words.
+//! Dispatches a command: builds its request, sends it, and prints the reply.
 
 use std::time::Duration;
 

@@ -1,5 +1,5 @@
-//! What standard output can show: colours, and how much fits. On anything but a terminal, and where
-//! `NO_COLOR` is set, text is plain; what is no terminal has no size, and gets everything.
+//! Capabilities of standard output: colour and size. Text is plain if the output is not a terminal
+//! or `NO_COLOR` is set. Output that is not a terminal has no size and is never truncated.
 
 use std::io::{self, IsTerminal};
 

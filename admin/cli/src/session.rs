@@ -1,4 +1,4 @@
-//! The service that commands ask, and the flags that all of them have.
+//! The global flags, and the service to which commands are sent.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

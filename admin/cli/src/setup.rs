@@ -1,6 +1,6 @@
-//! `wolfpack cluster create` on a machine that is not configured: chooses what can be chosen, shows it,
-//! makes the keys, writes the configuration, starts the units and creates the cluster. What does not
-//! come about is taken back.
+//! `wolfpack cluster create` on an unconfigured machine: chooses defaults and shows them, generates
+//! the keys, writes the configuration, starts the units and creates the cluster. A failed set-up is
+//! rolled back.
 
 mod files;
 mod settings;

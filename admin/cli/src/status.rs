@@ -1,4 +1,5 @@
-//! `wolfpack status`, once or live: asks for the cluster and for when its nodes became what they are.
+//! `wolfpack status`, once or live: fetches the cluster's status and the time of each node's last
+//! state change.
 
 use std::io::{self, Write};
 use std::time::Duration;

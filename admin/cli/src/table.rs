@@ -1,4 +1,5 @@
-//! Plain tables: columns as wide as their widest cell, two spaces between them, nothing at the end.
+//! Plain tables: each column is as wide as its widest cell, with two spaces between columns and no
+//! trailing blanks.
 
 pub(crate) use wolfpack_insight::clean;
 

@@ -1,5 +1,5 @@
-//! Text files that people write, save with any editor, and give to a command: read in one way, whatever the
-//! editor puts around the text.
+//! Reads the text files that users pass to commands, with the same result whichever editor saved
+//! them and whatever it added around the text.
 
 use std::fs::File;
 use std::io::{self, Read};

@@ -1,4 +1,4 @@
-//! The tree of keys, backups and the object log as text. Pure.
+//! Renders the tree of keys, backups and the object log as text. Pure.
 
 use wolfpack_types::api::ObjectName;
 use wolfpack_types::tree::{TreeChange, TreeChangeKind, TreeEntry, TreeKey};

@@ -1,4 +1,4 @@
-//! The units of a node: started when it is set up, and waited for until it is a member.
+//! Starts a node's systemd units at set-up, and waits until the node is a member.
 
 use std::path::Path;
 use std::process::Stdio;

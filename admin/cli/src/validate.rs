@@ -1,7 +1,8 @@
-//! `wolfpack validate`: whether this machine and its cluster are what a failover needs. Before a cluster is
-//! made, and at any time later: it only looks, and writes nothing anywhere.
+//! `wolfpack validate`: checks that this machine and its cluster meet the requirements of a
+//! failover. It writes nothing, and can run before a cluster is created or at any time after.
 //!
-//! Each finding says what was looked at, how it is, and what to do. Looking is in `look`, judging here.
+//! Each finding states what was checked, the result, and the remedy. `checks` gathers the findings;
+//! this module reports them and gives the verdict.
 
 mod checks;
 mod firewall;

@@ -1,4 +1,4 @@
-//! `--wait`: asks again and again until the group or resource is where it should be, or has failed.
+//! `--wait`: polls until the group or resource reaches its target state or fails.
 
 use std::thread;
 use std::time::{Duration, Instant};

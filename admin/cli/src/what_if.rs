@@ -1,5 +1,5 @@
-//! `wolfpack what-if`: what would follow if something happened. The service computes it with the planner
-//! that decides in earnest; nothing is changed.
+//! `wolfpack what-if`: predicts the consequences of an event. The service computes them with the
+//! planner that makes the real decisions; nothing is changed.
 
 use std::fmt::Write as _;
 

@@ -1,4 +1,4 @@
-//! `wolfpack why`: why something is as it is, as text.
+//! `wolfpack why`: renders the explanation of an object's state as text.
 
 use clap::{Args as ClapArgs, Subcommand};
 use wolfpack_insight::why::{Answer, Subject, why as ask_why};

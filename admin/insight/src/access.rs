@@ -1,4 +1,4 @@
-//! The settings of the Cluster API and its tokens, as the cluster's database has them.
+//! Reads the Cluster API's settings and tokens from the cluster database.
 
 use wolfpack_client::ClientError;
 use wolfpack_types::access::{ACCESS_KEY, Access};

@@ -1,4 +1,4 @@
-//! Times as people read them: UTC by the clock, and how long ago. Pure but for [`now_us`].
+//! Formats times for people: in UTC, and as time elapsed. Pure except for [`now_us`].
 
 use std::time::{SystemTime, UNIX_EPOCH};
 

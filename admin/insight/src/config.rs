@@ -1,8 +1,9 @@
-//! Groups and resources as a text, compared with a cluster and made so: all of it as one update (or, if it is too large
-//! for that, in parts).
+//! Declarative configuration: compares a text of groups and resources with the cluster, and applies
+//! it as one update, or in parts if it is too large for one.
 //!
-//! What the text does not name stays, unless that is to be deleted. Every change names the value that was read, so that
-//! of two administrators at work at the same time one is told.
+//! Objects that the text does not name are kept unless their deletion is requested. Every change
+//! carries the value that was read, so one of two administrators who work concurrently gets a
+//! conflict.
 
 mod left;
 mod order;

@@ -1,5 +1,5 @@
-//! Groups and resources as a text in TOML: what a file declares, with the line of every value, and all
-//! that is wrong with it at once. Pure.
+//! Parses groups and resources from TOML. Keeps the line number of every value and reports all
+//! errors at once. Pure.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;

@@ -1,4 +1,5 @@
-//! A small cluster and a power cut in it, for tests: of this crate, and of those that show what it finds.
+//! Test fixtures: a small cluster and a power cut in it, for this crate and for those that display
+//! its results.
 
 use std::collections::BTreeMap;
 

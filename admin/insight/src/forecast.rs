@@ -1,5 +1,5 @@
-//! What would follow if something happened, beside what the service itself foretells
-//! ([`wolfpack_types::api::Request::WhatIf`]). Pure.
+//! What-if forecasts that supplement the service's own ([`wolfpack_types::api::Request::WhatIf`]).
+//! Pure.
 
 use wolfpack_types::api::ClusterStatus;
 use wolfpack_types::event::{EventKind, StampedEvent};

@@ -1,4 +1,5 @@
-//! What a change is to come to (a group or resource in a state, a node without groups), and how far it is. Pure.
+//! The goal of a change (a group or resource in a given state, a node without groups), and the
+//! progress towards it. Pure.
 
 use std::fmt;
 use std::time::Duration;

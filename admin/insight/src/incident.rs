@@ -1,5 +1,5 @@
-//! Incidents: what moved or ended a group, cut out of the story, with its stages beside the configured
-//! time budget. Pure.
+//! Incidents: extracts from the event timeline whatever moved or stopped a group, and compares each
+//! stage with the configured time budget. Pure.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,8 +1,9 @@
-//! What an operator wants to know of a cluster, computed from what its service answers: what is wrong and what to do,
-//! why something is as it is, where the time of a failover went, what a text with groups and resources would change.
+//! Analysis for operators, computed from the service's replies: problems and their remedies, the
+//! causes of the current state, where the time of a failover went, and what a configuration text
+//! would change.
 //!
-//! All of it is data: how it is shown (text, JSON, pages) is for whoever asks. Only [`Service`] talks to a service; the
-//! rest is pure, apart from [`clock::now_us`].
+//! All results are data; the caller presents them as text, JSON or pages. Only [`Service`] talks to
+//! a service. The rest is pure, except for [`clock::now_us`].
 
 #![forbid(unsafe_code)]
 

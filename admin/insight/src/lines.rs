@@ -1,5 +1,5 @@
-//! Lines of a text by the place of a byte: found by search, not by counting from the beginning, since a
-//! file may have a hundred thousand things with a line each.
+//! Maps byte offsets to line numbers. It searches an index instead of counting from the start,
+//! because a file may have a hundred thousand items that each need their line.
 
 /// Where the lines of a text end.
 #[derive(Debug)]

@@ -1,4 +1,5 @@
-//! Mirrored disks: what is wrong with one, what a choice between its copies would lose, and what to do. Pure.
+//! Diagnoses mirrored disks: the problem, what choosing either copy would lose, and the remedy.
+//! Pure.
 
 use wolfpack_types::api::ClusterStatus;
 use wolfpack_types::copies::{CopyStatus, Health, MirrorStatus, size};

@@ -1,4 +1,4 @@
-//! Times as people write them, for `--at`, `--since` and `--until`. Pure.
+//! Parses the times given to `--at`, `--since` and `--until`. Pure.
 
 use crate::clock::{DAY_SECONDS, SECOND, civil};
 

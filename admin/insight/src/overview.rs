@@ -1,4 +1,5 @@
-//! The cluster on one screen: what is wrong, then nodes, groups and quorum with what matters of each. Pure.
+//! The one-screen cluster overview: problems first, then a summary of nodes, groups and quorum.
+//! Pure.
 
 use std::collections::BTreeMap;
 

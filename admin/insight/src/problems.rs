@@ -1,4 +1,5 @@
-//! What is wrong with the cluster, the gravest first, each with what to do about it. Pure, but for today's date.
+//! Lists the cluster's problems, most severe first, each with its remedy. Pure except for reading
+//! today's date.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,5 @@
-//! What only the next failure would show: nodes that could not go on alone. Pure.
+//! Finds latent problems that only the next failure would expose: nodes that could not continue
+//! alone. Pure.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! The service that is asked.
+//! The handle through which a node's service is queried.
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;

@@ -1,4 +1,4 @@
-//! The events of all nodes as one story: in one order, each with what led to it. Pure.
+//! Merges the events of all nodes into one ordered timeline, and links each to its causes. Pure.
 
 use std::collections::BTreeMap;
 

@@ -1,7 +1,7 @@
-//! Why something is as it is, from the first sign on, in plain sentences.
+//! Explains in plain sentences how an object reached its state, starting from the first symptom.
 //!
-//! Each answer is a chain of the event log without the stages of protocols, with what the database
-//! adds: why this node and no other, and which failures still count.
+//! Each answer is a causal chain from the event log, without the protocol stages, plus facts from
+//! the database: why this node was chosen over the others, and which failures still count.
 
 use serde::Serialize;
 use wolfpack_client::ClientError;

@@ -1,7 +1,8 @@
-//! `wolfpack-login`: whether a user of this machine has this password, and what they may do in the cluster.
+//! `wolfpack-login`: checks a local user's password and returns the user's rights in the cluster.
 //!
-//! Only root can know that, and the Cluster API is not root: systemd starts this program for each of its questions. One
-//! line in, one line out; nothing is kept, and whoever is refused is not told why.
+//! Only root can do this, and the Cluster API is not root, so systemd starts this program for each
+//! check. It reads one line and writes one line. It stores nothing and gives no reason for a
+//! refusal.
 
 #![forbid(unsafe_code)]
 

@@ -1,5 +1,5 @@
-//! A gate on a mirror is closed: M6, and the step down that follows. For the guard and the monitors, whether the agent
-//! runs or not.
+//! Closes a gate on a mirror (M6), then demotes the device. Used by the guard and the monitors,
+//! whether or not the agent is running.
 
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::Duration;

@@ -1,5 +1,5 @@
-//! A DRBD device at one moment, as far as the rules care. Data only: `drbd` reads it from the kernel, the simulator
-//! from its model.
+//! A snapshot of a DRBD device, reduced to what the rules need. Data only: `drbd` fills it from the
+//! kernel, the simulator from its model.
 
 /// A volume below a device.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -1,8 +1,8 @@
-//! The program that the kernel starts when something happens to a device of DRBD.
+//! The helper program that the kernel starts on DRBD device events.
 //!
-//! The kernel has one such program for all devices. While a node has mirrors it is `wolfpack-mirror`, which passes
-//! the devices of others on to the program that was there before. It never uses netlink: the request that has caused
-//! the call may hold the kernel's lock on it.
+//! The kernel has one helper for all devices. While a node has mirrors it is `wolfpack-mirror`,
+//! which forwards events of foreign devices to the previous helper. It never uses netlink, because
+//! the request that triggered the call may hold the kernel's netlink lock.
 
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};

@@ -1,6 +1,8 @@
-//! The agent's socket, from the side of those who ask: a resource that wants its mirror, and whoever has news.
+//! The client side of the agent's socket: a resource requests its mirror, or a process reports a
+//! device event.
 //!
-//! One line of JSON each way. The mirror is held for as long as the connection is open; after that its gate holds it.
+//! Each direction carries one line of JSON. The mirror is held while the connection is open; after
+//! that, its gate holds it.
 
 use std::io::{self, BufRead, BufReader, Write};
 use std::os::unix::net::UnixStream;

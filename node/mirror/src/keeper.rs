@@ -1,8 +1,9 @@
 //! The rules for one copy of a mirror (P12, M1 to M6). Pure: no clock, socket, file or thread.
 //!
-//! The driver reads the record, *then* looks at the device, asks [`Keeper::next`] for one step, makes it, and begins
-//! again. In that order, a record that replaces the one that was read rests on what was seen after it. Nothing here
-//! outlives the process: a new keeper goes on from whatever it finds.
+//! The driver reads the record, *then* inspects the device, asks [`Keeper::next`] for one step,
+//! executes it, and repeats. This order ensures that a record which replaces the one read is based
+//! on a later observation. No state here outlives the process: a new keeper continues from whatever
+//! it finds.
 
 use std::time::Duration;
 

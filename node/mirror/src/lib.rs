@@ -1,7 +1,7 @@
-//! Mirrored disks: two copies on two nodes, kept equal by the kernel's DRBD, with the cluster's database as the judge
-//! of which copy is good (P12).
+//! Mirrored disks: two copies on two nodes, kept identical by the kernel's DRBD. The cluster
+//! database decides which copy is good (P12).
 //!
-//! [`keeper`] has the rules and is pure; the simulator runs it. The rest translates.
+//! [`keeper`] holds the rules and is pure; the simulator runs it. The other modules are drivers.
 
 #![forbid(unsafe_code)]
 

@@ -1,4 +1,5 @@
-//! `wolfpack-mirror`: the agent for the mirrored disks of a node, and the helper that the kernel's DRBD starts.
+//! `wolfpack-mirror`: the agent for a node's mirrored disks, and the helper that the kernel's DRBD
+//! starts.
 
 use std::path::Path;
 use std::process::ExitCode;

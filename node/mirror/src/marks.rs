@@ -1,7 +1,8 @@
-//! What the agent, the guard and the kernel's helper tell each other: files that are gone after a reboot, as DRBD's
-//! devices are.
+//! Marker files through which the agent, the guard and the kernel's helper communicate. Like DRBD's
+//! devices, they disappear at reboot.
 //!
-//! The place is fixed. The kernel gives its helper no configuration, and one kernel is one node.
+//! Their path is fixed: the kernel passes no configuration to its helper, and one kernel is one
+//! node.
 
 use std::path::PathBuf;
 use std::{fs, io};

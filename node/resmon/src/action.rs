@@ -1,6 +1,8 @@
-//! One run of a program that acts on a resource and ends: an action of an agent, an entry point of a
-//! script, a command such as `exportfs`. What it says is read while it runs, and only the end of it is
-//! kept: it may print gigabytes. What it leaves running belongs to the resource.
+//! Runs a short-lived program for a resource: an agent's action, a script's entry point, or a
+//! command such as `exportfs`.
+//!
+//! Its output is read while it runs, and only the tail is kept, because it may print gigabytes.
+//! Processes that it leaves running belong to the resource.
 
 use std::collections::BTreeMap;
 use std::fs::File;

@@ -1,6 +1,6 @@
-//! The addresses of the node's resources, as the guard and the monitors handle them: a thin layer
-//! over `ipowner` that speaks of ledger entries and opens its sockets when first needed, so that a
-//! node without nftables can run everything but addresses.
+//! IP addresses of the node's resources, for the guard and the monitors. This thin layer over
+//! `ipowner` works with ledger entries and opens its sockets on first use, so that a node without
+//! nftables can run everything except addresses.
 
 use std::net::IpAddr;
 use std::time::Duration;

@@ -1,8 +1,8 @@
-//! Control groups (version 2), where there are any: one below the node's own for each monitor and
-//! each application, so that `cgroup.kill` ends all of it at once, whatever it forks.
+//! Control groups (version 2): one below the node's own for each monitor and each application, so
+//! that `cgroup.kill` kills all its processes at once, however they fork.
 //!
-//! Where there is no writable cgroup file system (in some containers and namespaces) everything
-//! works by the process tree alone; the caller holds an `Option<Base>`.
+//! Without a writable cgroup file system, as in some containers and namespaces, everything relies
+//! on the process tree alone. The caller therefore holds an `Option<Base>`.
 
 mod limits;
 pub(crate) mod meter;

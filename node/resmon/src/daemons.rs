@@ -1,8 +1,9 @@
-//! Programs that do nothing themselves: they have a daemon do it, which goes on when they are killed.
+//! Recognises client programs that delegate their work to a daemon, which continues when the client
+//! is killed.
 //!
-//! What such a client has had started is no descendant of the guard and carries no mark of its resource. So
-//! a client that was killed proves nothing; one that is asked to end and passes that on does, by its own end.
-//! Which programs are clients is known to [`outside`].
+//! Work started through such a client is not a descendant of the guard and does not carry its
+//! resource's mark. Killing the client therefore proves nothing. If the client forwards a request
+//! to stop, its own exit does prove that the work has stopped. [`outside`] lists the known clients.
 
 use wolfpack_types::properties::outside;
 

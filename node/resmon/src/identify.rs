@@ -1,8 +1,9 @@
-//! What udev's rules ask of a block device (`wolfpack-resmon --udev-identify sdb`): whether it is a
-//! gate, or a disk of the cluster. Answers in the form `KEY=VALUE`, from sysfs and one small file.
+//! Tells the udev rules whether a block device is a gate or a cluster disk
+//! (`wolfpack-resmon --udev-identify sdb`). Reads sysfs and one small file, and prints `KEY=VALUE`
+//! lines.
 //!
-//! A disk of the cluster, or a path to it, is read-only from the moment it is seen, unless this node owns
-//! it: at the start of a machine nothing else of the cluster runs yet.
+//! A cluster disk, or a path to one, is read-only from the moment it appears unless this node owns
+//! it, because at boot no other part of the cluster is running yet.
 
 use std::fs;
 use std::io;

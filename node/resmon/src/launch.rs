@@ -1,6 +1,6 @@
-//! How the processes of a resource are started, whatever its type: in a session and a cgroup of their
-//! own, with the resource's limits, in its sandbox. A limit or a sandbox that this system cannot
-//! enforce is an error, never a pretence.
+//! Starts a resource's processes, whatever its type: in their own session and cgroup, with the
+//! resource's limits and sandbox. A limit or sandbox that this system cannot enforce is an error
+//! and is never silently ignored.
 
 use std::ffi::OsStr;
 use std::fs::File;

@@ -1,10 +1,12 @@
-//! The ledger: what of each resource may run on this node, one small file each, written *before*
-//! the resource is started and removed after it has ended.
+//! The ledger: one small file per resource that records what may be running on this node. It is
+//! written *before* the resource starts and removed after it has stopped.
 //!
-//! It outlives monitors and the guard: a restarted monitor finds what it can attach to, a restarted
-//! guard what it has to end. It lives in the run directory, which a reboot empties; where it does
-//! not, the boot id tells. Files are replaced by rename, so a reader sees one whole entry or none;
-//! nothing is synced, because only processes die here, not the machine.
+//! The ledger outlives the monitors and the guard: it tells a restarted monitor what it can attach
+//! to, and a restarted guard what it must terminate. It is kept in the run directory, which a
+//! reboot empties; where that does not happen, the boot id reveals stale entries.
+//!
+//! Files are replaced by rename, so a reader sees a whole entry or none. Nothing is synced, because
+//! entries must survive only the death of a process, not of the machine.
 
 use std::fs;
 use std::io::{self, ErrorKind};

@@ -1,15 +1,16 @@
 //! Resource monitors and the guard.
 //!
 //! ```text
-//!   wolfpackd ---- guard.sock ----> guard (monitor 0) ----- forks ----> monitor N ----> applications
-//!       |                             | ends all of it at lease end        |
-//!       +------- monitor's socket ----|------------------------------------+
-//!       +------- shared section ------+------------------------------------+
+//!  wolfpackd ---- guard.sock ----> guard (monitor 0) ----- forks ----> monitor N ---> applications
+//!      |                             | ends all of it at lease end        |
+//!      +------- monitor's socket ----|------------------------------------+
+//!      +------- shared section ------+------------------------------------+
 //! ```
 //!
-//! The guard (`guard`) alone ends resources at lease end, or when its service is lost, and proves
-//! that nothing runs (protocol P6, P7). A monitor (`monitor`) runs resource types (`kinds`) and may
-//! die at any time: what it started is in the `ledger`. Neither knows anything of membership.
+//! Only the guard (`guard`) terminates resources at lease end or when its service is lost, and
+//! proves that nothing runs (P6, P7). A monitor (`monitor`) runs resource types (`kinds`) and may
+//! die at any time, because what it started is recorded in the `ledger`. Neither knows anything
+//! about membership.
 
 mod action;
 mod addresses;

@@ -1,8 +1,8 @@
-//! Log lines to standard error that never make their writer wait.
+//! Non-blocking logging to standard error.
 //!
-//! Standard error may be a pipe whose reader hangs (a stalled journal), and the guard must end
-//! things all the same. So lines go through a bounded queue to a thread of their own; what does not
-//! fit is dropped and counted, and the count is said when there is room again.
+//! Standard error may be a pipe whose reader hangs (a stalled journal), and the guard must still be
+//! able to terminate resources. Lines therefore go through a bounded queue to a separate thread.
+//! Those that do not fit are dropped and counted, and the count is logged when there is room again.
 
 mod warnings;
 

@@ -1,5 +1,5 @@
-//! What the processes of a node know of it: its configuration and cluster, as read by the guard at
-//! its start and handed to each monitor. A file that is edited meanwhile changes nothing.
+//! The node's configuration and cluster, which the guard reads at start-up and passes to each
+//! monitor. Later edits to the files have no effect.
 
 use std::fs::{self, File};
 use std::io::{self, Read, Seek, Write};

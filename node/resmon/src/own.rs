@@ -1,5 +1,5 @@
-//! Asks the cluster service in the name of one resource, within its [`Scope`]. It waits for the service, so it is
-//! called on threads that may wait.
+//! Sends requests to the cluster service on behalf of one resource, within its [`Scope`]. The calls
+//! wait for the service, so they are made on threads that may block.
 
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};

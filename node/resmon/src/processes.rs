@@ -1,8 +1,8 @@
-//! All processes of one application resource: finding them, and ending them until none is left.
+//! Finds all processes of one application resource, and terminates them until none is left.
 //!
-//! They are: what is in its cgroup; what carries its mark in the environment; the first process's
-//! group and session; and whatever descends from any of these. An application that forks, calls
-//! `setsid` or lets its first process die is found by one of them.
+//! These are the processes in its cgroup, those with its mark in their environment, those in the
+//! first process's group and session, and all their descendants. An application that forks, calls
+//! `setsid` or lets its first process exit is still found in one of these ways.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::thread;

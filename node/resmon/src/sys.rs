@@ -1,5 +1,5 @@
-//! System calls without a safe wrapper elsewhere: pidfds, what a child does between fork and exec,
-//! and the handler of deadly signals.
+//! System calls that have no safe wrapper elsewhere: pidfds, a child's set-up between fork and
+//! exec, and the handler for fatal signals.
 
 mod birth;
 

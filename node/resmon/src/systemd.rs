@@ -1,5 +1,5 @@
-//! systemd's services, timers and sockets, over the system's D-Bus: their state, their start and stop. Each call has a
-//! connection of its own that lives no longer, and runs on the calling thread.
+//! Queries, starts and stops systemd services, timers and sockets over the system D-Bus. Each call
+//! runs on the calling thread and uses its own short-lived connection.
 
 use std::collections::HashMap;
 use std::path::{Path, PathBuf};

@@ -1,7 +1,7 @@
-//! Processes as /proc shows them: who descends from whom, who carries a mark, and ending exactly
-//! the one that was meant.
+//! The process tree from `/proc`: finds descendants and processes that carry a mark, and kills
+//! exactly the intended process.
 //!
-//! A process id alone names nobody for long; a process here is always id *and* start time.
+//! Process ids are reused, so a process is always identified by id *and* start time.
 
 use std::collections::BTreeSet;
 use std::fs;

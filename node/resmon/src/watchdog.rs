@@ -1,11 +1,12 @@
-//! What systemd is told of the guard: that it is ready, and that its loop goes round (WatchdogSec).
+//! The guard's notifications to systemd: readiness, and that its loop is running (`WatchdogSec`).
 //!
-//! PID 1 is one of the four hands at lease end: a guard that hangs is killed by it with everything
-//! in its unit. systemd's socket may block, so a thread of its own does the talking, and only while
-//! the loop has gone round since it last talked.
+//! PID 1 is one of the four mechanisms that act at lease end: it kills a hung guard with everything
+//! in its unit. systemd's socket may block, so a separate thread sends the notifications, and only
+//! if the loop has run since the last one.
 //!
-//! Where the machine has a watchdog timer ([`crate::watchdog_timer`]) that one goes first: PID 1 waits for longer
-//! than it counts. (Some drivers let it count from the beginning once more when its holder is killed.)
+//! If the machine has a watchdog timer ([`crate::watchdog_timer`]), that fires first: PID 1 waits
+//! longer than the timer's timeout. (Some drivers restart the countdown when the timer's holder is
+//! killed.)
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -1,13 +1,14 @@
-//! The machine's own last hand: a watchdog timer (hardware, or softdog) that resets the machine when
-//! it is not fed (P6, P7: protection `self-fenced`).
+//! The last line of defence: a watchdog timer (hardware or softdog) that resets the machine unless
+//! it is fed (P6, P7: protection `self-fenced`).
 //!
-//! It counts only while something is held here that nothing else would stop, and is fed only as long
-//! as a machine that is not fed any more is gone by the end of the lease and its margin: a guard that
-//! hangs, was killed, or cannot end what it has to end, ends with its machine. When nothing is held it
-//! is stopped in order, so that a clean stop resets nothing.
+//! The timer runs only while the node holds something that nothing else would stop. It is fed only
+//! if the machine, with no further feed, would still be reset by the end of the lease and its
+//! margin. So a guard that hangs, is killed, or cannot terminate its resources takes the machine
+//! down with it. When nothing is held the timer is disarmed, so a clean stop causes no reset.
 //!
-//! [`Watchdog`] is the rule, pure but for the [`Timer`] that it is given; [`Device`] is the timer of
-//! the kernel, and [`apart`] has a thread wait for its driver. The guard drives it.
+//! [`Watchdog`] implements the rule, and is pure except for the [`Timer`] that it is given.
+//! [`Device`] is the kernel's timer, and [`apart`] moves waiting for its driver to a thread. The
+//! guard drives it.
 
 mod apart;
 mod device;

@@ -1,4 +1,4 @@
-//! The command line as types.
+//! Command-line argument definitions.
 
 use std::path::PathBuf;
 

@@ -1,5 +1,6 @@
-//! Nodes that joined the running cluster: the core says whom it knows, the driver is told to hear them,
-//! and a file beside the configuration names them for the next start and for the guard.
+//! Nodes that joined the running cluster. The core reports them, the network driver is told to
+//! accept their traffic, and a file beside the configuration records them for the next start and
+//! for the guard.
 
 use std::collections::BTreeMap;
 use std::io;

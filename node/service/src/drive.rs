@@ -1,4 +1,5 @@
-//! Starts a service: configuration, store, guard, then every part, wired by bounded channels.
+//! Starts the service: configuration, store, guard, then all other parts, connected by bounded
+//! channels.
 
 use std::collections::BTreeSet;
 use std::os::fd::OwnedFd;

@@ -1,4 +1,4 @@
-//! The network driver's figures as the local API says them. Pure.
+//! Converts the network driver's statistics to the local API's types. Pure.
 
 use wolfpack_netdrv::{DELAY_BUCKETS, DriverStats, DropKind};
 use wolfpack_types::api::{DelayStatus, DriverStatus, LatenessStatus, RefusedStatus};

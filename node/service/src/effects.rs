@@ -1,4 +1,4 @@
-//! Everything around the core: carries its outputs out. No decision is taken here.
+//! Executes the core's outputs. No decisions are made here.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::path::PathBuf;

@@ -1,4 +1,4 @@
-//! Why the service cannot start, and with which exit code it says so.
+//! Start-up errors and their exit codes.
 
 use std::path::PathBuf;
 

@@ -1,5 +1,5 @@
-//! The core's loop: one input, all its outputs, what follows from carrying them out, next input;
-//! and the end of an instance, resources first.
+//! The core's event loop: takes one input, executes all its outputs and handles their results, then
+//! takes the next. It also shuts the instance down, resources first.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 

@@ -1,8 +1,9 @@
-//! Fencing: has a lost node's agents tried in order, and looks now and then whether they would work.
+//! Fencing: tries a lost node's fencing agents in order, and periodically checks that they would
+//! work.
 //!
-//! When a node is to be ended, and what success means, the core decides; one agent is run by
-//! [`agent`]. Everything here happens in threads of its own, whose ends come back as errands: no
-//! agent holds the core up.
+//! The core decides when to fence a node and what success means; [`agent`] runs a single agent. All
+//! work happens on separate threads, whose results return like those of jobs, so no agent blocks
+//! the core.
 
 mod agent;
 

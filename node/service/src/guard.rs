@@ -1,7 +1,8 @@
-//! The service's side of the guard: attaching, and hearing what it says.
+//! The service's side of the guard connection: attaches to the guard and receives its messages.
 //!
-//! The guard holds the lease section and is the parent of all monitors. If it is lost, nobody ends
-//! the resources at lease end, so the service ends its instance at once.
+//! The guard holds the shared-memory section with the lease, and is the parent of all monitors.
+//! Without it nothing would stop the resources at lease end, so the service ends its instance at
+//! once if the guard is lost.
 
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::path::{Path, PathBuf};

@@ -1,5 +1,5 @@
-//! Requests for which something must be done outside before the core is asked: a witness prepared,
-//! a file written or read. Each is done by a thread of its own; its end comes back to the core's
+//! Requests that need blocking work before they reach the core, such as preparing a witness or
+//! writing or reading a file. Each job runs on its own thread and posts its result to the event
 //! loop.
 
 use std::collections::BTreeSet;

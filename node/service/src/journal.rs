@@ -1,8 +1,9 @@
-//! The event log of this node: its own events and, as far as they came here, those of the others;
-//! kept in memory for readers and in files for later, and said in the service's log.
+//! This node's event log: its own events, and those received from other nodes. They are kept in
+//! memory for readers, stored in files, and written to the service's log.
 //!
-//! The core numbers and stamps; here nothing is decided. Recording never waits for a disk: files are
-//! written by sinks of their own, and what does not fit or cannot be written is dropped and counted.
+//! The core assigns numbers and timestamps; no decisions are made here. Recording never waits for a
+//! disk: separate sinks write the files, and events that do not fit or cannot be written are
+//! dropped and counted.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::fs::{self, File, OpenOptions};

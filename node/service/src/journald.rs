@@ -1,6 +1,8 @@
-//! Events for systemd's journal, with fields that it can search and an identity by which `journalctl -x`
-//! explains them (`systemd/wolfpack.catalog`). Written over the journal's own socket by a thread: a
-//! journal that stalls costs events of it, which are counted, and never the core.
+//! Sends events to the systemd journal, with searchable fields and a message id that
+//! `journalctl -x` explains (`systemd/wolfpack.catalog`).
+//!
+//! A separate thread writes to the journal's socket. A stalled journal loses events, which are
+//! counted, but never blocks the core.
 
 use std::io::{self, Write};
 use std::os::unix::net::UnixDatagram;

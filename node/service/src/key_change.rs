@@ -1,9 +1,11 @@
-//! `wolfpack key rotate`: this service has all members change the cluster key, step by step, and takes the
-//! steps that another one asks for. The steps are netdrv's ([`ClusterKey::ways_to`]); a step that was sent
-//! is answered when the file is written and the keys are in use, and only then the next one is sent.
+//! `wolfpack key rotate`: leads all members through the steps of a cluster key rotation, and
+//! executes the steps that another node's service requests.
 //!
-//! Keys go to members of the own view and are taken from members alone. The core has no part in it but to
-//! say who these are.
+//! netdrv defines the steps ([`ClusterKey::ways_to`]). A step is acknowledged once the key file is
+//! written and the keys are in use; only then is the next step sent.
+//!
+//! Keys are sent only to members of this node's view, and accepted only from members. The core's
+//! only role is to say who the members are.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::path::Path;

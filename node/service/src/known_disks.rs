@@ -1,13 +1,13 @@
-//! Keeps the list by which udev's rules know the cluster's disks: `disks` beside the configuration
-//! file, `NAME IDENTITY` in each line. It outlives the service on purpose: when the machine starts,
-//! the disks must be hidden before anything of the cluster runs.
+//! Maintains the list from which the udev rules recognise the cluster's disks: the file `disks`
+//! beside the configuration file, with one `NAME IDENTITY` per line. It deliberately outlives the
+//! service, because at boot the disks must be hidden before any cluster process runs.
 //!
-//! The disks of the list are read-only on this node while it does not own them
-//! ([`wolfpack_diskarb::readonly`]); one that leaves the list is writable again.
+//! Listed disks are read-only on this node while it does not own them
+//! ([`wolfpack_diskarb::readonly`]). A disk that leaves the list becomes writable again.
 //!
-//! A client of the core like any other, in a thread of its own: it watches the disks' keys, and reads
-//! all of them after each change. Nothing waits for it, and what it cannot write is said, no more: the
-//! reservations keep others out, the rules only keep this machine from trying.
+//! This is an ordinary client of the core on its own thread. It watches the disks' keys and rereads
+//! all of them after each change. Nothing waits for it, and a failed write is only logged:
+//! reservations keep other nodes out, and the rules merely keep this machine from trying.
 
 use std::collections::BTreeSet;
 use std::fs;

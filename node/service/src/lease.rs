@@ -1,6 +1,8 @@
-//! The lease as the network driver has it at this moment. What the driver tells the core waits behind other news;
-//! while the core is busy with a large update the lease goes on being renewed, and must not be taken for ended
-//! because the core hears of it late.
+//! The network driver's current lease, which the core can read directly.
+//!
+//! The driver's messages to the core queue behind other input. While the core is busy with a large
+//! update the lease is still being renewed, and it must not be considered expired just because the
+//! core learns of the renewal late.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -1,4 +1,5 @@
-//! What outlives a database that is put aside for a restore: the forces that its cluster descended from (P9).
+//! Preserves the cluster's lineage, the forced ballots from which it descends (P9), when its
+//! database is set aside for a restore.
 
 use std::path::Path;
 

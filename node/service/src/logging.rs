@@ -1,5 +1,5 @@
-//! The service's log on standard error, written by a thread of its own: a journal that stalls must
-//! not reach the core.
+//! The service's log on standard error. A separate thread writes it, so that a stalled journal
+//! cannot block the core.
 
 use std::fmt;
 use std::io::{self, Write};

@@ -1,8 +1,9 @@
-//! `wolfpackd`, the cluster service of a node: puts the driver, the core, the store, the register
-//! and the local API together and carries bytes between them.
+//! `wolfpackd`, a node's cluster service: connects the network driver, the core, the store, the
+//! witness register and the local API, and passes messages between them.
 //!
-//! It decides nothing: the core does. The only programs that it starts are fencing agents. Applications
-//! belong to the guard, which ends them when this process dies. So any panic ends the whole process.
+//! All decisions are made by the core. The only programs that the service starts are fencing
+//! agents, a witness program if one is configured, and `udevadm`. Applications belong to the guard,
+//! which stops them when this process dies. Any panic therefore ends the whole process.
 //!
 //! ```text
 //!   wolfpack-net  --DriverEvent-->  +--------+  --PeerMessage, HeartbeatCommand-->  driver
@@ -14,8 +15,8 @@
 //!                                        +--Event--> journal (ring, file, log)
 //! ```
 //!
-//! All channels are bounded, and none of the core's sends waits: what cannot be sent is dropped and
-//! counted where the protocol repeats it, and ends the service where it does not.
+//! All channels are bounded, and the core never blocks on a send. A message that cannot be sent is
+//! dropped and counted if the protocol repeats it; otherwise the service exits.
 
 #![forbid(unsafe_code)]
 

@@ -1,9 +1,12 @@
-//! Looks now and then whether this machine has the cluster's disks, used here or not, and keeps the
-//! names of those that it has not in the tree of keys, where all nodes read them: else only a failover
-//! would show that a cable is out. Of the kernel's disks the kernel's list says enough. One that is reached in
-//! userspace is logged in to, more seldom, and asked who it is: no command touches its medium or its reservation.
+//! Periodically checks that this machine can see the cluster's disks, whether or not it uses them.
+//! Missing ones are recorded in the tree of keys, where all nodes can read them. Otherwise only a
+//! failover would reveal an unplugged cable.
 //!
-//! A client of the core like any other, in a thread of its own.
+//! For kernel disks, the kernel's device list is enough. A disk reached from userspace is checked
+//! less often, by logging in and reading its identity; no command touches its medium or its
+//! reservation.
+//!
+//! This is an ordinary client of the core on its own thread.
 
 use std::collections::BTreeSet;
 use std::io;

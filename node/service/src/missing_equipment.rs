@@ -1,7 +1,8 @@
-//! Looks whether this machine has the programs, units, agents, plug-ins and networks of all resources, and keeps what it
-//! lacks in the tree of keys: else only a failover would show it.
+//! Checks that this machine has the programs, units, agents, plug-ins and networks of all
+//! resources, and records the missing ones in the tree of keys. Otherwise only a failover would
+//! reveal them.
 //!
-//! A client of the core like any other, in a thread of its own, which may hang in a file system.
+//! This is an ordinary client of the core on its own thread, which may hang in a file system.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;

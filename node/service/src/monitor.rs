@@ -1,4 +1,4 @@
-//! The service's side of a resource monitor: a thread that sends and one that listens.
+//! The service's side of the connection to a resource monitor: one thread sends, another receives.
 
 use std::os::fd::OwnedFd;
 use std::sync::Arc;

@@ -1,6 +1,8 @@
-//! Nodes keep their own addresses: one that was given to a group would leave the node with it. Those of nodes that
-//! joined are in the database, and the core knows them; those that only the configuration file has are
-//! compared here, before the core is asked.
+//! Rejects requests that would give a node's own address to a resource, because the address would
+//! leave the node with the group.
+//!
+//! The core checks the addresses of nodes that joined, which are in the database. Addresses that
+//! appear only in the configuration file are checked here, before the request reaches the core.
 
 use std::net::IpAddr;
 

@@ -1,4 +1,4 @@
-//! Refuses times that this machine cannot hold, before a cluster relies on them (P11).
+//! Rejects timing settings that this machine cannot meet, before a cluster relies on them (P11).
 
 use std::time::Duration;
 

@@ -1,10 +1,11 @@
-//! Queues whose one reader sleeps by parking its thread: the core's loop, and a connection that waits
-//! for its answer.
+//! Queues whose single reader sleeps by parking its thread. The readers are the core's event loop
+//! and connections that wait for a reply.
 //!
-//! A crossbeam channel wakes its reader while it holds the lock that the reader takes first of all:
-//! on a busy processor the reader goes to sleep once more, and before it sleeps at all it gives up
-//! the processor several times. That was a third of all switches of an update. Here the reader only
-//! looks into the channel, and is woken when all locks are free. It knows nothing of what is sent.
+//! A crossbeam channel wakes its reader while holding the lock that the reader takes first. On a
+//! busy processor the reader then goes back to sleep, and it yields several times before it sleeps
+//! at all. That accounts for a third of an update's context switches. Here the reader only polls
+//! the channel, and is woken once all locks are released. The queues are independent of the message
+//! type.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread::{self, Thread};

@@ -1,14 +1,16 @@
-//! Proving a disk from two nodes: `disk add`, `disk prove`, and helping another node with it.
+//! Tests a disk from two nodes: `disk add`, `disk prove`, and the helper's role in another node's
+//! test.
 //!
 //! ```text
-//!  who leads                                     who helps
+//!  leading node                                  helper
 //!  request ─▶ thread: prove(own bench, peer) ──Ask──▶ thread: bench (one per call)
 //!                │  ▲────────────Answer───────────────┘
 //!                ▼
 //!  Done::Proved ─▶ a transaction on the tree, by the core
 //! ```
-//! Nothing is decided here but who helps. A helper that hears nothing for a minute undoes what it did
-//! and ends; it carries out only the steps of [`wolfpack_types::proof`].
+//!
+//! The only decision made here is which node helps. A helper executes only the steps of
+//! [`wolfpack_types::proof`]. If it receives nothing for a minute, it undoes its work and ends.
 
 use std::collections::BTreeMap;
 use std::thread;

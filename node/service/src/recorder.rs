@@ -1,14 +1,18 @@
-//! The flight recorder: every input of the core with its time, and digests of what came of it, in
-//! bounded files, so that an instance in the field can be run again (`wolfpack-sim replay`).
+//! The flight recorder: writes every input of the core, with its time and digests of the resulting
+//! outputs, to bounded files. An instance from the field can then be replayed
+//! (`wolfpack-sim replay`).
 //!
 //! ```text
-//!  state_dir/flight/00000007-00000.flight   instance 7 from its birth: can be run again
-//!                   00000007-00003.flight   a later part of it: the latest inputs, to be read
+//!  state_dir/flight/00000007-00000.flight   instance 7 from its start: can be replayed
+//!                   00000007-00003.flight   a later part of it: the latest inputs, for reading
 //! ```
-//! The first part of an instance may take a quarter of the space, every later one an eighth; the oldest
-//! files go first, but for the first part of this instance. It is never waited for: what does not fit
-//! into its queue is dropped, the file ends there and says how many, and the next one begins. It
-//! makes nothing durable, and a disk without space ends it, not the service.
+//!
+//! An instance's first part may use a quarter of the space, and each later part an eighth. The
+//! oldest files are deleted first, except for the current instance's first part.
+//!
+//! The core never waits for the recorder. Steps that do not fit into the queue are dropped; the
+//! file then ends with their count, and a new one begins. Nothing is synced, and a full disk stops
+//! the recorder but not the service.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};

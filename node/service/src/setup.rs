@@ -1,4 +1,4 @@
-//! From files to checked values: configuration, key, store.
+//! Loads and validates the configuration, the key and the store.
 
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, ErrorKind, Read, Write};

@@ -1,5 +1,5 @@
-//! Signals, taken by one thread: SIGTERM and SIGINT ask for a clean leave, SIGHUP for reading the
-//! cluster key again.
+//! Handles signals on one thread: SIGTERM and SIGINT request a clean leave, and SIGHUP reloads the
+//! cluster key.
 
 use std::io;
 use std::thread;

@@ -1,5 +1,5 @@
-//! A thread that writes lines somewhere that may block, fed by a bounded queue that never does.
-//! Lines that do not fit are counted, and the count is written as soon as there is room.
+//! A thread that writes lines to a destination that may block, fed by a bounded queue that never
+//! does. Lines that do not fit are counted, and the count is written as soon as there is room.
 
 use std::io::Write;
 use std::sync::Arc;

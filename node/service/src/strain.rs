@@ -1,7 +1,8 @@
-//! Looks whether this machine is short of memory or processor time, and says so in the tree of keys, where placement
-//! finds it. Only changes are written, and only by nodes with a capacity: others do not place by load.
+//! Checks this machine for memory and CPU pressure, and records it in the tree of keys for
+//! placement. Only changes are written, and only by nodes that have a capacity, because placement
+//! by load does not apply to the others.
 //!
-//! A client of the core like any other, in a thread of its own.
+//! This is an ordinary client of the core on its own thread.
 
 use std::time::Duration;
 use std::{fs, io, thread};

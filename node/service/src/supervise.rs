@@ -1,5 +1,6 @@
-//! Guard and monitors while the service lives: a dead monitor is blamed by its crash record and
-//! started again, one that hangs is ended, a lost or silent guard ends this instance.
+//! Supervises the guard and the monitors while the service runs. A dead monitor's crash record
+//! assigns the blame, and the monitor is restarted. A hung monitor is killed. A lost or silent
+//! guard ends this instance.
 
 use std::collections::BTreeMap;
 use std::os::fd::OwnedFd;

@@ -1,5 +1,5 @@
-//! What is odd about this machine and keeps no cluster from working: said at the start, in words, because
-//! whoever reads the log later wonders about it.
+//! Logs oddities of this machine at start-up: a wrong clock or a changed host name. They do not
+//! keep the cluster from working, but would puzzle a later reader of the log.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 

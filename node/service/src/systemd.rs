@@ -1,8 +1,8 @@
-//! What systemd is told: ready, stopping, status, and that the whole chain is alive.
+//! Notifications to systemd: ready, stopping, status and watchdog.
 //!
-//! The watchdog is fed by a thread of its own, because systemd's socket may block, but only while
-//! everything turns without which this node is none: the core's loop, the network driver's thread,
-//! the store's thread.
+//! A separate thread feeds the watchdog, because systemd's socket may block. It does so only while
+//! all essential parts make progress: the core's event loop, the network driver's thread and the
+//! store's thread.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

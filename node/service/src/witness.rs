@@ -1,5 +1,5 @@
-//! The witness as this node uses it: which one is open, and preparing another one, in a thread of
-//! its own, because disks block.
+//! This node's use of the witness: tracks which one is open, and prepares a new one on a separate
+//! thread, because disks block.
 
 use std::thread;
 use std::time::Duration;

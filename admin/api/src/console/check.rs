@@ -1,5 +1,5 @@
-//! Whether the cluster is ready for the next failure, as a report: what is wrong now, what each single loss would mean,
-//! and how the nodes hear each other. Pure, but for its questions.
+//! The console's readiness report: current problems, the effect of each single failure, and the
+//! state of the paths between nodes. Pure except for its queries to the service.
 
 use serde::Serialize;
 use serde_json::json;

@@ -1,4 +1,5 @@
-//! A new group with all its resources as one change, which can be tried while somebody still fills it in.
+//! Creates a group with all its resources as one change, which can be dry-run while the user is
+//! still filling in the form.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,5 @@
-//! The files of the pages. They are for everybody: what they show has to be asked for.
+//! Serves the console's static files. They are public: the data that they display has to be
+//! requested separately.
 
 use std::net::IpAddr;
 

@@ -1,6 +1,6 @@
-//! Links that log somebody in once: `wolfpack console` has them made on a node, by whoever can read the key of the
-//! cluster's authority there. They prove themselves, so that they work without quorum too; that one was used is kept
-//! in the cluster's database.
+//! One-time login links. `wolfpack console` creates them on a node, for any user who can read the
+//! key of the cluster's certificate authority there. Links are signed, so they also work without
+//! quorum. Used links are recorded in the cluster database.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};

@@ -1,4 +1,4 @@
-//! What each single loss would mean now: of a node, of the witness, of a network.
+//! Predicts the effect of each single failure: of a node, the witness or a network.
 
 use serde::Serialize;
 use serde_json::json;

@@ -1,4 +1,5 @@
-//! The first screen: one sentence about the whole, and what matters of each part. Pure, but for its questions.
+//! The console's first screen: a one-sentence verdict on the cluster and a summary of each part.
+//! Pure except for its queries to the service.
 
 use std::collections::BTreeMap;
 

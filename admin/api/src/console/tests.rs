@@ -1,5 +1,5 @@
-//! The console as a person uses it: in a browser, before a cluster that the test plays.
-//! `tests/tests/console.rs` has it before a real one.
+//! Browser tests of the console against a mock cluster. `tests/tests/console.rs` tests it against a
+//! real one.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};

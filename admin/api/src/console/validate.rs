@@ -1,5 +1,5 @@
-//! The report of `wolfpack validate` about this machine. It takes root, so systemd runs the command for each connection to
-//! a socket. Nothing is sent to it.
+//! Fetches the `wolfpack validate` report for this machine. The command needs root, so systemd runs
+//! it for each connection to a socket. Nothing is sent to it.
 
 use std::io::{self, BufRead, BufReader, Read};
 use std::os::unix::net::UnixStream;

@@ -1,5 +1,5 @@
-//! The description of the API against the API itself, by `schemathesis`: what it describes is what is answered, and nothing
-//! that it can think of makes the server fail. The service behind it only plays.
+//! Checks the API against its OpenAPI document with `schemathesis`: responses match the document,
+//! and no generated request makes the server fail. The service behind it is a mock.
 
 use std::process::Command;
 

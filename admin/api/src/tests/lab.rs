@@ -1,4 +1,4 @@
-//! A service that the test plays, the API before it, and a client.
+//! Test fixture: a mock service, the API in front of it, and a client.
 
 use std::io::{BufRead, BufReader, ErrorKind, Read, Write};
 use std::net::TcpStream;

@@ -1,4 +1,4 @@
-//! Whatever stands in a request: it is understood, or refused.
+//! Property tests: arbitrary request input is either parsed or rejected.
 
 use hyper::HeaderMap;
 use hyper::header::{AUTHORIZATION, COOKIE, HeaderValue};

@@ -1,4 +1,4 @@
-//! People: they log in by a password or a token, and a browser keeps what they got.
+//! Tests of login by password or token, and of the session cookie that a browser keeps.
 
 use std::io::{BufRead, BufReader, Write};
 use std::os::unix::net::UnixListener;

@@ -1,4 +1,4 @@
-//! The command line from afar: its end of the connection, against the real API.
+//! Tests of the remote command line's end of the connection, against the real API.
 
 use std::io::{self, BufRead, BufReader, Write};
 use std::os::unix::net::UnixStream;

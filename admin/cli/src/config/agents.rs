@@ -1,5 +1,5 @@
-//! OCF agents in a text for `config apply`: their types come with the first resource that has them, and
-//! they are asked whether the parameters are right, as `resource create` and `resource set` do.
+//! OCF agents in `config apply`: registers an agent's type with the first resource that uses it,
+//! and has the agent validate the parameters, as `resource create` and `resource set` do.
 
 use std::collections::{BTreeMap, BTreeSet};
 

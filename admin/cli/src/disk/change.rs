@@ -1,5 +1,5 @@
-//! Commands that change a mirrored disk. Each is one transaction, on condition that what it was judged by still
-//! holds; the nodes' `wolfpack-mirror` carries it out.
+//! Commands that change a mirrored disk. Each is one transaction, conditional on the state against
+//! which it was validated. `wolfpack-mirror` on the nodes carries it out.
 
 use std::net::SocketAddr;
 

@@ -1,4 +1,5 @@
-//! `wolfpack disk mirror`: writes the plan of a new mirror. The nodes' `wolfpack-mirror` makes it.
+//! `wolfpack disk mirror`: writes the plan for a new mirror, which `wolfpack-mirror` on the nodes
+//! then creates.
 
 use std::net::{IpAddr, SocketAddr};
 

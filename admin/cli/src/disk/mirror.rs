@@ -1,6 +1,7 @@
-//! Mirrored disks for the commands about them: read from the tree to be changed, and from `status` to be shown.
+//! Loads mirrored disks for the mirror commands: from the tree to change them, and from `status` to
+//! display them.
 //!
-//! Only administrators may read the tree, where a mirror has its secret.
+//! Only administrators may read the tree, which holds each mirror's secret.
 
 use wolfpack_insight::mirrors::{copy_in_words, problems_of};
 use wolfpack_types::NodeId;

@@ -1,4 +1,4 @@
-//! What the commands about mirrored disks write, and what they refuse.
+//! Tests of what the mirror commands write and what they reject.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;

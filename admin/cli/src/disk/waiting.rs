@@ -1,5 +1,6 @@
-//! Waits for the nodes' `wolfpack-mirror` to carry out a plan, by what they report. There is no limit, as a large
-//! disk takes hours; a node that has trouble, is down or says nothing ends the wait.
+//! Waits for `wolfpack-mirror` on the nodes to carry out a plan, by polling their reports. There is
+//! no timeout, because a large disk takes hours. The wait ends if a node reports a problem, is
+//! down, or does not report.
 
 use std::time::{Duration, Instant};
 

@@ -1,6 +1,7 @@
-//! keepalived.conf: the addresses of each VRRP instance become a group; instances of a sync group one.
+//! Imports `keepalived.conf`: the addresses of each VRRP instance become a group, and the instances
+//! of a sync group share one group.
 //!
-//! The file belongs to one node and names none: which node is preferred has to be said afterwards.
+//! The file belongs to one node and names no nodes, so preferred owners must be set afterwards.
 
 mod syntax;
 

@@ -1,9 +1,10 @@
-//! Pacemaker's CIB. Its resources and groups become groups with resources; what must run together
-//! (`INFINITY`) becomes one group, which is what a group is; the rest of the constraints becomes
-//! properties of groups. The history (`status`) is not read.
+//! Imports Pacemaker's CIB. Its resources and groups become groups with resources. Resources that
+//! must run together (`INFINITY`) become one group, since that is what a group means; other
+//! constraints become group properties. The history (`status`) is not read.
 //!
-//! Only a file that is no CIB is refused, and one that Pacemaker refuses too (an id given twice). A line that cannot be
-//! used is left out and said, and so is all that nothing here has asked for (see `element`).
+//! A file is rejected only if it is not a CIB or if Pacemaker rejects it too (a duplicate id). An
+//! unusable line is omitted and reported, as is everything that the importer never read (see
+//! `element`).
 
 mod circles;
 mod constraints;

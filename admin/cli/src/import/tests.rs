@@ -1,4 +1,5 @@
-//! Configurations as Pacemaker's and keepalived's documentation has them, and files that are none.
+//! Import tests with configurations from the Pacemaker and keepalived documentation, and with
+//! invalid files.
 
 use super::*;
 

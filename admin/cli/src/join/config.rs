@@ -1,4 +1,4 @@
-//! The configuration of a machine that joins, made from that of the member that lets it in. Pure.
+//! Derives a joining machine's configuration from that of the member that admits it. Pure.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;

@@ -1,5 +1,5 @@
-//! The new machine's side: finds a member by the token, is let in, writes what it got, starts its units
-//! and waits until it is a member.
+//! The joining machine's side: finds a member through the token, is admitted, writes the files it
+//! receives, starts its units, and waits until it is a member.
 
 use std::io::{self, BufRead, IsTerminal, Write};
 use std::net::{SocketAddr, TcpStream};

@@ -1,4 +1,4 @@
-//! The member's side: gives out tokens, and lets in who has one.
+//! The member's side of a join: issues tokens and admits machines that present one.
 
 use std::collections::BTreeSet;
 use std::fs;

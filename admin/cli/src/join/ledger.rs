@@ -1,6 +1,5 @@
-//! The tokens that were given out, as files for root alone that a restart of the machine forgets. A token
-//! is good for a time, and for one machine: that one may come again, if it lost the answer, for some
-//! minutes.
+//! Stores issued tokens in root-only files that a reboot discards. A token is valid for a limited
+//! time and for one machine, which may retry for a few minutes in case it lost the reply.
 
 use std::fs::{self, File, OpenOptions};
 use std::io;

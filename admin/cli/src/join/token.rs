@@ -1,4 +1,4 @@
-//! The token: one word that carries a secret and where a member of the cluster can be reached.
+//! The join token: a single string that encodes a secret and the addresses of a cluster member.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 

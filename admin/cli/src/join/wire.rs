@@ -1,5 +1,5 @@
-//! What the two machines say to each other, and how it goes over TCP: first in the clear which token it
-//! is about and the greetings, then sealed messages with their lengths.
+//! The join messages and their framing over TCP: first the token's name and the greetings in clear
+//! text, then encrypted, length-prefixed messages.
 
 use std::io::{self, Read, Write};
 use std::net::TcpStream;

@@ -1,4 +1,4 @@
-//! The whole screen against plain expected text, and what happens when it is small.
+//! Tests of the whole screen against expected text, and of small screens.
 
 use std::collections::BTreeMap;
 

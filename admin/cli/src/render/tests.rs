@@ -1,4 +1,4 @@
-//! Rendering against plain expected text.
+//! Tests of rendering against expected text.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,5 @@
-//! The files of a node: where they are, how they are written, and that there are none of another one.
+//! A node's files: their locations, how they are written, and the check that no other node's files
+//! are present.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};

@@ -1,5 +1,5 @@
-//! `--settings FILE`: what a file says beyond the choices of `cluster create`. What it says of a network is
-//! kept; what this command decides itself is named, and left out.
+//! `--settings FILE`: settings beyond those that `cluster create` chooses. The file's network
+//! settings are kept; keys that the command sets itself are reported and ignored.
 
 use std::path::Path;
 

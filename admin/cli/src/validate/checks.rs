@@ -1,4 +1,5 @@
-//! What is looked at: files of the kernel, answers of tools, the configuration, and the service if it runs.
+//! The checks of `wolfpack validate`. They inspect kernel files, tool output, the configuration,
+//! and the service if it is running.
 
 use std::fs;
 use std::path::Path;

@@ -1,5 +1,5 @@
-//! Whether the packet filter lets the nodes hear each other, as far as its rules can be read. What only a
-//! packet could tell is left to the paths between the nodes.
+//! Checks that the packet filter admits traffic between the nodes, as far as its rules can be read.
+//! What only real traffic can show is left to the check of the paths between nodes.
 
 use super::{Finding, Topic};
 

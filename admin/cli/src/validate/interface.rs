@@ -1,5 +1,5 @@
-//! What is known of an interface that carries a cluster network: the kernel's name for it, and who would
-//! take an address of the cluster from it.
+//! Checks the interface of a cluster network: resolves its kernel name, and finds anything that
+//! would remove a cluster address from it.
 
 use std::fs;
 use std::path::Path;

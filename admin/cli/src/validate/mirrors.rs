@@ -1,4 +1,5 @@
-//! What this node needs for its copies of mirrored disks: module, tools, room, a line that is fast enough and open.
+//! Checks what this node needs for its copies of mirrored disks: kernel module, tools, space, and a
+//! link that is fast enough and not blocked.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;

@@ -1,4 +1,5 @@
-//! What a node needs only when it is started anew or has to take over, so that nothing shows its lack before.
+//! Checks requirements that matter only when a node restarts or takes over, and whose absence would
+//! go unnoticed until then.
 
 use std::collections::BTreeSet;
 use std::fs;

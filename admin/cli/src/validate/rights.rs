@@ -1,5 +1,5 @@
-//! What the kernel refuses: a machine in a container, a security module, a file system mounted read-only.
-//! Each refusal is named by what it keeps from working.
+//! Checks for restrictions by the kernel: a container, a security module, a read-only file system.
+//! Each is reported in terms of what it prevents from working.
 
 use std::fs::{self, File};
 use std::io::{self, ErrorKind};

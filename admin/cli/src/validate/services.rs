@@ -1,5 +1,5 @@
-//! What others do with the services of a node: updates that restart them, and limits of systemd that all resources
-//! share.
+//! Checks for outside interference with a node's services: package updates that restart them, and
+//! systemd limits that all resources share.
 
 use std::fs;
 use std::path::Path;

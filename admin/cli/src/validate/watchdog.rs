@@ -1,5 +1,5 @@
-//! The watchdog timer of the machine: whether the guard can use the one that is configured, and whether that is still
-//! there after a reboot. Seen by the kernel's files alone: opening it would start it.
+//! Checks that the guard can use the configured watchdog timer, and that the timer will still exist
+//! after a reboot. Only the kernel's files are read, because opening the device would start it.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;

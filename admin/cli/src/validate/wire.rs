@@ -1,5 +1,5 @@
-//! What only the network itself can tell: whether another machine has this one's address, and whether
-//! datagrams as large as the interface allows reach the other nodes.
+//! Checks that need real traffic: whether another machine uses this one's address, and whether
+//! datagrams of the interface's full MTU reach the other nodes.
 
 use std::net::IpAddr;
 use std::process::Stdio;

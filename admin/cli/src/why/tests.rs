@@ -1,4 +1,4 @@
-//! Answers against plain expected text.
+//! Tests of explanations against expected text.
 
 use wolfpack_insight::story::Story;
 use wolfpack_insight::why::Scene;

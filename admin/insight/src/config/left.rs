@@ -1,4 +1,4 @@
-//! What a text leaves alone: groups and resources of the cluster that it does not name.
+//! Finds the groups and resources of the cluster that a configuration text does not name.
 
 use serde::Serialize;
 use wolfpack_types::api::ClusterStatus;

@@ -1,4 +1,5 @@
-//! Things in an order in which they can be made, or deleted: each after all that it needs. Linear in what there is.
+//! Topological order for creating or deleting objects: each comes after all its prerequisites. Runs
+//! in linear time.
 
 use std::collections::BTreeMap;
 

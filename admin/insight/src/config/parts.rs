@@ -1,5 +1,6 @@
-//! A text that is too large for one update is looked at whole, then carried out in parts: each is all or nothing,
-//! and costs every node a fraction of a second, so that other updates are not held up.
+//! Splits a configuration that is too large for one update. It is validated as a whole, then
+//! applied in parts. Each part is atomic and takes every node a fraction of a second, so other
+//! updates are not held up.
 
 use std::ops::Range;
 

@@ -1,5 +1,6 @@
-//! What others have changed since a text was exported: its head says of which change it is, and the cluster notes which
-//! update set a property last. So nobody's work is taken back unasked.
+//! Detects changes that others made after a configuration was exported, so that they are not
+//! reverted without confirmation. The text's header names the change at which it was exported, and
+//! the cluster records which update last set each property.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! Problems of mirrored disks, in words.
+//! Tests of the messages for mirror problems.
 
 use wolfpack_types::NodeId;
 use wolfpack_types::event::Severity;

@@ -1,4 +1,4 @@
-//! Each kind of trouble, its order and its advice.
+//! Tests of each kind of problem, its rank and its advice.
 
 use wolfpack_types::api::StuckNode;
 use wolfpack_types::membership::Stage;

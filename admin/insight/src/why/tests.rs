@@ -1,4 +1,4 @@
-//! What the answers say. (Their text is tested where it is made.)
+//! Tests of the content of explanations. Their rendering is tested where it is implemented.
 
 use super::*;
 use crate::fixtures::{START, group, power_cut, resource, status};

@@ -1,5 +1,5 @@
-//! What administrators have asked of a copy: a file system, more room, a comparison, another rate. Done while the
-//! keeper rests; none of it decides which copy is good.
+//! Administrative tasks on a copy: making a file system, growing, verifying, and changing the
+//! resync rate. They run while the keeper is idle, and none of them decides which copy is good.
 
 use std::thread::{self, JoinHandle};
 use std::time::Duration;

@@ -1,5 +1,5 @@
-//! Mirrors in the cluster's database, over the service's socket. A connection lasts for one request: the socket has
-//! few, and administrators need them.
+//! Accesses mirrors in the cluster database through the service's socket. Each request uses a new
+//! connection, because the socket allows only a few and administrators need them.
 
 use std::path::PathBuf;
 use std::sync::mpsc::{self, Sender};

@@ -1,4 +1,4 @@
-//! The note that the volume of a copy has failed (M2), on the node's own disk.
+//! The mark on the node's own disk that records the failure of a copy's volume (M2).
 
 use std::fs::File;
 use std::io;

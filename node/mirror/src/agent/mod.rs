@@ -1,5 +1,6 @@
-//! `wolfpack-mirror` as it runs on every node: a worker for each copy that the database gives this node, and the
-//! socket by which resources ask for theirs. Without mirrors it only waits, and loads no module.
+//! The `wolfpack-mirror` agent, which runs on every node: one worker for each copy that the
+//! database assigns to this node, and the socket on which resources request their mirrors. Without
+//! mirrors it only waits, and loads no kernel module.
 
 mod chores;
 mod database;

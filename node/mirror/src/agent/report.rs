@@ -1,4 +1,4 @@
-//! What a node says of its copy, and how seldom. Pure.
+//! Builds a node's status report for its copy, and limits how often it is sent. Pure.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! The programs that volumes need. None of them is on the way of a failover.
+//! Runs the external programs that volumes need. None of them is on the failover path.
 
 use std::io;
 use std::process::{Command, Stdio};

@@ -1,4 +1,5 @@
-//! The volume of one copy: made once, recognised by its id each time it is opened, and never removed.
+//! The backing volume of one copy: created once, recognised by its id on every open, and never
+//! removed.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Seek, SeekFrom};

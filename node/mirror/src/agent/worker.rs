@@ -1,4 +1,5 @@
-//! The thread of one copy: reads the record, looks at the device, asks the keeper, and makes the step.
+//! The worker thread of one copy: reads the record, inspects the device, asks the keeper for the
+//! next step, and executes it.
 
 use std::collections::BTreeMap;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender};

@@ -1,6 +1,8 @@
-//! The kernel's DRBD 8.4, by netlink: no program is started on the way of a failover or at the end of a lease.
+//! Controls the kernel's DRBD 8.4 over netlink, so that no program is started during a failover or
+//! at lease end.
 //!
-//! It translates and decides nothing. The numbers are those of `linux/drbd_genl.h` and `linux/drbd.h`.
+//! This module only translates and makes no decisions. Its constants come from `linux/drbd_genl.h`
+//! and `linux/drbd.h`.
 
 mod message;
 mod status;

@@ -1,4 +1,4 @@
-//! What the kernel says of a device, read from its answer. No socket.
+//! Parses a device's status from the kernel's reply. No socket.
 
 use super::message::{find, long, text, word};
 use super::{CONTEXT, DISK_CONF, NET_CONF, STATE_INFO};

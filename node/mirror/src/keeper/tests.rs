@@ -1,4 +1,5 @@
-//! The order of a keeper's steps in single situations. That the rules are safe is shown by the simulator.
+//! Tests of the order of a keeper's steps in specific situations. The simulator checks that the
+//! rules are safe.
 
 use super::*;
 

@@ -1,5 +1,5 @@
-//! What an OCF agent can do beyond start, stop and monitor, by its meta-data: take over parameters while
-//! it runs, and be promoted. Pure.
+//! Reads an OCF agent's optional capabilities from its meta-data: reloading parameters while it
+//! runs, and promotion. Pure.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,6 +1,8 @@
-//! What an OCF resource agent says of itself (`meta-data`, OCF Resource Agent API 1.1), as the schema
-//! of a resource type. Pure: text in, schema or words out. The text is foreign: bounded, and whatever
-//! is odd in it makes a property plain text rather than the agent useless.
+//! Converts an OCF resource agent's `meta-data` (OCF Resource Agent API 1.1) into the schema of a
+//! resource type. Pure: text in, schema or error message out.
+//!
+//! The text is untrusted and bounded. An oddity in it makes the affected property plain text,
+//! instead of making the agent unusable.
 
 use std::collections::BTreeMap;
 

@@ -1,9 +1,10 @@
-//! OCF resource agents, as the OCF Resource Agent API 1.1 and Pacemaker have them: programs below
-//! `/usr/lib/ocf/resource.d/PROVIDER/`, called with an action, their parameters in the environment.
+//! OCF resource agents, as defined by the OCF Resource Agent API 1.1 and Pacemaker: programs under
+//! `/usr/lib/ocf/resource.d/PROVIDER/` that are called with an action and take their parameters
+//! from the environment.
 //!
-//! An agent is a resource type `ocf:PROVIDER:NAME`; what it says of itself (`metadata`) is the type's
-//! schema. Here is how an agent is found, described and called, and what its exit status means; what a
-//! resource does with that is in `kinds::agent`.
+//! An agent is the resource type `ocf:PROVIDER:NAME`, and its meta-data (`metadata`) is the type's
+//! schema. This module finds, describes and calls agents, and interprets their exit status.
+//! `kinds::agent` builds a resource on top of that.
 
 mod abilities;
 mod metadata;

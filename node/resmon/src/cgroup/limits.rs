@@ -1,4 +1,5 @@
-//! What the processes of a resource may have together, and whether that is what stopped them.
+//! Sets limits on all processes of a resource together, and reports whether a limit is what stopped
+//! them.
 
 use std::fs::{self, OpenOptions};
 use std::io;

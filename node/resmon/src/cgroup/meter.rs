@@ -1,4 +1,5 @@
-//! The load of a resource, measured at its control group. The monitor reads it at each check; the core smooths it.
+//! Measures a resource's load from its control group. The monitor reads it at each check; the core
+//! smooths it.
 
 use std::fs;
 use std::time::Duration;

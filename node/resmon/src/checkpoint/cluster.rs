@@ -1,5 +1,5 @@
-//! The copies in the cluster's database, over the service's local API, as any program of this node
-//! reaches it. What the keys mean is `wolfpack_core::checkpoint`'s.
+//! Accesses checkpoints in the cluster database through the service's local API, like any other
+//! program on this node. `wolfpack_core::checkpoint` defines the keys.
 
 use std::path::Path;
 use std::sync::{Mutex, MutexGuard, PoisonError};

@@ -1,8 +1,8 @@
-//! Directories held open, and what is directly in them.
+//! Open directory handles, and access to their immediate entries.
 //!
-//! What is copied belongs to an application, which may be hostile: it may put a symbolic link where a
-//! directory was, at any time. So nothing is reached by a path of several names: each name is opened in
-//! the descriptor of its directory, and no link is followed.
+//! The copied files belong to an application, which may be hostile and can replace a directory with
+//! a symbolic link at any time. So no path with several components is ever used: each name is
+//! opened relative to its directory's descriptor, and links are not followed.
 
 use std::ffi::{OsStr, OsString};
 use std::fs::{self, DirBuilder, File, Metadata, OpenOptions};

@@ -1,7 +1,8 @@
-//! A file, or a directory with all that is in it, as one copy; and back in its place.
+//! Packs a file or directory tree into one checkpoint, and restores it.
 //!
-//! Copied are content, owner, group, mode, and where symbolic links point; not what is mounted below,
-//! nor sockets, pipes and devices. A copy that came from the cluster is checked as any other input.
+//! Content, owner, group, mode and the targets of symbolic links are copied. Nested mounts,
+//! sockets, pipes and devices are not. A checkpoint from the cluster is validated like any other
+//! input.
 
 use std::collections::BTreeSet;
 use std::ffi::OsStr;

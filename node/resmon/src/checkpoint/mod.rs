@@ -1,8 +1,10 @@
-//! Files that travel with a resource (its property `checkpoints`): put back before it comes online here,
-//! watched and copied while it is, copied a last time when it has ended.
+//! Checkpoints: files that travel with a resource (its `checkpoints` property). They are restored
+//! before it comes online here, watched and saved while it is online, and saved once more after it
+//! has stopped.
 //!
-//! When to copy and what is newer is decided by `wolfpack_core::checkpoint`, which this drives. A resource
-//! that has checkpoints has a thread for them, so that a directory which hangs holds up no other.
+//! This module drives `wolfpack_core::checkpoint`, which decides when to save and which version is
+//! newer. Each resource with checkpoints has its own thread for them, so that a hung directory
+//! blocks no other resource.
 
 mod cluster;
 mod directory;

@@ -1,5 +1,6 @@
-//! What this node has held a resource's copies as: by it the node knows, after a crash or a power cut
-//! too, that nobody has run the resource since, and that its own files are the newest.
+//! The durable local record of this node's hold on a resource's checkpoints. It lets the node tell,
+//! even after a crash or power cut, that no other node has run the resource since, and that its own
+//! files are therefore the newest.
 
 use std::fs::{self, DirBuilder, File};
 use std::io::{self, ErrorKind, Read, Write};

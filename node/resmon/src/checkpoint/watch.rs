@@ -1,5 +1,5 @@
-//! Which checkpoints may have changed, by inotify. Where the kernel has no room for more watches, files
-//! are read from time to time all the same ([`super::LOOK`]).
+//! Uses inotify to detect which checkpoints may have changed. If the kernel has no room for more
+//! watches, the files are still read periodically ([`super::LOOK`]).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::{OsStr, OsString};

@@ -1,9 +1,11 @@
-//! Says to all peers, on all networks, that nothing of an instance runs any more: AllTerminated (P7).
+//! Sends `AllTerminated` (P7) to every peer on every network: nothing of this instance runs any
+//! more.
 //!
-//! Called only after the guard has seen that it is true. A datagram may be lost, so it is said five
-//! times; the fact never becomes false again, so saying it too often is harmless.
+//! It is called only after the guard has verified this. Datagrams can be lost, so the message is
+//! sent five times. It never becomes false again, so repetition is harmless.
 //!
-//! Each peer is told under the keys of both nodes, and then as the first release understands it.
+//! Each peer gets it first under the keys of the two nodes, then in the format that the first
+//! release understands.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, UdpSocket};

@@ -1,9 +1,12 @@
-//! What agents and scripts have made of the kernel (mounts, addresses, exports) does not die with their
-//! processes: their own programs take it back. The guard does not run them: a process of its own does,
-//! once nothing else runs, and what it has cleared up is no longer in the ledger.
+//! Cleans up the kernel state that agents and scripts have created (mounts, addresses, exports).
+//! That state outlives their processes, and their own programs must undo it.
 //!
-//! A virtual machine or a container that an agent has another daemon run is ended here and nowhere else, and
-//! other nodes wait for the lease and its margin alone: so agents are told to use force at once.
+//! The guard does not run those programs itself. A separate process does so once nothing else is
+//! running, and removes the ledger entries that it has cleaned up.
+//!
+//! This is the only place that stops a virtual machine or container which an agent runs under
+//! another daemon. Other nodes wait only for the lease and its margin, so agents are told to use
+//! force at once.
 
 use std::os::unix::process::CommandExt;
 use std::path::Path;

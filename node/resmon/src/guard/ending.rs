@@ -1,20 +1,20 @@
-//! Ending everything of an instance, and the proof that nothing of it runs any more.
+//! Terminates everything that runs for an instance, and proves that nothing is left.
 //!
 //! ```text
-//!  1. the section says `ended`: no monitor starts anything more, no lease counts
-//!  2. the addresses are shut in the filter, the gates of the disks are closed (by threads of their own);
+//!  1. mark the section `ended`: monitors start nothing more, and no lease counts
+//!  2. block the addresses in the filter and close the disks' gates (on separate threads);
 //!     cgroup.kill, SIGKILL to the monitors
-//!  3. SIGKILL to every descendant, again and again, until there is no child (see `Monitors::reap`)
-//!  4. agents and scripts take back what they have made of the kernel (see `clearing`); what systemd
-//!     starts again meanwhile is killed again
-//!  5. only then the addresses are removed, and what is mounted on the gates with the gates: no
-//!     monitor is left that could add one
-//!  6. all is looked at; entries of the ledger whose resource is gone are removed
+//!  3. SIGKILL to every descendant, repeatedly, until no child is left (see `Monitors::reap`)
+//!  4. agents and scripts undo their kernel state (see `clearing`); anything that systemd
+//!     restarts meanwhile is killed again
+//!  5. only now remove the addresses, and the gates with their mounts: no monitor is left that
+//!     could add one
+//!  6. verify everything; remove the ledger entries of resources that are gone
 //! ```
 //!
-//! A step does not wait: the loop calls again on SIGCHLD, and the killing is repeated every few
-//! milliseconds. What remains (a process in uninterruptible sleep) is named and tried again for
-//! ever; nothing is proclaimed before it is gone.
+//! No step blocks: the guard's loop calls again on SIGCHLD, and the kills are repeated every few
+//! milliseconds. Anything that remains, such as a process in uninterruptible sleep, is reported by
+//! name and retried indefinitely. Termination is not announced until it is gone.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;

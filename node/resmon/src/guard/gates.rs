@@ -1,11 +1,11 @@
-//! The guard's hand on the gates: all of this machine are closed at once when an ending begins, and
-//! taken away, with what is mounted on them, when no process is left.
+//! The guard's handling of gates: closes all gates on this machine as soon as termination begins,
+//! and removes them with their mounts once no process is left.
 //!
-//! Nothing of it is done by the guard's own thread: to close a gate waits for requests that the disk
-//! has in hand, and to unmount a file system may take as long. What is not done yet is said by name.
+//! None of this runs on the guard's own thread: closing a gate waits for the disk's in-flight
+//! requests, and unmounting a file system can take as long. Unfinished work is reported by name.
 //!
-//! All of the machine's, whoever made them: a gate that somebody else left open, of an instance or even a
-//! cluster that is gone, is just as dangerous, and one machine is one node.
+//! This covers every gate on the machine, whoever created it. A gate left open by a former
+//! instance, or even a former cluster, is just as dangerous, and one machine is one node.
 
 use std::collections::BTreeMap;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};

@@ -1,6 +1,7 @@
-//! The guard (monitor 0): holds the lease in shared memory, is parent and subreaper of everything
-//! that runs for an instance of the service, ends all of it when the lease or the service ends, proves
-//! that it has ended, and says so to the peers (protocol P6, P7). It decides nothing else.
+//! The guard (monitor 0): holds the lease in shared memory, and is the parent and subreaper of
+//! everything that runs for an instance of the service. When the lease or the service ends, it
+//! terminates all of that, proves that nothing is left, and notifies the peers (P6, P7). It makes
+//! no other decisions.
 //!
 //! ```text
 //!             Attach                    lease over, service lost, TerminateAll, SIGTERM
@@ -9,9 +10,10 @@
 //!    +------------------- nothing left: Terminated, AllTerminated <----------------- Ending
 //! ```
 //!
-//! At its start it is Ending what a former guard left. One poll loop: whatever it waits for is a descriptor
-//! or the one timer (CLOCK_BOOTTIME, absolute). It reads the lease, kills, and starts threads; what may have
-//! to wait in the kernel (addresses, gates, the watchdog's driver) is theirs.
+//! The guard starts in Ending, to clean up after its predecessor. It runs one poll loop and waits
+//! only on descriptors and a single timer (`CLOCK_BOOTTIME`, absolute). The loop reads the lease,
+//! kills processes and starts threads. Those threads do everything that may block in the kernel:
+//! addresses, gates and the watchdog driver.
 
 mod all_terminated;
 mod clearing;

@@ -1,4 +1,4 @@
-//! The guard's children: starting resource monitors, and learning how children ended.
+//! The guard's children: starts resource monitors and reaps child processes.
 
 use std::collections::BTreeMap;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};

@@ -1,16 +1,18 @@
-//! What the guard asks of the kernel about addresses: leases made longer, addresses shut and removed.
+//! The guard's kernel calls for IP addresses: extending their leases, blocking them and removing
+//! them.
 //!
-//! The kernel lets whoever asks wait for as long as it likes: its one lock for addresses (RTNL) is held
-//! while a network card is reset, that of nftables while a firewall is loaded. These are moments in which
-//! leases end. So the guard's own thread never asks; these two do, and may hang:
+//! These calls can block indefinitely. The kernel holds its single lock for addresses (RTNL) while
+//! a network card is reset, and the nftables lock while a firewall is loaded, and leases tend to
+//! expire at just such moments. So the guard's own thread never makes the calls. These two threads
+//! do, and may hang:
 //!
 //! ```text
 //!  thread       does                                           waits for
-//!  leases       leases in the filter, and shutting it          nftables
-//!  addresses    instance times on the interfaces, and removal      RTNL too
+//!  leases       leases in the filter, and blocking             nftables
+//!  addresses    lifetimes on the interfaces, and removal       RTNL too
 //! ```
 //!
-//! A renewal that cannot be carried out yet is replaced by the next one: nothing piles up.
+//! A renewal that is still pending is replaced by the next one, so no backlog builds up.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;

@@ -1,4 +1,5 @@
-//! When the guard must end everything. Pure: time, lease and what is held come in as values.
+//! Decides when the guard must terminate everything. Pure: the time, the lease and whether anything
+//! is held are passed in as values.
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! The guard's side of its socket: who may attach, and what an attached service may ask.
+//! The guard's side of its socket: decides who may attach, and serves the requests of the attached
+//! service.
 
 use std::os::fd::AsFd;
 use std::sync::Arc;

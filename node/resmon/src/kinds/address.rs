@@ -1,5 +1,6 @@
-//! IP Address: an address (IPv4 or IPv6) on the interface of a cluster network, which answers only while the
-//! node's lease lives. The kernel enforces that (see `ipowner`); the guard renews it.
+//! IP Address: an IPv4 or IPv6 address on the interface of a cluster network, which responds only
+//! while the node's lease is valid. The kernel enforces this (see `ipowner`), and the guard renews
+//! the address's lease.
 
 use std::os::fd::{AsFd, BorrowedFd};
 use std::sync::atomic::{AtomicBool, Ordering};

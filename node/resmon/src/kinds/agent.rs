@@ -1,6 +1,8 @@
-//! A resource whose type is an OCF agent: online is its `start`, offline its `stop`, LooksAlive its
-//! `monitor`, IsAlive the same as deep as `check_level` says. One that has roles is promoted after its
-//! start where its property `promoted` says so: there is one instance, on the group's owner.
+//! A resource whose type is an OCF agent. Online maps to `start`, offline to `stop`, `LooksAlive`
+//! to `monitor`, and `IsAlive` to `monitor` at the depth `check_level`.
+//!
+//! An agent with roles is promoted after its start if the property `promoted` is set. There is only
+//! one instance, on the group's owner.
 
 use std::cell::Cell;
 use std::fs::DirBuilder;

@@ -1,11 +1,11 @@
-//! Generic Application: a program that runs as long as its resource is online.
+//! Generic Application: a program that runs while its resource is online.
 //!
-//! It starts in a session, and where there are cgroups in a cgroup, of its own, with a small
-//! environment that names its resource; its output goes where the guard's goes. It does not die
-//! with its monitor: a new monitor attaches to it by process id and start time.
+//! It starts in its own session and, where available, its own cgroup, with a minimal environment
+//! that names its resource. Its output goes where the guard's does. It survives its monitor: a new
+//! monitor attaches to it by process id and start time.
 //!
-//! Some programs have a daemon do their work (`docker run`). Killing them ends nothing, and nobody could tell
-//! afterwards: they are asked to end, and waited for.
+//! Some programs delegate their work to a daemon (`docker run`). Killing them would not stop that
+//! work, and its state would then be unknown, so they are asked to exit and waited for.
 
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::path::Path;

@@ -1,5 +1,6 @@
-//! What resources do, by their type: a file for each built-in type, with its line in [`BUILT_IN`], and beside them the
-//! two that run code of others (`plugin`, `agent`). The schemas of built-in types are in `wolfpack_types::kinds`.
+//! The behaviour of resource types: one file and one entry in [`BUILT_IN`] for each built-in type,
+//! plus the two types that run third-party code (`plugin`, `agent`). The schemas of built-in types
+//! are in `wolfpack_types::kinds`.
 
 mod address;
 mod agent;

@@ -1,9 +1,9 @@
-//! Network Name: a name for the addresses on which it depends, in DNS or in a hosts file.
+//! Network Name: a name, in DNS or a hosts file, for the addresses on which the resource depends.
 //!
-//! In DNS it stays when the resource goes offline: the addresses move with the group, so it is right on every
-//! node, and a name that vanishes for a moment is remembered as missing by resolvers. For the same reason a
-//! DNS server that does not answer keeps no group from running; it is asked again at every IsAlive. It goes when the resource is
-//! deleted.
+//! A DNS record stays when the resource goes offline. The addresses move with the group, so the
+//! record is correct on every node, and resolvers would cache even a brief absence. For the same
+//! reason, an unresponsive DNS server does not keep a group from running; it is retried at every
+//! `IsAlive`. The record is removed when the resource is deleted.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! A resource whose type is a plug-in: the monitor's calls as calls of its table.
+//! A resource whose type is a plug-in: maps the monitor's calls to the plug-in's function table.
 
 use std::ffi::CString;
 use std::os::fd::BorrowedFd;

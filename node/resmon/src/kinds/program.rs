@@ -1,9 +1,10 @@
-//! What is ended by running a program: agents, scripts and the like. Processes that were started for
-//! the resource are ended too, whatever the program says.
+//! Stops resources that need a program to stop them, such as agents and scripts. Processes that
+//! were started for the resource are terminated too, whatever the program reports.
 //!
-//! Where the program cannot run any more (it is gone, or its interpreter is), that is enough for a resource
-//! whose work was in processes: it has ended when they have. One that never had any is a mount, an address, or
-//! something that a daemon runs: of that nobody knows, and it counts as running.
+//! If the program can no longer run, because it or its interpreter is gone, a resource whose work
+//! was done by processes counts as stopped once they have exited. A resource that never had
+//! processes is a mount, an address, or work under a daemon. Its state is unknown, so it counts as
+//! running.
 
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -1,11 +1,11 @@
-//! Generic Service: a service unit of systemd that runs where its resource is online, and nowhere else.
+//! Generic Service: a systemd service unit that runs only where its resource is online.
 //!
-//! It is not a descendant of the guard: the guard kills what is in the unit's control group at lease end
-//! all the same, and has systemd stop the unit before it says that nothing is left. Meanwhile systemd must not
-//! start it again, whatever the unit's `Restart=` says: see [`systemd::adopt`].
+//! The unit is not a descendant of the guard. At lease end the guard still kills the unit's control
+//! group, and has systemd stop the unit before reporting that nothing is left. Meanwhile systemd
+//! must not restart it, whatever its `Restart=` setting: see [`systemd::adopt`].
 //!
-//! The work of a timer or socket is that of the service which it starts: that one's control group is recorded before it
-//! exists, and that service is stopped with it.
+//! A timer or socket unit does its work through the service that it activates. That service's
+//! control group is recorded before it exists, and the service is stopped together with the unit.
 
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::sync::Arc;

@@ -1,5 +1,5 @@
-//! File Share: a directory that clients reach over NFS or SMB where the resource is online. The servers run on
-//! every node; only what they share comes and goes.
+//! File Share: a directory that clients reach over NFS or SMB on the node where the resource is
+//! online. The servers run on every node; only their shares are added and removed.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,5 +1,6 @@
-//! Hands on the warnings and errors that are logged about resources, so that they become events. Only a few: a plug-in
-//! that logs in a loop must not push everything else out of the event logs of all nodes.
+//! Forwards warnings and errors that are logged about resources, so that they become events. They
+//! are rate-limited: a plug-in that logs in a loop must not push everything else out of every
+//! node's event log.
 
 use std::fmt;
 use std::sync::{Mutex, OnceLock, PoisonError};

@@ -1,5 +1,5 @@
-//! One resource among the monitor's threads: what it has to do waits here, and at most one thread
-//! does it at a time.
+//! The actor of one resource: queues its pending work, which at most one of the monitor's threads
+//! executes at a time.
 
 use std::collections::VecDeque;
 use std::fmt;

@@ -1,5 +1,5 @@
-//! The right to run something, as an entry point sees it: the node's lease, and that nobody has
-//! asked for its end meanwhile.
+//! An entry point's authority to run something: the node's lease is valid, and the call has not
+//! been cancelled.
 
 use std::sync::{Arc, Condvar, Mutex, PoisonError};
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! What the kernel says of a thread that hangs.
+//! Collects the kernel's diagnostics for a hung thread.
 
 use std::fs;
 

@@ -1,5 +1,5 @@
-//! A resource monitor: carries out what the service commands, for thousands of resources on as few
-//! threads as their calls allow, and says how it ended.
+//! A resource monitor: executes the service's commands and reports their results. It handles
+//! thousands of resources on as few threads as their calls allow.
 //!
 //! ```text
 //!   service's socket --> reader --+--> supervisor --jobs--> actor (one per resource) --> pool
@@ -9,8 +9,9 @@
 //!                                          +-----------------------------------------------+
 //! ```
 //!
-//! It may be killed at any time: what it started is in the ledger, what it was calling in the
-//! section. When its service is gone it ends without touching a resource: the guard ends those.
+//! A monitor may be killed at any time: the ledger records what it started, and the shared-memory
+//! section records the calls in progress. If its service is gone it exits without touching any
+//! resource; the guard terminates them.
 
 mod actor;
 mod authority;

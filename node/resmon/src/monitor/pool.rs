@@ -1,14 +1,16 @@
-//! The threads that call entry points: as many as there are calls that take long, few else.
+//! The thread pool that calls entry points: one thread for each long-running call, and few others.
 //!
-//! A call that has not returned after 300 ms counts as *pending*: it keeps its thread, and another
-//! one takes its place among those that do quick work; checks wait for one of these few. Commands of the
-//! service get a thread at once, unless many of them are in their first seconds: hundreds of programs that
-//! start at the same moment would all be late, and count as hanging. One that takes longer holds up no
-//! other, while there are fewer threads than the greatest number.
+//! A call that has not returned after 300 ms is *pending*. It keeps its thread, and another thread
+//! replaces that one among the few that do quick work. Checks wait for one of those few.
 //!
-//! Thousands of checks take a microsecond each, and waking a thread takes far longer. So one thread is
-//! woken for all checks of a moment, the one that slept last, and another one only if some still wait a
-//! little later. The others sleep on, until they are not needed any more.
+//! A command from the service gets a thread at once, unless many commands are in their first
+//! seconds: hundreds of programs that start together would all be late and count as hung. A command
+//! that takes longer blocks no other, as long as the pool is below its maximum size.
+//!
+//! Thousands of checks take a microsecond each, far less than waking a thread. So only one thread,
+//! the one that went to sleep last, is woken for all checks that are due together. Another is woken
+//! only if some still wait a little later. The rest stay asleep, and exit once they are no longer
+//! needed.
 
 use std::collections::VecDeque;
 use std::fmt;

@@ -1,5 +1,5 @@
-//! What wakes resources: their next due time, and the descriptors that they have watched. One
-//! thread for all of them; it calls no code of a resource type.
+//! The reactor: wakes a resource when its timer is due or a descriptor that it watches is ready.
+//! One thread serves all resources, and it never calls the code of a resource type.
 
 use std::cmp::Reverse;
 use std::collections::{BinaryHeap, HashMap};

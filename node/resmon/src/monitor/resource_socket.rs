@@ -1,7 +1,9 @@
-//! The socket of one resource (property `cluster_socket`): its program, root or not, speaks there as with the service,
-//! within its scope, and reports events and load. It is open from before the start until after the end.
+//! A resource's own socket (property `cluster_socket`). The resource's program, root or not, uses
+//! it like the service's socket, within the resource's scope, and to report events and load. It is
+//! open from before the resource starts until after it has stopped.
 //!
-//! One thread accepts, and one serves each connection. Connections, lines and reports are all bounded.
+//! One thread accepts connections, and one serves each. Connections, lines and reports are all
+//! bounded.
 
 use std::fs::{self, Permissions};
 use std::io::{self, BufRead, BufReader, Read, Write};

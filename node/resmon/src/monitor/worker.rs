@@ -1,5 +1,6 @@
-//! One resource: its entry points, called one after another, each recorded in the section before it
-//! is made, and its watch while it is online. It has no thread: whichever runs it has it alone.
+//! The state machine of one resource. It calls the entry points one at a time, records each call in
+//! the shared-memory section before making it, and checks the resource while it is online. It has
+//! no thread of its own; the thread that runs it has exclusive access.
 //!
 //! ```text
 //!            Online                 ok
@@ -7,7 +8,7 @@
 //!    ^                  | | pending  ok     |    | by the watched descriptor; housekeeping
 //!    |           failed | +-----> Coming ---+<---+
 //!    |                  v                   |
-//!    +----- terminate ---+<-- Offline, -----+---> Failed (said once; waits for a command)
+//!    +----- terminate ---+<-- Offline, -----+---> Failed (reported once; waits for a command)
 //!           Going <--pending--+  Terminate
 //! ```
 

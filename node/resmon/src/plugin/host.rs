@@ -1,5 +1,6 @@
-//! What plug-ins may call: a resource's log, properties, values, dependencies, authority and status, by a number
-//! that is never used twice. A call for a resource that is closed finds nobody: it is counted and said.
+//! The host functions that plug-ins may call: a resource's log, properties, values, dependencies,
+//! authority and status. A resource is identified by a handle that is never reused. A call for a
+//! closed resource finds nothing, and is counted and logged.
 
 use std::collections::BTreeMap;
 use std::ffi::{CString, c_char};

@@ -1,9 +1,10 @@
-//! Plug-ins ("resource DLLs"): shared objects with resource types, as `wolfpack_resource.h` says.
+//! Plug-ins ("resource DLLs"): shared objects that implement resource types, as specified in
+//! `wolfpack_resource.h`.
 //!
-//! Loaded in resource monitors only, and by `wolfpack-resmon --describe`, which the command line runs
-//! to register a type. Whatever a plug-in says is checked before it is believed: its file's owner,
-//! its version, every pointer and string of its table. What its functions do is their own: the
-//! monitor records each call, and dies for them.
+//! They are loaded only by resource monitors and by `wolfpack-resmon --describe`, which the command
+//! line runs to register a type. A plug-in is validated before it is trusted: its file's owner, its
+//! version, and every pointer and string in its table. Its functions cannot be checked: the monitor
+//! records each call, and dies if one crashes.
 
 mod host;
 mod sys;

@@ -1,4 +1,4 @@
-//! Shared objects: loading them, reading their tables with care, and calling their functions.
+//! Shared objects: loads them, reads their tables defensively, and calls their functions.
 
 use std::ffi::{CStr, CString, c_char, c_void};
 use std::fmt;

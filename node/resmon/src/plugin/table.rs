@@ -1,6 +1,7 @@
-//! From a plug-in's table in memory to a checked schema. The table may lie: every structure is copied
-//! whole before it is looked at, every pointer is read by a system call that fails where a load would
-//! crash, and every string is bounded.
+//! Converts a plug-in's in-memory table into a validated schema.
+//!
+//! The table is untrusted. Each structure is copied whole before it is inspected, each pointer is
+//! read through a system call that fails where a load would crash, and each string is bounded.
 
 use std::ffi::c_char;
 use std::mem::size_of;

@@ -1,5 +1,6 @@
-//! Names in DNS: looked up by `dig`, changed by `nsupdate` (RFC 2136), which finds the zone and signs with
-//! the key of a file, so that no secret is in a command line, in the ledger or in this process.
+//! DNS names: resolved with `dig` and changed with `nsupdate` (RFC 2136). `nsupdate` finds the zone
+//! and signs with a key from a file, so no secret appears in a command line, the ledger or this
+//! process.
 
 use std::collections::BTreeSet;
 use std::fmt::Write;

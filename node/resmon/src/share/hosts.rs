@@ -1,5 +1,6 @@
-//! Lines of a hosts file that belong to a resource: each ends with a remark that names it, so that they are
-//! found again whoever edits the file. Readers see the whole old file or the whole new one.
+//! Manages a resource's lines in a hosts file. Each ends with a comment that names the resource, so
+//! it can be found again after others have edited the file. Readers see either the whole old file
+//! or the whole new one.
 
 use std::fs::{self, File};
 use std::io::{ErrorKind, Read, Write};

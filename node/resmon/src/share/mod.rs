@@ -1,5 +1,5 @@
-//! What of this machine's servers is the cluster's while a resource is online: exports of the kernel's NFS
-//! server, shares of Samba, lines of hosts files. Publishing and taking back; who asks is in `kinds`.
+//! Publishes and withdraws what an online resource adds to this machine's servers: exports of the
+//! kernel's NFS server, Samba shares, and lines in hosts files. The callers are in `kinds`.
 
 pub(crate) mod dns;
 pub(crate) mod hosts;

@@ -1,5 +1,6 @@
-//! Exports of the kernel's NFS server, by `exportfs`. Which there are is read from its table, where names of
-//! clients stand as they were resolved: taking an export back must not need a name server.
+//! Manages exports of the kernel's NFS server with `exportfs`. Current exports are read from its
+//! table, which holds client names already resolved, because withdrawing an export must not need a
+//! name server.
 
 use std::fs;
 use std::io::ErrorKind;

@@ -1,5 +1,5 @@
-//! Shares of Samba, kept in its registry (`net conf`): each comes and goes as a whole, `smbd` sees it at
-//! once, and no file of the administrator's is written.
+//! Manages Samba shares in its registry (`net conf`). Each is added or removed as a whole, `smbd`
+//! sees the change at once, and none of the administrator's files is written.
 
 use wolfpack_resource::kind::Fault;
 

@@ -1,5 +1,5 @@
-//! Which file system is on a device, whether it was left clean, and checking it before it is
-//! mounted.
+//! Identifies the file system on a device, finds out whether it is clean, and checks it before it
+//! is mounted.
 
 use std::fs::File;
 use std::os::unix::fs::FileExt;

@@ -1,5 +1,5 @@
-//! Whether a disk answers: real reads past the page cache, by a thread of their own, because a read
-//! of a disk that hangs never comes back.
+//! Checks that a disk responds, with real reads that bypass the page cache. They run on a separate
+//! thread, because a read from a hung disk never returns.
 
 use std::fs::{self, OpenOptions};
 use std::io;

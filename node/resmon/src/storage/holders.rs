@@ -1,6 +1,6 @@
-//! Which processes keep a file system, or a block device, from being let go: who they are and by
-//! what. Nothing here touches a file of the file system itself, which may hang: everything is read
-//! from /proc.
+//! Finds the processes that keep a file system or block device busy, and how they hold it.
+//! Everything is read from `/proc`; no file on the file system itself is touched, because that may
+//! hang.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;

@@ -1,9 +1,11 @@
-//! A volume group on a gate: activated on the owner of the disk alone.
+//! An LVM volume group on a gate, activated only on the disk's owner.
 //!
-//! Three things keep others off it. The tools are shown the gate and nothing else. The group belongs
-//! to the cluster's system id (lvmsystemid(7)), which no node's own configuration has, so no node
-//! activates it at its boot or by `vgchange -ay`. And where it cannot be reached it cannot be
-//! activated (reservation, closed gate).
+//! Three things keep others away from it:
+//!
+//! - The LVM tools are shown only the gate.
+//! - The volume group has the cluster's system id (lvmsystemid(7)), which is in no node's own
+//!   configuration, so no node activates it at boot or by `vgchange -ay`.
+//! - It cannot be activated where it cannot be reached (reservation, closed gate).
 
 use std::time::{Duration, Instant};
 

@@ -1,6 +1,6 @@
-//! What stands on a gate on this node: devices, mounts, and the processes that use them; and taking
-//! all of it away, in order or by force. Used by the Physical Disk type, and by the guard for what is
-//! left when nobody else is.
+//! The storage stack on a gate: devices, mounts and the processes that use them, and its orderly or
+//! forced teardown. Used by the Physical Disk type, and by the guard for whatever remains when no
+//! monitor is left.
 
 pub(crate) mod filesystem;
 pub(crate) mod health;

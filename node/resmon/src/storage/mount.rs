@@ -1,4 +1,4 @@
-//! Mounting a device, and taking mounts away.
+//! Mounts and unmounts file systems.
 
 use std::collections::BTreeSet;
 use std::fs;

@@ -1,5 +1,4 @@
-//! What is mounted where, as `/proc/PID/mountinfo` says it (proc_pid_mountinfo(5)). Pure but for
-//! [`own`].
+//! Parses `/proc/PID/mountinfo` (`proc_pid_mountinfo(5)`). Pure except for [`own`].
 
 use std::ffi::OsString;
 use std::fs;

@@ -1,4 +1,5 @@
-//! The partitions of a disk, as devices on its gate. Those that the kernel makes itself lead past the gate.
+//! Creates a device on the gate for each partition of a disk. The kernel's own partition devices
+//! would bypass the gate.
 
 use wolfpack_diskarb::gate::{self, Gate, Number};
 use wolfpack_resource::kind::Fault;

@@ -1,4 +1,5 @@
-//! Holding the requests of a disk for a while. Its reservation may want that, and a regroup: they go on when neither does.
+//! Temporarily holds back a disk's I/O. Both its reservation and a regroup can request this; I/O
+//! resumes when neither does.
 
 use std::sync::mpsc::{Sender, channel};
 use std::sync::{Arc, Mutex, PoisonError, Weak};

@@ -1,5 +1,5 @@
-//! File systems without room: what fails every application on one, on whichever node, and is not said by
-//! the application's exit status.
+//! Detects full file systems. A full one makes every application on it fail, on any node, and the
+//! application's exit status does not show the cause.
 
 use std::path::Path;
 

@@ -1,5 +1,6 @@
-//! Programs that a disk, a share or a name needs (e2fsck, exportfs, nsupdate): run to their end, or ended when nobody wants them
-//! any more. They die with their monitor: two checks of one file system at a time would destroy it.
+//! Runs the external programs that disks, shares and names need (`e2fsck`, `exportfs`, `nsupdate`)
+//! until they finish or are cancelled. They die with their monitor, because two concurrent checks
+//! of one file system would destroy it.
 
 use std::fs::File;
 use std::io::{Read, Seek, SeekFrom, Write};

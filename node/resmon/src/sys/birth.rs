@@ -1,6 +1,8 @@
-//! A child that is born in its cgroup. One that joins it later makes every fork and exit of the machine
-//! wait for a grace period of the kernel, some 7 ms each, one after the other: hundreds of resources
-//! that start after a failover would feel it.
+//! Creates a child process directly in its cgroup.
+//!
+//! Moving it there afterwards makes every fork and exit on the machine wait for a kernel grace
+//! period. These waits take about 7 ms each and are serialised, which would delay a failover that
+//! starts hundreds of resources.
 
 use std::io;
 use std::os::fd::RawFd;

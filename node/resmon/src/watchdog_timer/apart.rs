@@ -1,5 +1,5 @@
-//! A timer whose driver may have to wait for its hardware (that of a BMC does, also while the BMC restarts):
-//! a thread of its own waits, not the guard.
+//! Operates the timer from a separate thread, so that the guard does not block when the driver
+//! waits for its hardware. A BMC's driver does that, including while the BMC restarts.
 
 use std::path::PathBuf;
 use std::sync::mpsc::{Receiver, Sender, channel};

@@ -1,6 +1,8 @@
-//! A watchdog of the kernel, `/dev/watchdog`. Opening it starts it; the letter V before the close
-//! stops it ("magic close"); a close without it, as when its holder is killed, leaves it counting, from the
-//! beginning once more. So PID 1 has it open as well ([`super::keeper`]) where its driver can stop it without a
+//! The kernel's watchdog device, `/dev/watchdog`.
+//!
+//! Opening it starts the timer, and writing the letter V before closing stops it ("magic close"). A
+//! close without V, as when the holder is killed, leaves it running and restarts the countdown. PID
+//! 1 therefore keeps it open too ([`super::keeper`]), if the driver can stop the timer without a
 //! close.
 
 use std::fs::{self, File, OpenOptions};

@@ -1,7 +1,9 @@
-//! The service manager has the open timer too (its file descriptor store). When its last holder closes a timer that
-//! counts, the kernel has it count from the beginning once more: a guard that died while it ended things would
-//! leave its machine one full time longer than lease and margin. As long as PID 1 has it open, that does not
-//! happen, and the next guard gets it back.
+//! Keeps the timer open in systemd's file descriptor store.
+//!
+//! When the last holder closes a running timer, the kernel restarts the countdown. A guard that
+//! died while terminating resources would then leave its machine up for a full timeout beyond lease
+//! and margin. While PID 1 holds the timer open this cannot happen, and the next guard gets the
+//! descriptor back.
 
 use std::fs::File;
 use std::io::{self, IoSlice};

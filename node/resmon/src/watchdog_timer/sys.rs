@@ -1,4 +1,4 @@
-//! The ioctls of the kernel's watchdogs (Documentation/watchdog/watchdog-api.rst).
+//! The ioctls of kernel watchdogs (`Documentation/watchdog/watchdog-api.rst`).
 
 use std::fs::File;
 use std::io;

@@ -1,4 +1,5 @@
-//! One connection to the local API: lines in, lines out, everything bounded.
+//! One connection to the local API: reads request lines and writes reply lines. Everything is
+//! bounded.
 
 use std::collections::BTreeMap;
 use std::io::{self, BufRead, BufReader, Read, Write};

@@ -1,7 +1,7 @@
-//! The local API: a Unix socket for this node's administrator, one JSON object per line.
+//! The local API: a Unix socket for this node's administrator, with one JSON object per line.
 //!
-//! Each connection has a thread, so that a slow reader holds up nobody; it asks the core through a
-//! bounded channel and knows nothing of clusters.
+//! Each connection has its own thread, so a slow reader blocks no other. The thread passes requests
+//! to the core through a bounded channel and contains no cluster logic.
 
 mod connection;
 mod peer;

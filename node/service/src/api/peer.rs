@@ -1,5 +1,6 @@
-//! Who is at the other end of a connection, and what they may do: root everything, others by the groups of the process
-//! that asks. Which right a request needs is in the table of verbs.
+//! Identifies a connection's peer and its rights: root may do everything, other users get their
+//! rights from the groups of the calling process. The table of verbs defines the right that each
+//! request needs.
 
 use std::collections::BTreeSet;
 use std::fs;

@@ -1,5 +1,5 @@
-//! Counts the requests of users who lack the right, for the event log: who may do nothing else must not be able to fill
-//! it. Some of each user are told, and the next one says how many were not.
+//! Rate-limits the events for denied requests, so that a user without rights cannot flood the event
+//! log. A few per user are logged, and the next one logged says how many were suppressed.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};

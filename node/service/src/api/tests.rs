@@ -1,4 +1,4 @@
-//! The local API on a real socket, with a thread in the place of the core.
+//! Tests of the local API on a real socket, with a thread in place of the core.
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::os::unix::fs::PermissionsExt;

@@ -1,9 +1,9 @@
 //! Runs one program of the `fence-agents` family by its protocol: `name=value` lines on standard
-//! input, the end as the answer.
+//! input, and the exit status as the result.
 //!
-//! What a program says is foreign: at most [`SAID_MAX`] bytes of it are kept, and it has a deadline,
-//! after which it and all that it started (in its process group) get SIGKILL. It inherits nothing
-//! but a path to programs and a language.
+//! The program's output is untrusted: at most [`SAID_MAX`] bytes are kept. At its deadline, the
+//! program and everything in its process group get SIGKILL. Its environment contains only `PATH`
+//! and `LANG`.
 
 use std::fmt::Write as _;
 use std::fs::File;

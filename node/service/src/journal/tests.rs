@@ -1,4 +1,4 @@
-//! The event log on real files.
+//! Tests of the event log on real files.
 
 use wolfpack_types::event::{Event, EventKind};
 

@@ -1,4 +1,4 @@
-//! The recorder against real files.
+//! Tests of the recorder on real files.
 
 use std::collections::BTreeMap;
 

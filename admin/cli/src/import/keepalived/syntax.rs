@@ -1,5 +1,5 @@
-//! The form of keepalived.conf: statements of words, one a line, some with a block in braces. Comments
-//! begin with `#` or `!`. No block is read deeper than any real one.
+//! Parser for `keepalived.conf`: one statement of words per line, optionally with a block in
+//! braces. Comments begin with `#` or `!`. Nesting depth is bounded.
 
 use crate::declared::Wrong;
 

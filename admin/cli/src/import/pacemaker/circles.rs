@@ -1,4 +1,5 @@
-//! What waits for itself: Pacemaker takes such orders and does as it can, here they would be refused.
+//! Breaks cycles in ordering constraints. Pacemaker accepts them and does its best; Wolfpack would
+//! reject them.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! Constraints of the CIB: where groups run, what runs together, what starts first.
+//! Converts the CIB's location, colocation and ordering constraints.
 
 use roxmltree::Node;
 

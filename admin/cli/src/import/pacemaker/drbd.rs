@@ -1,5 +1,5 @@
-//! `ocf:linbit:drbd` under a `Filesystem`: the two become one resource on a mirrored disk, and constraints about the
-//! promoted clone are about that resource.
+//! Converts `ocf:linbit:drbd` under a `Filesystem` into one resource on a mirrored disk.
+//! Constraints on the promoted clone apply to that resource.
 
 use std::collections::BTreeMap;
 

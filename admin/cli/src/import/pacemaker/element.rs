@@ -1,5 +1,5 @@
-//! Elements of the CIB hand out their attributes and children, and it is noted who was asked for what. What nobody
-//! has asked for in the end is reported: also what Pacemaker learns in later versions.
+//! Tracks which attributes and children of CIB elements the importer has read. Anything left unread
+//! at the end is reported, including features of later Pacemaker versions.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 

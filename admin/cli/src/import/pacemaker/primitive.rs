@@ -1,4 +1,4 @@
-//! One resource of the CIB: its agent as a resource type, its parameters and meta attributes.
+//! Converts one CIB resource: its agent (to a resource type), parameters and meta attributes.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;

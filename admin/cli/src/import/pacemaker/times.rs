@@ -1,4 +1,4 @@
-//! How long the actions of a resource may take, and how often it is looked at.
+//! Converts a resource's operation timeouts and monitor intervals.
 
 use std::collections::BTreeMap;
 

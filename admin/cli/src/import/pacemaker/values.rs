@@ -1,4 +1,5 @@
-//! Values as Pacemaker reads them: in any letter case, with blanks around, and with what it ignores.
+//! Parses values as Pacemaker does: in any letter case, with surrounding blanks, and ignoring what
+//! it ignores.
 
 use std::net::Ipv4Addr;
 

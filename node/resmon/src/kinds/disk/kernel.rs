@@ -1,18 +1,19 @@
-//! A disk of the kernel: taken for this node (reservation), opened through a gate, with a volume
-//! group and a file system on it if the resource says so.
+//! A kernel block device: reserved for this node and opened through a gate, with a volume group and
+//! a file system on it if the resource specifies them.
 //!
 //! ```text
-//!   online:   find by identity -> take -> gate opens -> partitions -> volume group -> fsck -> mount -> watched
-//!   offline:  unmount (who is in the way is ended by the policy) -> volume group -> gate closes ->
-//!             released
-//!   at once:  gate closes; what could not be unmounted stands on a gate that leads nowhere
+//!   online:   find by identity -> reserve -> open gate -> partitions -> volume group -> fsck ->
+//!             mount -> watch
+//!   offline:  unmount (processes in the way are stopped according to the policy) ->
+//!             volume group -> close gate -> release
+//!   at once:  close gate; anything that could not be unmounted stays on a gate that leads nowhere
 //! ```
 //!
-//! The gate and the mount are the kernel's and outlive the monitor: a new monitor takes the disk
-//! again (the reservation is the machine's, not the process's) and goes on with them. If nobody is
-//! left, the guard takes them away.
+//! The gate and the mount live in the kernel and outlive the monitor. A new monitor takes the disk
+//! again (the reservation belongs to the machine, not the process) and continues to use them. If no
+//! monitor is left, the guard removes them.
 //!
-//! A disk of the cluster is read-only on this node but for the time of its gate
+//! A cluster disk is read-only on this node except while it has a gate
 //! ([`wolfpack_diskarb::readonly`]).
 
 use std::io;

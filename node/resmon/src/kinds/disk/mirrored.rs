@@ -1,5 +1,6 @@
-//! A mirror as the disk of a resource: asked of this node's agent, which knows whether its copy is good (P12). Gate,
-//! volume group and file system are those of any disk of the kernel.
+//! A mirror as a resource's disk. It is requested from this node's mirror agent, which knows
+//! whether the local copy is good (P12). Gate, volume group and file system work as for any kernel
+//! disk.
 
 use std::cell::Cell;
 use std::path::PathBuf;

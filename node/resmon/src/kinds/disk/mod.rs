@@ -1,8 +1,9 @@
-//! Physical Disk: a LUN that this node alone reaches.
+//! Physical Disk: a LUN to which this node has exclusive access.
 //!
-//! A disk of the kernel (`kernel`) is opened to applications through a gate, with a volume group and
-//! a file system on it if the resource says so. A disk reached over userspace iSCSI (`userspace`) is
-//! served as a network block device on a Unix socket. A mirror (`mirrored`) is a disk of the kernel too.
+//! A kernel disk (`kernel`) is opened to applications through a gate, with a volume group and a
+//! file system on it if the resource specifies them. A disk reached over userspace iSCSI
+//! (`userspace`) is served as a network block device on a Unix socket. A mirror (`mirrored`) is
+//! also a kernel disk.
 
 mod kernel;
 mod mirrored;

@@ -1,8 +1,8 @@
-//! A disk reached over userspace iSCSI, served to the applications of its group as a network block
+//! A disk reached over userspace iSCSI, served to its group's applications as a network block
 //! device on a Unix socket.
 //!
-//! The session is in the monitor's own process and ends with it; so does the export. A new monitor
-//! takes the disk again and serves it at the same path; applications have to connect again.
+//! The session and the export live in the monitor's process and end with it. A new monitor takes
+//! the disk again and serves it at the same path; applications must reconnect.
 
 use std::fs;
 use std::os::fd::{AsFd, BorrowedFd};

@@ -1,4 +1,5 @@
-//! What stands on an open gate: partitions, a volume group, file systems; and their health.
+//! The storage stack on an open gate (partitions, volume group, file systems) and its health
+//! checks.
 
 use std::path::{Path, PathBuf};
 
