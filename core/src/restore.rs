@@ -12,7 +12,7 @@
 use std::collections::BTreeSet;
 
 use wolfpack_types::backup::Backup;
-use wolfpack_types::heartbeat::{MirrorRecord, Reach};
+use wolfpack_types::heartbeat::{Standing, Reach};
 use wolfpack_types::mirror::Good;
 use wolfpack_types::store::Snapshot;
 use wolfpack_types::update::Refusal;
@@ -39,7 +39,7 @@ impl Core {
             return refuse(self, why.to_string());
         }
         let mut heard = self.membership.peers.iter().filter(|(_, p)| p.reach != Reach::Unreachable);
-        let has_cluster = |s: &MirrorRecord| {
+        let has_cluster = |s: &Standing| {
             s.accepted.is_some_and(|b| b != Ballot::ZERO) || s.commit_seq != Seq::default()
         };
         let alone = heard.find(|(_, p)| has_cluster(&p.standing)).map(|(&n, _)| n);

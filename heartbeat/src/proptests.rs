@@ -104,20 +104,20 @@ struct Model {
 impl Model {
     /// Whether the grants that are still valid at `at` form a majority in every table.
     fn lease_holds(&self, at: Instant, own: Instant, times: &Times) -> bool {
-        let instances = |grant: Instant| at < grant;
+        let valid = |grant: Instant| at < grant;
         !self.terms.tables.is_empty()
             && self.terms.tables.iter().all(|table| {
                 let mut nodes: BTreeSet<NodeId> = self
                     .granted
                     .iter()
-                    .filter(|&(_, &clock)| instances(clock + times.lease))
+                    .filter(|&(_, &clock)| valid(clock + times.lease))
                     .map(|(&node, _)| node)
                     .collect();
-                if instances(own + times.lease) {
+                if valid(own + times.lease) {
                     nodes.insert(node(1));
                 }
                 let register = self.terms.register_counts
-                    && self.register.is_some_and(|sent| instances(sent + times.register_lease));
+                    && self.register.is_some_and(|sent| valid(sent + times.register_lease));
                 table.exceeds_half(nodes, register)
             })
     }

@@ -331,7 +331,7 @@ fn what_waited_in_the_socket_counts_after_a_stall() {
 }
 
 #[test]
-fn only_lives_in_the_mask_are_acknowledged() {
+fn only_instances_in_the_mask_are_acknowledged() {
     let mut lab = Lab::new(&[2, 3]);
     lab.hear(2, 3);
     lab.hear(3, 4);

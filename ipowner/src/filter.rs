@@ -39,7 +39,7 @@ pub const LEASE_MAX: Duration = Duration::from_secs(60);
 /// a timeout becomes zero, and zero means *for ever*; so what is left is given up instead.
 pub const LEASE_MIN: Duration = Duration::from_millis(20);
 
-/// How long an address stays shut after it was given up: longer than any instance time that a renewal
+/// How long an address stays shut after it was given up: longer than any lifetime that a renewal
 /// which raced the removal can have given it (see [`IpOwner::renew`](crate::IpOwner::renew)).
 const LINGER: Duration = LEASE_MAX.saturating_add(Duration::from_secs(10));
 

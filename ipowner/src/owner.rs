@@ -112,7 +112,7 @@ impl IpOwner {
     }
 
     /// Gives the claim up: [`IpOwner::claimed`] no longer names the address. It stays shut for 70
-    /// seconds more, longer than the instance time that an address can have which is still (or, by a
+    /// seconds more, longer than the lifetime that an address can have which is still (or, by a
     /// renewal that was under way, again) on its interface. Idempotent.
     ///
     /// # Errors
@@ -132,7 +132,7 @@ impl IpOwner {
         self.filter.lease(ip.into(), remaining)
     }
 
-    /// The guard's heartbeat of an address: [`IpOwner::lease`], and the coarse instance time of the
+    /// The guard's heartbeat of an address: [`IpOwner::lease`], and the coarse lifetime of the
     /// address made longer when less of it is left than `remaining` (so about once a second). An
     /// address that is not on its interface (yet, or any more) is leased all the same.
     ///
@@ -270,7 +270,7 @@ impl IpOwner {
         Err(IpError::NotOwned { ip })
     }
 
-    /// Makes the coarse instance time of an added address longer.
+    /// Makes the coarse lifetime of an added address longer.
     ///
     /// # Errors
     /// As [`IpOwner::add`]; an address that somebody has removed is not added again
@@ -284,7 +284,7 @@ impl IpOwner {
 
     /// Gives an address up: shuts the filter, removes the address, takes it out of the filter.
     /// Idempotent. An address that is not claimed is somebody else's, and left alone. When the
-    /// filter is missing, an address with a limited instance time is removed: the cluster's have one.
+    /// filter is missing, an address with a limited lifetime is removed: the cluster's have one.
     ///
     /// # Errors
     /// The first thing that failed; an address that could not be removed stays shut.

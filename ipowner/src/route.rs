@@ -36,7 +36,7 @@ pub(crate) struct Assigned {
     pub(crate) ip: IpAddr,
     pub(crate) prefix: u8,
     pub(crate) interface: u32,
-    /// Seconds of its instance that are left; `u32::MAX`: for ever.
+    /// Seconds of its lifetime that are left; `u32::MAX`: for ever.
     pub(crate) valid: u32,
 }
 
@@ -119,7 +119,7 @@ impl Route {
             .map_err(|e| IpError::kernel("asking for the addresses", e))
     }
 
-    /// Adds an address, or gives one that is there a new instance time.
+    /// Adds an address, or gives one that is there a new lifetime.
     pub(crate) fn add(
         &mut self,
         ip: IpAddr,
@@ -128,12 +128,12 @@ impl Route {
         valid: Duration,
     ) -> Result<(), IpError> {
         let mut message = message(ip, prefix, interface);
-        let mut instance = CacheInfo::default();
-        instance.ifa_valid = seconds(valid);
+        let mut lifetime = CacheInfo::default();
+        lifetime.ifa_valid = seconds(valid);
         // An IPv6 address that is not preferred answers, but nothing that this node begins is bound to
         // it: it may move away.
-        instance.ifa_preferred = if ip.is_ipv4() { instance.ifa_valid } else { 0 };
-        message.attributes.push(AddressAttribute::CacheInfo(instance));
+        lifetime.ifa_preferred = if ip.is_ipv4() { lifetime.ifa_valid } else { 0 };
+        message.attributes.push(AddressAttribute::CacheInfo(lifetime));
         let flags = NLM_F_ACK | NLM_F_CREATE | NLM_F_REPLACE;
         self.0
             .ask(
@@ -207,7 +207,7 @@ fn read_address(message: &AddressMessage) -> Option<Assigned> {
     // IFA_ADDRESS is the peer's on point-to-point links; IFA_LOCAL is always this machine's.
     let ip = find(true).or_else(|| find(false))?;
     let valid = message.attributes.iter().find_map(|a| match a {
-        AddressAttribute::CacheInfo(instance) => Some(instance.ifa_valid),
+        AddressAttribute::CacheInfo(lifetime) => Some(lifetime.ifa_valid),
         _ => None,
     });
     Some(Assigned {
@@ -276,7 +276,7 @@ mod tests {
     use crate::frame::Frames;
 
     #[test]
-    fn instance_times_round_up_and_are_never_for_ever() {
+    fn lifetimes_round_up_and_are_never_for_ever() {
         assert_eq!(seconds(Duration::ZERO), 1);
         assert_eq!(seconds(Duration::from_millis(1)), 2);
         assert_eq!(seconds(Duration::from_millis(1000)), 2);

@@ -38,7 +38,7 @@ pub enum WatchEvent {
     LinkUp {
         interface: String,
     },
-    /// Somebody took the address from its interface, or its coarse instance time ran out.
+    /// Somebody took the address from its interface, or its coarse lifetime ran out.
     AddressRemoved {
         ip: IpAddr,
     },

@@ -50,7 +50,7 @@ pub(crate) enum Output {
 /// Buffers kept for later datagrams.
 const SPARE_MAX: usize = 320;
 /// Instances of one peer whose end was told already; more only if it dies more often while we live.
-const TESTAMENTS_MAX: usize = 64;
+const PROOFS_MAX: usize = 64;
 
 /// The streams to all peers, and when they are to be looked at: with 64 nodes of which nobody says
 /// anything but heartbeats, not in every turn of the loop.
@@ -214,7 +214,7 @@ impl Engine {
         }
         if kind == Kind::AllTerminated {
             // From the guard, from whatever address it has left.
-            return self.hear_testament(now, &datagram);
+            return self.hear_all_terminated(now, &datagram);
         }
         if at_source != Some(from) {
             return Err(DropReason::UnknownSender);
@@ -291,11 +291,15 @@ impl Engine {
         Ok(())
     }
 
-    fn hear_testament(&mut self, now: Instant, datagram: &Datagram<'_>) -> Result<(), DropReason> {
+    fn hear_all_terminated(
+        &mut self,
+        now: Instant,
+        datagram: &Datagram<'_>,
+    ) -> Result<(), DropReason> {
         let forged = DropReason::Forged(datagram.header.from);
         let who = match datagram.header.to {
             Some(to) if to != self.me.node => return Err(DropReason::Misdirected),
-            Some(_) => self.sessions.open_testament(datagram),
+            Some(_) => self.sessions.open_all_terminated(datagram),
             None => all_terminated::open(datagram, &self.guards),
         };
         let who = who.ok_or(forged)?;
@@ -310,7 +314,7 @@ impl Engine {
         }
         let told = self.ended.entry(who.node).or_default();
         if told.insert(who) {
-            while told.len() > TESTAMENTS_MAX {
+            while told.len() > PROOFS_MAX {
                 told.pop_first();
             }
             self.detector.handle(now, Input::Command(HeartbeatCommand::DeclareDead(who)));

@@ -200,7 +200,7 @@ impl Sessions {
     }
 
     /// Whose end the guard of a peer proves, that speaks to this node alone.
-    pub(crate) fn open_testament(&self, datagram: &Datagram<'_>) -> Option<NodeInc> {
+    pub(crate) fn open_all_terminated(&self, datagram: &Datagram<'_>) -> Option<NodeInc> {
         all_terminated::open(datagram, &self.peers.get(&datagram.header.from)?.guard)
     }
 

@@ -58,7 +58,7 @@ impl Wires {
     }
 }
 
-/// An HTTP server of the demo's form on one machine, for the instance of the process.
+/// An HTTP server of the demo's form on one machine, until the process ends.
 fn serve_on(ns: &Netns, name: &'static str) {
     let serve = move || {
         let listener = TcpListener::bind(("0.0.0.0", PORT)).unwrap();

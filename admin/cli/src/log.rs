@@ -273,7 +273,7 @@ mod tests {
     use crate::story::Story;
 
     #[test]
-    fn an_incident_is_told_from_the_last_sign_of_instance_on() {
+    fn an_incident_is_told_from_the_last_sign_of_life_on() {
         let story = Story::new(power_cut());
         let budget = BudgetStatus { detect_ms: 1100, regroup_ms: 200, failover_ms: 2505 };
         let all = incidents(&story);

@@ -255,8 +255,8 @@ impl Core {
         let wait = if refused {
             self.membership.patience.refused(now);
             self.refused_by(from.node);
-            let instances = |p: &Peer| p.standing.installed > Ballot::default();
-            if !self.membership.peers.get(&from.node).is_some_and(instances) {
+            let has_view = |p: &Peer| p.standing.installed > Ballot::default();
+            if !self.membership.peers.get(&from.node).is_some_and(has_view) {
                 // The voter has no view either, but distrusts this node: go on without it.
                 self.membership.patience.suspend(from, now);
             }

@@ -220,7 +220,7 @@ fn a_renewal_that_races_a_removal_brings_nothing_back() {
                 let mut guard = owner();
                 let claim = Claim { ip: IP.into(), interface: "eth0".into() };
                 while !stop.load(Ordering::SeqCst) {
-                    // Longer each time, so that each writes the instance time of the address.
+                    // Longer each time, so that each writes the lifetime of the address.
                     let number = renewals.fetch_add(1, Ordering::SeqCst);
                     guard.renew(&claim, Duration::from_secs(1 + number % 60)).unwrap();
                 }

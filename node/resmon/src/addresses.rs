@@ -73,7 +73,7 @@ impl Addresses {
         each.fold(Ok(()), Result::and)
     }
 
-    /// The same, with the instance times of the addresses on their interfaces; what the filter has forgotten is
+    /// The same, with the lifetimes of the addresses on their interfaces; what the filter has forgotten is
     /// claimed again.
     ///
     /// # Errors

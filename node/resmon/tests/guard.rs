@@ -35,7 +35,7 @@ fn start_stubborn(lab: &Lab, service: &Service) -> (Monitor, [i32; 3]) {
     (monitor, pids)
 }
 
-fn expect_testament(lab: &Lab, peer: &UdpSocket, inc: u64) {
+fn expect_all_terminated(lab: &Lab, peer: &UdpSocket, inc: u64) {
     // For this node alone, then as the first release understands it.
     let to_one =
         all_terminated::seal_for(&lab.key(), instance(inc), None, (NodeId::new(2).unwrap(), None));
@@ -56,12 +56,12 @@ fn service_lost(cgroups: bool) {
     let service = Service::with_lease(&lab, 1);
     let (monitor, pids) = start_stubborn(&lab, &service);
     service.die();
-    expect_testament(&lab, &peer, 1);
+    expect_all_terminated(&lab, &peer, 1);
     // What was said is true.
     assert!(pids.iter().all(|&p| !runs(p)) && !runs(monitor.pid));
     assert_eq!(std::fs::read_dir(lab.run_dir().join("ledger")).unwrap().count(), 0);
     // Said more than once, against loss.
-    expect_testament(&lab, &peer, 1);
+    expect_all_terminated(&lab, &peer, 1);
 }
 
 #[test]
@@ -91,7 +91,7 @@ fn lease_end_ends_everything_while_the_service_hangs() {
     std::thread::sleep(LEASE + LEASE / 2);
     assert!(pids.iter().all(|&p| runs(p)));
     service.stop_lease();
-    expect_testament(&lab, &peer, 1);
+    expect_all_terminated(&lab, &peer, 1);
     assert!(pids.iter().all(|&p| !runs(p)));
     // The service, when it wakes, is told; its instance is over whatever it does.
     loop {
@@ -250,7 +250,7 @@ fn a_guard_that_is_told_to_stop_ends_everything_first() {
     lab.signal_guard(Signal::SIGTERM);
     assert!(lab.wait_guard().success());
     assert!(pids.iter().all(|&p| !runs(p)));
-    expect_testament(&lab, &peer, 1);
+    expect_all_terminated(&lab, &peer, 1);
     assert!(!lab.socket().exists());
 }
 
@@ -324,7 +324,7 @@ fn a_log_that_nobody_reads_holds_nothing_up() {
         assert!(ask_to_attach(&lab, instance(2)).is_err());
     }
     service.die();
-    expect_testament(&lab, &peer, 1);
+    expect_all_terminated(&lab, &peer, 1);
     assert!(pids.iter().all(|&p| !runs(p)));
     drop(unread);
 }

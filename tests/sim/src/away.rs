@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use wolfpack_types::{NodeId, NodeInc};
-use wolfpack_witness::memory::Standing;
+use wolfpack_witness::memory::Availability;
 use wolfpack_witness::{Mark, Memory};
 
 use crate::clock::Time;
@@ -44,7 +44,7 @@ impl Away {
 
     /// Whether requests of this instance are carried out.
     pub(crate) fn serves(&self, instance: NodeInc) -> bool {
-        let usable = !self.remembers || self.memory.standing() == Standing::Served;
+        let usable = !self.remembers || self.memory.standing() == Availability::Served;
         usable && self.sessions.contains(&instance)
     }
 
@@ -54,7 +54,7 @@ impl Away {
         let kept = self.kept.get(&instance.node).map(|(_, mark)| *mark);
         let mark = self.seen.get(&instance).copied().or(kept);
         let standing = self.memory.greet(instance.node, mark, self.terms);
-        if self.remembers && standing != Standing::Served {
+        if self.remembers && standing != Availability::Served {
             return false;
         }
         self.opening.remove(&instance);

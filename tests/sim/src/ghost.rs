@@ -46,10 +46,10 @@ impl Cluster {
             return;
         }
         // A member's word on the eviction may overtake the heartbeat in which it no longer follows that machine.
-        let instances =
+        let is_running =
             |peer: NodeInc| peer.node != ghost && self.instance(peer.node) == Some(peer);
         let mut leaders = instance.iter().flat_map(|instance| &instance.leaders);
-        let behind = leaders.any(|(&peer, &leader)| leader == Some(ghost) && instances(peer));
+        let behind = leaders.any(|(&peer, &leader)| leader == Some(ghost) && is_running(peer));
         if !knows || behind {
             return self.after(LATER, Event::Ghost { ghost, to, word });
         }

@@ -18,7 +18,7 @@ const PATIENCE: Duration = Duration::from_secs(45);
 
 /// Whether a part of the cluster still goes on: what was lost need not be what it lives on.
 #[must_use]
-pub fn instances(cluster: &Cluster) -> bool {
+pub fn is_running(cluster: &Cluster) -> bool {
     let holds = |facts: &InstanceFacts| facts.view.is_some() && facts.lease_end > cluster.now;
     cluster.oracle.instances.values().any(holds)
 }
@@ -39,7 +39,7 @@ pub fn force(cluster: &mut Cluster) -> Result<bool, Violation> {
             cluster.tally.forced += 1;
             return Ok(true);
         }
-        if instances(cluster) {
+        if is_running(cluster) {
             // It came about without them.
             return Ok(true);
         }

@@ -75,7 +75,7 @@ fn live(cluster: &mut Cluster, mend: bool) {
 /// ends here.
 fn recovers(cluster: &mut Cluster) -> bool {
     cluster.run_for(cluster.params.times.lease * 6);
-    if cluster.params.wide && recovery::instances(cluster) {
+    if cluster.params.wide && recovery::is_running(cluster) {
         return true;
     }
     cluster.tally.blocked += 1;

@@ -7,7 +7,7 @@ use wolfpack_vmlab::{Cluster, ClusterOptions, Pause};
 
 /// The owner loses its power, comes back, and the group is moved home; then the owner stands still
 /// with its clocks, and the disk keeps out what it had under way.
-fn instance(cluster: &mut Cluster) -> Result<()> {
+fn life(cluster: &mut Cluster) -> Result<()> {
     let at = cluster.lab.machine_mut("a").power_cut()?;
     cluster.wait_moved("b", at)?;
     let a = cluster.lab.machine_mut("a");
@@ -51,7 +51,7 @@ fn kernel_witness_on_tgt() -> Result<()> {
     let options = ClusterOptions { witness: Path::Kernel, ..ClusterOptions::default() };
     on_cluster("kernel_tgt", options, |cluster| {
         move_witness(cluster)?;
-        instance(cluster)
+        life(cluster)
     })
 }
 
@@ -60,5 +60,5 @@ fn kernel_witness_on_tgt() -> Result<()> {
 fn kernel_witness_on_lio() -> Result<()> {
     let options =
         ClusterOptions { witness: Path::Kernel, array: Array::Lio, ..ClusterOptions::default() };
-    on_cluster("kernel_lio", options, instance)
+    on_cluster("kernel_lio", options, life)
 }

@@ -1,6 +1,6 @@
 //! From the package alone: installed by apt, looked at, made a cluster by three commands, and then what a node's
-//! instance has: each node is upgraded, its power is cut, it is started anew on purpose, it is purged. And what a
-//! cluster's instance may have: all is lost, and comes back from a backup.
+//! life has: each node is upgraded, its power is cut, it is started anew on purpose, it is purged. And what a
+//! cluster's life may have: all is lost, and comes back from a backup.
 
 use anyhow::{Context, Result, ensure};
 use wolfpack_lab::clock::now_us;
@@ -120,11 +120,11 @@ fn reboot(cluster: &mut Cluster, node: &str) -> Result<()> {
 fn upgrade(cluster: &Cluster) -> Result<()> {
     for node in ["a", "b"] {
         let machine = cluster.lab.machine(node);
-        let instances = "systemctl show --value -p MainPID -p NRestarts wolfpackd";
-        let before = machine.sh(instances)?;
+        let lives = "systemctl show --value -p MainPID -p NRestarts wolfpackd";
+        let before = machine.sh(lives)?;
         cluster.install_package(node)?;
-        let after = machine.sh(instances)?;
-        // (An instance that the others excluded on a busy host is started again by systemd, and counted.)
+        let after = machine.sh(lives)?;
+        // (A life that the others excluded on a busy host is started again by systemd, and counted.)
         let same = |i| before.lines().nth(i) == after.lines().nth(i);
         ensure!(same(0) || !same(1), "the package's scripts restarted the cluster service");
         play_next(cluster, node, true)?;

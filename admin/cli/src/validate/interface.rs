@@ -115,7 +115,7 @@ fn takes_along(interface: &str) -> Finding {
 }
 
 /// systemd-networkd drops addresses that it does not know when it sets an interface up anew. Those of the
-/// cluster have an instance time, so `KeepConfiguration=static` does not count for them.
+/// cluster have a lifetime, so `KeepConfiguration=static` does not count for them.
 fn networkd(interface: &str, state: &str) -> Option<Finding> {
     let value = |key: &str| services::value(state, key).trim_matches('"');
     let file = value("NETWORK_FILE");

@@ -164,7 +164,7 @@ struct Guard {
     watchdog: Option<Watchdog>,
     watchdog_tried: bool,
     lease_end: Instant,
-    herald: Announcer,
+    announcer: Announcer,
     cgroups: Option<Base>,
     stopping: bool,
     listener: Listener,
@@ -215,7 +215,7 @@ impl Guard {
         let now = boottime();
         let watchdog = watchdog(&node.config, socket == ENDING_SOCKET);
         Ok(Self {
-            herald: Announcer::new(&node.config),
+            announcer: Announcer::new(&node.config),
             state: State::Ending(Ending::begin(
                 None,
                 "stopping the remains of an earlier guard",
@@ -253,7 +253,8 @@ impl Guard {
         loop {
             self.work()?;
             pulse.beat();
-            let done = matches!(self.state, State::Idle) && self.herald.next_deadline().is_none();
+            let done =
+                matches!(self.state, State::Idle) && self.announcer.next_deadline().is_none();
             if self.stopping && done {
                 if let Some(base) = &self.cgroups {
                     base.whole().remove();
@@ -309,7 +310,7 @@ impl Guard {
         if let State::Ending(ending) = &self.state {
             at = at.min(ending.next_deadline());
         }
-        at = at.min(self.herald.next_deadline().unwrap_or(Instant::FAR));
+        at = at.min(self.announcer.next_deadline().unwrap_or(Instant::FAR));
         self.callers.iter().map(|c| c.until).fold(at, Instant::min)
     }
 
@@ -359,7 +360,7 @@ impl Guard {
         // Before a service that has waited for the ending is let in: it would be held without it.
         self.try_watchdog()?;
         self.tend_watchdog();
-        self.herald.work(boottime());
+        self.announcer.work(boottime());
         self.answer_callers();
         Ok(())
     }
@@ -472,7 +473,7 @@ impl Guard {
                      it manually"
                 );
             } else if let Some(me) = instance {
-                self.herald.proclaim(boottime(), &self.node.key, me);
+                self.announcer.proclaim(boottime(), &self.node.key, me);
             }
             if let Some(me) = instance {
                 self.tell(&GuardEvent::Terminated { me, why, left: unproven });

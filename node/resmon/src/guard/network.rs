@@ -41,7 +41,7 @@ pub(super) trait Kernel: Send + 'static {
     fn prepare(&mut self) -> Result<(), IpError>;
     /// Makes the leases in the filter as long as the node's own.
     fn lease(&mut self, claims: &[Claim], remaining: Remaining<'_>) -> Result<(), IpError>;
-    /// The same, and the instance times of the addresses.
+    /// The same, and the lifetimes of the addresses.
     fn renew(&mut self, claims: &[Claim], remaining: Remaining<'_>) -> Result<(), IpError>;
     fn shut(&mut self, ip: IpAddr) -> Result<(), IpError>;
     fn remove(&mut self, address: &Address) -> Result<(), Fault>;

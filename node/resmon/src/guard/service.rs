@@ -221,7 +221,7 @@ impl Guard {
             GuardCommand::ReloadKey => {
                 self.node.reload_key();
                 self.node.reload_peers();
-                self.herald.know(&self.node.config);
+                self.announcer.know(&self.node.config);
             }
             GuardCommand::EndMonitor { number } => {
                 tracing::warn!(monitor = number, "the service hangs and asks to be killed");

@@ -187,15 +187,15 @@ pub(crate) fn crowd(programs: &Programs, span: Duration) -> Result<Vec<CrowdRow>
         command.args([nets, &nodes, "profile=standard"]).args(args);
         Program::start(what, command, &lab.dir.join("crowd"))
     };
-    let instance = format!("ms={}", (span * 3 + Duration::from_secs(60)).as_millis());
+    let duration = format!("ms={}", (span * 3 + Duration::from_secs(60)).as_millis());
     let last = format!("last={CROWD}");
-    let others = start("the crowd", &["mode=crowd", "id=2", &last, &instance])?;
+    let others = start("the crowd", &["mode=crowd", "id=2", &last, &duration])?;
     let mut rows = Vec::new();
     let loops = [("io_uring", "loop=uring", "life=1"), ("epoll", "loop=epoll", "life=2")];
-    for (event_loop, argument, instance) in loops {
+    for (event_loop, argument, duration) in loops {
         eprintln!("    crowd: {event_loop}");
         let own = format!("ms={}", span.as_millis() + 2000);
-        let one = start("one node", &["mode=idle", "id=1", &own, argument, instance])?;
+        let one = start("one node", &["mode=idle", "id=1", &own, argument, duration])?;
         one.ready(PATIENCE)?;
         let cost = costs(&[one.pid()?], span)?;
         let result = one.result(PATIENCE)?;
