@@ -14,6 +14,7 @@ use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use wolfpack_os::json_line;
 use wolfpack_types::api::{Reply, Request};
 use wolfpack_types::call::Call;
 use wolfpack_types::caller::Caller;
@@ -21,6 +22,7 @@ use wolfpack_types::event::{EventQuery, StampedEvent};
 
 pub use error::ClientError;
 use line::Lines;
+pub use reply::reply_from_json;
 
 /// Where the service listens unless told otherwise.
 pub const DEFAULT_SOCKET: &str = "/run/wolfpack/api.sock";
@@ -115,20 +117,19 @@ impl Client {
 
     fn send(&mut self, request: &Request) -> Result<(), ClientError> {
         let line = if self.caller.is_none() && !self.trial {
-            serde_json::to_vec(request)
+            json_line(request)
         } else {
             let call = Call { caller: self.caller.clone(), ..request.clone().into() };
-            serde_json::to_vec(&if self.trial { call.on_trial() } else { call })
+            json_line(&if self.trial { call.on_trial() } else { call })
         };
-        let mut line = line.map_err(|e| ClientError::garbled(&self.path, e))?;
-        line.push(b'\n');
+        let line = line.map_err(|e| ClientError::garbled(&self.path, e))?;
         self.lines.write(&line).map_err(|e| ClientError::io(&self.path, e))
     }
 
     fn receive(&mut self) -> Result<Reply, ClientError> {
         let line = self.lines.read().map_err(|e| ClientError::io(&self.path, e))?;
         let line = line.ok_or_else(|| ClientError::Closed { path: self.path.clone() })?;
-        reply::read(&line).map_err(|e| ClientError::garbled(&self.path, e))
+        reply_from_json(&line).map_err(|e| ClientError::garbled(&self.path, e))
     }
 }
 

@@ -17,7 +17,11 @@ struct Resources {
     resources: Vec<ResourceStatus>,
 }
 
-pub(crate) fn read(line: &[u8]) -> serde_json::Result<Reply> {
+/// Decodes a reply. Not generic, so that the large decoder is compiled once for all programs.
+///
+/// # Errors
+/// The line is not a reply.
+pub fn reply_from_json(line: &[u8]) -> serde_json::Result<Reply> {
     match first_tag(line) {
         Some(b"cluster") => serde_json::from_slice(line).map(Reply::Cluster),
         Some(b"groups") => {
@@ -42,10 +46,10 @@ mod tests {
         let reply = Reply::Groups { groups: Vec::new() };
         let line = serde_json::to_vec(&reply).unwrap();
         assert_eq!(first_tag(&line), Some(&b"groups"[..]));
-        assert_eq!(read(&line).unwrap(), reply);
-        assert_eq!(read(br#"{"groups": [], "reply": "groups"}"#).unwrap(), reply);
+        assert_eq!(reply_from_json(&line).unwrap(), reply);
+        assert_eq!(reply_from_json(br#"{"groups": [], "reply": "groups"}"#).unwrap(), reply);
         let none = Reply::Resources { resources: Vec::new() };
-        assert_eq!(read(&serde_json::to_vec(&none).unwrap()).unwrap(), none);
-        read(br#"{"reply":"cluster","groups":[]}"#).unwrap_err();
+        assert_eq!(reply_from_json(&serde_json::to_vec(&none).unwrap()).unwrap(), none);
+        reply_from_json(br#"{"reply":"cluster","groups":[]}"#).unwrap_err();
     }
 }

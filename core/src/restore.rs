@@ -12,7 +12,7 @@
 use std::collections::BTreeSet;
 
 use wolfpack_types::backup::Backup;
-use wolfpack_types::heartbeat::{Standing, Reach};
+use wolfpack_types::heartbeat::{Reach, Standing};
 use wolfpack_types::mirror::Good;
 use wolfpack_types::store::Snapshot;
 use wolfpack_types::update::Refusal;

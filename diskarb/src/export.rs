@@ -21,6 +21,8 @@ use std::thread::JoinHandle;
 
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 
+use wolfpack_os::lock;
+
 use crate::data::{Authority, DiskHandle, IoError, REQUEST_MAX};
 use crate::nbd;
 
@@ -128,7 +130,7 @@ fn accept_all(listener: &UnixListener, woken: &UnixStream, service: &Service) {
             break;
         }
         if let Ok((stream, _)) = listener.accept() {
-            let mut connections = connections.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut connections = lock(&connections);
             connections.retain(|(_, thread)| !thread.is_finished());
             if connections.len() < CONNECTIONS_MAX {
                 match connection(stream, service.clone()) {

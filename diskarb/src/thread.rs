@@ -23,12 +23,12 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant as OsInstant};
 
 use crossbeam_channel::{Receiver, Sender, never, select, unbounded};
-use nix::time::{ClockId, clock_gettime};
+use wolfpack_os::boottime;
+use wolfpack_types::ClusterId;
 use wolfpack_types::disk::{DiskOp, DiskOutcome};
 use wolfpack_types::disks::DiskId;
 use wolfpack_types::membership::shown_place;
 use wolfpack_types::register::{Exclusion, RegisterCommand, RegisterEvent, RegisterFailure};
-use wolfpack_types::{ClusterId, Instant};
 
 use crate::device::{
     CONNECT_TIMEOUT, Device, Late, NEXUS_QUARANTINE, Naming, OpenError, Purpose, SHARE_QUARANTINE,
@@ -193,12 +193,6 @@ fn closed(notify: &Notify, inbox: &Receiver<Order>) -> Option<Option<Box<Witness
     }
 }
 
-/// The node's time.
-fn now() -> Instant {
-    let time = clock_gettime(ClockId::CLOCK_BOOTTIME).map_or(Duration::ZERO, Duration::from);
-    Instant::ZERO + time
-}
-
 /// The path to the disk.
 enum Path {
     /// To be opened when the pause is over.
@@ -307,9 +301,9 @@ impl Driver {
             select! {
                 recv(self.inbox) -> command => match command {
                     Ok(Order::Command(command)) => {
-                        self.register.handle(now(), Input::Command(command));
+                        self.register.handle(boottime(), Input::Command(command));
                     }
-                    Ok(Order::Keys(keys)) => self.register.handle(now(), Input::Keys(keys)),
+                    Ok(Order::Keys(keys)) => self.register.handle(boottime(), Input::Keys(keys)),
                     Ok(Order::Open(place)) => {
                         self.let_go();
                         if let Path::Stalled { device, .. } = self.path
@@ -329,7 +323,7 @@ impl Driver {
                     what: "opening",
                     why: "the connector ended".into(),
                 }))),
-                default(self.wait()) => self.register.handle(now(), Input::Deadline),
+                default(self.wait()) => self.register.handle(boottime(), Input::Deadline),
             }
         }
     }
@@ -349,7 +343,7 @@ impl Driver {
 
     /// How long nothing needs to be looked at.
     fn wait(&self) -> Duration {
-        let register = self.register.next_deadline().map_or(IDLE, |at| at.since(now()));
+        let register = self.register.next_deadline().map_or(IDLE, |at| at.since(boottime()));
         let left = |at: &OsInstant| at.saturating_duration_since(OsInstant::now());
         let path = match &self.path {
             Path::None { again } => left(again),
@@ -370,7 +364,7 @@ impl Driver {
                 Output::Disk { id, op } => {
                     self.await_first_session();
                     let outcome = self.execute(id, &op);
-                    self.register.handle(now(), Input::Done { id, outcome });
+                    self.register.handle(boottime(), Input::Done { id, outcome });
                 }
             }
         }
@@ -464,7 +458,7 @@ impl Driver {
                         self.back(Input::Reopened);
                     }
                     if let Some(id) = id {
-                        self.register.handle(now(), Input::Dead { id });
+                        self.register.handle(boottime(), Input::Dead { id });
                     }
                     Path::Open(device)
                 }
@@ -550,10 +544,10 @@ impl Driver {
     fn back(&mut self, how: Input) {
         (self.lost, self.unready) = (None, false);
         self.tell(RegisterNotice::DiskBack { disk: self.shown() });
-        self.register.handle(now(), how);
-        self.register.handle(now(), Input::FormerInstancesDead);
+        self.register.handle(boottime(), how);
+        self.register.handle(boottime(), Input::FormerInstancesDead);
         if let Some(id) = self.undead.take() {
-            self.register.handle(now(), Input::Dead { id });
+            self.register.handle(boottime(), Input::Dead { id });
         }
     }
 

@@ -4,11 +4,12 @@ use std::io;
 use std::os::fd::{AsFd, BorrowedFd};
 use std::time::Duration;
 
+use netlink_packet_core::NLM_F_DUMP_INTR;
 use netlink_sys::{Socket, SocketAddr};
 use socket2::SockRef;
 
 use crate::IpError;
-use crate::frame::{Frame, Frames, Kind, NLM_F_DUMP_INTR};
+use crate::frame::{Frame, Frames, Kind};
 
 /// The kernel answers within microseconds unless it is out of memory; longer means "broken".
 const ANSWER_WITHIN: Duration = Duration::from_secs(2);

@@ -1,16 +1,13 @@
-//! Netlink's framing (`linux/netlink.h`): message headers, acknowledgements, attributes. Pure bytes,
-//! in the machine's own byte order as the kernel wants it.
+//! Borrowed views of netlink answers, and a writer for nftables batches, on top of
+//! `netlink-packet-core`. No socket is used here.
+
+use netlink_packet_core::{
+    DefaultNla, Emitable, ErrorBuffer, NLA_F_NESTED, NLA_HEADER_SIZE, NLMSG_DONE, NLMSG_ERROR,
+    NetlinkBuffer, NlasIterator,
+};
 
 /// Bytes of a message header.
-pub(crate) const HEADER_BYTES: usize = 16;
-
-const NLMSG_ERROR: u16 = 2;
-const NLMSG_DONE: u16 = 3;
-const NLA_TYPE_MASK: u16 = 0x3fff;
-const NLA_NESTED: u16 = 0x8000;
-
-/// The dump was disturbed by a change and may miss things.
-pub(crate) const NLM_F_DUMP_INTR: u16 = 0x10;
+const HEADER_BYTES: usize = 16;
 
 /// What one message of an answer is.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -49,45 +46,25 @@ impl<'a> Iterator for Frames<'a> {
     type Item = Frame<'a>;
 
     fn next(&mut self) -> Option<Frame<'a>> {
-        let head: &[u8; HEADER_BYTES] = self.0.first_chunk()?;
-        let length = usize::try_from(u32_at(head, 0)).ok()?;
-        if length < HEADER_BYTES || length > self.0.len() {
-            return None;
-        }
-        let whole = &self.0[..length];
-        let kind = match u16::from_ne_bytes([head[4], head[5]]) {
+        let message = NetlinkBuffer::new_checked(self.0).ok()?;
+        let whole = &self.0[..HEADER_BYTES + message.payload_length()];
+        let kind = match message.message_type() {
             NLMSG_ERROR => {
-                let code = whole.get(HEADER_BYTES..HEADER_BYTES + 4)?;
-                Kind::Ack(i32::from_ne_bytes(code.try_into().ok()?).wrapping_neg())
+                let code = ErrorBuffer::new_checked(message.payload()).ok()?.code();
+                Kind::Ack(code.map_or(0, |code| code.get().wrapping_neg()))
             }
             NLMSG_DONE => Kind::Done,
             other => Kind::Data(other),
         };
-        self.0 = &self.0[aligned(length).min(self.0.len())..];
-        Some(Frame {
-            kind,
-            flags: u16::from_ne_bytes([head[6], head[7]]),
-            seq: u32_at(head, 8),
-            whole,
-        })
+        self.0 = self.0.get(whole.len().next_multiple_of(4)..).unwrap_or_default();
+        Some(Frame { kind, flags: message.flags(), seq: message.sequence_number(), whole })
     }
 }
 
 /// The attributes of a body: (type without flags, value). Ends at the first that does not fit.
-#[derive(Clone, Debug)]
-pub(crate) struct Attributes<'a>(pub(crate) &'a [u8]);
-
-impl<'a> Iterator for Attributes<'a> {
-    type Item = (u16, &'a [u8]);
-
-    fn next(&mut self) -> Option<(u16, &'a [u8])> {
-        let head: &[u8; 4] = self.0.first_chunk()?;
-        let length = usize::from(u16::from_ne_bytes([head[0], head[1]]));
-        let kind = u16::from_ne_bytes([head[2], head[3]]) & NLA_TYPE_MASK;
-        let value = self.0.get(4..length)?;
-        self.0 = &self.0[aligned(length).min(self.0.len())..];
-        Some((kind, value))
-    }
+pub(crate) fn attributes(body: &[u8]) -> impl Iterator<Item = (u16, &[u8])> {
+    let all = NlasIterator::new(body).map_while(Result::ok);
+    all.map(|nla| (nla.kind(), &nla.into_inner()[NLA_HEADER_SIZE..usize::from(nla.length())]))
 }
 
 /// Writes messages one after the other into one buffer.
@@ -104,31 +81,33 @@ impl Writer {
         flags: u16,
         seq: u32,
         body: impl FnOnce(&mut Self),
-    ) -> &mut Self {
+    ) {
         let start = self.bytes.len();
-        self.bytes.extend_from_slice(&[0; 4]);
-        self.bytes.extend_from_slice(&kind.to_ne_bytes());
-        self.bytes.extend_from_slice(&flags.to_ne_bytes());
-        self.bytes.extend_from_slice(&seq.to_ne_bytes());
-        self.bytes.extend_from_slice(&[0; 4]);
+        self.raw(&[0; HEADER_BYTES]);
         body(self);
         let length = u32::try_from(self.bytes.len() - start).expect("messages are small");
-        self.bytes[start..start + 4].copy_from_slice(&length.to_ne_bytes());
-        self.pad();
-        self
+        let mut header = NetlinkBuffer::new(&mut self.bytes[start..]);
+        header.set_length(length);
+        header.set_message_type(kind);
+        header.set_flags(flags);
+        header.set_sequence_number(seq);
     }
 
     /// An attribute with a value.
-    pub(crate) fn attribute(&mut self, kind: u16, value: &[u8]) -> &mut Self {
-        self.open(kind, |w| w.raw(value))
+    pub(crate) fn attribute(&mut self, kind: u16, value: &[u8]) {
+        let (attribute, start) = (DefaultNla::new(kind, value.to_vec()), self.bytes.len());
+        self.bytes.resize(start + attribute.buffer_len(), 0);
+        attribute.emit(&mut self.bytes[start..]);
     }
 
     /// An attribute that holds attributes.
-    pub(crate) fn nested(&mut self, kind: u16, inside: impl FnOnce(&mut Self)) -> &mut Self {
-        self.open(kind | NLA_NESTED, inside)
+    pub(crate) fn nested(&mut self, kind: u16, inside: impl FnOnce(&mut Self)) {
+        let mut inner = Self::default();
+        inside(&mut inner);
+        self.attribute(kind | NLA_F_NESTED, &inner.bytes);
     }
 
-    /// Bytes as they are.
+    /// Bytes as they are. Those of one message must add up to a multiple of four.
     pub(crate) fn raw(&mut self, bytes: &[u8]) {
         self.bytes.extend_from_slice(bytes);
     }
@@ -136,29 +115,6 @@ impl Writer {
     pub(crate) fn into_bytes(self) -> Vec<u8> {
         self.bytes
     }
-
-    fn open(&mut self, kind: u16, inside: impl FnOnce(&mut Self)) -> &mut Self {
-        let start = self.bytes.len();
-        self.bytes.extend_from_slice(&[0; 2]);
-        self.bytes.extend_from_slice(&kind.to_ne_bytes());
-        inside(self);
-        let length = u16::try_from(self.bytes.len() - start).expect("attributes are small");
-        self.bytes[start..start + 2].copy_from_slice(&length.to_ne_bytes());
-        self.pad();
-        self
-    }
-
-    fn pad(&mut self) {
-        self.bytes.resize(aligned(self.bytes.len()), 0);
-    }
-}
-
-const fn aligned(length: usize) -> usize {
-    length.next_multiple_of(4)
-}
-
-fn u32_at(bytes: &[u8; HEADER_BYTES], at: usize) -> u32 {
-    u32::from_ne_bytes([bytes[at], bytes[at + 1], bytes[at + 2], bytes[at + 3]])
 }
 
 #[cfg(test)]
@@ -182,9 +138,9 @@ mod tests {
         let frames: Vec<_> = Frames(&bytes).collect();
         assert_eq!(frames.len(), 2);
         assert_eq!((frames[0].kind, frames[0].flags, frames[0].seq), (Kind::Data(0x0a0c), 5, 7));
-        let attributes: Vec<_> = Attributes(&frames[0].body()[4..]).collect();
-        assert_eq!(attributes[0], (1, &b"abc\0"[..]));
-        let inside: Vec<_> = Attributes(attributes[1].1).collect();
+        let outer: Vec<_> = attributes(&frames[0].body()[4..]).collect();
+        assert_eq!(outer[0], (1, &b"abc\0"[..]));
+        let inside: Vec<_> = attributes(outer[1].1).collect();
         assert_eq!(inside, [(1, &[9u8][..])]);
         assert_eq!((frames[1].kind, frames[1].body()), (Kind::Data(0x11), &[][..]));
     }
@@ -205,7 +161,7 @@ mod tests {
             for frame in Frames(&bytes) {
                 prop_assert!(frame.whole.len() >= HEADER_BYTES);
             }
-            prop_assert!(Attributes(&bytes).count() <= bytes.len());
+            prop_assert!(attributes(&bytes).count() <= bytes.len());
         }
     }
 }

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use wolfpack_types::millis;
 
-use crate::frame::{Attributes, Frame, Writer};
+use crate::frame::{Frame, Writer, attributes};
 
 const SUBSYSTEM: u16 = 10;
 const BATCH_BEGIN: u16 = 0x10;
@@ -150,9 +150,9 @@ pub(crate) fn list(seq: u32, place: SetPlace<'_>) -> Vec<u8> {
 /// The elements in a message of an answer to [`get`] or [`list`].
 pub(crate) fn read(frame: &Frame<'_>) -> Vec<Element> {
     let body = frame.body().get(4..).unwrap_or_default();
-    Attributes(body)
+    attributes(body)
         .filter(|(kind, _)| *kind == LIST_ELEMENTS)
-        .flat_map(|(_, list)| Attributes(list))
+        .flat_map(|(_, list)| attributes(list))
         .filter(|(kind, _)| *kind == LIST_ELEM)
         .filter_map(|(_, element)| read_element(element))
         .collect()
@@ -161,10 +161,10 @@ pub(crate) fn read(frame: &Frame<'_>) -> Vec<Element> {
 fn read_element(bytes: &[u8]) -> Option<Element> {
     let mut key = None;
     let mut left = None;
-    for (kind, value) in Attributes(bytes) {
+    for (kind, value) in attributes(bytes) {
         match kind {
             ELEM_KEY => {
-                key = Attributes(value).find(|(kind, _)| *kind == DATA_VALUE).map(|(_, v)| v);
+                key = attributes(value).find(|(kind, _)| *kind == DATA_VALUE).map(|(_, v)| v);
             }
             ELEM_EXPIRATION => left = Some(u64::from_be_bytes(value.try_into().ok()?)),
             _ => {}

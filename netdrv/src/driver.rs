@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use crossbeam_channel::{Sender, bounded};
 use nix::sys::eventfd::{EfdFlags, EventFd};
+use wolfpack_os::boottime;
 use wolfpack_types::heartbeat::HeartbeatCommand;
 use wolfpack_types::peer::Class;
 use wolfpack_types::security::PublicKey;
@@ -21,7 +22,7 @@ use crate::stats::Stats;
 use crate::stream::cost;
 use crate::{
     ClusterKey, DriverConfig, DriverError, DriverEvent, DriverStats, MESSAGE_BYTES_MAX, NodeKey,
-    QUEUE_BYTES_MAX, SendError, clock,
+    QUEUE_BYTES_MAX, SendError,
 };
 
 /// To the driver thread.
@@ -117,7 +118,7 @@ impl DriverPulse {
     /// For how long it has not turned. It turns at least once in a heartbeat period.
     #[must_use]
     pub fn silent_for(&self) -> Duration {
-        clock::boottime().since(Instant(self.0.alive.load(Ordering::Acquire)))
+        boottime().since(Instant(self.0.alive.load(Ordering::Acquire)))
     }
 }
 
@@ -158,11 +159,11 @@ pub fn start_with_bell(
     let nodes = NodeId::all().filter(|&node| node != config.me.node);
     let shared = Arc::new(Shared {
         peers: nodes.map(|node| (node, SharedPeer::default())).collect(),
-        core_alive: AtomicU64::new(clock::boottime().0),
+        core_alive: AtomicU64::new(boottime().0),
         stop: AtomicBool::new(false),
         wake,
         woken: AtomicBool::new(false),
-        alive: AtomicU64::new(clock::boottime().0),
+        alive: AtomicU64::new(boottime().0),
         stats: Stats::default(),
     });
     let inbox = Arc::new(Inbox::new());
@@ -341,7 +342,7 @@ impl Driver {
     /// The core is alive: to be called at least once a second. Without it for `hang_timeout` the
     /// heartbeats stop.
     pub fn core_alive(&self) {
-        self.shared.core_alive.store(clock::boottime().0, Ordering::Release);
+        self.shared.core_alive.store(boottime().0, Ordering::Release);
     }
 
     /// For whoever must know whether the driver's thread hangs.
@@ -359,7 +360,7 @@ impl Driver {
     /// Now, on the clock of all instants (CLOCK_BOOTTIME).
     #[must_use]
     pub fn now() -> Instant {
-        clock::boottime()
+        boottime()
     }
 
     /// Ends the thread and closes the sockets.

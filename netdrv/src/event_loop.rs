@@ -15,6 +15,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use crossbeam_channel::{Sender, TrySendError};
+use wolfpack_os::boottime;
 use wolfpack_types::heartbeat::HeartbeatNotice;
 use wolfpack_types::{Instant, NetworkId, NodeId};
 use zeroize::Zeroizing;
@@ -29,7 +30,7 @@ use crate::packet::cluster_tag;
 use crate::socket::BindError;
 use crate::sys::port::{Happened, Port};
 use crate::sys::realtime;
-use crate::{DriverConfig, DriverError, DriverEvent, clock};
+use crate::{DriverConfig, DriverError, DriverEvent};
 
 /// How often what went away is looked for, should the kernel not tell of it.
 pub(crate) const LOOK_PERIOD: Duration = Duration::from_secs(1);
@@ -102,7 +103,7 @@ impl Loop {
             source: source.into(),
         })?;
         let key_log = config.security.key_log.as_deref().map(KeyLog::open).transpose()?;
-        let now = clock::boottime();
+        let now = boottime();
         let tag = cluster_tag(config.key.cluster_id());
         let mut new = Self {
             port,
@@ -172,7 +173,7 @@ impl Loop {
     /// Runs until told to stop, or the core is gone, and leaves the port free.
     pub(crate) fn run(&mut self) {
         tracing::debug!(event_loop = self.port.name(), "the network driver has started");
-        self.started = clock::boottime();
+        self.started = boottime();
         self.serve();
         let closed = self.links.close(&mut self.port);
         if let Err(error) = closed.and_then(|()| self.port.settle(CLOSE_PATIENCE)) {
@@ -200,8 +201,8 @@ impl Loop {
     fn turn(&mut self) -> std::io::Result<()> {
         let due = self.engine.next_deadline();
         let deadline = self.next_deadline(due);
-        self.port.wait(deadline.since(clock::boottime()))?;
-        self.shared.stats.turn(clock::boottime(), deadline.max(self.started));
+        self.port.wait(deadline.since(boottime()))?;
+        self.shared.stats.turn(boottime(), deadline.max(self.started));
         let mut fresh = Zeroizing::new([0; 32]);
         // The kernel draws anew when the machine is set back in memory; this process cannot know of it.
         if getrandom::fill(fresh.as_mut_slice()).is_ok() {
@@ -209,7 +210,7 @@ impl Loop {
         }
         self.receive(due)?;
         self.take_commands();
-        let now = clock::boottime();
+        let now = boottime();
         self.look_at_core(now);
         self.links.guard(now, &mut self.fresh);
         if self.next_look.is_some_and(|at| now >= at) {
@@ -230,8 +231,8 @@ impl Loop {
     }
 
     fn next_deadline(&self, engine: Option<Instant>) -> Instant {
-        let offer = (!self.outbox.is_empty()).then(|| clock::boottime() + OFFER_PERIOD);
-        let unread = self.unread.then(clock::boottime);
+        let offer = (!self.outbox.is_empty()).then(|| boottime() + OFFER_PERIOD);
+        let unread = self.unread.then(boottime);
         let deadline = engine.into_iter().chain(offer).chain(unread).chain(self.next_look);
         deadline.fold(Instant::FAR, Instant::min)
     }
@@ -245,7 +246,7 @@ impl Loop {
 
     /// Gives the engine all that came in; after a stall, all that waited in the sockets.
     fn receive(&mut self, due: Option<Instant>) -> std::io::Result<()> {
-        let late = due.is_some_and(|due| clock::boottime().since(due) > self.heartbeat);
+        let late = due.is_some_and(|due| boottime().since(due) > self.heartbeat);
         for _ in 0..STALL_LOOKS {
             let received = self.receive_batch()?;
             if received == 0 || !late {
@@ -264,7 +265,7 @@ impl Loop {
             Happened::Datagram { token, source, bytes } => {
                 if let (Some(network), Some(source)) = (links.network_of(token), source) {
                     // Read after it was taken from the kernel: it was not sent after this.
-                    let now = clock::boottime();
+                    let now = boottime();
                     if let Err(reason) = engine.receive(now, network, source, bytes) {
                         links.refused(token);
                         shared.stats.refused(reason.kind());
@@ -280,7 +281,7 @@ impl Loop {
                     tracing::trace!(network = network.0, node = node.get(), errno, "cannot send");
                     // EAGAIN: the network is behind; lost, like in any router.
                     if errno != libc::EAGAIN {
-                        engine.send_failed(clock::boottime(), network, node);
+                        engine.send_failed(boottime(), network, node);
                     }
                 }
             }
@@ -288,7 +289,7 @@ impl Loop {
             Happened::Readable { .. } => told = true,
         })?;
         self.shared.stats.received(received);
-        let now = clock::boottime();
+        let now = boottime();
         for (token, errno, stopped) in interrupted.0.drain(..) {
             let why = (errno, stopped);
             self.links.interrupted(token, why, &mut self.port, &mut self.engine, now)?;
@@ -324,7 +325,7 @@ impl Loop {
         self.commands.take(&mut self.taken);
         while let Some(command) = self.taken.pop_front() {
             match command {
-                Command::Heartbeat(command) => self.engine.command(clock::boottime(), command),
+                Command::Heartbeat(command) => self.engine.command(boottime(), command),
                 Command::Send { to, class, bytes } => self.engine.send(to, class, bytes),
                 Command::Keys(key) => self.engine.set_keys(&key),
                 Command::Level(level) => self.engine.set_level(level),
@@ -332,7 +333,7 @@ impl Loop {
                 Command::Expel { node, expelled } => self.engine.expel(node, expelled),
                 Command::Meet(peer) => {
                     self.links.meet(&peer);
-                    self.engine.meet(clock::boottime(), &peer);
+                    self.engine.meet(boottime(), &peer);
                 }
             }
         }

@@ -6,7 +6,9 @@
 //! waits: it retries later, because each writer wakes it after writing.
 
 use std::collections::VecDeque;
-use std::sync::{Mutex, PoisonError, TryLockError};
+use std::sync::{Mutex, TryLockError};
+
+use wolfpack_os::lock;
 
 #[derive(Debug)]
 pub(crate) struct Inbox<T>(Mutex<VecDeque<T>>);
@@ -18,7 +20,7 @@ impl<T> Inbox<T> {
 
     /// The reader must be woken afterwards.
     pub(crate) fn put(&self, item: T) {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).push_back(item);
+        lock(&self.0).push_back(item);
     }
 
     /// Moves all that waits to the end of `taken`; nothing, while a writer is at work.

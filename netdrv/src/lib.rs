@@ -17,7 +17,6 @@
 
 pub mod all_terminated;
 mod api;
-pub mod clock;
 pub mod digits;
 pub mod dissect;
 mod driver;

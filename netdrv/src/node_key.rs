@@ -6,11 +6,11 @@
 //! impersonate every node.
 
 use std::fmt;
-use std::io::{ErrorKind, Write};
-use std::os::unix::fs::OpenOptionsExt;
+use std::io::ErrorKind;
 use std::path::Path;
 
 use sha2::{Digest, Sha256};
+use wolfpack_os::replace_file;
 use wolfpack_types::NodeId;
 use wolfpack_types::security::PublicKey;
 use x25519_dalek::{PublicKey as Point, StaticSecret};
@@ -86,27 +86,8 @@ impl NodeKey {
         let failed = |source| KeyError::Create { path: path.into(), source };
         let mut bytes = Zeroizing::new([0; 32]);
         getrandom::fill(bytes.as_mut_slice()).map_err(|error| failed(error.into()))?;
-        // Complete under another name first: a power cut leaves no half of a key.
-        let mut partial = path.as_os_str().to_owned();
-        partial.push(".new");
-        let mut file = std::fs::OpenOptions::new()
-            .write(true)
-            .create(true)
-            .truncate(true)
-            .mode(0o600)
-            .open(&partial)
-            .map_err(failed)?;
         let text = Zeroizing::new(format!("{}\n", hex::encode(bytes.as_slice()).as_str()));
-        let written = file.write_all(text.as_bytes()).and_then(|()| file.sync_all());
-        let placed = written.and_then(|()| std::fs::rename(&partial, path));
-        if placed.is_err() {
-            // The disk is full, most likely: half a key is of no use to anybody.
-            let _ = std::fs::remove_file(&partial);
-        }
-        placed.map_err(failed)?;
-        if let Some(folder) = path.parent() {
-            std::fs::File::open(folder).and_then(|folder| folder.sync_all()).map_err(failed)?;
-        }
+        replace_file(path, text.as_bytes(), 0o600).map_err(failed)?;
         Ok(Self::from_bytes(*bytes))
     }
 

@@ -7,7 +7,8 @@ use std::time::Duration;
 
 use nix::time::{ClockId, ClockNanosleepFlags, clock_nanosleep};
 
-use crate::clock::boottime;
+use wolfpack_os::boottime;
+
 use crate::sys::realtime;
 
 /// How often the measuring thread wakes.

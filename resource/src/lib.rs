@@ -3,7 +3,6 @@
 //!
 //! This crate makes no decisions and starts nothing; the programs do. Only [`sys`] has unsafe code.
 
-mod clock;
 pub mod equipment;
 pub mod kind;
 pub mod rpc;
@@ -11,5 +10,4 @@ pub mod section;
 mod sys;
 pub mod trust;
 
-pub use clock::boottime;
 pub use sys::{open_to_groups, peer_groups, utc_offset_s};

@@ -48,7 +48,25 @@ impl From<Request> for Call {
     }
 }
 
+impl Request {
+    /// Decodes a request; not generic, for the reason given at [`Call::from_json`].
+    ///
+    /// # Errors
+    /// The value is not a request.
+    pub fn from_json_value(value: serde_json::Value) -> serde_json::Result<Self> {
+        serde_json::from_value(value)
+    }
+}
+
 impl Call {
+    /// Decodes a call. Not generic, so that the large decoder is compiled once for all programs.
+    ///
+    /// # Errors
+    /// The line is not a call.
+    pub fn from_json(line: &[u8]) -> serde_json::Result<Self> {
+        serde_json::from_slice(line)
+    }
+
     /// The same request, of which only the answer is wanted.
     #[must_use]
     pub fn on_trial(mut self) -> Self {

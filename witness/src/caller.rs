@@ -5,11 +5,12 @@
 use std::collections::BTreeSet;
 use std::io::{self, ErrorKind};
 use std::net::TcpStream;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::Duration;
 
 use wolfpack_netdrv::join::TokenName;
+use wolfpack_os::lock;
 
 use crate::incoming::announce;
 use crate::link::passes;
@@ -37,11 +38,11 @@ pub(crate) struct Callers(Mutex<BTreeSet<Key>>);
 impl Callers {
     /// Whether there was none yet for this node.
     fn begin(&self, key: &Key) -> bool {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).insert(key.clone())
+        lock(&self.0).insert(key.clone())
     }
 
     fn end(&self, key: &Key) {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).remove(key);
+        lock(&self.0).remove(key);
     }
 }
 

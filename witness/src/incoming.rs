@@ -10,6 +10,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use wolfpack_netdrv::join::TokenName;
+use wolfpack_os::lock;
 
 use crate::link::write_all;
 use crate::sockets::{listen_everywhere, stay_alive};
@@ -42,7 +43,7 @@ enum Word {
 }
 
 fn listen(port: u16) -> io::Result<Arc<Port>> {
-    let mut ports = PORTS.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut ports = lock(&PORTS);
     if let Some(open) = ports.get(&port) {
         return Ok(Arc::clone(open));
     }
@@ -84,7 +85,7 @@ impl Port {
         if stream.set_nonblocking(true).and_then(|()| stay_alive(&stream)).is_err() {
             return;
         }
-        let mut waiting = self.waiting.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut waiting = lock(&self.waiting);
         if waiting.len() == WAITING_MAX {
             // Who says nothing goes first.
             let silent = waiting.iter().position(|other| !matches!(heard(other), Word::Of(_)));
@@ -97,7 +98,7 @@ impl Port {
     /// The newest connection of a witness: older ones may be dead without a sign.
     fn take(&self, token: TokenName, patience: Duration) -> Option<TcpStream> {
         let end = Instant::now() + patience;
-        let mut waiting = self.waiting.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut waiting = lock(&self.waiting);
         loop {
             waiting.retain(|stream| heard(stream) != Word::Nonsense);
             if let Some(at) = waiting.iter().rposition(|stream| heard(stream) == Word::Of(token)) {

@@ -4,10 +4,11 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
 use wolfpack_netdrv::join::{TokenName, TokenSecret, token_name};
+use wolfpack_os::lock;
 use wolfpack_types::NodeId;
 
 use crate::memory::{Availability, Loss};
@@ -112,7 +113,7 @@ impl Register {
     }
 
     fn lock(&self) -> MutexGuard<'_, Inner> {
-        self.inner.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.inner)
     }
 
     /// What is wrong with it, and what to do.

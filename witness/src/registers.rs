@@ -5,10 +5,11 @@ use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 use nix::sys::statvfs::statvfs;
 use wolfpack_netdrv::join::{TokenName, TokenSecret};
+use wolfpack_os::lock;
 use wolfpack_types::config::valid_name;
 use wolfpack_types::membership::WITNESS_NODES_MAX;
 use zeroize::Zeroizing;
@@ -70,7 +71,7 @@ impl Registers {
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<String, Arc<Register>>> {
-        self.all.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.all)
     }
 
     fn path(&self, name: &str) -> PathBuf {

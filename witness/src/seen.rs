@@ -4,16 +4,16 @@
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
-use std::fs::{self, File, OpenOptions};
-use std::io::{self, Write as _};
+use std::fs::{self};
+use std::io;
 use std::net::IpAddr;
-use std::os::unix::fs::OpenOptionsExt;
-use std::path::{Path, PathBuf};
-use std::sync::{Mutex, PoisonError};
+use std::path::PathBuf;
+use std::sync::Mutex;
 use std::thread;
 use std::time::Duration;
 
 use wolfpack_netdrv::join::TokenName;
+use wolfpack_os::{lock, replace_file};
 use wolfpack_types::NodeId;
 
 use crate::Mark;
@@ -54,7 +54,7 @@ static SEEN: Mutex<BTreeMap<Key, Seen>> = Mutex::new(BTreeMap::new());
 
 /// Looks at what is known of a witness, or changes it.
 pub(crate) fn with<T>(key: Key, change: impl FnOnce(&mut Seen) -> T) -> T {
-    let mut all = SEEN.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut all = lock(&SEEN);
     let seen = all.entry(key).or_default();
     seen.used = true;
     change(seen)
@@ -75,32 +75,22 @@ pub fn keep_in(file: PathBuf) -> io::Result<()> {
         }
     };
     {
-        let mut all = SEEN.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = lock(&SEEN);
         for (key, seen) in text.lines().take(KEPT_MAX).filter_map(parse) {
             all.entry(key).or_insert(seen);
         }
     }
     let keep = move || loop {
         thread::sleep(PERIOD);
-        let now = to_text(&SEEN.lock().unwrap_or_else(PoisonError::into_inner));
+        let now = to_text(&lock(&SEEN));
         if now != text {
-            match write(&file, &now) {
+            match replace_file(&file, now.as_bytes(), 0o600) {
                 Ok(()) => text = now,
                 Err(e) => tracing::debug!("cannot write {}: {e}", file.display()),
             }
         }
     };
     thread::Builder::new().name("witness-marks".into()).stack_size(128 << 10).spawn(keep).map(drop)
-}
-
-fn write(file: &Path, text: &str) -> io::Result<()> {
-    let new = file.with_extension("new");
-    let mut options = OpenOptions::new();
-    let mut to = options.write(true).create(true).truncate(true).mode(0o600).open(&new)?;
-    to.write_all(text.as_bytes())?;
-    to.sync_all()?;
-    fs::rename(&new, file)?;
-    file.parent().map_or(Ok(()), |directory| File::open(directory)?.sync_all())
 }
 
 /// A line for each witness: name of its line, node, term, writes, address.
@@ -161,14 +151,5 @@ mod tests {
         let text = to_text(&all);
         assert_eq!(text.lines().count(), KEPT_MAX);
         assert!(text.starts_with("6363636363636363 1 "), "{text}");
-    }
-
-    #[test]
-    fn a_file_is_replaced_as_a_whole() {
-        let dir = tempfile::tempdir().unwrap();
-        let file = dir.path().join("witness-marks");
-        write(&file, "one\n").unwrap();
-        write(&file, "two\n").unwrap();
-        assert_eq!(fs::read_to_string(&file).unwrap(), "two\n");
     }
 }

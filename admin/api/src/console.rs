@@ -16,7 +16,6 @@ use wolfpack_types::caller::Right;
 
 use crate::answer::{Answer, Context};
 use crate::call::Call;
-use crate::openapi::Shape;
 use crate::problem::Problem;
 use crate::routes::{Act, Parameter, Route};
 
@@ -25,43 +24,25 @@ pub(crate) use link::log_in;
 
 const fn get(
     path: &'static str,
-    about: &'static str,
     query: &'static [Parameter],
     handler: fn(&Context, &Call) -> Result<Answer, Problem>,
 ) -> Route {
     let (method, right, act) = ("GET", Right::Viewer, Act::Read(handler));
-    Route { method, path, right, about, query, body: Shape::Nothing, answer: Shape::Nothing, act }
+    Route { method, path, right, query, act }
 }
 
 /// What only the pages ask. It belongs to them, and changes with them: the description of the API does not have it.
 pub(crate) static ROUTES: &[Route] = &[
-    Route {
-        method: "POST",
-        act: Act::ByLink,
-        ..get("/console/login", "Log in by a link of 'wolfpack console'", &[], screen::screen)
-    },
-    get("/console/screen", "The first screen", &[], screen::screen),
-    get("/console/losses", "What each single loss would mean now", &[], losses::losses),
-    get("/console/check", "Whether the cluster is ready for a failure", &[], check::check),
-    Route {
-        right: Right::Operator,
-        ..get("/console/validate", "The report of 'wolfpack validate'", &[], validate::validate)
-    },
-    get(
-        "/console/last-start",
-        "How long a group took to start the last time",
-        &[("group", "The group")],
-        screen::last_start,
-    ),
+    Route { method: "POST", act: Act::ByLink, ..get("/console/login", &[], screen::screen) },
+    get("/console/screen", &[], screen::screen),
+    get("/console/losses", &[], losses::losses),
+    get("/console/check", &[], check::check),
+    Route { right: Right::Operator, ..get("/console/validate", &[], validate::validate) },
+    get("/console/last-start", &[("group", "The group")], screen::last_start),
     Route {
         method: "POST",
         right: Right::Administrator,
         act: Act::Change(create::group),
-        ..get(
-            "/console/groups",
-            "Create a group with its resources: all of it or nothing",
-            &[("dry_run", "true: only check it")],
-            create::group,
-        )
+        ..get("/console/groups", &[("dry_run", "true: only check it")], create::group)
     },
 ];

@@ -8,7 +8,7 @@
 use std::collections::{BTreeMap, HashSet, VecDeque};
 use std::fmt;
 use std::str::FromStr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::thread;
 use std::time::Duration;
 
@@ -16,6 +16,7 @@ use tokio::sync::watch;
 use wolfpack_client::ClientError;
 use wolfpack_insight::Service;
 use wolfpack_insight::story::Story;
+use wolfpack_os::lock;
 use wolfpack_types::NodeId;
 use wolfpack_types::event::{EventFilter, EventId, EventQuery, StampedEvent};
 
@@ -125,7 +126,7 @@ impl Feed {
     }
 
     fn log(&self) -> MutexGuard<'_, Log> {
-        self.log.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.log)
     }
 
     pub(crate) fn add(&self, event: StampedEvent) {
@@ -150,7 +151,7 @@ impl Feed {
 
     /// The last failover. It is only looked for when there are new events: that takes some time.
     pub(crate) fn last_failover(&self) -> Option<Failover> {
-        let mut known = self.failover.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = lock(&self.failover);
         let end = self.end();
         if known.0 != end {
             let events = self.read(0, usize::MAX).events;

@@ -20,6 +20,7 @@ mod gate;
 mod listen;
 mod login;
 mod metrics;
+#[cfg(test)]
 mod openapi;
 mod operations;
 mod password;
@@ -29,7 +30,6 @@ mod relay;
 mod remote;
 mod router;
 mod routes;
-mod schema;
 mod server;
 mod session;
 mod settings;
@@ -106,7 +106,7 @@ fn main() -> ExitCode {
         Some(Command::Link) => link(),
         Some(Command::Connect) => remote::connect(),
         Some(Command::Openapi) => {
-            println!("{:#}", openapi::document());
+            print!("{}", routes::DESCRIPTION);
             Ok(())
         }
         None => {

@@ -1,26 +1,26 @@
-//! The description of the API (OpenAPI 3.1), made from the table of routes and the types. `openapi.json` beside the
-//! sources is what clients were told; a test holds the two together.
+//! Generates `openapi.json` (OpenAPI 3.1) from the table of routes and the types. Compiled for the
+//! tests only: the program serves the file that is checked in, and a test compares the two.
+
+mod endpoints;
+mod schema;
 
 use serde_json::{Map, Value, json};
 use wolfpack_types::api::{ClusterStatus, DelayStatus, NetworkStatus};
 use wolfpack_types::tree::TreeKey;
 
+use self::endpoints::ENDPOINTS;
 use crate::call::FLAGS;
 use crate::login;
 use crate::problem::Kind;
-use crate::read::EVENTS_MAX;
+use crate::read::{APART, EVENTS_MAX};
 use crate::routes::{Act, ROUTES, Route};
-use crate::schema;
 use crate::server::WAIT_MAX;
-
-/// What the cluster has that has an address of its own.
-pub(crate) const APART: [&str; 4] = ["nodes", "groups", "resources", "quorum"];
 
 type Schemas = Map<String, Value>;
 
 /// The form of a body.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Shape {
+enum Shape {
     Nothing,
     /// JSON of one type.
     One(fn(&mut Schemas) -> Value),
@@ -55,7 +55,7 @@ fn done(_: &mut Schemas) -> Value {
 }
 
 /// A change that goes on; one that was only tried, or was made at once, does not.
-pub(crate) fn begun(schemas: &mut Schemas) -> Value {
+fn begun(schemas: &mut Schemas) -> Value {
     json!({ "anyOf": [operation(schemas), done(schemas)] })
 }
 
@@ -74,7 +74,7 @@ fn text(about: &str) -> Value {
 }
 
 /// Properties that are to be set.
-pub(crate) fn properties(_: &mut Schemas) -> Value {
+fn properties(_: &mut Schemas) -> Value {
     let kinds = json!(["string", "number", "boolean", "array", "null"]);
     json!({
         "type": "object",
@@ -84,7 +84,7 @@ pub(crate) fn properties(_: &mut Schemas) -> Value {
     })
 }
 
-pub(crate) fn new_resource(schemas: &mut Schemas) -> Value {
+fn new_resource(schemas: &mut Schemas) -> Value {
     let names = list(&json!({ "type": "string" }));
     let mut properties = properties(schemas);
     // A type may need none.
@@ -103,7 +103,7 @@ pub(crate) fn new_resource(schemas: &mut Schemas) -> Value {
 }
 
 /// The cluster without what has an address of its own.
-pub(crate) fn cluster(schemas: &mut Schemas) -> Value {
+fn cluster(schemas: &mut Schemas) -> Value {
     schema::of::<ClusterStatus>(schemas);
     let mut cluster = schemas.remove("ClusterStatus").unwrap_or_default();
     if let Some(properties) = cluster["properties"].as_object_mut() {
@@ -116,17 +116,17 @@ pub(crate) fn cluster(schemas: &mut Schemas) -> Value {
 }
 
 /// An object that is described elsewhere.
-pub(crate) fn any(_: &mut Schemas) -> Value {
+fn any(_: &mut Schemas) -> Value {
     json!({ "type": "object" })
 }
 
-pub(crate) fn networks(schemas: &mut Schemas) -> Value {
+fn networks(schemas: &mut Schemas) -> Value {
     let delays = schema::of::<DelayStatus>(schemas);
     let networks = list(&schema::of::<NetworkStatus>(schemas));
     object(&json!({ "networks": networks, "delays": delays }))
 }
 
-pub(crate) fn tree_keys(schemas: &mut Schemas) -> Value {
+fn tree_keys(schemas: &mut Schemas) -> Value {
     let next =
         json!({ "type": ["string", "null"], "description": "For 'after', if there are more" });
     let keys = list(&schema::of::<TreeKey>(schemas));
@@ -169,7 +169,7 @@ fn event(schemas: &mut Schemas) -> Value {
     json!({ "$ref": "#/components/schemas/Event" })
 }
 
-pub(crate) fn events(schemas: &mut Schemas) -> Value {
+fn events(schemas: &mut Schemas) -> Value {
     json!({
         "type": "object",
         "properties": {
@@ -182,7 +182,7 @@ pub(crate) fn events(schemas: &mut Schemas) -> Value {
     })
 }
 
-pub(crate) fn explained(schemas: &mut Schemas) -> Value {
+fn explained(schemas: &mut Schemas) -> Value {
     let part = object(&json!({
         "what": text("A heading"),
         "steps": list(&event(schemas)),
@@ -192,7 +192,7 @@ pub(crate) fn explained(schemas: &mut Schemas) -> Value {
     object(&json!({ "what": text("One sentence"), "parts": list(&part), "notes": notes }))
 }
 
-pub(crate) fn incidents(schemas: &mut Schemas) -> Value {
+fn incidents(schemas: &mut Schemas) -> Value {
     let whole = json!({ "type": "integer" });
     let stage = json!({
         "type": "object",
@@ -216,7 +216,7 @@ pub(crate) fn incidents(schemas: &mut Schemas) -> Value {
     object(&json!({ "incidents": list(&incident) }))
 }
 
-pub(crate) fn applied(_: &mut Schemas) -> Value {
+fn applied(_: &mut Schemas) -> Value {
     let names = list(&json!({ "type": "string" }));
     object(&json!({
         "changes": names,
@@ -226,7 +226,7 @@ pub(crate) fn applied(_: &mut Schemas) -> Value {
     }))
 }
 
-pub(crate) fn operation(schemas: &mut Schemas) -> Value {
+fn operation(schemas: &mut Schemas) -> Value {
     schemas.entry("Operation").or_insert_with(|| {
         json!({
             "type": "object",
@@ -246,7 +246,7 @@ pub(crate) fn operation(schemas: &mut Schemas) -> Value {
     json!({ "$ref": "#/components/schemas/Operation" })
 }
 
-pub(crate) fn operations(schemas: &mut Schemas) -> Value {
+fn operations(schemas: &mut Schemas) -> Value {
     object(&json!({ "operations": list(&operation(schemas)) }))
 }
 
@@ -318,6 +318,9 @@ fn close(schema: &mut Value, named: &Schemas) {
 }
 
 fn operation_of(route: &Route, schemas: &mut Schemas) -> Value {
+    let name = format!("{} {}", route.method, route.path);
+    let row = ENDPOINTS.iter().find(|(described, ..)| *described == name);
+    let (_, about, body, answer) = *row.unwrap_or_else(|| panic!("endpoints.rs lacks {name}"));
     let in_path =
         route.path.split('/').filter_map(|part| part.strip_prefix('{')?.strip_suffix('}'));
     let mut parameters: Vec<Value> = in_path
@@ -334,7 +337,7 @@ fn operation_of(route: &Route, schemas: &mut Schemas) -> Value {
         }));
     }
     let mut done = json!({ "description": "Done" });
-    if let Some(content) = route.answer.content(schemas) {
+    if let Some(content) = answer.content(schemas) {
         done["content"] = content;
     }
     let refused = json!({ "$ref": "#/components/responses/Problem" });
@@ -343,15 +346,15 @@ fn operation_of(route: &Route, schemas: &mut Schemas) -> Value {
     let id = words.fold(route.method.to_lowercase(), |id, word| id + "_" + word);
     let mut operation = json!({
         "operationId": id,
-        "summary": route.about,
+        "summary": about,
         "description": format!("Right: {}", route.right),
         "parameters": parameters,
         "responses": { "2XX": done, "default": refused },
     });
     let mut named = Schemas::new();
-    if let Some(mut content) = route.body.content(&mut named) {
+    if let Some(mut content) = body.content(&mut named) {
         close(&mut content, &named);
-        if let Shape::Text(kind) = route.body {
+        if let Shape::Text(kind) = body {
             content[kind]["schema"]["minLength"] = 1.into();
         }
         operation["requestBody"] = json!({ "required": is_needed(&content), "content": content });
@@ -364,7 +367,7 @@ fn operation_of(route: &Route, schemas: &mut Schemas) -> Value {
 }
 
 /// The whole description.
-pub(crate) fn document() -> Value {
+fn document() -> Value {
     let (mut paths, mut schemas) = (Map::new(), Schemas::new());
     schemas.insert("ProblemDetails".into(), problem());
     for route in ROUTES {
@@ -426,6 +429,6 @@ mod tests {
         let all = ids.len();
         ids.sort_unstable();
         ids.dedup();
-        assert_eq!((all, all), (ids.len(), ROUTES.len()));
+        assert_eq!([ids.len(), ROUTES.len(), ENDPOINTS.len()], [all; 3]);
     }
 }

@@ -2,13 +2,14 @@
 //! started them keeps a bounded number of the most recent.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
 use serde::Serialize;
 use tokio::sync::{Semaphore, watch};
 use wolfpack_insight::goal::{FAILED_FOR, Goal, Progress};
 use wolfpack_insight::{Service, clock};
+use wolfpack_os::lock;
 use wolfpack_types::api::Reply;
 
 use crate::problem::{Kind, Problem};
@@ -63,7 +64,7 @@ impl Default for Operations {
 
 impl Operations {
     fn lock(&self) -> MutexGuard<'_, VecDeque<Followed>> {
-        self.all.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.all)
     }
 
     /// Follows a change that was made, towards its goal.

@@ -1,12 +1,13 @@
 //! Checks the passwords of this node's users through `wolfpack-login`, a small program that systemd
 //! starts as root for each check. This process cannot read any stored password.
 
-use std::io::{BufRead, BufReader, Read, Write};
+use std::io::{BufRead, BufReader, Read};
 use std::os::unix::net::UnixStream;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use wolfpack_os::write_json_line;
 use wolfpack_types::access::{LOGIN_SOCKET, Login, LoginReply};
 use wolfpack_types::caller::Right;
 
@@ -47,11 +48,9 @@ pub(crate) async fn right(server: &Server, login: Login) -> Result<Option<Right>
 }
 
 fn ask(socket: &Path, login: &Login) -> std::io::Result<LoginReply> {
-    let mut stream = UnixStream::connect(socket)?;
+    let stream = UnixStream::connect(socket)?;
     stream.set_read_timeout(Some(PATIENCE))?;
-    let mut line = serde_json::to_vec(login)?;
-    line.push(b'\n');
-    stream.write_all(&line)?;
+    write_json_line(&stream, login)?;
     let mut reply = String::new();
     BufReader::new(stream.take(REPLY_MAX)).read_line(&mut reply)?;
     Ok(serde_json::from_str(&reply)?)
@@ -59,6 +58,7 @@ fn ask(socket: &Path, login: &Login) -> std::io::Result<LoginReply> {
 
 #[cfg(test)]
 mod tests {
+    use std::io::Write;
     use std::os::unix::net::UnixListener;
 
     use super::*;

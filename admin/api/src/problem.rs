@@ -55,6 +55,7 @@ pub(crate) enum Kind {
 }
 
 impl Kind {
+    #[cfg(test)]
     pub(crate) const ALL: [Self; 15] = [
         Self::Malformed,
         Self::NotLoggedIn,

@@ -17,6 +17,8 @@ use crate::problem::{Kind, Problem};
 
 type Answered = Result<Answer, Problem>;
 
+/// Fields of the cluster that have an endpoint of their own.
+pub(crate) const APART: [&str; 4] = ["nodes", "groups", "resources", "quorum"];
 /// Events in one answer.
 pub(crate) const EVENTS_MAX: u32 = 1000;
 const EVENTS: u32 = 100;
@@ -83,7 +85,7 @@ pub(crate) fn cluster(context: &Context, _: &Call) -> Answered {
     let status = context.service.summary()?;
     let mut value = json!(status);
     if let Some(fields) = value.as_object_mut() {
-        crate::openapi::APART.iter().for_each(|field| drop(fields.remove(*field)));
+        APART.iter().for_each(|field| drop(fields.remove(*field)));
     }
     Ok(Answer::json(&value)?.tagged(tag(&status.policy)))
 }

@@ -16,6 +16,7 @@ use tokio::net::UnixStream;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout;
 use wolfpack_client::ClientError;
+use wolfpack_os::json_line;
 use wolfpack_types::api::Request;
 use wolfpack_types::call::Call;
 use wolfpack_types::caller::Caller;
@@ -73,7 +74,7 @@ pub(crate) async fn relay(
     request: &[u8],
     valid: impl Fn() -> bool + Send + 'static,
 ) -> Result<Channel<Bytes>, Problem> {
-    let call: Call = serde_json::from_slice(request)
+    let call = Call::from_json(request)
         .map_err(|e| malformed(format!("this is not a valid request: {e}")))?;
     if call.caller.is_some() {
         return Err(malformed("'caller' is whom the token belongs to: leave it out"));
@@ -89,8 +90,7 @@ pub(crate) async fn relay(
     let follows =
         verb.server == Part::Watch || matches!(&call.request, Request::Events(q) if q.follow);
     let call = Call { caller: Some(caller), ..call };
-    let mut line = serde_json::to_vec(&call).map_err(|e| malformed(e.to_string()))?;
-    line.push(b'\n');
+    let line = json_line(&call).map_err(|e| malformed(e.to_string()))?;
     let turn = server.relays.turn(follows).await?;
     let path = server.service().socket();
     let lost = |source| ClientError::NotRunning { path: path.to_owned(), source };

@@ -9,7 +9,7 @@ use std::io::{self, BufRead, BufReader, Write};
 use std::net::Shutdown;
 use std::os::fd::AsFd;
 use std::os::unix::net::UnixStream;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::Duration;
 
@@ -19,7 +19,7 @@ use hyper::client::conn::http1::{SendRequest, handshake};
 use hyper::header::{AUTHORIZATION, HOST};
 use hyper::{Method, Request, Response, StatusCode, Uri};
 use hyper_util::rt::TokioIo;
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 use tokio::net::TcpStream;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
@@ -33,6 +33,7 @@ use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use tokio_rustls::rustls::{
     CertificateError, ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme,
 };
+use wolfpack_os::{lock, write_json_line};
 use wolfpack_types::access::API_PORT;
 use wolfpack_types::api::{ErrorKind, ErrorReply, Reply};
 use wolfpack_types::remote::{Credentials, First, LoggedIn, Opened, Opening};
@@ -57,10 +58,10 @@ pub(crate) fn serve(user: &UnixStream) -> io::Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let far = match runtime.block_on(open(&opening)) {
         Ok((far, opened)) => {
-            say(user, &opened)?;
+            write_json_line(user, &opened)?;
             far
         }
-        Err(refused) => return say(user, &refused),
+        Err(refused) => return write_json_line(user, &refused),
     };
     // Who hangs up is heard at once, also while there is nothing to tell them.
     let (said, requests) = mpsc::channel(1);
@@ -73,12 +74,6 @@ pub(crate) fn serve(user: &UnixStream) -> io::Result<()> {
     // The thread may wait for more. Who has hung up has no need of this.
     let _ = user.shutdown(Shutdown::Both);
     served
-}
-
-fn say(mut user: &UnixStream, what: &impl Serialize) -> io::Result<()> {
-    let mut line = serde_json::to_vec(what)?;
-    line.push(b'\n');
-    user.write_all(&line)
 }
 
 /// A connection to the API of a node.
@@ -126,7 +121,7 @@ async fn open(opening: &Opening) -> Result<(Far, Opened), Opened> {
     let config = pinned.config().map_err(|e| lost(e.to_string()))?;
     let shaken = timeout(CONNECTING, TlsConnector::from(config).connect(name, stream)).await;
     let shaken = shaken.map_err(|_| late())?;
-    let seen: String = seen.lock().unwrap_or_else(PoisonError::into_inner).clone();
+    let seen: String = lock(&seen).clone();
     if let Some(expected) = &opening.fingerprint
         && !seen.is_empty()
         && seen != *expected
@@ -248,7 +243,7 @@ impl Far {
         if !well {
             let body = body.collect().await.map_err(io::Error::other)?.to_bytes();
             let refusal = serde_json::from_slice::<ProblemBody>(&body)?.refusal();
-            return say(user, &Reply::Error(refusal));
+            return write_json_line(user, &Reply::Error(refusal));
         }
         let mut between = true;
         loop {
@@ -303,7 +298,7 @@ impl ServerCertVerifier for Pinned {
         // A certificate of the administrator's own is known by itself.
         let authority = others.last().filter(|last| is_of_cluster(last));
         let shown = fingerprint(authority.unwrap_or(node));
-        self.seen.lock().unwrap_or_else(PoisonError::into_inner).clone_from(&shown);
+        lock(&self.seen).clone_from(&shown);
         if self.expected.as_ref().is_some_and(|expected| *expected != shown) {
             return Err(CertificateError::UnknownIssuer.into());
         }

@@ -8,7 +8,7 @@ use std::collections::HashMap;
 use std::convert::Infallible;
 use std::net::IpAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
 use http_body_util::channel::Channel;
@@ -19,11 +19,12 @@ use hyper::{HeaderMap, Request, Response, StatusCode, Uri};
 use tokio::sync::{Semaphore, watch};
 use wolfpack_client::ClientError;
 use wolfpack_insight::{Service, clock};
+use wolfpack_os::lock;
 use wolfpack_types::access::Access;
 use wolfpack_types::api::Reply;
 use wolfpack_types::caller::Caller;
 
-use crate::answer::{Answer, Context, forbidden};
+use crate::answer::{Answer, Context, JSON, forbidden};
 use crate::call::{Call, malformed};
 use crate::feed::Feed;
 use crate::gate::{ASKED_MAX, Gate};
@@ -31,8 +32,8 @@ use crate::login::{self, Shown, Visitor};
 use crate::operations::{Operations, State, ended};
 use crate::problem::{Kind, Problem};
 use crate::relay::{self, Relays};
-use crate::routes::Act;
-use crate::{console, openapi, router, stream};
+use crate::routes::{Act, DESCRIPTION};
+use crate::{console, router, stream};
 
 /// Passwords that are looked at at a time: each takes a process, and a wrong one some seconds.
 const PASSWORDS: usize = 4;
@@ -84,10 +85,6 @@ pub(crate) struct Server {
     pub(crate) relays: Relays,
     /// Questions that have not been asked yet.
     shared: Mutex<HashMap<String, Shared>>,
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl Server {
@@ -155,7 +152,7 @@ impl Server {
         }
         let (route, names) = router::find(request.method().as_str(), uri.path())?;
         if matches!(route.act, Act::Describe) {
-            return Ok(sent(Answer::json(&openapi::document())?));
+            return Ok(sent(Answer::text(JSON, DESCRIPTION)));
         }
         if matches!(route.act, Act::LogIn) {
             return login::log_in(self, peer, request).await;

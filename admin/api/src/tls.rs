@@ -4,7 +4,7 @@
 
 use std::collections::HashMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant, SystemTime};
 
 use rcgen::{
@@ -18,6 +18,7 @@ use tokio_rustls::rustls::crypto::{CryptoProvider, ring};
 use tokio_rustls::rustls::pki_types::pem::PemObject;
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer};
 use tokio_rustls::rustls::version::TLS13;
+use wolfpack_os::lock;
 use wolfpack_types::access::Authority;
 use wolfpack_types::tree::Bytes;
 
@@ -120,7 +121,7 @@ impl Certificates {
 
     /// Makes others from the next connection on.
     pub(crate) fn change(&self, basis: Basis) {
-        let mut now = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut now = lock(&self.0);
         if now.0 != basis {
             *now = (basis, Made::new());
         }
@@ -132,7 +133,7 @@ impl Certificates {
     /// The authority, or a name, is not valid.
     pub(crate) fn acceptor(&self, address: IpAddr, now: Instant) -> Result<TlsAcceptor, TlsError> {
         let address = address.to_canonical();
-        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = lock(&self.0);
         let (basis, made) = &mut *all;
         if let Some((since, config)) = made.get(&address)
             && now.saturating_duration_since(*since) < RENEWED

@@ -3,10 +3,10 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::fs::{self, OpenOptions};
-use std::io::{self, BufRead, BufReader, Write};
+use std::fs::{self};
+use std::io::{self, BufRead, BufReader};
 use std::os::fd::OwnedFd;
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::os::unix::fs::DirBuilderExt;
 use std::os::unix::net::UnixStream;
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
@@ -15,6 +15,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use wolfpack_client::ClientError;
 use wolfpack_insight::Door;
+use wolfpack_os::{replace_file, write_json_line};
 use wolfpack_types::api::{ErrorKind, ErrorReply};
 use wolfpack_types::remote::{Credentials, First, LoggedIn, Opened, Opening};
 
@@ -78,14 +79,10 @@ impl Book {
             let dir = place.parent().unwrap_or(&place);
             fs::DirBuilder::new().recursive(true).mode(0o700).create(dir)?;
             let text = toml::to_string(self).map_err(io::Error::other)?;
-            let new = place.with_extension(format!("{}.new", std::process::id()));
-            let mut options = OpenOptions::new();
-            let mut file = options.write(true).create_new(true).mode(0o600).open(&new)?;
-            let written = file.write_all(text.as_bytes()).and_then(|()| file.sync_all());
-            written.and_then(|()| fs::rename(&new, &place)).inspect_err(|_| {
-                // The first error is the one to report.
-                let _ = fs::remove_file(&new);
-            })
+            // Several commands may save at the same time.
+            let turn = fs::File::open(dir)?;
+            turn.lock()?;
+            replace_file(&place, text.as_bytes(), 0o600)
         };
         write().map_err(|e| Failure::new(Exit::Internal, format!("cannot save the login: {e}"), ""))
     }
@@ -192,9 +189,7 @@ pub(crate) fn dial(
     std::thread::spawn(move || child.wait());
     let greet = || -> io::Result<Opened> {
         ours.set_read_timeout(Some(patience))?;
-        let mut line = serde_json::to_vec(opening)?;
-        line.push(b'\n');
-        (&ours).write_all(&line)?;
+        write_json_line(&ours, opening)?;
         let mut reply = String::new();
         BufReader::new(&ours).read_line(&mut reply)?;
         ours.set_read_timeout(None)?;

@@ -6,52 +6,28 @@
 
 use std::path::Path;
 
-/// One line of `/proc/self/mountinfo`.
-#[derive(Debug, PartialEq, Eq)]
-struct Mount<'a> {
-    point: String,
-    kind: &'a str,
-    /// Options of the mount and of the file system.
-    options: Vec<&'a str>,
-}
+use wolfpack_os::mountinfo::Mount;
 
-fn parse(line: &str) -> Option<Mount<'_>> {
-    // 36 35 98:0 /root /point rw,noatime master:1 - nfs4 server:/x rw,noac
-    let (left, right) = line.split_once(" - ")?;
-    let mut left = left.split(' ');
-    let point = unescape(left.nth(4)?);
-    let own = left.next()?;
-    let mut right = right.split(' ');
-    let kind = right.next()?;
-    let filesystem = right.nth(1)?;
-    Some(Mount { point, kind, options: own.split(',').chain(filesystem.split(',')).collect() })
-}
-
-/// `\040` and the like.
-fn unescape(text: &str) -> String {
-    text.replace("\\040", " ").replace("\\011", "\t").replace("\\012", "\n").replace("\\134", "\\")
-}
-
-/// Checks the mount on which `path` (canonical) lies, by the content of `/proc/self/mountinfo`.
+/// Checks the mount on which `path` (canonical) lies.
 ///
 /// # Errors
 /// What is wrong with it and how to mount it instead.
-pub(super) fn check(mountinfo: &str, path: &Path) -> Result<(), String> {
+pub(super) fn check(mounts: &[Mount], path: &Path) -> Result<(), String> {
     // The last of the longest: a later mount hides an earlier one at the same place.
-    let mount = mountinfo
-        .lines()
-        .filter_map(parse)
+    let mount = mounts
+        .iter()
         .filter(|m| path.starts_with(&m.point))
-        .max_by_key(|m| Path::new(&m.point).components().count());
+        .max_by_key(|m| m.point.components().count());
     let Some(mount) = mount else { return Ok(()) };
-    let has = |option: &str| mount.options.contains(&option);
+    let has = |option: &str| mount.has_option(option);
     let told = |needed: &str| {
         Err(format!(
             "{} is mounted as {} with options that allow outdated reads: mount it with -o {needed}",
-            mount.point, mount.kind
+            mount.point.display(),
+            mount.kind
         ))
     };
-    match mount.kind {
+    match mount.kind.as_str() {
         "nfs" | "nfs4" => {
             let uncached = has("noac") || (has("acregmax=0") && has("acdirmax=0"));
             let lookups = has("lookupcache=none");
@@ -71,7 +47,7 @@ pub(super) fn check(mountinfo: &str, path: &Path) -> Result<(), String> {
         fuse if fuse.starts_with("fuse") => Err(format!(
             "{} is mounted as {fuse}, which may return outdated data: use NFS, SMB or a cluster \
              file system",
-            mount.point
+            mount.point.display()
         )),
         _ => Ok(()),
     }
@@ -79,6 +55,8 @@ pub(super) fn check(mountinfo: &str, path: &Path) -> Result<(), String> {
 
 #[cfg(test)]
 mod tests {
+    use wolfpack_os::mountinfo::parse;
+
     use super::*;
 
     fn with(kind: &str, options: &str) -> Result<(), String> {
@@ -87,7 +65,7 @@ mod tests {
              garbage\n\
              40 22 0:50 / /mnt/wit\\040ness rw,relatime shared:5 - {kind} server:/x {options}\n"
         );
-        check(&text, Path::new("/mnt/wit ness/sub"))
+        check(&parse(&text), Path::new("/mnt/wit ness/sub"))
     }
 
     #[test]
@@ -109,9 +87,9 @@ mod tests {
         let text = "22 1 8:1 / / rw - ext4 /dev/sda1 rw\n\
                     40 22 0:50 / /mnt rw - nfs4 s:/x rw\n\
                     41 22 0:51 / /mnt/w rw - xfs /dev/sdb rw";
-        assert_eq!(check(text, Path::new("/mnt/w/a")), Ok(()));
-        assert!(check(text, Path::new("/mnt/wa")).is_err());
-        assert_eq!(check(text, Path::new("/srv")), Ok(()));
-        assert_eq!(check("", Path::new("/srv")), Ok(()));
+        assert_eq!(check(&parse(text), Path::new("/mnt/w/a")), Ok(()));
+        assert!(check(&parse(text), Path::new("/mnt/wa")).is_err());
+        assert_eq!(check(&parse(text), Path::new("/srv")), Ok(()));
+        assert_eq!(check(&[], Path::new("/srv")), Ok(()));
     }
 }

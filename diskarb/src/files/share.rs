@@ -11,10 +11,11 @@
 //! that is later missing or all zeros therefore counts as damage: otherwise a promise would be
 //! forgotten. A share stores only views, no logs (P4).
 
-use std::fs::{self, File, OpenOptions};
-use std::io::{self, ErrorKind, Read, Write};
+use std::fs::{self, File};
+use std::io::{self, ErrorKind, Read};
 use std::path::{Path, PathBuf};
 
+use wolfpack_os::{mountinfo, replace_file};
 use wolfpack_types::ClusterId;
 use wolfpack_types::disk::{DiskOp, DiskOutcome};
 
@@ -51,8 +52,7 @@ fn examine(path: &Path) -> Result<(), String> {
     if !canonical.is_dir() {
         return Err(format!("{} is not a directory", path.display()));
     }
-    let mounts = fs::read_to_string("/proc/self/mountinfo")
-        .map_err(|e| format!("/proc/self/mountinfo: {e}"))?;
+    let mounts = mountinfo::own().map_err(|e| format!("/proc/self/mountinfo: {e}"))?;
     mount::check(&mounts, &canonical)
 }
 
@@ -178,13 +178,7 @@ fn unless_stale<T>(mut read: impl FnMut() -> io::Result<T>) -> io::Result<T> {
 
 /// Puts a file in the place of the former one, durably.
 fn replace(directory: &Path, name: &str, data: &[u8]) -> io::Result<()> {
-    let new = directory.join(format!("{name}.new"));
-    let mut file = OpenOptions::new().write(true).create(true).truncate(true).open(&new)?;
-    file.write_all(data)?;
-    file.sync_all()?;
-    drop(file);
-    fs::rename(&new, directory.join(name))?;
-    File::open(directory)?.sync_all()
+    replace_file(&directory.join(name), data, 0o666)
 }
 
 impl Share {

@@ -3,9 +3,11 @@
 use std::fs::{File, OpenOptions};
 use std::io;
 
+use wolfpack_os::DeviceNumber;
+
 use super::GateError;
 use super::message::{
-    Command, DEFERRED_REMOVE, Header, Message, NOFLUSH, Number, SKIP_LOCKFS, STATUS_TABLE, SUSPEND,
+    Command, DEFERRED_REMOVE, Header, Message, NOFLUSH, SKIP_LOCKFS, STATUS_TABLE, SUSPEND,
 };
 use super::sys;
 use super::table::Table;
@@ -59,7 +61,7 @@ impl Control {
         Ok(Table::parse(&kind, &parameters))
     }
 
-    pub(super) fn create(&self, name: &str, uuid: &str) -> Result<Number, GateError> {
+    pub(super) fn create(&self, name: &str, uuid: &str) -> Result<DeviceNumber, GateError> {
         let mut m = Message::new(name, 0).uuid(uuid);
         self.say(name, Command::Create, &mut m)?;
         m.header().map(|h| h.number).ok_or_else(|| nonsense(name, Command::Create))

@@ -5,10 +5,11 @@ use std::io;
 use std::os::unix::fs::{FileTypeExt, MetadataExt, symlink};
 use std::path::{Path, PathBuf};
 
-use super::message::Number;
+use wolfpack_os::{DeviceNumber, mountinfo};
+
 use super::{GateError, PREFIX};
 
-fn sysfs(number: Number) -> PathBuf {
+fn sysfs(number: DeviceNumber) -> PathBuf {
     PathBuf::from(format!("/sys/dev/block/{number}"))
 }
 
@@ -20,17 +21,17 @@ fn read(path: &Path) -> Result<String, GateError> {
 ///
 /// # Errors
 /// There is none at this path.
-pub fn number_of(path: &Path) -> Result<Number, GateError> {
+pub fn number_of(path: &Path) -> Result<DeviceNumber, GateError> {
     let meta =
         fs::metadata(path).map_err(|source| GateError::Sysfs { path: path.to_owned(), source })?;
     if !meta.file_type().is_block_device() {
         return Err(GateError::NotABlockDevice { path: path.to_owned() });
     }
-    Ok(Number::of_stat(meta.rdev()))
+    Ok(DeviceNumber::of_stat(meta.rdev()))
 }
 
 /// The kernel's name of a device (`sda`, `dm-3`), or its number where the kernel has none.
-fn kernel_name(number: Number) -> String {
+fn kernel_name(number: DeviceNumber) -> String {
     let target = fs::read_link(sysfs(number)).ok();
     let name = target.as_deref().and_then(Path::file_name);
     name.map_or_else(|| number.to_string(), |n| n.to_string_lossy().into_owned())
@@ -38,12 +39,12 @@ fn kernel_name(number: Number) -> String {
 
 /// The kernel's own path of a device.
 #[must_use]
-pub fn node_of(number: Number) -> PathBuf {
+pub fn node_of(number: DeviceNumber) -> PathBuf {
     Path::new("/dev").join(kernel_name(number))
 }
 
 /// Size in sectors of 512 bytes.
-pub(super) fn sectors(number: Number) -> Result<u64, GateError> {
+pub(super) fn sectors(number: DeviceNumber) -> Result<u64, GateError> {
     let path = sysfs(number).join("size");
     let text = read(&path)?;
     let nonsense = |e: std::num::ParseIntError| GateError::Sysfs {
@@ -55,15 +56,15 @@ pub(super) fn sectors(number: Number) -> Result<u64, GateError> {
 
 /// The name of a device of device-mapper.
 #[must_use]
-pub fn mapper_name(number: Number) -> Option<String> {
+pub fn mapper_name(number: DeviceNumber) -> Option<String> {
     let name = fs::read_to_string(sysfs(number).join("dm/name")).ok()?;
     Some(name.trim_end().to_owned())
 }
 
-fn holders(number: Number) -> Vec<Number> {
+fn holders(number: DeviceNumber) -> Vec<DeviceNumber> {
     let Ok(dir) = fs::read_dir(sysfs(number).join("holders")) else { return Vec::new() };
     let number = |e: fs::DirEntry| {
-        Number::parse(
+        DeviceNumber::parse(
             &fs::read_to_string(Path::new("/sys/block").join(e.file_name()).join("dev")).ok()?,
         )
     };
@@ -72,7 +73,7 @@ fn holders(number: Number) -> Vec<Number> {
 
 /// All devices that stand on this one, those on top first.
 #[must_use]
-pub fn above(number: Number) -> Vec<Number> {
+pub fn above(number: DeviceNumber) -> Vec<DeviceNumber> {
     let mut all = Vec::new();
     let mut floor = vec![number];
     // No more floors than this are ever built; a circle cannot be, but would end here.
@@ -90,20 +91,21 @@ pub fn above(number: Number) -> Vec<Number> {
 }
 
 /// Who uses a disk, for people: devices on it or its partitions, and mounts.
-pub(super) fn users(number: Number) -> String {
+pub(super) fn users(number: DeviceNumber) -> String {
     let mut devices = vec![number];
     if let Ok(dir) = fs::read_dir(sysfs(number)) {
         let partition =
-            |e: fs::DirEntry| Number::parse(&fs::read_to_string(e.path().join("dev")).ok()?);
+            |e: fs::DirEntry| DeviceNumber::parse(&fs::read_to_string(e.path().join("dev")).ok()?);
         devices.extend(dir.filter_map(|e| partition(e.ok()?)));
     }
-    let mounts = fs::read_to_string("/proc/self/mountinfo").unwrap_or_default();
+    let mounts = mountinfo::own().unwrap_or_default();
     let mut users = Vec::new();
     for device in devices {
         users.extend(
             holders(device).into_iter().map(|h| mapper_name(h).unwrap_or_else(|| kernel_name(h))),
         );
-        users.extend(mounts_of(&mounts, device).map(|point| format!("the mount at {point}")));
+        let mounted = mounts.iter().filter(|mount| mount.device == device);
+        users.extend(mounted.map(|mount| format!("the mount at {}", mount.point.display())));
     }
     if users.is_empty() {
         return "an unknown user (such as swap, or another program)".into();
@@ -112,17 +114,9 @@ pub(super) fn users(number: Number) -> String {
     users.join(", ")
 }
 
-/// Where a device is mounted, by the text of a `mountinfo`, in its own escapes.
-fn mounts_of(text: &str, device: Number) -> impl Iterator<Item = &str> {
-    text.lines().filter_map(move |line| {
-        let mut words = line.split(' ').skip(2);
-        (Number::parse(words.next()?)? == device).then(|| words.nth(1))?
-    })
-}
-
 /// Links of a gate: in `/dev/mapper`, as udev would make it, and in `/dev/wolfpack` without the
 /// prefix. Made here too, so that nothing depends on whether udev runs and how late it is.
-pub(super) fn link(name: &str, number: Number) {
+pub(super) fn link(name: &str, number: DeviceNumber) {
     for link in links(name) {
         let target = Path::new("..").join(kernel_name(number));
         if fs::read_link(&link).is_ok_and(|now| now == target) {
@@ -145,7 +139,7 @@ fn replace_link(link: &Path, target: &Path) -> io::Result<()> {
 }
 
 /// Removes the links, where they are still this gate's.
-pub(super) fn unlink(name: &str, number: Number) {
+pub(super) fn unlink(name: &str, number: DeviceNumber) {
     for link in links(name) {
         let own = Path::new("..").join(kernel_name(number));
         if fs::read_link(&link).is_ok_and(|now| now == own) {
@@ -163,16 +157,6 @@ fn links(name: &str) -> [PathBuf; 2] {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn mounts_are_found_by_number() {
-        let text = "22 1 8:1 / / rw - ext4 /dev/sda1 rw\n\
-                    nonsense\n\
-                    40 22 8:16 / /srv/a\\040b rw shared:5 - ext4 /dev/sdb rw\n";
-        let of = |major, minor| mounts_of(text, Number { major, minor }).collect::<Vec<_>>();
-        assert_eq!(of(8, 16), ["/srv/a\\040b"]);
-        assert!(of(8, 2).is_empty());
-    }
 
     #[test]
     fn what_is_no_block_device_is_refused() {

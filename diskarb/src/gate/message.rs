@@ -4,6 +4,8 @@
 //! No library is used: nine calls that share one structure are less code than any binding, and the
 //! guard's actions at the end of a lease should be auditable down to the byte.
 
+use wolfpack_os::DeviceNumber;
+
 use super::table::Table;
 
 /// The interface that is spoken: the oldest one with all the flags used here (deferred removal).
@@ -81,46 +83,9 @@ pub(super) struct Header {
     pub(super) flags: u32,
     pub(super) open_count: i32,
     pub(super) targets: u32,
-    pub(super) number: Number,
+    pub(super) number: DeviceNumber,
     pub(super) name: String,
     pub(super) uuid: String,
-}
-
-/// Number of a block device.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
-pub struct Number {
-    pub major: u32,
-    pub minor: u32,
-}
-
-impl Number {
-    /// From the kernel's 64-bit form (`huge_encode_dev`).
-    #[must_use]
-    pub(super) const fn of_kernel(dev: u64) -> Self {
-        let low = dev & 0xff;
-        let high = (dev >> 12) & 0xf_ff00;
-        #[expect(clippy::cast_possible_truncation, reason = "masked to 12 and 20 bits")]
-        Self { major: ((dev >> 8) & 0xfff) as u32, minor: (low | high) as u32 }
-    }
-
-    /// From `st_rdev` or `st_dev`.
-    #[must_use]
-    pub fn of_stat(dev: u64) -> Self {
-        Self { major: libc::major(dev), minor: libc::minor(dev) }
-    }
-
-    /// From the form `major:minor`.
-    #[must_use]
-    pub fn parse(text: &str) -> Option<Self> {
-        let (major, minor) = text.trim().split_once(':')?;
-        Some(Self { major: major.parse().ok()?, minor: minor.parse().ok()? })
-    }
-}
-
-impl std::fmt::Display for Number {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "{}:{}", self.major, self.minor)
-    }
 }
 
 impl Header {
@@ -229,7 +194,7 @@ impl Message {
             flags: self.u32_at(28)?,
             open_count: i32::from_ne_bytes(self.u32_at(24)?.to_ne_bytes()),
             targets: self.u32_at(20)?,
-            number: Number::of_kernel(self.u64_at(40)?),
+            number: DeviceNumber::of_kernel(self.u64_at(40)?),
             name: self.text_at(NAME_AT)?,
             uuid: self.text_at(UUID_AT)?,
         })
@@ -291,7 +256,7 @@ mod tests {
 
     #[test]
     fn a_table_is_said_as_the_kernel_reads_it() {
-        let raw = Number { major: 8, minor: 16 };
+        let raw = DeviceNumber { major: 8, minor: 16 };
         let mut m =
             Message::new("wolfpack-d", NOFLUSH).uuid("U").table(&Table::Linear(raw), 131_072);
         let h = m.header().unwrap();
@@ -347,11 +312,11 @@ mod tests {
 
     #[test]
     fn numbers_have_two_forms() {
-        let n = Number { major: 253, minor: 0x1_2345 };
+        let n = DeviceNumber { major: 253, minor: 0x1_2345 };
         let kernel = (0x45) | (253 << 8) | ((0x1_2345u64 & !0xff) << 12);
-        assert_eq!(Number::of_kernel(kernel), n);
-        assert_eq!(Number::parse(" 253:7\n"), Some(Number { major: 253, minor: 7 }));
-        assert_eq!(Number::parse("253"), None);
+        assert_eq!(DeviceNumber::of_kernel(kernel), n);
+        assert_eq!(DeviceNumber::parse(" 253:7\n"), Some(DeviceNumber { major: 253, minor: 7 }));
+        assert_eq!(DeviceNumber::parse("253"), None);
     }
 
     proptest! {

@@ -29,15 +29,13 @@ mod table;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::thread;
-use std::time::Duration;
-
-use nix::time::{ClockId, clock_gettime};
 
 use control::Control;
 pub use devices::{above, mapper_name, node_of, number_of};
 use message::NAME_MAX;
-pub use message::Number;
 use table::Table;
+
+use wolfpack_os::DeviceNumber;
 
 /// How the names of all gates begin.
 pub const PREFIX: &str = "wolfpack-";
@@ -86,7 +84,7 @@ pub enum GateError {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum State {
     /// Everything, to the disk of this number.
-    Open(Number),
+    Open(DeviceNumber),
     /// Nothing; requests wait: the kernel is changing the table, or somebody else suspended it.
     Held,
     /// Nothing; requests fail.
@@ -98,7 +96,7 @@ pub enum State {
 pub struct Gate {
     name: String,
     uuid: String,
-    number: Number,
+    number: DeviceNumber,
 }
 
 impl Gate {
@@ -154,7 +152,7 @@ impl Gate {
 
     /// The device's number.
     #[must_use]
-    pub const fn number(&self) -> Number {
+    pub const fn number(&self) -> DeviceNumber {
         self.number
     }
 
@@ -357,7 +355,7 @@ pub fn named(device: &str) -> Option<String> {
 ///
 /// # Errors
 /// Somebody has it open, or the kernel refuses.
-pub fn remove_above(number: Number) -> Result<(), GateError> {
+pub fn remove_above(number: DeviceNumber) -> Result<(), GateError> {
     let Some(name) = mapper_name(number) else { return Ok(()) };
     let control = Control::open()?;
     if !control.status(&name)?.is_some_and(|h| h.uuid.starts_with(PART_UUID_PREFIX)) {
@@ -368,7 +366,11 @@ pub fn remove_above(number: Number) -> Result<(), GateError> {
 }
 
 /// One that is open gets another name, and goes with its last user.
-fn remove_or_put_aside(control: &Control, name: &str, number: Number) -> Result<(), GateError> {
+fn remove_or_put_aside(
+    control: &Control,
+    name: &str,
+    number: DeviceNumber,
+) -> Result<(), GateError> {
     match control.remove(name, false) {
         Err(e) if busy(&e) => {}
         other => return other,
@@ -398,8 +400,7 @@ fn busy(e: &GateError) -> bool {
 
 /// Different at every opening of a machine's boot.
 fn unique() -> String {
-    let now = clock_gettime(ClockId::CLOCK_BOOTTIME).map_or(0, |t| Duration::from(t).as_nanos());
-    format!("{now:x}")
+    format!("{:x}", wolfpack_os::boottime().0)
 }
 
 #[cfg(test)]
@@ -411,7 +412,7 @@ mod tests {
         let gate = |uuid: &str| Gate {
             name: "wolfpack-d".into(),
             uuid: uuid.into(),
-            number: Number { major: 253, minor: 0 },
+            number: DeviceNumber { major: 253, minor: 0 },
         };
         assert!(gate("WOLFPACK-ab12-77f").is_of("ab12"));
         assert!(!gate("WOLFPACK-ab123-77f").is_of("ab12"));

@@ -1,6 +1,6 @@
 //! The device-mapper tables of a gate. Pure.
 
-use super::message::Number;
+use wolfpack_os::DeviceNumber;
 
 /// What a gate does with a request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -8,9 +8,9 @@ pub(super) enum Table {
     /// Fails it.
     Error,
     /// Passes it to the disk.
-    Linear(Number),
+    Linear(DeviceNumber),
     /// Of a partition: passes it to the gate, from this sector on.
-    Part(Number, u64),
+    Part(DeviceNumber, u64),
 }
 
 impl Table {
@@ -36,7 +36,7 @@ impl Table {
             "error" => Some(Self::Error),
             "linear" => {
                 let (raw, start) = parameters.trim().split_once(' ')?;
-                (start == "0").then_some(Self::Linear(Number::parse(raw)?))
+                (start == "0").then_some(Self::Linear(DeviceNumber::parse(raw)?))
             }
             _ => None,
         }
@@ -49,7 +49,7 @@ mod tests {
 
     #[test]
     fn tables_come_back() {
-        for t in [Table::Error, Table::Linear(Number { major: 8, minor: 32 })] {
+        for t in [Table::Error, Table::Linear(DeviceNumber { major: 8, minor: 32 })] {
             assert_eq!(Table::parse(t.kind(), &t.parameters()), Some(t));
         }
         assert_eq!(Table::parse("linear", "8:32 2048"), None, "not from the first sector");

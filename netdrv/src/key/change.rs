@@ -6,11 +6,10 @@
 //! edit to it. A change that was interrupted at any point, on any nodes, is completed by starting
 //! it again.
 
-use std::fs::{self, File, OpenOptions};
-use std::io::{self, Write};
-use std::os::unix::fs::OpenOptionsExt;
+use std::io::{self};
 use std::path::Path;
 
+use wolfpack_os::replace_file;
 use wolfpack_types::security::SecretKey;
 use zeroize::Zeroizing;
 
@@ -73,31 +72,13 @@ impl ClusterKey {
     /// # Errors
     /// It cannot be written; then it is as it was.
     pub fn replace(&self, path: &Path) -> io::Result<()> {
-        let mut partial = path.as_os_str().to_owned();
-        partial.push(".new");
-        // What a step that was cut short has left there.
-        match fs::remove_file(&partial) {
-            Err(e) if e.kind() != io::ErrorKind::NotFound => return Err(e),
-            _ => {}
-        }
-        let mut file =
-            OpenOptions::new().write(true).create_new(true).mode(0o600).open(&partial)?;
-        let written = file.write_all(self.to_text().as_bytes()).and_then(|()| file.sync_all());
-        let written = written.and_then(|()| fs::rename(&partial, path));
-        if written.is_err() {
-            // The write error is the one to report.
-            let _ = fs::remove_file(&partial);
-        }
-        written?;
-        match path.parent().filter(|parent| !parent.as_os_str().is_empty()) {
-            Some(parent) => File::open(parent)?.sync_all(),
-            None => Ok(()),
-        }
+        replace_file(path, self.to_text().as_bytes(), 0o600)
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
     use std::os::unix::fs::PermissionsExt;
 
     use super::*;

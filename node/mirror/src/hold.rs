@@ -4,12 +4,14 @@
 //! Each direction carries one line of JSON. The mirror is held while the connection is open; after
 //! that, its gate holds it.
 
-use std::io::{self, BufRead, BufReader, Write};
+use std::io::{self, BufRead, BufReader};
 use std::os::unix::net::UnixStream;
 use std::path::PathBuf;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
+
+use wolfpack_os::write_json_line;
 
 use crate::marks::DIRECTORY;
 
@@ -90,6 +92,6 @@ pub fn wake(minor: u32) {
 
 fn say(ask: &Ask) -> io::Result<UnixStream> {
     let mut connection = UnixStream::connect(socket())?;
-    connection.write_all(format!("{}\n", serde_json::to_string(ask)?).as_bytes())?;
+    write_json_line(&mut connection, ask)?;
     Ok(connection)
 }

@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use wolfpack_ipowner::{Address, Claim, IpError, IpOwner};
-use wolfpack_resource::boottime;
+use wolfpack_os::boottime;
 use wolfpack_resource::kind::Fault;
 
 use crate::ledger::{Entry, Held};

@@ -2,10 +2,11 @@
 //! wait for the service, so they are made on threads that may block.
 
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 use std::time::Duration;
 
 use wolfpack_client::{Client, ClientError};
+use wolfpack_os::lock;
 use wolfpack_types::api::{ErrorKind, ErrorReply, Reply, Request, ResourceStatus};
 use wolfpack_types::monitor::ResourceSpec;
 use wolfpack_types::scope::{OWN_BYTES_MAX, Scope, growth};
@@ -40,7 +41,7 @@ impl Own {
     /// It is not this resource's to ask, its key is full, or the service refuses or does not answer.
     pub(crate) fn ask(&self, request: Request) -> Result<Reply, ErrorReply> {
         let request = self.scope.narrow(request)?;
-        let _turn = TURN.lock().unwrap_or_else(PoisonError::into_inner);
+        let _turn = lock(&TURN);
         if let Request::TreeApply { transaction } = &request
             && let more @ 1.. = growth(transaction)
             && self.used()?.saturating_add(more) > OWN_BYTES_MAX
@@ -91,7 +92,7 @@ impl Own {
         of: &str,
         index: usize,
     ) -> Result<Option<ResourceStatus>, ErrorReply> {
-        let _turn = TURN.lock().unwrap_or_else(PoisonError::into_inner);
+        let _turn = lock(&TURN);
         let status = |name: &str| {
             let reply = self.request(&Request::ResourceStatus { resource: Some(name.into()) });
             reply.map(|reply| match reply {

@@ -9,7 +9,7 @@ use std::thread;
 use std::time::Duration;
 
 use nix::sys::signal::Signal;
-use wolfpack_resource::boottime;
+use wolfpack_os::boottime;
 use wolfpack_types::{Instant, ResourceId};
 
 use crate::cgroup::Cgroup;

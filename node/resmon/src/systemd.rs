@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 use std::{fs, io};
 
-use wolfpack_resource::boottime;
+use wolfpack_os::boottime;
 use wolfpack_resource::kind::Fault;
 use zbus::connection::{Builder, Connection};
 use zbus::fdo;

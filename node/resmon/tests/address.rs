@@ -5,7 +5,7 @@ mod lab;
 use std::time::Duration;
 
 use lab::{LEASE, Lab, Monitor, Service, eventually, spec};
-use wolfpack_resource::boottime;
+use wolfpack_os::boottime;
 use wolfpack_types::Times;
 use wolfpack_types::monitor::{GuardEvent, MonitorCommand, MonitorEvent, OnlineMode, ResourceSpec};
 

@@ -11,7 +11,7 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use lab::{Lab, Monitor, Service, spec};
-use wolfpack_resource::boottime;
+use wolfpack_os::boottime;
 use wolfpack_resource::section::{CallRecorder, Section};
 use wolfpack_types::monitor::{EntryPoint, MonitorEvent, OnlineMode, ResourceSpec};
 use wolfpack_types::objects::Policy;

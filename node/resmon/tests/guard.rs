@@ -12,7 +12,7 @@ use lab::{
 };
 use nix::sys::signal::Signal;
 use wolfpack_netdrv::all_terminated;
-use wolfpack_resource::boottime;
+use wolfpack_os::boottime;
 use wolfpack_resource::rpc::{Channel, RpcError};
 use wolfpack_types::NodeId;
 use wolfpack_types::monitor::{GuardCommand, GuardEvent};

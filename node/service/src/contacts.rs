@@ -9,6 +9,7 @@ use std::thread;
 
 use crossbeam_channel::{Sender, unbounded};
 use wolfpack_netdrv::NewPeer;
+use wolfpack_os::update_file;
 use wolfpack_types::NodeId;
 use wolfpack_types::config::{NodeConfig, joined_path};
 use wolfpack_types::objects::Node;
@@ -16,7 +17,6 @@ use wolfpack_types::objects::Node;
 use crate::effects::Effects;
 use crate::jobs::Done;
 use crate::post::Post;
-use crate::whole_file::keep;
 
 /// Those that are known, and the thread that writes them down: nobody knows how long a disk takes.
 #[derive(Debug)]
@@ -39,7 +39,7 @@ impl Contacts {
             while let Ok(text) = inbox.recv() {
                 // Of several the last has all.
                 let text = inbox.try_iter().last().unwrap_or(text);
-                match keep(&path, &text) {
+                match update_file(&path, text.as_bytes(), 0o666) {
                     Ok(false) => {}
                     // The service may have ended meanwhile.
                     Ok(true) => drop(done.send(Done::Contacts)),

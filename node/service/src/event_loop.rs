@@ -7,7 +7,7 @@ use crossbeam_channel::{Receiver, TryRecvError};
 use wolfpack_core::{Core, ExitReason, Input};
 use wolfpack_diskarb::thread::RegisterNotice;
 use wolfpack_netdrv::DriverEvent;
-use wolfpack_netdrv::clock::boottime;
+use wolfpack_os::boottime;
 use wolfpack_store::StoreEvent;
 use wolfpack_types::event::{Event, EventKind, Severity};
 use wolfpack_types::heartbeat::HeartbeatNotice;

@@ -8,13 +8,13 @@
 mod agent;
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 use std::thread;
 use std::time::{Duration, Instant as StdInstant};
 
 use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, bounded};
 use wolfpack_core::Input;
-use wolfpack_netdrv::clock::boottime;
+use wolfpack_os::{boottime, lock};
 use wolfpack_types::config::Config;
 use wolfpack_types::event::{Event, EventKind, Severity};
 use wolfpack_types::fence::{FenceAgent, FenceReport, FenceTry};
@@ -68,7 +68,7 @@ pub(crate) fn ended(node: NodeId, report: FenceReport) -> Input {
 /// remembered by its name: when it is needed nobody has time to ask.
 fn proves(agent: &FenceAgent, name: &str, anew: bool) -> Result<(), AgentError> {
     static CUT_ONLY: Mutex<BTreeMap<String, bool>> = Mutex::new(BTreeMap::new());
-    let known = || CUT_ONLY.lock().unwrap_or_else(PoisonError::into_inner);
+    let known = || lock(&CUT_ONLY);
     let before = known().get(&agent.agent).copied().filter(|_| !anew);
     let cuts = before.unwrap_or_else(|| ends_machines(agent, name).is_err());
     known().insert(agent.agent.clone(), cuts);

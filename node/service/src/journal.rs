@@ -10,11 +10,11 @@ use std::fs::{self, File, OpenOptions};
 use std::io::{self, BufRead, BufReader, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Condvar, Mutex, PoisonError};
+use std::sync::{Arc, Condvar, Mutex};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use wolfpack_core::EventStart;
-use wolfpack_netdrv::clock::boottime;
+use wolfpack_os::{boottime, json_line, lock};
 use wolfpack_types::event::{EventId, Severity, StampedEvent};
 use wolfpack_types::log::ObjectChange;
 use wolfpack_types::{NodeId, micros};
@@ -317,7 +317,7 @@ impl Journal {
 
     fn log(&self) -> std::sync::MutexGuard<'_, Log> {
         // A panic ends the process; if one is under way, the log is still whole.
-        self.shared.log.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.shared.log)
     }
 }
 
@@ -347,9 +347,8 @@ impl Log {
 
 fn write(file: Option<&Sink>, event: &StampedEvent) {
     if let Some(file) = file
-        && let Ok(mut line) = serde_json::to_vec(event)
+        && let Ok(line) = json_line(event)
     {
-        line.push(b'\n');
         file.write(line);
     }
 }

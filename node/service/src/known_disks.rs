@@ -20,13 +20,13 @@ use std::time::Duration;
 
 use crossbeam_channel::Receiver;
 use wolfpack_diskarb::readonly;
+use wolfpack_os::update_file;
 use wolfpack_types::api::{ErrorKind, Reply, Request};
 use wolfpack_types::disks::{DISKS_KEY, Disk, DiskId};
 use wolfpack_types::tree::TreeKey;
 
 use crate::api::ApiCall;
 use crate::post::{self, Post};
-use crate::whole_file;
 
 /// How long the core is waited for.
 const PATIENCE: Duration = Duration::from_secs(30);
@@ -155,7 +155,7 @@ fn keep(list: &Path, disks: &[Disk]) {
     if disks.is_empty() && !list.exists() {
         return;
     }
-    match whole_file::keep(list, &text) {
+    match update_file(list, text.as_bytes(), 0o666) {
         Ok(true) => {}
         Ok(false) => return,
         Err(e) => {

@@ -4,6 +4,7 @@
 use std::path::Path;
 
 use wolfpack_core::Input;
+use wolfpack_os::update_file;
 use wolfpack_types::Force;
 
 const FILE: &str = "lineage.json";
@@ -11,7 +12,7 @@ const FILE: &str = "lineage.json";
 /// Without it the restore still succeeds, but the witness must be prepared again.
 pub(crate) fn keep(state_dir: &Path, forces: &[Force]) {
     let text = serde_json::to_string(forces).unwrap_or_default();
-    if let Err(e) = crate::whole_file::keep(&state_dir.join(FILE), &text) {
+    if let Err(e) = update_file(&state_dir.join(FILE), text.as_bytes(), 0o666) {
         tracing::error!("cannot write {FILE} in {}: {e}", state_dir.display());
     }
 }

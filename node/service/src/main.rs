@@ -53,7 +53,6 @@ mod strain;
 mod supervise;
 mod surroundings;
 mod systemd;
-mod whole_file;
 mod witness;
 
 use std::process::ExitCode;

@@ -19,13 +19,14 @@ use std::io::{self, Write};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::thread;
 use std::time::Duration;
 
 use crossbeam_channel::{Receiver, Sender, TrySendError, bounded};
 use wolfpack_core::flight::{self, Draft, Header};
 use wolfpack_core::{CoreConfig, Input, Output};
+use wolfpack_os::lock;
 use wolfpack_types::Instant;
 use wolfpack_types::store::Loaded;
 
@@ -153,7 +154,7 @@ impl Recorder {
 
 impl Shared {
     fn steps(&self) -> MutexGuard<'_, Steps> {
-        self.steps.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.steps)
     }
 
     fn finish(&self, steps: &mut Steps) {

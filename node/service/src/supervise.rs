@@ -7,7 +7,7 @@ use std::os::fd::OwnedFd;
 use std::time::Duration;
 
 use wolfpack_core::{ExitReason, Input};
-use wolfpack_netdrv::clock::boottime;
+use wolfpack_os::boottime;
 use wolfpack_resource::rpc::RpcError;
 use wolfpack_types::monitor::{DEFAULT_MONITOR, GuardEvent, MONITOR_PROTOCOL, MonitorEvent};
 use wolfpack_types::{Instant, NodeInc};

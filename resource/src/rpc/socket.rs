@@ -15,10 +15,11 @@ use nix::sys::socket::{
     SockType, UnixAddr, bind, connect as nix_connect, getsockopt, listen, recvmsg, sendmsg, socket,
     socketpair,
 };
+use wolfpack_os::boottime;
 use wolfpack_types::Instant;
 
 use super::{PACKET_BYTES_MAX, RpcError};
-use crate::{boottime, sys};
+use crate::sys;
 
 /// The kernel passes at most this many descriptors with one packet (SCM_MAX_FD): with room for
 /// all of them none can be cut off and leak.

@@ -3,7 +3,7 @@
 //! quorum. Used links are recorded in the cluster database.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use hmac::{Hmac, KeyInit, Mac};
 use hyper::body::Incoming;
@@ -11,6 +11,7 @@ use hyper::{Request, Response};
 use serde::Deserialize;
 use sha2::Sha256;
 use wolfpack_insight::clock;
+use wolfpack_os::lock;
 use wolfpack_types::access::{Access, Authority, SESSIONS_KEY};
 use wolfpack_types::api::Request as Question;
 use wolfpack_types::caller::Right;
@@ -126,7 +127,7 @@ async fn use_up(server: &Arc<Server>, access: &Access, link: &Link) -> Result<()
     // Here at once; without quorum this is all that can be done.
     static USED: Mutex<BTreeMap<String, u64>> = Mutex::new(BTreeMap::new());
     {
-        let mut all = USED.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = lock(&USED);
         all.retain(|_, ends_s| *ends_s > now_s());
         if all.insert(link.id.clone(), link.ends_s).is_some() {
             return Err(used());

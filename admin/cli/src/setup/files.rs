@@ -1,12 +1,12 @@
 //! A node's files: their locations, how they are written, and the check that no other node's files
 //! are present.
 
-use std::fs::{self, File, OpenOptions};
-use std::io::{self, Write};
-use std::os::unix::fs::OpenOptionsExt;
+use std::fs::{self};
+use std::io::{self};
 use std::path::{Path, PathBuf};
 
 use wolfpack_netdrv::{KeyError, NodeKey};
+use wolfpack_os::replace_file;
 
 use crate::exit::{Exit, Failure};
 
@@ -130,24 +130,7 @@ pub(crate) fn write_secret(path: &Path, text: &str) -> Result<(), Failure> {
     if let Some(parent) = path.parent() {
         make_directory(parent, 0o755)?;
     }
-    let partial = path.with_extension("new");
-    let write = || -> io::Result<()> {
-        let mut options = OpenOptions::new();
-        let mut file =
-            options.write(true).create(true).truncate(true).mode(0o600).open(&partial)?;
-        file.write_all(text.as_bytes())?;
-        file.sync_all()?;
-        fs::rename(&partial, path)?;
-        match path.parent() {
-            Some(parent) => File::open(parent)?.sync_all(),
-            None => Ok(()),
-        }
-    };
-    write().map_err(|e| {
-        // On a full disk it would keep what is left of the room.
-        let _ = fs::remove_file(&partial);
-        failed(path, &e)
-    })
+    replace_file(path, text.as_bytes(), 0o600).map_err(|e| failed(path, &e))
 }
 
 #[cfg(test)]

@@ -1,6 +1,7 @@
 //! Tests of the register on a share, with real files, the real thread, and a call that hangs.
 
 use std::collections::BTreeSet;
+use std::fs::OpenOptions;
 use std::os::unix::fs::OpenOptionsExt;
 use std::time::Duration;
 

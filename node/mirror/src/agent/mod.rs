@@ -12,17 +12,18 @@ mod worker;
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::io::{self, BufRead, BufReader, Read, Write};
+use std::io::{self, BufRead, BufReader, Read};
 use std::os::unix::fs::DirBuilderExt;
 use std::os::unix::net::{UnixListener, UnixStream};
 use std::path::Path;
+use std::sync::Mutex;
 use std::sync::mpsc::{self, RecvTimeoutError, Sender};
-use std::sync::{Mutex, PoisonError};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
 use nix::fcntl::{Flock, FlockArg};
 use nix::sys::signal::{SigSet, Signal};
+use wolfpack_os::{lock, write_json_line};
 use wolfpack_types::api::Reply;
 use wolfpack_types::config::Config;
 use wolfpack_types::mirror::{MIRRORS_KEY, Mirror, PLAN_VALUE};
@@ -46,10 +47,9 @@ const ASK_BYTES_MAX: u64 = 1024;
 struct Answerer(UnixStream);
 
 impl Answerer {
-    fn say(mut self, answer: &Answer) {
+    fn say(self, answer: &Answer) {
         // Who has gone meanwhile needs no answer.
-        let _ = serde_json::to_string(answer)
-            .map(|line| self.0.write_all(format!("{line}\n").as_bytes()));
+        let _ = write_json_line(self.0, answer);
     }
 }
 
@@ -269,7 +269,7 @@ fn take_down(minor: u32) -> Result<(), DrbdError> {
 fn load_module() -> Result<(), String> {
     const VERSION: &str = "/sys/module/drbd/version";
     static TURN: Mutex<()> = Mutex::new(());
-    let _turn = TURN.lock().unwrap_or_else(PoisonError::into_inner);
+    let _turn = lock(&TURN);
     if !Path::new(VERSION).exists() {
         tool::run("modprobe", &["drbd"])
             .map_err(|why| format!("this kernel has no DRBD: {why}"))?;

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender};
 use std::time::{Duration, SystemTime};
 
-use wolfpack_resource::boottime;
+use wolfpack_os::boottime;
 use wolfpack_types::config::Config;
 use wolfpack_types::mirror::{Good, Mirror, Replica, Report};
 use wolfpack_types::{Instant, NodeId, Rules};

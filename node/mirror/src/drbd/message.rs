@@ -1,14 +1,16 @@
-//! Messages of generic netlink as DRBD 8.4 wants them (`linux/drbd_genl.h`): bytes only, no socket.
+//! Generic netlink messages of DRBD 8.4 (`linux/drbd_genl.h`): bytes only, no socket.
+
+use std::io;
+
+use netlink_packet_core::{
+    DefaultNla, Emitable, ErrorBuffer, NLA_F_NESTED, NLA_HEADER_SIZE, NLM_F_REQUEST, NLMSG_ERROR,
+    NetlinkBuffer, NlasIterator,
+};
 
 /// Bytes of `nlmsghdr`.
 const HEADER: usize = 16;
 /// Bytes of `genlmsghdr`.
 const GENERIC: usize = 4;
-const REQUEST: u16 = 1;
-const ERROR: u16 = 2;
-const NESTED: u16 = 0x8000;
-/// Without the flags of netlink and DRBD's "mandatory".
-const TYPE_BITS: u16 = 0x3fff;
 
 /// Attributes that are being written.
 #[derive(Clone, Debug, Default)]
@@ -16,11 +18,9 @@ pub(super) struct Attributes(Vec<u8>);
 
 impl Attributes {
     pub(super) fn bytes(mut self, kind: u16, content: &[u8]) -> Self {
-        // Paths and names are bounded far below; the kernel would refuse what is cut.
-        let length = u16::try_from(4 + content.len()).unwrap_or(u16::MAX);
-        self.0.extend(length.to_ne_bytes().into_iter().chain(kind.to_ne_bytes()));
-        self.0.extend_from_slice(content);
-        self.0.resize(self.0.len().next_multiple_of(4), 0);
+        let (attribute, start) = (DefaultNla::new(kind, content.to_vec()), self.0.len());
+        self.0.resize(start + attribute.buffer_len(), 0);
+        attribute.emit(&mut self.0[start..]);
         self
     }
 
@@ -37,46 +37,41 @@ impl Attributes {
     }
 
     pub(super) fn nest(self, kind: u16, inner: &Self) -> Self {
-        self.bytes(kind | NESTED, &inner.0)
+        self.bytes(kind | NLA_F_NESTED, &inner.0)
     }
 }
 
 /// A request. `header`: what the family has between netlink's headers and the attributes.
 pub(super) fn request(family: u16, command: u8, header: &[u8], attributes: &Attributes) -> Vec<u8> {
-    let length = HEADER + GENERIC + header.len() + attributes.0.len();
-    let length = u32::try_from(length).unwrap_or(u32::MAX).to_ne_bytes();
-    let (sequence_and_port, version) = ([0; 8], 1);
-    let generic = [command, version, 0, 0];
-    let kinds = [family.to_ne_bytes(), REQUEST.to_ne_bytes()].concat();
-    [&length[..], &kinds, &sequence_and_port, &generic, header, &attributes.0].concat()
+    let version = 1;
+    let mut bytes = [&[0; HEADER][..], &[command, version, 0, 0], header, &attributes.0].concat();
+    let length = u32::try_from(bytes.len()).unwrap_or(u32::MAX);
+    let mut message = NetlinkBuffer::new(&mut bytes);
+    message.set_length(length);
+    message.set_message_type(family);
+    message.set_flags(NLM_F_REQUEST);
+    bytes
 }
 
 /// What follows netlink's headers in an answer.
 ///
 /// # Errors
 /// The kernel's error, or that the answer is too short.
-pub(super) fn answer(datagram: &[u8]) -> std::io::Result<&[u8]> {
-    let short = || std::io::Error::new(std::io::ErrorKind::InvalidData, "a short answer");
-    let length = word(datagram, 0).and_then(|n| usize::try_from(n).ok()).ok_or_else(short)?;
-    let message = datagram.get(..length).ok_or_else(short)?;
-    if message.get(4..6) == Some(&ERROR.to_ne_bytes()) {
-        let code = word(message, HEADER).ok_or_else(short)?.cast_signed();
-        return Err(std::io::Error::from_raw_os_error(code.saturating_neg()));
+pub(super) fn answer(datagram: &[u8]) -> io::Result<&[u8]> {
+    let short = || io::Error::new(io::ErrorKind::InvalidData, "a short answer");
+    let message = NetlinkBuffer::new_checked(datagram).map_err(|_| short())?;
+    if message.message_type() == NLMSG_ERROR {
+        let code = ErrorBuffer::new_checked(message.payload()).map_err(|_| short())?.code();
+        return Err(io::Error::from_raw_os_error(code.map_or(0, |c| c.get().saturating_neg())));
     }
-    message.get(HEADER + GENERIC..).ok_or_else(short)
+    message.payload().get(GENERIC..).ok_or_else(short)
 }
 
-/// The content of the first attribute of a kind.
-pub(super) fn find(mut attributes: &[u8], kind: u16) -> Option<&[u8]> {
-    loop {
-        let [a, b, c, d] = *attributes.first_chunk()?;
-        let length = usize::from(u16::from_ne_bytes([a, b]));
-        let content = attributes.get(4..length)?;
-        if u16::from_ne_bytes([c, d]) & TYPE_BITS == kind {
-            return Some(content);
-        }
-        attributes = attributes.get(length.next_multiple_of(4)..)?;
-    }
+/// The content of the first attribute of a kind. The library masks DRBD's "mandatory" flag, which
+/// is netlink's bit for the byte order.
+pub(super) fn find(attributes: &[u8], kind: u16) -> Option<&[u8]> {
+    let nla = NlasIterator::new(attributes).map_while(Result::ok).find(|nla| nla.kind() == kind)?;
+    nla.into_inner().get(NLA_HEADER_SIZE..usize::from(nla.length()))
 }
 
 pub(super) fn word(bytes: &[u8], at: usize) -> Option<u32> {

@@ -13,9 +13,10 @@ use std::collections::BTreeMap;
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, SystemTime};
 
+use wolfpack_os::lock;
 use wolfpack_resource::equipment::OCF_ROOT;
 use wolfpack_resource::kind::Fault;
 use wolfpack_types::config::valid_name;
@@ -296,7 +297,7 @@ impl Agents {
         let modified = fs::metadata(path_of(agent)?).and_then(|m| m.modified());
         let modified = modified.map_err(|e| Fault::of(&e))?;
         // Held meanwhile: a second resource of the type waits for the same.
-        let mut loaded = self.loaded.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut loaded = lock(&self.loaded);
         if let Some((then, agent)) = loaded.get(agent)
             && *then == modified
         {

@@ -2,11 +2,12 @@
 //! program on this node. `wolfpack_core::checkpoint` defines the keys.
 
 use std::path::Path;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
 use wolfpack_client::{Client, ClientError};
 use wolfpack_core::checkpoint::{self, CheckpointError, CheckpointId, Saved};
+use wolfpack_os::lock;
 use wolfpack_types::ResourceId;
 use wolfpack_types::api::{ErrorKind, Reply, Request};
 use wolfpack_types::properties::checkpoints;
@@ -29,7 +30,7 @@ pub(super) struct Cluster<'a> {
 impl<'a> Cluster<'a> {
     /// Waits for its turn.
     pub(super) fn new(resource: ResourceId, socket: &'a Path) -> Self {
-        let turn = TURN.lock().unwrap_or_else(PoisonError::into_inner);
+        let turn = lock(&TURN);
         Self { resource, socket, client: None, _turn: turn }
     }
 

@@ -2,11 +2,12 @@
 //! even after a crash or power cut, that no other node has run the resource since, and that its own
 //! files are therefore the newest.
 
-use std::fs::{self, DirBuilder, File};
-use std::io::{self, ErrorKind, Read, Write};
+use std::fs::{DirBuilder, File};
+use std::io::{self, ErrorKind, Read};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
+use wolfpack_os::replace_file;
 use wolfpack_types::ResourceId;
 
 /// A record is two short lines.
@@ -35,12 +36,7 @@ impl Record {
     pub(super) fn write(&self, holds: &[&str]) -> io::Result<()> {
         let dir = self.0.parent().unwrap_or(&self.0);
         DirBuilder::new().recursive(true).mode(0o700).create(dir)?;
-        let beside = self.0.with_extension("new");
-        let mut file = File::create(&beside)?;
-        file.write_all(holds.join("\n").as_bytes())?;
-        file.sync_all()?;
-        fs::rename(&beside, &self.0)?;
-        File::open(dir)?.sync_all()
+        replace_file(&self.0, holds.join("\n").as_bytes(), 0o666)
     }
 }
 

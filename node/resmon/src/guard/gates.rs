@@ -10,11 +10,12 @@
 use std::collections::BTreeMap;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::{Duration, Instant};
 
 use wolfpack_diskarb::gate::{self, Gate, State};
+use wolfpack_os::lock;
 
 use crate::storage;
 
@@ -102,7 +103,7 @@ type Acts = BTreeMap<String, Act>;
 
 impl Work {
     fn seen(&self) -> Vec<String> {
-        self.left.lock().unwrap_or_else(PoisonError::into_inner).clone().unwrap_or_default()
+        lock(&self.left).clone().unwrap_or_default()
     }
 
     fn run(&self) {
@@ -117,7 +118,7 @@ impl Work {
                 Err(e) => vec![format!("gates: {e}")],
             };
             let done = childless && left.is_empty();
-            *self.left.lock().unwrap_or_else(PoisonError::into_inner) = Some(left);
+            *lock(&self.left) = Some(left);
             self.done.store(done, Ordering::Release);
             if done {
                 // A counter that is full has woken it already.
@@ -167,7 +168,7 @@ fn do_it(
     act: impl FnOnce() -> Result<(), String> + Send + 'static,
 ) -> Option<Duration> {
     if let Some(known) = acts.get(name).filter(|a| a.what == what).cloned() {
-        let ended = known.outcome.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let ended = lock(&known.outcome).take();
         match ended {
             None => return Some(known.since.elapsed()),
             Some(Ok(())) => {
@@ -184,7 +185,7 @@ fn do_it(
     acts.insert(name.to_owned(), new);
     let work = move || {
         let ended = act();
-        *outcome.lock().unwrap_or_else(PoisonError::into_inner) = Some(ended);
+        *lock(&outcome) = Some(ended);
     };
     if let Err(e) = thread::Builder::new().name("gate".into()).spawn(work) {
         tracing::error!(gate = name, "cannot start a worker thread: {e}");

@@ -40,7 +40,7 @@ use nix::sys::signalfd::{SfdFlags, SignalFd};
 use nix::sys::time::TimeSpec;
 use nix::sys::timerfd::{ClockId, Expiration, TimerFd, TimerFlags, TimerSetTimeFlags};
 use wolfpack_ipowner::Claim;
-use wolfpack_resource::boottime;
+use wolfpack_os::boottime;
 use wolfpack_resource::rpc::{Listener, RpcError};
 use wolfpack_resource::section::{LeaseReader, Section, SectionError};
 use wolfpack_types::config::Config;

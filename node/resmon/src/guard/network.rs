@@ -22,7 +22,7 @@ use std::time::Duration;
 use std::{io, thread};
 
 use wolfpack_ipowner::{Address, Claim, IpError};
-use wolfpack_resource::boottime;
+use wolfpack_os::{boottime, lock};
 use wolfpack_resource::kind::Fault;
 use wolfpack_resource::section::LeaseReader;
 use wolfpack_types::ResourceId;
@@ -159,7 +159,7 @@ impl Network {
 
 impl Shared {
     fn lock(&self) -> MutexGuard<'_, Orders> {
-        self.orders.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.orders)
     }
 
     fn wait<'a>(&self, orders: MutexGuard<'a, Orders>) -> MutexGuard<'a, Orders> {

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use wolfpack_ipowner::announce::{Input, Output, Schedule};
 use wolfpack_ipowner::{Address, IpError, Mac, ProbeOutcome, Watch, WatchEvent};
-use wolfpack_resource::boottime;
+use wolfpack_os::boottime;
 use wolfpack_resource::kind::{Authority, Fault, ResourceType, Terminator};
 use wolfpack_types::Instant;
 use wolfpack_types::kinds::ip_address;

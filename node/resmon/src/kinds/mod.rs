@@ -16,10 +16,10 @@ mod share;
 use std::collections::BTreeMap;
 use std::os::fd::OwnedFd;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use wolfpack_resource::boottime;
+use wolfpack_os::{boottime, lock};
 use wolfpack_resource::kind::{Fault, ResourceType, Terminator};
 use wolfpack_resource::section::LeaseReader;
 use wolfpack_types::kinds::{
@@ -250,12 +250,6 @@ pub(crate) fn terminator_of(entry: &Entry) -> Arc<dyn Terminator> {
             Arc::new(application::End::new(entry.resource, None, cgroup.clone(), None))
         }
     }
-}
-
-/// A lock whose holder may have panicked in an entry point: the data are still good, because each
-/// is replaced as a whole.
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]

@@ -5,8 +5,8 @@ use std::os::fd::BorrowedFd;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use wolfpack_os::boottime;
 use wolfpack_plugin::abi;
-use wolfpack_resource::boottime;
 use wolfpack_resource::kind::{Authority, Fault, Progress, ResourceType, Terminator};
 use wolfpack_types::monitor::{CONTROL_BYTES_MAX, OnlineMode, ResourceSpec};
 use wolfpack_types::properties::resolved;

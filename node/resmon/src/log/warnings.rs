@@ -3,14 +3,14 @@
 //! node's event log.
 
 use std::fmt;
-use std::sync::{Mutex, OnceLock, PoisonError};
+use std::sync::{Mutex, OnceLock};
 use std::time::Duration;
 
 use tracing::field::{Field, Visit};
 use tracing::{Event, Level, Subscriber};
 use tracing_subscriber::Layer;
 use tracing_subscriber::layer::Context;
-use wolfpack_resource::boottime;
+use wolfpack_os::{boottime, lock};
 use wolfpack_types::Instant;
 
 /// Of one monitor, so many within so long.
@@ -71,7 +71,7 @@ impl<S: Subscriber> Layer<S> for Warnings {
         };
         let mut line = Line::default();
         event.record(&mut line);
-        let mut recent = RECENT.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut recent = lock(&RECENT);
         if !line.resource.is_empty() && recent.admits(boottime(), &line) {
             take(line.resource, line.text);
         }

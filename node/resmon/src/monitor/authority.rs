@@ -1,10 +1,10 @@
 //! An entry point's authority to run something: the node's lease is valid, and the call has not
 //! been cancelled.
 
-use std::sync::{Arc, Condvar, Mutex, PoisonError};
+use std::sync::{Arc, Condvar, Mutex};
 use std::time::Duration;
 
-use wolfpack_resource::boottime;
+use wolfpack_os::{boottime, lock};
 use wolfpack_resource::kind::{Authority, Fault};
 
 use crate::kinds::Context;
@@ -28,27 +28,27 @@ impl Cancel {
 
     /// Ends the resource beside the call that was told to end, unless that is over.
     pub(super) fn meanwhile<T>(&self, end: impl FnOnce() -> T) -> Option<T> {
-        let _ending = self.ending.lock().unwrap_or_else(PoisonError::into_inner);
+        let _ending = lock(&self.ending);
         self.is_set().then(end)
     }
 
     /// The resource has ended, and may be started again: nobody ends it from before any more.
     pub(super) fn over(&self) {
-        let _ending = self.ending.lock().unwrap_or_else(PoisonError::into_inner);
+        let _ending = lock(&self.ending);
         self.set(false);
     }
 
     fn set(&self, value: bool) {
-        *self.set.lock().unwrap_or_else(PoisonError::into_inner) = value;
+        *lock(&self.set) = value;
         self.changed.notify_all();
     }
 
     fn is_set(&self) -> bool {
-        *self.set.lock().unwrap_or_else(PoisonError::into_inner)
+        *lock(&self.set)
     }
 
     fn wait(&self, span: Duration) {
-        let set = self.set.lock().unwrap_or_else(PoisonError::into_inner);
+        let set = lock(&self.set);
         // Whether it was notified or not is looked at by the caller.
         drop(self.changed.wait_timeout_while(set, span, |set| !*set));
     }

@@ -24,13 +24,13 @@ mod worker;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::os::fd::AsFd;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
-use std::sync::{Arc, PoisonError};
 use std::thread;
 use std::time::Duration;
 
-use wolfpack_resource::boottime;
+use wolfpack_os::{boottime, lock};
 use wolfpack_resource::kind::Fault;
 use wolfpack_resource::rpc::{Channel, RpcError};
 use wolfpack_resource::section::{CallReader, CallRecorder, InProgress, LeaseReader, SectionError};
@@ -476,8 +476,7 @@ impl Supervisor {
         hand.actor.cancel.begin();
         let hangs_at = boottime() + HANG.min(hand.deadlock_timeout);
         self.deadlines.insert((*hand.hangs_at.get_or_insert(hangs_at), resource));
-        let terminator =
-            hand.actor.terminator.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let terminator = lock(&hand.actor.terminator).clone();
         // Not opened yet: there is nothing to end.
         let Some(terminator) = terminator else { return };
         let cancel = Arc::clone(&hand.actor.cancel);

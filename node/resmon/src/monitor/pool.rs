@@ -15,11 +15,11 @@
 use std::collections::VecDeque;
 use std::fmt;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::thread::{self, Thread};
 use std::time::Duration;
 
-use wolfpack_resource::boottime;
+use wolfpack_os::{boottime, lock};
 use wolfpack_resource::section::{CallRecorder, Lane};
 use wolfpack_types::monitor::EntryPoint;
 use wolfpack_types::{Instant, ResourceId};
@@ -129,7 +129,7 @@ impl Pool {
 
     fn lock(&self) -> MutexGuard<'_, Queues> {
         // No code of a resource type runs under this lock.
-        self.queues.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.queues)
     }
 
     /// Has something done at once.

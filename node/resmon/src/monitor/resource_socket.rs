@@ -13,14 +13,14 @@ use std::os::unix::net::{UnixListener, UnixStream};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc::Sender;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Mutex, Weak};
 use std::thread;
 use std::time::Duration;
 
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::socket::{Shutdown, getsockopt, shutdown, sockopt};
 use serde::Deserialize;
-use wolfpack_resource::boottime;
+use wolfpack_os::{boottime, lock, write_json_line};
 use wolfpack_resource::kind::Fault;
 use wolfpack_types::api::{ErrorKind, ErrorReply, LINE_BYTES_MAX, Reply, Request};
 use wolfpack_types::monitor::ResourceSpec;
@@ -75,10 +75,6 @@ struct Inside {
     reports: Mutex<Vec<Instant>>,
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 fn bind(path: &Path, user: u32) -> io::Result<UnixListener> {
     if let Some(dir) = path.parent() {
         fs::create_dir_all(dir)?;
@@ -127,12 +123,6 @@ impl Drop for ResourceSocket {
     }
 }
 
-fn write(mut to: &UnixStream, message: &impl serde::Serialize) -> io::Result<()> {
-    let mut line = serde_json::to_vec(message)?;
-    line.push(b'\n');
-    to.write_all(&line)
-}
-
 impl Inside {
     fn accept(self: Arc<Self>) {
         loop {
@@ -149,7 +139,7 @@ impl Inside {
             if open.len() >= CONNECTIONS_MAX {
                 let what = format!("a resource has at most {CONNECTIONS_MAX} connections");
                 // It fits into the buffer of a new connection, which may be gone.
-                let _ = write(&client, &Reply::Error(refusal(ErrorKind::Busy, what)));
+                let _ = write_json_line(&client, &Reply::Error(refusal(ErrorKind::Busy, what)));
                 continue;
             }
             let (client, inside) = (Arc::new(client), Arc::clone(&self));
@@ -171,12 +161,12 @@ impl Inside {
             }
             if line.len() >= LINE_BYTES_MAX {
                 let what = format!("a request has less than {LINE_BYTES_MAX} bytes");
-                return write(client, &Reply::Error(refusal(ErrorKind::Invalid, what)));
+                return write_json_line(client, &Reply::Error(refusal(ErrorKind::Invalid, what)));
             }
             if let Some(reply) =
                 self.answer(&line, client).unwrap_or_else(|e| Some(Reply::Error(e)))
             {
-                write(client, &reply)?;
+                write_json_line(client, &reply)?;
             }
             thread::sleep(PAUSE);
         }
@@ -191,7 +181,7 @@ impl Inside {
             self.report(serde_json::from_value(json).map_err(wrong)?)?;
             return Ok(Some(Reply::Done { seq: 0 }));
         }
-        let request = serde_json::from_value(json).map_err(wrong)?;
+        let request = Request::from_json_value(json).map_err(wrong)?;
         if !matches!(request, Request::Events(_) | Request::TreeWatch { .. }) {
             return self.own.ask(request).map(Some);
         }
@@ -235,7 +225,7 @@ impl Inside {
     /// Passes replies on until the last one, or until either end hangs up.
     fn follow(&self, request: &Request, mut client: &UnixStream) -> io::Result<()> {
         let service = UnixStream::connect(&self.own.socket)?;
-        write(&service, request)?;
+        write_json_line(&service, request)?;
         let (mut replies, mut line) = (BufReader::new(&service), Vec::new());
         loop {
             if replies.buffer().is_empty() {
@@ -255,7 +245,7 @@ impl Inside {
                 return Err(io::Error::other("the cluster service has closed the connection"));
             }
             client.write_all(&line)?;
-            if matches!(serde_json::from_slice(&line), Ok(Reply::End | Reply::Error(_))) {
+            if matches!(wolfpack_client::reply_from_json(&line), Ok(Reply::End | Reply::Error(_))) {
                 return Ok(());
             }
         }

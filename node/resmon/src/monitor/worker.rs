@@ -19,7 +19,8 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::time::Duration;
 
-use wolfpack_resource::boottime;
+use wolfpack_os::boottime;
+use wolfpack_os::lock;
 use wolfpack_resource::kind::{Authority, Fault, Progress, ResourceType};
 use wolfpack_types::Instant;
 use wolfpack_types::monitor::{EntryPoint, OnlineMode, ResourceSpec};
@@ -283,8 +284,7 @@ impl Worker {
         site.call(EntryPoint::Startup, spec.id, || kinds::startup(spec, context))?;
         let mut open = || kinds::open(spec, context);
         let kind = site.call(EntryPoint::Open, spec.id, || guarded(&mut open))?;
-        *actor.terminator.lock().unwrap_or_else(std::sync::PoisonError::into_inner) =
-            Some(kind.terminator());
+        *lock(&actor.terminator) = Some(kind.terminator());
         self.kind = Some(kind);
         Ok(())
     }

@@ -7,12 +7,12 @@ use std::ffi::{CString, c_char};
 use std::os::fd::{AsFd, BorrowedFd};
 use std::ptr;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use nix::sys::eventfd::{EfdFlags, EventFd};
+use wolfpack_os::{boottime, lock};
 use wolfpack_plugin::abi;
-use wolfpack_resource::boottime;
 use wolfpack_resource::kind::Fault;
 use wolfpack_types::millis;
 
@@ -62,10 +62,6 @@ struct Said {
 static HOSTS: Mutex<BTreeMap<u64, Arc<Host>>> = Mutex::new(BTreeMap::new());
 static NEXT: AtomicU64 = AtomicU64::new(1);
 static LATE: AtomicU64 = AtomicU64::new(0);
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
 
 impl Host {
     /// # Errors

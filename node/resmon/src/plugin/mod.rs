@@ -14,8 +14,9 @@ use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 
+use wolfpack_os::lock;
 use wolfpack_plugin::abi;
 use wolfpack_resource::trust;
 use wolfpack_types::schema::TypeSchema;
@@ -78,7 +79,7 @@ impl Plugins {
     /// It is not there, not safe, or no good.
     pub(crate) fn load(&self, file: &str) -> Result<Arc<Library>, wolfpack_resource::kind::Fault> {
         // Held while foreign code starts up: a second resource of the type waits for that anyway.
-        let mut loaded = self.loaded.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut loaded = lock(&self.loaded);
         if let Some(Ok(library)) = loaded.get(file) {
             return Ok(Arc::clone(library));
         }

@@ -7,9 +7,8 @@ use std::fs;
 use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
-use wolfpack_diskarb::gate::Number;
+use wolfpack_os::{DeviceNumber, mountinfo};
 
-use super::mountinfo;
 use crate::tree::{self, Process};
 
 /// One process, and why it is in the way.
@@ -29,7 +28,7 @@ impl Holder {
 /// What is looked for.
 #[derive(Clone, Debug, Default)]
 struct Wanted {
-    devices: BTreeSet<Number>,
+    devices: BTreeSet<DeviceNumber>,
     /// Ids of their mounts (each is one number in all mount namespaces).
     mounts: BTreeSet<u32>,
     points: Vec<PathBuf>,
@@ -42,18 +41,18 @@ struct Wanted {
 /// All processes that keep a file system on one of the devices busy: by a file, a directory, a
 /// program or library on it, or by a mount in a namespace of their own. Never this process.
 #[must_use]
-pub(crate) fn of(devices: &BTreeSet<Number>) -> Vec<Holder> {
+pub(crate) fn of(devices: &BTreeSet<DeviceNumber>) -> Vec<Holder> {
     look(devices, false)
 }
 
 /// As [`of`], and those that have one of the devices itself open (which keeps no file system busy:
 /// udev looks at a device from time to time).
 #[must_use]
-pub(crate) fn of_devices(devices: &BTreeSet<Number>) -> Vec<Holder> {
+pub(crate) fn of_devices(devices: &BTreeSet<DeviceNumber>) -> Vec<Holder> {
     look(devices, true)
 }
 
-fn look(devices: &BTreeSet<Number>, openers: bool) -> Vec<Holder> {
+fn look(devices: &BTreeSet<DeviceNumber>, openers: bool) -> Vec<Holder> {
     let mut wanted = Wanted { devices: devices.clone(), openers, ..Wanted::default() };
     for mount in mountinfo::own().unwrap_or_default() {
         if devices.contains(&mount.device) {
@@ -131,7 +130,7 @@ fn is_device(fd: &Path, wanted: &Wanted) -> bool {
     fs::read_link(fd).is_ok_and(|path| path.starts_with("/dev"))
         && fs::metadata(fd).is_ok_and(|meta| {
             meta.file_type().is_block_device()
-                && wanted.devices.contains(&Number::of_stat(meta.rdev()))
+                && wanted.devices.contains(&DeviceNumber::of_stat(meta.rdev()))
         })
 }
 
@@ -147,12 +146,12 @@ fn by_map(pid: i32, wanted: &Wanted) -> Option<String> {
     Some(format!("runs or has mapped {mapped}"))
 }
 
-fn map_of<'a>(line: &'a str, devices: &BTreeSet<Number>) -> Option<&'a str> {
+fn map_of<'a>(line: &'a str, devices: &BTreeSet<DeviceNumber>) -> Option<&'a str> {
     // 08048000-08049000 r-xp 00000000 03:00 8312       /opt/test
     let mut words = line.splitn(6, ' ').skip(3);
     let (major, minor) = words.next()?.split_once(':')?;
     let hex = |text| u32::from_str_radix(text, 16).ok();
-    let device = Number { major: hex(major)?, minor: hex(minor)? };
+    let device = DeviceNumber { major: hex(major)?, minor: hex(minor)? };
     devices.contains(&device).then(|| words.nth(1).unwrap_or_default().trim())
 }
 
@@ -166,7 +165,7 @@ mod tests {
 
     #[test]
     fn lines_of_the_kernel_are_read() {
-        let devices = BTreeSet::from([Number { major: 0xfd, minor: 0x10 }]);
+        let devices = BTreeSet::from([DeviceNumber { major: 0xfd, minor: 0x10 }]);
         let line = "7f00-7f01 r-xp 00000000 fd:10 8312                       /srv/d/a b";
         assert_eq!(map_of(line, &devices), Some("/srv/d/a b"));
         assert_eq!(map_of("7f00-7f01 rw-p 00000000 00:00 0", &devices), None);
@@ -177,7 +176,7 @@ mod tests {
     #[test]
     fn a_copy_that_goes_with_the_machines_own_mount_holds_nothing() {
         let mut wanted = Wanted::default();
-        wanted.devices.insert(Number { major: 253, minor: 0 });
+        wanted.devices.insert(DeviceNumber { major: 253, minor: 0 });
         wanted.peers.insert(7);
         let copy = "40 22 253:0 / /srv/d rw master:7 - ext4 /dev/dm-0 rw";
         let private = "40 22 253:0 / /srv/d rw - ext4 /dev/dm-0 rw";
@@ -189,7 +188,7 @@ mod tests {
     #[test]
     fn a_process_that_stands_in_a_file_system_is_found_by_it() {
         let dir = tempfile::tempdir().unwrap();
-        let device = Number::of_stat(fs::metadata(dir.path()).unwrap().dev());
+        let device = DeviceNumber::of_stat(fs::metadata(dir.path()).unwrap().dev());
         let file = File::create(dir.path().join("open")).unwrap();
         let mut child = std::process::Command::new("/bin/sleep")
             .arg("600")

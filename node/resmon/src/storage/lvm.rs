@@ -9,7 +9,8 @@
 
 use std::time::{Duration, Instant};
 
-use wolfpack_diskarb::gate::{self, Gate, Number};
+use wolfpack_diskarb::gate::{self, Gate};
+use wolfpack_os::DeviceNumber;
 use wolfpack_resource::kind::Fault;
 use wolfpack_types::ClusterId;
 
@@ -122,12 +123,12 @@ impl Group {
         gate: &Gate,
         name: &str,
         go_on: &dyn Fn() -> Result<(), Fault>,
-    ) -> Result<Number, Fault> {
+    ) -> Result<DeviceNumber, Fault> {
         let wanted = mapper_name(&self.name, name);
         let until = Instant::now() + APPEAR;
         loop {
             let above = gate::above(gate.number());
-            let named = |n: &Number| gate::mapper_name(*n);
+            let named = |n: &DeviceNumber| gate::mapper_name(*n);
             if let Some(found) = above.iter().find(|n| named(n).as_deref() == Some(&wanted)) {
                 return Ok(*found);
             }

@@ -7,7 +7,6 @@ pub(crate) mod health;
 pub(crate) mod holders;
 pub(crate) mod lvm;
 pub(crate) mod mount;
-pub(crate) mod mountinfo;
 pub(crate) mod partitions;
 pub(crate) mod pause;
 pub(crate) mod room;
@@ -19,8 +18,9 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use nix::sys::signal::Signal;
-use wolfpack_diskarb::gate::{self, Gate, Number};
+use wolfpack_diskarb::gate::{self, Gate};
 use wolfpack_mirror::closing;
+use wolfpack_os::{DeviceNumber, mountinfo};
 use wolfpack_resource::kind::Fault;
 use wolfpack_types::ResourceId;
 use wolfpack_types::kinds::physical_disk::Holders;
@@ -42,8 +42,8 @@ const SEARCH_PATIENCE: Duration = Duration::from_millis(300);
 
 /// A gate and all that stands on it.
 #[must_use]
-pub(crate) fn devices(gate: &Gate) -> BTreeSet<Number> {
-    let mut all: BTreeSet<Number> = gate::above(gate.number()).into_iter().collect();
+pub(crate) fn devices(gate: &Gate) -> BTreeSet<DeviceNumber> {
+    let mut all: BTreeSet<DeviceNumber> = gate::above(gate.number()).into_iter().collect();
     all.insert(gate.number());
     all
 }
@@ -198,7 +198,7 @@ pub(crate) fn close(gate: &Gate) -> Result<(), Fault> {
 /// # Errors
 /// As there.
 pub(crate) fn close_freeing(gate: &Gate) -> Result<(), gate::GateError> {
-    let Number { major, minor } = gate.number();
+    let DeviceNumber { major, minor } = gate.number();
     let close = || gate.close();
     let Some(mirror) = closing::below(major, minor) else { return close() };
     let own = gate.clone();

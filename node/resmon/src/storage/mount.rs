@@ -6,11 +6,11 @@ use std::path::Path;
 
 use nix::errno::Errno;
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
-use wolfpack_diskarb::gate::{self, Number};
+use wolfpack_diskarb::gate;
+use wolfpack_os::DeviceNumber;
+use wolfpack_os::mountinfo::{self, Mount};
 use wolfpack_resource::kind::Fault;
 use wolfpack_types::kinds::physical_disk::Filesystem;
-
-use super::mountinfo::{self, Mount};
 
 /// Options as mount(2) takes them: those of the kernel's own, and those of the file system.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -75,7 +75,7 @@ pub(crate) fn options(words: &[String], filesystem: Filesystem) -> Options {
 /// Something else is mounted there, or the kernel refuses; with what to do.
 pub(crate) fn attach(
     source: &Path,
-    device: Number,
+    device: DeviceNumber,
     point: &Path,
     filesystem: Filesystem,
     options: &Options,
@@ -143,7 +143,11 @@ fn top_at(point: &Path) -> Result<Option<Mount>, Fault> {
 ///
 /// # Errors
 /// What is there instead.
-pub(crate) fn check(device: Number, point: &Path, may_be_read_only: bool) -> Result<(), Fault> {
+pub(crate) fn check(
+    device: DeviceNumber,
+    point: &Path,
+    may_be_read_only: bool,
+) -> Result<(), Fault> {
     let Some(mount) = top_at(point)? else {
         return Err(Fault(format!("{} is no longer mounted", point.display())));
     };
@@ -170,7 +174,7 @@ fn after_an_error(point: &Path) -> Fault {
 /// The errors that an ext4 has counted since it was made or mended; none of another file system. Not every
 /// kernel shows one that has stopped after an error as read-only: that of Debian 12 says `rw`, and only
 /// this number tells.
-pub(crate) fn errors(device: Number) -> Option<u64> {
+pub(crate) fn errors(device: DeviceNumber) -> Option<u64> {
     let node = gate::node_of(device);
     let count = Path::new("/sys/fs/ext4").join(node.file_name()?).join("errors_count");
     fs::read_to_string(count).ok()?.trim().parse().ok()
@@ -180,7 +184,11 @@ pub(crate) fn errors(device: Number) -> Option<u64> {
 ///
 /// # Errors
 /// One has.
-pub(crate) fn check_errors(device: Number, point: &Path, before: Option<u64>) -> Result<(), Fault> {
+pub(crate) fn check_errors(
+    device: DeviceNumber,
+    point: &Path,
+    before: Option<u64>,
+) -> Result<(), Fault> {
     match (before, errors(device)) {
         (Some(before), Some(now)) if now > before => Err(after_an_error(point)),
         _ => Ok(()),
@@ -201,7 +209,7 @@ pub(crate) enum Stuck {
 ///
 /// # Errors
 /// The first one that is in use, or cannot be unmounted.
-pub(crate) fn detach(devices: &BTreeSet<Number>, lazily: bool) -> Result<(), Stuck> {
+pub(crate) fn detach(devices: &BTreeSet<DeviceNumber>, lazily: bool) -> Result<(), Stuck> {
     let all = mountinfo::own()
         .map_err(|e| Stuck::Failed(Fault::of(&e).while_doing("reading mountinfo")))?;
     let flags = if lazily { MntFlags::MNT_DETACH } else { MntFlags::empty() };
@@ -220,7 +228,7 @@ pub(crate) fn detach(devices: &BTreeSet<Number>, lazily: bool) -> Result<(), Stu
 }
 
 /// Other mounts below a mount point, which keep it busy.
-pub(crate) fn below(point: &Path, devices: &BTreeSet<Number>) -> Vec<String> {
+pub(crate) fn below(point: &Path, devices: &BTreeSet<DeviceNumber>) -> Vec<String> {
     let all = mountinfo::own().unwrap_or_default();
     let inside = |m: &&Mount| m.point.starts_with(point) && !devices.contains(&m.device);
     all.iter().filter(inside).map(|m| format!("the mount at {}", m.point.display())).collect()
@@ -247,7 +255,7 @@ mod tests {
     #[test]
     fn what_is_not_mounted_is_said() {
         let dir = tempfile::tempdir().unwrap();
-        let nobody = Number { major: 4095, minor: 1 };
+        let nobody = DeviceNumber { major: 4095, minor: 1 };
         let err = check(nobody, dir.path(), false).unwrap_err();
         assert!(err.0.ends_with("is no longer mounted"), "{err}");
         assert!(matches!(detach(&BTreeSet::from([nobody]), false), Ok(())));

@@ -1,7 +1,8 @@
 //! Creates a device on the gate for each partition of a disk. The kernel's own partition devices
 //! would bypass the gate.
 
-use wolfpack_diskarb::gate::{self, Gate, Number};
+use wolfpack_diskarb::gate::{self, Gate};
+use wolfpack_os::DeviceNumber;
 use wolfpack_resource::kind::Fault;
 
 use super::tool;
@@ -43,7 +44,7 @@ fn read(line: &str) -> Option<(u8, u64, u64)> {
 ///
 /// # Errors
 /// There is none; with those that there are.
-pub(crate) fn device(gate: &Gate, number: u8) -> Result<Number, Fault> {
+pub(crate) fn device(gate: &Gate, number: u8) -> Result<DeviceNumber, Fault> {
     let (wanted, above) = (gate.partition_name(number), gate::above(gate.number()));
     let found = above.iter().find(|n| gate::mapper_name(**n).as_ref() == Some(&wanted));
     found.copied().ok_or_else(|| {

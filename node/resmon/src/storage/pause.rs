@@ -2,9 +2,10 @@
 //! resumes when neither does.
 
 use std::sync::mpsc::{Sender, channel};
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Mutex, Weak};
 use std::thread;
 
+use wolfpack_os::lock;
 use wolfpack_resource::kind::Fault;
 use wolfpack_types::ResourceId;
 
@@ -33,7 +34,7 @@ impl Pause {
     /// # Errors
     /// The kernel refuses.
     pub(crate) fn set(&self, reason: Reason, held: bool) -> Result<(), Fault> {
-        let mut wanted = self.wanted.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut wanted = lock(&self.wanted);
         wanted[reason as usize] = held;
         for gate in super::gates_of(self.resource)?.iter().filter(|gate| !gate.is_dead()) {
             let done = if wanted.contains(&true) { gate.hold() } else { gate.go_on() };
@@ -75,13 +76,13 @@ impl Pauses {
         let started = thread::Builder::new().name("disk-pause".into()).spawn(work);
         started.map_err(|e| Fault::of(&e).while_doing("starting a thread"))?;
         let following = Arc::new(tell);
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).push(Arc::downgrade(&following));
+        lock(&self.0).push(Arc::downgrade(&following));
         Ok(following)
     }
 
     /// Never waits.
     pub(crate) fn regroup(&self, begun: bool) {
-        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = lock(&self.0);
         all.retain(|disk| disk.upgrade().is_some_and(|disk| disk.send(begun).is_ok()));
     }
 }

@@ -3,11 +3,11 @@
 
 use std::path::PathBuf;
 use std::sync::mpsc::{Receiver, Sender, channel};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
-use wolfpack_resource::boottime;
+use wolfpack_os::{boottime, lock};
 use wolfpack_types::Instant;
 
 use super::{Timer, WatchdogError};
@@ -125,10 +125,6 @@ fn work(mut timer: Box<dyn Timer>, orders: &Receiver<Order>, seen: &Mutex<Seen>)
         seen.since = boottime();
         seen.outcome = outcome;
     }
-}
-
-fn lock(seen: &Mutex<Seen>) -> MutexGuard<'_, Seen> {
-    seen.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 fn fault(name: &str, act: &'static str) -> impl Fn(String) -> WatchdogError + use<> {

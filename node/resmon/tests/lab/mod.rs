@@ -21,7 +21,7 @@ use nix::sched::{CloneFlags, setns};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use wolfpack_netdrv::ClusterKey;
-use wolfpack_resource::boottime;
+use wolfpack_os::boottime;
 use wolfpack_resource::rpc::Channel;
 use wolfpack_resource::section::LeaseWriter;
 use wolfpack_types::monitor::{

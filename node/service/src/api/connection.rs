@@ -5,13 +5,14 @@ use std::collections::BTreeMap;
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::os::fd::{AsFd, AsRawFd};
 use std::os::unix::net::UnixStream;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, PoisonError};
 use std::time::{Duration, Instant};
 
 use crossbeam_channel::{RecvTimeoutError, SendTimeoutError};
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::socket::{MsgFlags, recv};
+use wolfpack_os::{json_line, lock};
 use wolfpack_types::api::{
     ErrorKind, ErrorReply, REPLY_BYTES_MAX, REQUEST_BYTES_MAX, Reply, Request,
 };
@@ -85,7 +86,7 @@ fn serve_lines(stream: &UnixStream, context: &Context) -> io::Result<()> {
             // The end, or half a request that will never be whole.
             return Ok(());
         }
-        match serde_json::from_slice::<Call>(&line).map(|call| peer.name(call)) {
+        match Call::from_json(&line).map(|call| peer.name(call)) {
             Ok(Ok(call)) => match peer::admit(&call) {
                 Ok(()) => serve_call(stream, context, call)?,
                 Err(refusal) => {
@@ -106,7 +107,7 @@ fn serve_lines(stream: &UnixStream, context: &Context) -> io::Result<()> {
 /// The event log has who asked for what without having the right.
 fn tell_of_refusal(context: &Context, call: &Call) {
     let (Some(caller), Some(needed)) = (&call.caller, peer::missing_right(call)) else { return };
-    let mut refusals = context.refusals.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut refusals = lock(&context.refusals);
     if let Some(more) = refusals.one_more(Instant::now(), &caller.user) {
         // Where there is no room for it, the service has more to do than to tell of refusals.
         let _ = context.news.try_send(Done::Happened(call.entry().lacks(needed, more)));
@@ -217,13 +218,12 @@ fn error(kind: ErrorKind, what: &str, advice: &str) -> Reply {
 }
 
 fn say(mut stream: &UnixStream, reply: &Reply) -> io::Result<()> {
-    let mut line = serde_json::to_vec(reply).map_err(io::Error::other)?;
-    if line.len() > REPLY_BYTES_MAX {
+    let mut line = json_line(reply).map_err(io::Error::other)?;
+    if line.len() - 1 > REPLY_BYTES_MAX {
         let what = "the answer is too long for one line";
         let reply = error(ErrorKind::Internal, what, "request one group or resource by name");
-        line = serde_json::to_vec(&reply).map_err(io::Error::other)?;
+        line = json_line(&reply).map_err(io::Error::other)?;
     }
-    line.push(b'\n');
     stream.write_all(&line)
 }
 

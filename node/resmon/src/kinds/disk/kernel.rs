@@ -23,10 +23,11 @@ use std::sync::{Arc, Mutex};
 
 use wolfpack_diskarb::arbiter::Flow;
 use wolfpack_diskarb::data::{DataDisk, Valve};
-use wolfpack_diskarb::gate::{self, Gate, Number, State};
+use wolfpack_diskarb::gate::{self, Gate, State};
 use wolfpack_diskarb::locate::locate;
 use wolfpack_diskarb::readonly;
 use wolfpack_mirror::hold::Hold;
+use wolfpack_os::DeviceNumber;
 use wolfpack_resource::kind::{Authority, Fault, ResourceType, Terminator};
 use wolfpack_types::ResourceId;
 use wolfpack_types::disks::DiskId;
@@ -191,7 +192,7 @@ impl PhysicalDisk {
     }
 
     /// The gate that a former monitor of this instance has left open.
-    fn adopt(&self, raw: Number) -> Result<Gate, Fault> {
+    fn adopt(&self, raw: DeviceNumber) -> Result<Gate, Fault> {
         let gates = storage::gates_of(self.spec.id)?;
         let mut open = gates.into_iter().filter(|g| !g.is_dead());
         let (Some(gate), None) = (open.next(), open.next()) else {

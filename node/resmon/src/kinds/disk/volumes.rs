@@ -3,7 +3,8 @@
 
 use std::path::{Path, PathBuf};
 
-use wolfpack_diskarb::gate::{self, Gate, Number};
+use wolfpack_diskarb::gate::{self, Gate};
+use wolfpack_os::DeviceNumber;
 use wolfpack_resource::kind::Fault;
 use wolfpack_types::ClusterId;
 use wolfpack_types::kinds::physical_disk::{
@@ -35,7 +36,7 @@ pub(super) struct Volumes<'a> {
 
 /// A volume that is in use.
 pub(super) struct Watched {
-    device: Number,
+    device: DeviceNumber,
     mount: Option<MountProperties>,
     /// What its ext4 had counted when it came online.
     errors: Option<u64>,
@@ -64,7 +65,7 @@ impl Volumes<'_> {
         std::iter::once(first).chain(more)
     }
 
-    fn device(&self, volume: &Volume, go_on: GoOn<'_>) -> Result<Number, Fault> {
+    fn device(&self, volume: &Volume, go_on: GoOn<'_>) -> Result<DeviceNumber, Fault> {
         match (volume, self.group()) {
             (Volume::Partition(number), _) => partitions::device(self.gate, *number),
             (Volume::Logical(name), Some(group)) => group.volume(self.gate, name, go_on),
@@ -110,7 +111,7 @@ impl Volumes<'_> {
 fn check_and_mount(
     m: &MountProperties,
     path: &Path,
-    device: Number,
+    device: DeviceNumber,
     go_on: GoOn<'_>,
 ) -> Result<(), Fault> {
     let node = gate::node_of(device);

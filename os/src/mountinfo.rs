@@ -1,4 +1,4 @@
-//! Parses `/proc/PID/mountinfo` (`proc_pid_mountinfo(5)`). Pure except for [`own`].
+//! The mount table: parses `/proc/PID/mountinfo` (proc_pid_mountinfo(5)).
 
 use std::ffi::OsString;
 use std::fs;
@@ -6,29 +6,34 @@ use std::io;
 use std::os::unix::ffi::OsStringExt;
 use std::path::PathBuf;
 
-use wolfpack_diskarb::gate::Number;
+use crate::DeviceNumber;
 
 /// One mount.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) struct Mount {
-    pub(crate) id: u32,
-    pub(crate) device: Number,
-    pub(crate) point: PathBuf,
+pub struct Mount {
+    pub id: u32,
+    pub device: DeviceNumber,
+    pub point: PathBuf,
     /// Of the mount, and of the file system.
-    pub(crate) options: Vec<String>,
-    pub(crate) super_options: Vec<String>,
-    pub(crate) kind: String,
+    pub options: Vec<String>,
+    pub super_options: Vec<String>,
+    pub kind: String,
     /// The group whose members all go when one of them is unmounted.
-    pub(crate) shared: Option<u32>,
+    pub shared: Option<u32>,
     /// The group with which it goes, and which stays when it goes.
-    pub(crate) master: Option<u32>,
+    pub master: Option<u32>,
 }
 
 impl Mount {
     /// Whether nothing can be written: by the mount's option, or because the file system has made
     /// itself read-only.
-    pub(crate) fn read_only(&self) -> bool {
-        self.options.iter().chain(&self.super_options).any(|o| o == "ro")
+    pub fn read_only(&self) -> bool {
+        self.has_option("ro")
+    }
+
+    /// Whether the mount or its file system has this option.
+    pub fn has_option(&self, option: &str) -> bool {
+        self.options.iter().chain(&self.super_options).any(|o| o == option)
     }
 }
 
@@ -41,7 +46,7 @@ fn parse_line(line: &str) -> Option<Mount> {
     let list = |text: &str| text.split(',').map(str::to_owned).collect();
     Some(Mount {
         id: left.first()?.parse().ok()?,
-        device: Number::parse(left.get(2)?)?,
+        device: DeviceNumber::parse(left.get(2)?)?,
         point: PathBuf::from(unescape(left.get(4)?)),
         options: list(left.get(5)?),
         super_options: right.nth(1).map(list).unwrap_or_default(),
@@ -80,7 +85,7 @@ fn unescape(text: &str) -> OsString {
 
 /// All mounts of a text, in their order: a later one at the same place hides an earlier one.
 #[must_use]
-pub(crate) fn parse(text: &str) -> Vec<Mount> {
+pub fn parse(text: &str) -> Vec<Mount> {
     text.lines().filter_map(parse_line).collect()
 }
 
@@ -88,7 +93,7 @@ pub(crate) fn parse(text: &str) -> Vec<Mount> {
 ///
 /// # Errors
 /// There is no /proc.
-pub(crate) fn own() -> io::Result<Vec<Mount>> {
+pub fn own() -> io::Result<Vec<Mount>> {
     Ok(parse(&String::from_utf8_lossy(&fs::read("/proc/self/mountinfo")?)))
 }
 
@@ -109,7 +114,7 @@ mod tests {
         assert!(!all[0].read_only());
         let b = &all[1];
         assert_eq!((b.id, b.kind.as_str()), (40, "xfs"));
-        assert_eq!(b.device, Number { major: 253, minor: 0 });
+        assert_eq!(b.device, DeviceNumber { major: 253, minor: 0 });
         assert_eq!(b.point, PathBuf::from("/srv/a b"));
         assert_eq!((b.shared, b.master), (Some(5), Some(2)));
         assert!(b.read_only(), "the file system has made itself read-only");

@@ -1,4 +1,4 @@
-//! The clock used for leases.
+//! The clock of leases and of all daemons.
 
 use nix::time::{ClockId, clock_gettime};
 use wolfpack_types::Instant;

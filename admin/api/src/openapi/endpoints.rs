@@ -1,0 +1,224 @@
+//! Summary, request body and answer of every route, for the description of the API.
+
+use wolfpack_insight::overview::Overview;
+use wolfpack_insight::problems::Problem as Trouble;
+use wolfpack_types::api::{GroupStatus, LocalDisk, NodeStatus, QuorumExplanation, ResourceStatus};
+use wolfpack_types::copies::MirrorStatus;
+use wolfpack_types::disks::Disk;
+use wolfpack_types::forecast::Forecast;
+use wolfpack_types::remote::{Credentials, LoggedIn};
+use wolfpack_types::schema::TypeSchema;
+use wolfpack_types::tree::{Transaction, TreeKey};
+
+use super::Shape::{self, Done, Hand, Many, Nothing, One, Text};
+use super::schema::of;
+use super::{
+    any, applied, begun, cluster, events, explained, incidents, networks, new_resource, operation,
+    operations, properties, tree_keys,
+};
+use crate::answer::{METRICS, TOML};
+use crate::change;
+
+/// Method and path as in [`crate::routes::ROUTES`], summary, request body, answer.
+pub(super) static ENDPOINTS: &[(&str, &str, Shape, Shape)] = &[
+    ("GET /v1/overview", "The cluster on one screen, problems first", Nothing, One(of::<Overview>)),
+    (
+        "GET /v1/problems",
+        "What is wrong now, or would show at the next failure",
+        Nothing,
+        Many("problems", of::<Trouble>),
+    ),
+    (
+        "GET /v1/why",
+        "Why a group, resource, node or the quorum is as it is",
+        Nothing,
+        Hand(explained),
+    ),
+    ("GET /v1/what-if", "What a failure or a move would cause", Nothing, One(of::<Forecast>)),
+    ("GET /v1/cluster", "The cluster, its view and its properties", Nothing, Hand(cluster)),
+    ("PATCH /v1/cluster", "Change properties of the cluster", Hand(properties), Done),
+    (
+        "POST /v1/cluster/upgrade",
+        "After an upgrade of all nodes: use the new functional level; cannot be undone",
+        Nothing,
+        Done,
+    ),
+    (
+        "POST /v1/cluster/shutdown",
+        "Take all groups offline, and stop the cluster service on all nodes",
+        Nothing,
+        Done,
+    ),
+    ("GET /v1/nodes", "All nodes", Nothing, Many("nodes", of::<NodeStatus>)),
+    ("GET /v1/nodes/{node}", "One node", Nothing, One(of::<NodeStatus>)),
+    ("PATCH /v1/nodes/{node}", "Change properties of a node", Hand(properties), Done),
+    (
+        "POST /v1/nodes/{node}/pause",
+        "Place no new groups on the node",
+        One(of::<change::Pause>),
+        Hand(begun),
+    ),
+    ("POST /v1/nodes/{node}/resume", "End a pause", Nothing, Done),
+    (
+        "POST /v1/nodes/{node}/evict",
+        "Remove a node from the cluster; its groups move first",
+        Nothing,
+        Done,
+    ),
+    ("POST /v1/nodes/{node}/add", "Permit an evicted node to return", Nothing, Done),
+    ("GET /v1/groups", "All groups", Nothing, Many("groups", of::<GroupStatus>)),
+    ("POST /v1/groups", "Create an empty group", One(of::<change::NewGroup>), Done),
+    ("GET /v1/groups/{group}", "One group", Nothing, One(of::<GroupStatus>)),
+    ("PATCH /v1/groups/{group}", "Change properties of a group", Hand(properties), Done),
+    ("DELETE /v1/groups/{group}", "Delete an empty group", Nothing, Done),
+    (
+        "POST /v1/groups/{group}/rename",
+        "Give the group another name",
+        One(of::<change::Rename>),
+        Done,
+    ),
+    ("POST /v1/groups/{group}/online", "Bring the group online", Nothing, Hand(begun)),
+    ("POST /v1/groups/{group}/offline", "Take the group offline", Nothing, Hand(begun)),
+    (
+        "POST /v1/groups/{group}/move",
+        "Move the group to another node",
+        One(of::<change::Move>),
+        Hand(begun),
+    ),
+    ("GET /v1/resources", "All resources", Nothing, Many("resources", of::<ResourceStatus>)),
+    ("POST /v1/resources", "Create a resource in a group", Hand(new_resource), Done),
+    ("GET /v1/resources/{resource}", "One resource", Nothing, One(of::<ResourceStatus>)),
+    ("PATCH /v1/resources/{resource}", "Change properties of a resource", Hand(properties), Done),
+    (
+        "DELETE /v1/resources/{resource}",
+        "Delete a resource that is offline or has failed",
+        Nothing,
+        Done,
+    ),
+    (
+        "POST /v1/resources/{resource}/rename",
+        "Give the resource another name",
+        One(of::<change::Rename>),
+        Done,
+    ),
+    (
+        "POST /v1/resources/{resource}/move",
+        "Move the offline resource to another group, with all that dependencies connect with it",
+        One(of::<change::ToGroup>),
+        Done,
+    ),
+    (
+        "POST /v1/resources/{resource}/online",
+        "Bring the resource online, and what it depends on",
+        Nothing,
+        Hand(begun),
+    ),
+    (
+        "POST /v1/resources/{resource}/offline",
+        "Take the resource offline, and what depends on it",
+        Nothing,
+        Hand(begun),
+    ),
+    ("POST /v1/resources/{resource}/fail", "Make the resource fail, for a test", Nothing, Done),
+    (
+        "GET /v1/resource-types",
+        "All resource types with their properties",
+        Nothing,
+        Many("resource_types", of::<TypeSchema>),
+    ),
+    (
+        "POST /v1/resource-types",
+        "Register a resource type by its schema",
+        One(of::<TypeSchema>),
+        Done,
+    ),
+    ("GET /v1/resource-types/{type}", "One resource type", Nothing, One(of::<TypeSchema>)),
+    (
+        "DELETE /v1/resource-types/{type}",
+        "Remove a registered type without resources",
+        Nothing,
+        Done,
+    ),
+    ("GET /v1/disks", "The disks of the cluster", Nothing, Many("disks", of::<Disk>)),
+    (
+        "POST /v1/disks",
+        "Add a shared disk, after two nodes have tested that its reservations exclude",
+        One(of::<change::NewDisk>),
+        Done,
+    ),
+    ("GET /v1/disks/{disk}", "One disk", Nothing, One(of::<Disk>)),
+    (
+        "DELETE /v1/disks/{disk}",
+        "Remove a disk that no resource uses; its content is not changed",
+        Nothing,
+        Done,
+    ),
+    (
+        "GET /v1/disks/local",
+        "All disks of the node that answers",
+        Nothing,
+        Many("disks", of::<LocalDisk>),
+    ),
+    ("GET /v1/mirrors", "The mirrored disks", Nothing, Many("mirrors", of::<MirrorStatus>)),
+    ("GET /v1/mirrors/{disk}", "One mirrored disk", Nothing, One(of::<MirrorStatus>)),
+    ("GET /v1/networks", "The networks, and the interfaces on them", Nothing, Hand(networks)),
+    (
+        "GET /v1/quorum",
+        "Who counts, who is there, and which loss ends the quorum",
+        Nothing,
+        One(of::<QuorumExplanation>),
+    ),
+    ("PATCH /v1/quorum", "Change votes and witness", One(of::<change::SetQuorum>), Done),
+    ("POST /v1/quorum/move", "Make another member the leader", One(of::<change::Move>), Done),
+    ("GET /v1/events", "Events of all nodes; without 'after' the newest", Nothing, Hand(events)),
+    (
+        "GET /v1/events/stream",
+        "Events as they happen (server-sent events), from Last-Event-ID or 'after' on",
+        Nothing,
+        Text("text/event-stream"),
+    ),
+    (
+        "GET /v1/incidents",
+        "Failovers and moves with the times of their stages, the newest first",
+        Nothing,
+        Hand(incidents),
+    ),
+    ("GET /v1/tree", "One key of the tree with its values", Nothing, One(of::<TreeKey>)),
+    ("GET /v1/tree/keys", "The keys below a key", Nothing, Hand(tree_keys)),
+    (
+        "POST /v1/tree",
+        "Change the tree: all of the operations or none",
+        One(of::<Transaction>),
+        Done,
+    ),
+    ("GET /v1/config", "All groups and resources as one text", Nothing, Text(TOML)),
+    (
+        "PUT /v1/config",
+        "Make groups and resources as the text says: all of it or nothing",
+        Text(TOML),
+        Hand(applied),
+    ),
+    (
+        "GET /v1/operations",
+        "Changes that this node follows, the newest first",
+        Nothing,
+        Hand(operations),
+    ),
+    ("GET /v1/operations/{operation}", "One of them", Nothing, Hand(operation)),
+    (
+        "POST /v1/login",
+        "Log in by a token, or as a user of this node; browsers get a cookie",
+        One(of::<Credentials>),
+        One(of::<LoggedIn>),
+    ),
+    ("GET /v1/login", "Who is logged in, and until when", Nothing, One(of::<LoggedIn>)),
+    ("DELETE /v1/login", "End the session", Nothing, One(of::<LoggedIn>)),
+    (
+        "POST /v1/socket",
+        "One request of the local socket, as 'wolfpack' sends it after 'wolfpack login'",
+        Hand(any),
+        Text("application/x-ndjson"),
+    ),
+    ("GET /metrics", "Figures for Prometheus", Nothing, Text(METRICS)),
+    ("GET /v1/openapi.json", "This description", Nothing, Hand(any)),
+];

@@ -1,0 +1,42 @@
+//! Small operating-system helpers that several drivers and programs share. Nothing here knows
+//! the cluster, and the pure crates do not depend on it.
+
+#![forbid(unsafe_code)]
+
+mod clock;
+mod device;
+mod file;
+pub mod mountinfo;
+
+use std::io::{self, Write};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use serde::Serialize;
+
+pub use clock::boottime;
+pub use device::DeviceNumber;
+pub use file::{replace_file, update_file};
+
+/// Locks a mutex even if a thread panicked while it held it, so that one panic does not spread to
+/// the threads that must still stop resources or report it.
+pub fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// Encodes a message as one line of JSON, with its newline.
+///
+/// # Errors
+/// The message has no JSON form.
+pub fn json_line(message: &impl Serialize) -> serde_json::Result<Vec<u8>> {
+    let mut line = serde_json::to_vec(message)?;
+    line.push(b'\n');
+    Ok(line)
+}
+
+/// Writes a message as one line of JSON.
+///
+/// # Errors
+/// The message has no JSON form, or the write fails.
+pub fn write_json_line(mut to: impl Write, message: &impl Serialize) -> io::Result<()> {
+    to.write_all(&json_line(message)?)
+}
