@@ -3,6 +3,8 @@
 //! In blocks of the language `console` a line `a# COMMAND` is run on node `a`; the lines below it must appear in
 //! its output in this order (`...` stands for anything, several blanks count as one). Two comments are not shown to
 //! readers: `<!-- run: a# COMMAND -->` runs a command, `<!-- lab: power-cut b -->` changes the laboratory.
+//! Commands that cause a fault belong into such comments, so that no reader copies them; output at the start of
+//! the next block is that of the hidden command.
 //! Who runs the steps, and what a laboratory can do, is up to the test.
 
 /// Words after `wolfpack` of commands that only show something: they may be repeated until it is so.
@@ -102,6 +104,13 @@ mod tests {
         ];
         assert_eq!(steps(guide), wanted);
         assert!(only_shows("wolfpack why group web") && !only_shows("wolfpack group move web"));
+    }
+
+    #[test]
+    fn a_hidden_command_can_have_output() {
+        let guide = "<!-- run: a# false -->\n```console\nwolfpack: no\n```\n";
+        let output = vec!["wolfpack: no"];
+        assert_eq!(steps(guide), [Step::Run { line: 1, node: "a", command: "false", output }]);
     }
 
     #[test]

@@ -15,6 +15,12 @@ use wolfpack_lab::san::{Lun, San};
 const GUIDE: &str = include_str!("../../docs/operations.md");
 const PATIENCE: Duration = Duration::from_secs(90);
 
+/// The page's file for `config apply`.
+fn sample() -> Result<&'static str> {
+    let (_, rest) = GUIDE.split_once("```toml\n").context("the page has no block of TOML")?;
+    rest.split_once("```").map(|(sample, _)| sample).context("the block of TOML has no end")
+}
+
 fn act(lab: &mut Lab, words: &[&str]) -> Result<()> {
     match words {
         ["power-on", node] => lab.start(node),
@@ -25,6 +31,7 @@ fn act(lab: &mut Lab, words: &[&str]) -> Result<()> {
         ["pull-storage", node] => lab.switch.cable(node, Wire::Storage, false),
         ["plug-storage", node] => lab.switch.cable(node, Wire::Storage, true),
         ["members", nodes @ ..] => lab.wait_members(nodes),
+        ["write-sample", file] => Ok(std::fs::write(lab.dir().join(file), sample()?)?),
         _ => bail!("the lab cannot do '{}'", words.join(" ")),
     }
 }
