@@ -4,29 +4,6 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail};
 
-/// What cargo is asked for, to build the programs of the cluster and of the labs.
-pub const BUILD: [&str; 19] = [
-    "build",
-    "--quiet",
-    "-p",
-    "wolfpack-service",
-    "-p",
-    "wolfpack-resmon",
-    "-p",
-    "wolfpack-mirror",
-    "-p",
-    "wolfpack-cli",
-    "-p",
-    "wolfpack-api",
-    "-p",
-    "wolfpack-login",
-    "-p",
-    "wolfpack-witness",
-    "-p",
-    "wolfpack-lab",
-    "--bins",
-];
-
 /// The programs.
 #[derive(Clone, Debug)]
 pub struct Binaries {
@@ -58,6 +35,12 @@ impl Binaries {
                 _ => Err(e),
             },
         }
+    }
+
+    /// The directory that they were found in.
+    #[must_use]
+    pub fn directory(&self) -> &Path {
+        self.cli.parent().unwrap_or(&self.cli)
     }
 
     /// Takes them from one directory.

@@ -46,7 +46,14 @@ impl FarWitness {
     /// # Errors
     /// The program is not built, or does not start.
     pub fn start(lab: &Lab, delay: Duration) -> Result<Self> {
-        let program = lab.binaries.cli.with_file_name("wolfpack-witness");
+        Self::start_program(lab, delay, lab.binaries.directory().join("wolfpack-witness"))
+    }
+
+    /// Starts the witness of another release.
+    ///
+    /// # Errors
+    /// As [`Self::start`].
+    pub fn start_program(lab: &Lab, delay: Duration, program: PathBuf) -> Result<Self> {
         ensure!(program.is_file(), "'{}' is missing: build it", program.display());
         let ns = Netns::create(&format!("{}-far", lab.prefix()))?;
         lab.switch.plug(&ns, "far", Wire::Storage, HOST)?;
@@ -107,6 +114,15 @@ impl FarWitness {
             let said = self.ask(&["status"]).map_err(|e| format!("{e:#}"))?;
             if said.contains(words) { Ok(()) } else { Err(said) }
         })
+    }
+
+    /// Restarts it as the lab's own program, with the files that it has.
+    ///
+    /// # Errors
+    /// It does not start.
+    pub fn upgrade(&mut self, lab: &Lab) -> Result<()> {
+        self.program = lab.binaries.directory().join("wolfpack-witness");
+        self.restart_after(|_| Ok(()))
     }
 
     /// Kills the program, does something to its files, and starts it again.

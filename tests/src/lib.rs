@@ -4,8 +4,6 @@
 //!
 //! Needs root (or [`rootless`]), and the programs that [`netns::requirements`] names. Traffic stays in the namespaces
 //! that a lab makes; a lab ends only processes in its own namespaces, by their ids.
-//!
-//! [`setup`] and [`step`] install what the project's commands need, and run their steps.
 
 pub mod api;
 pub mod binaries;
@@ -20,15 +18,14 @@ pub mod netns;
 pub mod network;
 pub mod node;
 pub mod process;
+pub mod profile;
 pub mod reaper;
 pub mod record;
 pub mod released;
 pub mod rootless;
 pub mod san;
 pub mod scenarios;
-pub mod setup;
 pub mod shim;
-pub mod step;
 mod sys;
 pub mod timeline;
 pub mod watch;

@@ -83,7 +83,7 @@ impl Netns {
         let mut command = Command::new(program);
         command.env("PATH", search_path());
         sys::spawn_in(&mut command, self.open()?);
-        sys::unblock_signals(&mut command);
+        xtask::with_signals(&mut command);
         Ok(command)
     }
 

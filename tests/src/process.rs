@@ -13,8 +13,9 @@ use nix::sys::signal::{Signal, kill};
 use nix::sys::wait::{Id, WaitPidFlag, waitid};
 use nix::unistd::Pid;
 
+use xtask::with_signals;
+
 use crate::clock::{now_us, wait_for};
-use crate::sys;
 
 /// As `RestartSec=` of the units.
 const RESTART_DELAY: Duration = Duration::from_millis(200);
@@ -37,12 +38,6 @@ pub fn log_to(command: &mut Command, path: &Path) -> Result<()> {
     };
     command.stdin(Stdio::null()).stdout(open()?).stderr(open()?);
     Ok(())
-}
-
-/// Makes a process start with no signal blocked, whatever this one blocks.
-pub fn with_signals(command: &mut Command) -> &mut Command {
-    sys::unblock_signals(command);
-    command
 }
 
 /// One end of a supervised process.

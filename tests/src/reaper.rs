@@ -7,9 +7,10 @@
 
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use anyhow::{Context, Result};
+use wolfpack_os::lock;
 
 use crate::sys;
 
@@ -49,10 +50,6 @@ pub struct Reaper {
 }
 
 static ACTIVE: Mutex<Vec<Arc<Mutex<Option<Child>>>>> = Mutex::new(Vec::new());
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
 
 /// The directories that a lab uses: a plain one, and one in memory where the machine has one.
 #[must_use]

@@ -3,7 +3,8 @@
 
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, ensure};
+use xtask::step::root;
 
 use crate::binaries::Binaries;
 use crate::netns::output;
@@ -11,8 +12,10 @@ use crate::netns::output;
 /// Names the directory with the packages of earlier releases, one directory `COMMIT/` each.
 pub const DIRECTORY_VARIABLE: &str = "WOLFPACK_RELEASED_DIR";
 
-/// The release whose promises hold.
+/// The release of functional level 1.
 pub const FIRST: &str = "f1f24e1";
+/// The release of functional level 2, with the Cluster API, witness machines and mirrors.
+pub const SECOND: &str = "04ec63d";
 
 /// What the release wrote, in the repository: unpacked into this directory.
 ///
@@ -24,33 +27,40 @@ pub fn unpack_written(release: &str, into: &Path) -> Result<()> {
     output("tar", &["-xJf", &archive, "-C", &into], None).map(drop)
 }
 
-/// The release's programs, from its package, unpacked into this directory.
+/// The release's Debian packages: that of nodes first, then that of the witness if it has one.
 ///
 /// # Errors
-/// The package is not at hand: where it is looked for, and how to make it.
-pub fn programs(release: &str, into: &Path) -> Result<Binaries> {
+/// They are not at hand: where they are looked for, and how to make them.
+pub fn packages(release: &str) -> Result<Vec<PathBuf>> {
     let named = std::env::var_os(DIRECTORY_VARIABLE).map(PathBuf::from);
     let dir = named.unwrap_or_else(|| root().join("../shared/released")).join(release);
-    let packages = std::fs::read_dir(&dir).into_iter().flatten().flatten().map(|e| e.path());
-    let Some(package) = packages.into_iter().find(|p| p.extension().is_some_and(|e| e == "deb"))
-    else {
-        bail!(
-            "there is no package of release {release} in {}: make one with 'cargo xtask package' in a \
-             checkout of that commit, and name its directory's parent in {DIRECTORY_VARIABLE}",
-            dir.display()
-        );
-    };
-    output("dpkg-deb", &["-x", &text(&package)?, &text(into)?], None)?;
+    let files = std::fs::read_dir(&dir).into_iter().flatten().flatten().map(|e| e.path());
+    let mut packages: Vec<_> =
+        files.filter(|p| p.extension().is_some_and(|e| e == "deb")).collect();
+    packages.sort_by_key(|package| package.as_os_str().len());
+    ensure!(
+        !packages.is_empty(),
+        "there is no package of release {release} in {}: make one with 'cargo xtask package' in a \
+         checkout of that commit, and name its directory's parent in {DIRECTORY_VARIABLE}",
+        dir.display()
+    );
+    Ok(packages)
+}
+
+/// The release's programs, from its packages, unpacked into this directory.
+///
+/// # Errors
+/// As [`packages`].
+pub fn programs(release: &str, into: &Path) -> Result<Binaries> {
+    for package in packages(release)? {
+        output("dpkg-deb", &["-x", &text(&package)?, &text(into)?], None)?;
+    }
     Ok(Binaries {
         service: into.join("usr/sbin/wolfpackd"),
         resmon: into.join("usr/sbin/wolfpack-resmon"),
         cli: into.join("usr/bin/wolfpack"),
         app: into.join("usr/lib/wolfpack/wolfpack-demo-app"),
     })
-}
-
-fn root() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("..")
 }
 
 fn text(path: &Path) -> Result<String> {

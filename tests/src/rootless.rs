@@ -8,9 +8,9 @@ use std::process::Command;
 
 use anyhow::{Context, Result};
 use nix::unistd::geteuid;
+use xtask::with_signals;
 
 use crate::netns;
-use crate::process::with_signals;
 
 /// Says to the program that it was started so.
 const MARK: &str = "WOLFPACK_LAB_ROOTLESS";

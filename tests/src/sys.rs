@@ -1,5 +1,5 @@
 //! The few system calls of the lab that have no safe wrapper: entering a network namespace before
-//! `exec`, unblocking signals and taking precedence there, and packet sockets. Nothing else is unsafe here.
+//! `exec`, taking precedence there, and packet sockets. Nothing else is unsafe here.
 
 use std::fs::File;
 use std::io;
@@ -9,23 +9,12 @@ use std::process::Command;
 
 use nix::fcntl::{OFlag, open};
 use nix::sched::{CloneFlags, setns};
-use nix::sys::signal::SigSet;
 use nix::sys::stat::Mode;
 use nix::unistd::write;
 
 /// Ten times the share of an ordinary process.
 const NICE: libc::c_int = -10;
 const NICE_TEXT: &[u8] = b"-10";
-
-/// Makes `command` start with no signal blocked: a blocked one would be inherited, and a program that
-/// waits for its signals in a thread (as `xtask` does) blocks them.
-pub(crate) fn unblock_signals(command: &mut Command) {
-    let unblock = || SigSet::empty().thread_set_mask().map_err(io::Error::from);
-    // SAFETY: between fork and exec only `pthread_sigmask` is called, which is async-signal-safe.
-    unsafe {
-        command.pre_exec(unblock);
-    }
-}
 
 /// Makes `command` start in the network namespace `netns`.
 pub(crate) fn spawn_in(command: &mut Command, netns: File) {

@@ -25,6 +25,9 @@ pub struct Entry {
     /// The node that says so, or `client`.
     pub who: String,
     pub what: String,
+    /// Whether the summary has it.
+    #[serde(skip)]
+    milestone: bool,
 }
 
 /// The stages of a fail-over, each in milliseconds from the end of the one before. A stage that
@@ -72,10 +75,17 @@ impl Timeline {
         let end = outage.map_or(u64::MAX, |o| o.first.at_us.max(fault_us) + AFTER_US);
         events.retain(|e| e.boot_us + BEFORE_US >= fault_us && e.boot_us <= end);
         let split = split(fault_us, &events, outage);
+        // The summary of a failover ends with the new owner's first answer.
+        let moved = outage.filter(|o| o.last.node != o.first.node);
+        let over_us = moved.map_or(u64::MAX, |o| o.first.at_us);
         let mut entries: Vec<(u64, Entry)> = events
             .iter()
             .filter(|e| told(&e.event.kind))
-            .map(|e| (e.boot_us, entry(fault_us, e.boot_us, &e.node, &e.event.text)))
+            .map(|e| {
+                let entry = entry(fault_us, e.boot_us, &e.node, &e.event.text);
+                let milestone = is_milestone(&e.event.kind) && e.boot_us <= over_us;
+                (e.boot_us, Entry { milestone, ..entry })
+            })
             .collect();
         if let Some(outage) = outage {
             for (what, answer) in [("last answer", &outage.last), ("first answer", &outage.first)] {
@@ -96,11 +106,21 @@ impl Timeline {
         }
     }
 
-    /// For people.
+    /// All entries, for people.
     #[must_use]
     pub fn text(&self) -> String {
+        self.lines(self.entries.iter())
+    }
+
+    /// The milestones alone: fault, detection, challenge, lease, start and first answer.
+    #[must_use]
+    pub fn summary(&self) -> String {
+        self.lines(self.entries.iter().filter(|e| e.milestone))
+    }
+
+    fn lines<'a>(&self, entries: impl Iterator<Item = &'a Entry>) -> String {
         let mut out = String::new();
-        for e in &self.entries {
+        for e in entries {
             // Writing to a String does not fail.
             let _ = writeln!(out, "{:>+10.1} ms  {:<7} {}", e.offset_ms, e.who, e.what);
         }
@@ -112,7 +132,12 @@ impl Timeline {
 }
 
 fn entry(fault_us: u64, at_us: u64, who: &str, what: &str) -> Entry {
-    Entry { offset_ms: offset_ms(fault_us, at_us), who: who.into(), what: what.into() }
+    Entry {
+        offset_ms: offset_ms(fault_us, at_us),
+        who: who.into(),
+        what: what.into(),
+        milestone: true,
+    }
 }
 
 #[expect(clippy::cast_precision_loss, reason = "spans of a lab are minutes in microseconds")]
@@ -127,6 +152,30 @@ fn offset_ms(from_us: u64, at_us: u64) -> f64 {
 /// Whether an event belongs into the story that people read.
 const fn told(kind: &EventKind) -> bool {
     !matches!(kind, EventKind::UpdateApplied { .. } | EventKind::DatagramsDropped { .. })
+}
+
+/// Whether an event marks a stage of a failover.
+const fn is_milestone(kind: &EventKind) -> bool {
+    use EventKind as E;
+    matches!(
+        kind,
+        E::NodeReach { reach: Reach::Unreachable, .. }
+            | E::InterfaceState { .. }
+            | E::NetworkState { .. }
+            | E::MonitorCrashed { .. }
+            | E::DiskLost { .. }
+            | E::WitnessChallenge { .. }
+            | E::WitnessWon { .. }
+            | E::ViewInstalled { .. }
+            | E::QuorumLost
+            | E::LeaseEnded
+            | E::Excluded { .. }
+            | E::ProofReceived { .. }
+            | E::WaitOver { .. }
+            | E::GroupMoving { .. }
+            | E::GroupOwner { .. }
+            | E::ResourceState { state: ResourceState::Online | ResourceState::Failed, .. }
+    )
 }
 
 fn split(fault_us: u64, events: &[StampedEvent], outage: Option<&Outage>) -> Split {
@@ -224,5 +273,12 @@ mod tests {
         assert_eq!(lines.last(), Some(&"first answer, from node b"));
         assert_eq!(lines.len(), 7, "the event of long ago is left out: {lines:?}");
         assert!(t.text().contains("+1000.0 ms  b       it happened"), "{}", t.text());
+        let minor = vec![
+            event(10_500_000, EventKind::WitnessBack),
+            event(12_700_000, EventKind::QuorumLost),
+        ];
+        let t = Timeline::new("power cut of node a", 10_000_000, minor, Some(&outage));
+        assert!(t.text().contains("it happened") && !t.summary().contains("it happened"));
+        assert!(t.summary().contains("first answer, from node b"), "{}", t.summary());
     }
 }

@@ -1,31 +1,19 @@
-//! The project's commands: `cargo xtask demo`, `test`, `sim`, `bench`, `verify`, `fix`, `tidy`, `setup`.
+//! `cargo xtask`: the project's commands. Each does its own set-up on a fresh Debian 12.
 //!
-//! Each does its own set-up on a fresh Debian 12 and shows what it does. Nothing of the product is
-//! here: tests and scenarios are in `tests/`, benchmarks in `tests/bench/`, the simulator in `tests/sim/`.
+//! This program is compiled before anything is printed, so it links no crate of the product. The
+//! demo, the benchmarks and the virtual machines are programs in `tests/`, which it builds and starts.
 
 #![forbid(unsafe_code)]
 
-mod api;
-mod beside;
-mod console;
-mod demo;
-mod dependencies;
-mod fuzz;
-mod machines;
-mod package;
-mod pages;
-mod signals;
-mod sim;
-mod test;
-mod tidy;
-mod verify;
-mod vm;
+mod commands;
 
 use std::process::ExitCode;
 
-use clap::{Parser, Subcommand};
-use wolfpack_bench::Bench;
-use wolfpack_lab::setup;
+use anyhow::Result;
+use clap::{Args, Parser, Subcommand};
+use xtask::{programs, setup, signals, step};
+
+use crate::commands::{api, console, demo, fuzz, package, sim, test, verify};
 
 /// Builds, shows and checks Wolfpack.
 #[derive(Parser, Debug)]
@@ -46,17 +34,13 @@ enum Command {
         part: Option<Part>,
     },
     /// A cluster of virtual machines to play with.
-    Vm {
-        #[command(subcommand)]
-        what: vm::Vm,
-    },
+    #[command(disable_help_flag = true)]
+    Vm(PassedOn),
     /// Random histories in the simulator, with fresh seeds from the commit.
     Sim(sim::Options),
     /// Measures.
-    Bench {
-        #[command(subcommand)]
-        what: Bench,
-    },
+    #[command(disable_help_flag = true)]
+    Bench(PassedOn),
     /// Feeds every decoder of bytes from outside with nonsense (needs nightly and cargo-fuzz).
     Fuzz(fuzz::Options),
     /// Format, lints, tidiness and (where cargo-deny is installed) dependencies; changes nothing.
@@ -73,6 +57,20 @@ enum Command {
     Package(package::Options),
     /// Installs the Debian packages that are missing (as root), or says which.
     Setup,
+}
+
+/// The arguments of another program, `--help` included.
+#[derive(Args, Debug)]
+struct PassedOn {
+    #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
+    args: Vec<String>,
+}
+
+impl PassedOn {
+    fn to(&self, package: &str, program: &str) -> Result<()> {
+        step::run("cargo", &["build", "-p", package, "--bin", program])?;
+        programs::continue_as(&programs::directory("debug")?.join(program), &self.args)
+    }
 }
 
 #[derive(Subcommand, Debug)]
@@ -93,18 +91,17 @@ enum Verified {
 }
 
 fn main() -> ExitCode {
-    // Before any thread, so that all threads leave these signals to the one that waits for them.
-    if let Err(e) = signals::catch() {
-        eprintln!("error: {e:#}");
-        return ExitCode::FAILURE;
-    }
-    let done = match Arguments::parse().command {
+    signals::run_main(|| (), || run(Arguments::parse().command))
+}
+
+fn run(command: Command) -> Result<()> {
+    match command {
         Command::Demo(options) => demo::run(&options),
         Command::Test { part: None } => test::run(),
         Command::Test { part: Some(Part::Vm { name }) } => test::vm(name.as_deref()),
-        Command::Vm { what } => vm::run(&what),
+        Command::Vm(args) => args.to("wolfpack-vmlab", "wplab-vm"),
         Command::Sim(options) => sim::run(&options),
-        Command::Bench { what } => what.run(),
+        Command::Bench(args) => args.to("wolfpack-bench", "wolfpack-bench"),
         Command::Fuzz(options) => fuzz::run(&options),
         Command::Verify { part: None } => verify::verify(),
         Command::Verify { part: Some(Verified::Api) } => api::verify(),
@@ -113,12 +110,5 @@ fn main() -> ExitCode {
         Command::Tidy => verify::tidy(),
         Command::Package(options) => package::run(&options),
         Command::Setup => setup::run(),
-    };
-    match done {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(e) => {
-            eprintln!("error: {e:?}");
-            ExitCode::FAILURE
-        }
     }
 }

@@ -1,133 +1,428 @@
-//! `cargo xtask package`: the Debian packages of nodes and of witnesses, or the RPM. Its programs have no path of the machine that
-//! built them. The same compiler makes the same bytes of a commit: `--twice` looks whether it is still so.
+//! Packs programs, units, rules and manual pages into the Debian package, or into an RPM ([`rpm`]).
+//! Used by `cargo xtask package` and by the scenarios that install it. The same programs give the
+//! same bytes, wherever and whenever they are packed.
+
+mod bill;
+mod manual;
+mod rpm;
+mod witness;
 
 use std::fs;
+use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::process::{Command, Stdio};
 
 use anyhow::{Context, Result, ensure};
-use clap::Args;
-use wolfpack_lab::binaries::{BUILD, Binaries};
-use wolfpack_lab::setup;
-use wolfpack_lab::step::{Steps, output, root, run as run_program, wait_for};
-use wolfpack_vmlab::package::{
-    Packing, Parts, build, build_arm64_witness, build_rpm, build_witness,
-};
 
-const WITNESS: &str = "wolfpack-witness";
-const ARM64: &str = "aarch64-unknown-linux-gnu";
+use crate::step::output;
 
-#[derive(Args, Debug)]
-pub(crate) struct Options {
-    /// Of a debug build: made sooner, and not for use
-    #[arg(long)]
-    debug: bool,
-    /// An RPM instead, without userspace iSCSI (the kernel's initiator reaches such disks)
-    #[arg(long)]
-    rpm: bool,
-    /// Only the witness, for arm64; run 'rustup target add aarch64-unknown-linux-gnu' first
-    #[arg(long, conflicts_with = "rpm")]
-    arm64_witness: bool,
-    /// Build it again from a copy of the sources elsewhere, and compare: takes twice as long
-    #[arg(long, conflicts_with = "debug")]
-    twice: bool,
+/// What the programs are linked with or start. `ip` is not needed, and util-linux is essential.
+const DEPENDS: &str = "libc6 (>= 2.36), libgcc-s1, libiscsi7, libpam0g, nftables, systemd, udev";
+const RECOMMENDS: &str = "lvm2, e2fsprogs, iputils-ping, bash-completion";
+const SUGGESTS: &str = "drbd-utils, tgt, fence-agents, open-iscsi, multipath-tools, nfs-kernel-server, samba, \
+     bind9-dnsutils";
+
+/// What the control file of a package has, beside what all have.
+struct About {
+    name: &'static str,
+    /// `Depends:` and the like, and at last the description.
+    fields: String,
+    /// Where its scripts are in the repository.
+    scripts: &'static str,
+    conffiles: &'static [&'static str],
+    /// None: that of this machine.
+    architecture: Option<&'static str>,
 }
 
-/// Builds the programs and packs them.
+const DESCRIPTION: &str = "\
+Description: failover cluster
+ Two or more machines look after each other: when one dies, what it ran (a disk,
+ an address, an application) comes up on another, once, and never twice at the
+ same time. Begin with 'wolfpack cluster create'.
+";
+
+const COPYRIGHT: &str = "\
+Wolfpack is licensed under Apache-2.0 or MIT, at your option.
+On Debian, the text of the former is in /usr/share/common-licenses/Apache-2.0.
+The text of the latter follows.
+";
+
+/// What the manual page of the service has beside its `--help`.
+const SERVICE: &str = "\
+## Use
+systemd runs it as `wolfpackd.service`. `wolfpack cluster create` and `wolfpack node join` enable that unit.
+When it is stopped, the node leaves the cluster: its groups move to other nodes first.
+## Signals
+| signal | effect |
+|---|---|
+| SIGTERM, SIGINT | leave the cluster |
+| SIGHUP | read the cluster key again |
+## Files
+| file | content |
+|---|---|
+| `/etc/wolfpack/wolfpack.toml` | configuration: wolfpack.toml(5) |
+| `/etc/wolfpack/joined.toml` | nodes that joined later; maintained by the service |
+| `/var/lib/wolfpack` | database, events and node key |
+| `/run/wolfpack/api.sock` | local API, used by wolfpack(1) |
+";
+
+/// Keeps updates of other packages from restarting the cluster's services.
+const NEEDRESTART: &str = "etc/needrestart/conf.d/wolfpack.conf";
+/// Who may log in to the Cluster API by a password. Distributions have different files to include.
+const PAM: &str = "etc/pam.d/wolfpack";
+
+/// What works with the Cluster API, and its place among the examples.
+const EXAMPLES: [(&str, &str); 5] = [
+    ("examples/monitoring/wolfpack.rules.yml", "wolfpack.rules.yml"),
+    ("examples/monitoring/wolfpack.grafana.json", "wolfpack.grafana.json"),
+    ("examples/ansible/README.md", "ansible/README.md"),
+    ("examples/ansible/galaxy.yml", "ansible/galaxy.yml"),
+    ("examples/ansible/plugins/modules/config.py", "ansible/plugins/modules/config.py"),
+];
+
+/// How the package is packed: quickly for a test, small for people.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Packing {
+    Quick,
+    Small,
+}
+
+/// What a package is made of.
+#[derive(Clone, Copy, Debug)]
+pub struct Parts<'a> {
+    /// The repository that the programs were built from: its units, rules and pages.
+    pub sources: &'a Path,
+    /// The directory of the programs.
+    pub programs: &'a Path,
+}
+
+/// A tree that becomes the package's.
+struct Stage<'a> {
+    tree: PathBuf,
+    sources: &'a Path,
+}
+
+impl Stage<'_> {
+    fn place(&self, path: &str) -> Result<PathBuf> {
+        let to = self.tree.join(path);
+        fs::create_dir_all(to.parent().context("a path below a directory")?)?;
+        Ok(to)
+    }
+
+    fn write(&self, path: &str, content: impl AsRef<[u8]>, mode: u32) -> Result<()> {
+        let to = self.place(path)?;
+        fs::write(&to, content).with_context(|| to.display().to_string())?;
+        Ok(fs::set_permissions(&to, fs::Permissions::from_mode(mode))?)
+    }
+
+    fn copy(&self, from: &Path, path: &str, mode: u32) -> Result<()> {
+        let content = fs::read(from).with_context(|| from.display().to_string())?;
+        self.write(path, content, mode)
+    }
+
+    /// A program without what only a debugger reads.
+    fn program(&self, from: &Path, dir: &str) -> Result<()> {
+        let name = from.file_name().and_then(|n| n.to_str()).context("a program without a name")?;
+        let path = format!("{dir}/{name}");
+        self.copy(from, &path, 0o755)?;
+        let to = self.tree.join(path);
+        let stripped = Command::new("strip").arg("--strip-unneeded").arg(&to).status();
+        ensure!(stripped.is_ok_and(|s| s.success()), "strip failed on {}", to.display());
+        Ok(())
+    }
+
+    /// What `dpkg --verify` compares with.
+    fn sums(&self) -> Result<()> {
+        let script = "cd \"$1\" && find . -type f ! -path './DEBIAN/*' -printf '%P\\0' | LC_ALL=C sort -z | \
+                      xargs -0 md5sum > DEBIAN/md5sums";
+        output("sh", &["-c", script, "sh", &self.tree.display().to_string()]).map(drop)
+    }
+
+    /// Every file of a directory of the repository with this extension.
+    fn all(&self, from: &str, extension: &str, to: &str) -> Result<()> {
+        for entry in fs::read_dir(self.sources.join(from))? {
+            let path = entry?.path();
+            if path.extension().is_some_and(|e| e == extension) {
+                let name = path.file_name().and_then(|n| n.to_str()).unwrap_or_default();
+                self.copy(&path, &format!("{to}/{name}"), 0o644)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Manual pages and completions, as the command itself describes them.
+    fn manual(&self, cli: &Path, work: &Path) -> Result<()> {
+        let made = work.join("generated");
+        let mut generate = Command::new(cli);
+        generate.arg("generate").arg(&made).stdout(Stdio::null());
+        ensure!(generate.status()?.success(), "'wolfpack generate' failed");
+        for entry in fs::read_dir(&made)? {
+            let path = entry?.path();
+            let name = path.file_name().and_then(|n| n.to_str()).unwrap_or_default().to_owned();
+            let place = match path.extension().and_then(|e| e.to_str()) {
+                Some("1") => format!("usr/share/man/man1/{name}"),
+                Some("bash") => "usr/share/bash-completion/completions/wolfpack".into(),
+                Some("fish") => format!("usr/share/fish/vendor_completions.d/{name}"),
+                None if name == "_wolfpack" => "usr/share/zsh/vendor-completions/_wolfpack".into(),
+                // For shells that Debian does not have.
+                _ => continue,
+            };
+            self.copy(&path, &place, 0o644)?;
+            if place.ends_with(".1") {
+                self.pack(&place)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// The pages of the file and the program that have no commands of their own.
+    fn more_manual(&self, programs: &Path) -> Result<()> {
+        let help = |name: &str| output(&programs.join(name).display().to_string(), &["--help"]);
+        let service = format!("```\n{}```\n{SERVICE}", help("wolfpackd")?);
+        let page = |name: &str| fs::read_to_string(self.sources.join("docs").join(name));
+        let api = format!("```\n{}```\n{}", help("wolfpack-api")?, page("api.md")?);
+        let mirror = help("wolfpack-mirror")?;
+        let mirror = format!("```\n{mirror}```\n{}", page("mirror.md")?);
+        let keys = page("configuration.md")?;
+        for (name, section, about, text) in [
+            ("wolfpackd", 8, "cluster service of a Wolfpack node", service),
+            ("wolfpack-api", 8, "Cluster API of a Wolfpack node", api),
+            ("wolfpack-mirror", 8, "mirrored disks of a Wolfpack node", mirror),
+            ("wolfpack.toml", 5, "configuration of a Wolfpack node", keys),
+        ] {
+            let place = format!("usr/share/man/man{section}/{name}.{section}");
+            let page = manual::page(manual::Title { name, section, about }, &text);
+            self.write(&place, page, 0o644)?;
+            self.pack(&place)?;
+        }
+        Ok(())
+    }
+
+    /// Licences and changelog, also under the names that Debian's policy requires.
+    fn notices(&self, doc: &str) -> Result<()> {
+        for file in ["CHANGELOG.md", "LICENSE-APACHE", "LICENSE-MIT"] {
+            self.copy(&self.sources.join(file), &format!("{doc}/{file}"), 0o644)?;
+        }
+        let mit = fs::read_to_string(self.sources.join("LICENSE-MIT"))?;
+        self.write(&format!("{doc}/copyright"), format!("{COPYRIGHT}\n{mit}"), 0o644)?;
+        let changelog = format!("{doc}/changelog");
+        self.copy(&self.sources.join("CHANGELOG.md"), &changelog, 0o644)?;
+        self.pack(&changelog)
+    }
+
+    fn pack(&self, place: &str) -> Result<()> {
+        output("gzip", &["-9n", &self.tree.join(place).display().to_string()]).map(drop)
+    }
+}
+
+/// Kilobytes of all files below a directory (what they take on a disk depends on the disk).
+fn kilobytes(dir: &Path) -> Result<u64> {
+    let mut sum = 0;
+    for entry in fs::read_dir(dir)? {
+        let entry = entry?;
+        let about = entry.metadata()?;
+        sum += if about.is_dir() { kilobytes(&entry.path())? } else { about.len().div_ceil(1024) };
+    }
+    Ok(sum)
+}
+
+/// The time that everything in a package has: that of the commit.
+fn epoch(sources: &Path) -> String {
+    let sources = sources.display().to_string();
+    let asked = output("git", &["-C", &sources, "log", "-1", "--format=%ct"]);
+    asked.map_or_else(|_| "0".to_owned(), |time| time.trim().to_owned())
+}
+
+/// Builds the Debian package into a directory; its path.
 ///
 /// # Errors
-/// What failed.
-pub(crate) fn run(options: &Options) -> Result<()> {
-    // Of what `setup` installs the build needs this alone: no machine gets servers for a package.
-    if options.arm64_witness {
-        setup::arm64()?;
-    } else if !options.rpm {
-        setup::package()?;
+/// A program or file is missing, or a tool fails.
+pub fn build(parts: Parts<'_>, to: &Path, packing: Packing) -> Result<PathBuf> {
+    let work = work_dir(to)?;
+    let stage = Stage { tree: work.join("root"), sources: parts.sources };
+    fill(&stage, parts.programs, &work, packing)?;
+    stage.copy(&parts.sources.join("systemd/wolfpack.pam"), PAM, 0o644)?;
+    let fields = format!(
+        "Depends: {DEPENDS}\nRecommends: {RECOMMENDS}\nSuggests: {SUGGESTS}\n{DESCRIPTION}"
+    );
+    let (scripts, conffiles) = ("systemd/package", &[NEEDRESTART, PAM][..]);
+    let about = About { name: "wolfpack", fields, scripts, conffiles, architecture: None };
+    let package = debian(&stage, to, packing, &about)?;
+    fs::remove_dir_all(&work)?;
+    Ok(package)
+}
+
+/// Builds the package of the witness for clusters elsewhere into a directory; its path.
+///
+/// # Errors
+/// As [`build`].
+pub fn build_witness(parts: Parts<'_>, to: &Path, packing: Packing) -> Result<PathBuf> {
+    let work = work_dir(to)?;
+    let stage = Stage { tree: work.join("root"), sources: parts.sources };
+    witness::fill(&stage, &parts.programs.join(witness::NAME))?;
+    let package = debian(&stage, to, packing, &witness::about())?;
+    fs::remove_dir_all(&work)?;
+    Ok(package)
+}
+
+/// The same for arm64: `foreign` is the program for it, stripped, and `own` the one that runs here and says its help.
+///
+/// # Errors
+/// As [`build`].
+pub fn build_arm64_witness(
+    sources: &Path,
+    own: &Path,
+    foreign: &Path,
+    to: &Path,
+    packing: Packing,
+) -> Result<PathBuf> {
+    let work = work_dir(to)?;
+    let stage = Stage { tree: work.join("root"), sources };
+    witness::fill(&stage, own)?;
+    stage.copy(foreign, &format!("usr/sbin/{}", witness::NAME), 0o755)?;
+    let about = About { architecture: Some("arm64"), ..witness::about() };
+    let package = debian(&stage, to, packing, &about)?;
+    fs::remove_dir_all(&work)?;
+    Ok(package)
+}
+
+/// Builds the RPM into a directory; its path. The programs must be built without userspace iSCSI, whose
+/// library has another name in every distribution.
+///
+/// # Errors
+/// As [`build`]; `rpmbuild` is missing.
+pub fn build_rpm(parts: Parts<'_>, to: &Path, packing: Packing) -> Result<PathBuf> {
+    let work = work_dir(to)?;
+    let stage = Stage { tree: work.join("root"), sources: parts.sources };
+    fill(&stage, parts.programs, &work, packing)?;
+    stage.copy(&parts.sources.join("systemd/wolfpack.rpm.pam"), PAM, 0o644)?;
+    let package = rpm::pack(&stage, &work, to)?;
+    fs::remove_dir_all(&work)?;
+    Ok(package)
+}
+
+fn work_dir(to: &Path) -> Result<PathBuf> {
+    let work = to.join("package.work");
+    if work.exists() {
+        fs::remove_dir_all(&work)?;
     }
-    let mut steps = Steps::new(if options.twice { 4 } else { 2 });
-    let target = root().join("target");
-    if options.twice {
-        let changed = output("git", &["status", "--porcelain"])?;
-        ensure!(changed.is_empty(), "commit first: the second build is of what is committed");
+    Ok(work)
+}
+
+/// Everything that is installed.
+fn fill(stage: &Stage<'_>, programs: &Path, work: &Path, packing: Packing) -> Result<()> {
+    for name in
+        ["wolfpackd", "wolfpack-resmon", "wolfpack-api", "wolfpack-login", "wolfpack-mirror"]
+    {
+        stage.program(&programs.join(name), "usr/sbin")?;
     }
-    let packages = make(&mut steps, options, root(), &target)?;
-    if options.twice {
-        let elsewhere = target.join("elsewhere");
-        let again = build_elsewhere(&mut steps, options, &elsewhere)?;
-        for (one, other) in packages.iter().zip(&again) {
-            ensure!(
-                fs::read(one)? == fs::read(other)?,
-                "{} and {} differ: 'diffoscope' shows where",
-                one.display(),
-                other.display()
-            );
-        }
-        fs::remove_dir_all(&elsewhere)?;
-        eprintln!("    both builds made the same bytes");
+    stage.program(&programs.join("wolfpack"), "usr/bin")?;
+    stage.all("systemd", "service", "usr/lib/systemd/system")?;
+    // Runs beside the service and waits until it is switched on: nobody enables it.
+    let wants = "usr/lib/systemd/system/wolfpackd.service.wants/wolfpack-api.service";
+    symlink("../wolfpack-api.service", stage.place(wants)?)?;
+    stage.all("systemd", "socket", "usr/lib/systemd/system")?;
+    stage.all("systemd", "slice", "usr/lib/systemd/system")?;
+    stage.all("systemd", "timer", "usr/lib/systemd/system")?;
+    stage.all("systemd", "catalog", "usr/lib/systemd/catalog")?;
+    stage.all("udev", "rules", "usr/lib/udev/rules.d")?;
+    // The demo has all programs beside it, as a build has.
+    stage.program(&programs.join("wolfpack-demo-app"), "usr/lib/wolfpack")?;
+    stage.program(&programs.join("wolfpack-demo"), "usr/lib/wolfpack")?;
+    for (name, dir) in [("wolfpackd", "sbin"), ("wolfpack-resmon", "sbin"), ("wolfpack", "bin")] {
+        symlink(format!("../../{dir}/{name}"), stage.place(&format!("usr/lib/wolfpack/{name}"))?)?;
     }
-    let install = if options.rpm { "dnf install" } else { "apt install" };
-    for package in packages {
-        println!("{}", package.display());
-        eprintln!("    install it with: {install} {}", package.display());
+    let systemd = stage.sources.join("systemd");
+    stage.copy(&systemd.join("wolfpack.tmpfiles"), "usr/lib/tmpfiles.d/wolfpack.conf", 0o644)?;
+    stage.copy(&systemd.join("wolfpack.sysusers"), "usr/lib/sysusers.d/wolfpack.conf", 0o644)?;
+    let preset = "usr/lib/systemd/system-preset/50-wolfpack.preset";
+    stage.copy(&systemd.join("wolfpack.preset"), preset, 0o644)?;
+    stage.copy(&systemd.join("wolfpack.needrestart.conf"), NEEDRESTART, 0o644)?;
+    stage.manual(&programs.join("wolfpack"), work)?;
+    stage.more_manual(programs)?;
+    let doc = "usr/share/doc/wolfpack";
+    stage.notices(doc)?;
+    for file in ["README.md", "SECURITY.md"] {
+        stage.copy(&stage.sources.join(file), &format!("{doc}/{file}"), 0o644)?;
+    }
+    for dir in ["docs", "docs/resources", "docs/internals"] {
+        stage.all(dir, "md", &format!("{doc}/{dir}"))?;
+    }
+    stage.all("docs/images", "png", &format!("{doc}/docs/images"))?;
+    stage.copy(
+        &stage.sources.join("systemd/package/wolfpack.toml"),
+        &format!("{doc}/examples/wolfpack.toml"),
+        0o644,
+    )?;
+    for (from, to) in EXAMPLES {
+        stage.copy(&stage.sources.join(from), &format!("{doc}/examples/{to}"), 0o644)?;
+    }
+    for_developers(stage, doc)?;
+    // For plug-ins, and for the files that 'cluster create' and 'node join' write.
+    for dir in ["usr/lib/wolfpack/resources", "etc/wolfpack"] {
+        fs::create_dir_all(stage.tree.join(dir))?;
+    }
+    if packing == Packing::Small {
+        let bill = bill::of_materials(stage.sources)?;
+        stage.write(&format!("{doc}/sbom.cdx.json"), bill, 0o644)?;
     }
     Ok(())
 }
 
-fn build_elsewhere(steps: &mut Steps, options: &Options, copy: &Path) -> Result<Vec<PathBuf>> {
-    if copy.exists() {
-        fs::remove_dir_all(copy)?;
+/// What plug-ins and clients are written with, where the links of the manual expect it.
+fn for_developers(stage: &Stage<'_>, doc: &str) -> Result<()> {
+    stage.all("resource/include", "h", "usr/include")?;
+    for (dir, extension) in [
+        ("resource/include", "h"),
+        ("resource/sdk/src", "rs"),
+        ("examples/clients", "c"),
+        ("examples/clients", "py"),
+        ("examples/plugins", "c"),
+        ("examples/witness", "py"),
+        ("examples/plugins/flag-file/src", "rs"),
+    ] {
+        stage.all(dir, extension, &format!("{doc}/{dir}"))?;
     }
-    let place = copy.to_str().context("the repository's path is not UTF-8")?;
-    run_program("git", &["clone", "--quiet", ".", place])?;
-    make(steps, options, copy, &copy.join("target"))
-}
-
-/// Builds these sources below `to`, and puts the packages there.
-fn make(steps: &mut Steps, options: &Options, sources: &Path, to: &Path) -> Result<Vec<PathBuf>> {
-    steps.announce("build");
-    let (profile, packing) =
-        if options.debug { ("debug", Packing::Quick) } else { ("release", Packing::Small) };
-    // Apart from other builds, which have other flags.
-    let target = if options.debug { to.to_owned() } else { to.join("package") };
-    let compile = |args: &[&str]| {
-        let mut cargo = Command::new("cargo");
-        cargo.args(args).current_dir(sources);
-        if options.rpm {
-            cargo.arg("--no-default-features");
-        }
-        if !options.debug {
-            cargo.arg("--release").env("CARGO_ENCODED_RUSTFLAGS", without_paths(sources)?);
-        }
-        let built = wait_for(cargo.arg("--target-dir").arg(&target)).context("starting 'cargo'")?;
-        ensure!(built.success(), "the build failed: {built}");
-        Ok(())
+    // Those of the repository are parts of its workspace.
+    let version = env!("CARGO_PKG_VERSION");
+    let manifest = |name| {
+        format!("[package]\nname = \"{name}\"\nversion = \"{version}\"\nedition = \"2024\"\n")
     };
-    if options.arm64_witness {
-        let witness = ["build", "--quiet", "-p", WITNESS, "--bins"];
-        let linker = format!("target.{ARM64}.linker='aarch64-linux-gnu-gcc'");
-        compile(&[&witness[..], &["--target", ARM64, "--config", &linker]].concat())?;
-        compile(&witness)?;
-        steps.announce("package");
-        let [own, foreign] = ["", ARM64].map(|dir| target.join(dir).join(profile).join(WITNESS));
-        run_program("aarch64-linux-gnu-strip", &["--strip-unneeded", &foreign.to_string_lossy()])?;
-        return Ok(vec![build_arm64_witness(sources, &own, &foreign, to, packing)?]);
-    }
-    compile(&BUILD)?;
-    steps.announce("package");
-    let programs = Binaries::in_dir(&target.join(profile))?;
-    let parts = Parts { sources, programs: &programs };
-    if options.rpm {
-        return Ok(vec![build_rpm(parts, to, packing)?]);
-    }
-    Ok(vec![build(parts, to, packing)?, build_witness(parts, to, packing)?])
+    stage.write(&format!("{doc}/resource/sdk/Cargo.toml"), manifest("wolfpack-plugin"), 0o644)?;
+    let example = format!(
+        "{}\n[lib]\ncrate-type = [\"cdylib\"]\n\n[dependencies]\nwolfpack-plugin.path = \"/{doc}/resource/sdk\"\n",
+        manifest("flag-file")
+    );
+    stage.write(&format!("{doc}/examples/plugins/flag-file/Cargo.toml"), example, 0o644)
 }
 
-/// Flags for the compiler that put names in the place of this machine's directories.
-fn without_paths(sources: &Path) -> Result<String> {
-    let home = std::env::var_os("CARGO_HOME").map(PathBuf::from);
-    let home = home.or_else(|| Some(std::env::home_dir()?.join(".cargo")));
-    let home = home.context("neither CARGO_HOME nor a home directory is known")?;
-    let named = [(sources, "/wolfpack"), (home.as_path(), "/cargo")];
-    let flags = named.map(|(path, name)| format!("--remap-path-prefix={}={name}", path.display()));
-    Ok(flags.join("\x1f"))
+fn debian(stage: &Stage<'_>, to: &Path, packing: Packing, about: &About) -> Result<PathBuf> {
+    let About { name, fields, scripts, conffiles, architecture } = about;
+    for script in ["postinst", "prerm", "postrm"] {
+        let from = stage.sources.join(scripts).join(script);
+        stage.copy(&from, &format!("DEBIAN/{script}"), 0o755)?;
+    }
+    let own = output("dpkg", &["--print-architecture"])?;
+    let (architecture, version) =
+        (architecture.unwrap_or_else(|| own.trim()), env!("CARGO_PKG_VERSION"));
+    let size = kilobytes(&stage.tree)?;
+    let control = format!(
+        "Package: {name}\nVersion: {version}\nArchitecture: {architecture}\n\
+         Maintainer: Wolfpack developers <wolfpack@example.org>\nInstalled-Size: {size}\n\
+         Section: admin\nPriority: optional\n{fields}"
+    );
+    stage.write("DEBIAN/control", control, 0o644)?;
+    if !conffiles.is_empty() {
+        let files: String = conffiles.iter().map(|file| format!("/{file}\n")).collect();
+        stage.write("DEBIAN/conffiles", files, 0o644)?;
+    }
+    stage.sums()?;
+    let package = to.join(format!("{name}_{version}_{architecture}.deb"));
+    let pack = if packing == Packing::Quick { "-Zgzip" } else { "-Zxz" };
+    let level = if packing == Packing::Quick { "-z1" } else { "-z6" };
+    let (tree, file) = (stage.tree.display().to_string(), package.display().to_string());
+    let time = format!("SOURCE_DATE_EPOCH={}", epoch(stage.sources));
+    let packer = ["dpkg-deb", "--root-owner-group", pack, level, "--build", &tree, &file];
+    output("env", &[&[time.as_str()], &packer[..]].concat())?;
+    Ok(package)
 }

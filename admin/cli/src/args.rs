@@ -119,6 +119,9 @@ pub(crate) enum Command {
         /// List the faults
         #[arg(long)]
         list: bool,
+        /// Show every command and every event
+        #[arg(long)]
+        verbose: bool,
     },
     /// Collect logs and states of this node in an archive, without secrets
     Diagnose {

@@ -15,7 +15,7 @@ const MISSING: &str = "it is part of the package wolfpack. With cargo, install a
      with --locked: 'wolfpack-cli wolfpack-lab wolfpack-service wolfpack-resmon'";
 
 /// Becomes that program.
-pub(crate) fn demo(scenario: Option<&str>, list: bool) -> Result<(), Failure> {
+pub(crate) fn demo(scenario: Option<&str>, list: bool, verbose: bool) -> Result<(), Failure> {
     // Beside this one, where both were just built.
     let beside = std::env::current_exe().ok().and_then(|me| Some(me.parent()?.join(NAME)));
     let installed = Path::new(INSTALLED).join(NAME);
@@ -24,6 +24,7 @@ pub(crate) fn demo(scenario: Option<&str>, list: bool) -> Result<(), Failure> {
     // All that it starts, it starts by name.
     command.env("PATH", search_path(std::env::var_os("PATH")));
     command.args(if list { Some("--list") } else { scenario });
+    command.args(verbose.then_some("--verbose"));
     let error = command.exec();
     let what = format!("{} cannot be started: {error}", program.display());
     Err(Failure::new(Exit::Failed, what, MISSING))

@@ -108,7 +108,9 @@ pub(crate) fn run(args: &Args, output: &mut Output) -> Result<(), Failure> {
         Command::Login(wanted) => crate::login::login(session, output, wanted),
         Command::Logout { name } => crate::login::logout(output, name.as_deref()),
         Command::Import(source) => crate::import::import(output, source),
-        Command::Demo { scenario, list } => crate::demo::demo(scenario.as_deref(), *list),
+        Command::Demo { scenario, list, verbose } => {
+            crate::demo::demo(scenario.as_deref(), *list, *verbose)
+        }
         Command::Validate => crate::validate::run(session, output),
         Command::Diagnose { file } => crate::diagnose::run(session, output, file.as_deref()),
         Command::Generate { directory } => generate::generate(directory, output),

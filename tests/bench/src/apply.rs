@@ -8,7 +8,7 @@ use clap::Args;
 use wolfpack_lab::lab::LabOptions;
 use wolfpack_lab::node::Daemon;
 use wolfpack_lab::scenarios::Stage;
-use wolfpack_lab::{setup, step};
+use xtask::{setup, step};
 
 use crate::failover::machine;
 use crate::net::lab::{costs, median};
@@ -17,7 +17,7 @@ const GROUPS: [usize; 3] = [100, 1000, 2000];
 const RUNS: usize = 3;
 
 #[derive(Args, Debug)]
-pub struct Options {
+pub(crate) struct Options {
     /// Take the programs from this directory, instead of building them.
     #[arg(long, value_name = "DIRECTORY")]
     binaries: Option<PathBuf>,
@@ -28,7 +28,7 @@ pub(crate) fn run(options: &Options) -> Result<()> {
     steps.announce("set-up");
     setup::run()?;
     wolfpack_lab::netns::requirements()?;
-    let programs = step::programs(&mut steps, options.binaries.as_deref(), &[])?;
+    let programs = xtask::programs::to_measure(&mut steps, options.binaries.as_deref(), &[])?;
     steps.announce("large files");
     let mut rows = String::new();
     for groups in GROUPS {

@@ -12,18 +12,18 @@ use serde::Serialize;
 use wolfpack_lab::clock::now_us;
 use wolfpack_lab::lab::LabOptions;
 use wolfpack_lab::node::{Daemon, LabQuorum};
+use wolfpack_lab::profile::ProfileName;
 use wolfpack_lab::scenarios::{GROUP, Stage};
 use wolfpack_lab::timeline::{Split, Timeline};
-use wolfpack_lab::{setup, step};
 use wolfpack_types::times::Profile;
+use xtask::{setup, step};
 
-use crate::ProfileName;
 use crate::idle::{self, Needs};
 
 const IDLE_SPAN: Duration = Duration::from_secs(20);
 
 #[derive(Args, Debug)]
-pub struct Options {
+pub(crate) struct Options {
     /// Runs of each kind.
     #[arg(long, default_value_t = 10)]
     n: usize,
@@ -91,7 +91,7 @@ pub(crate) fn run(options: &Options) -> Result<()> {
     steps.announce("set-up");
     setup::run()?;
     wolfpack_lab::netns::requirements()?;
-    let release = step::programs(&mut steps, options.binaries.as_deref(), &[])?;
+    let release = xtask::programs::to_measure(&mut steps, options.binaries.as_deref(), &[])?;
     steps.announce(&format!("{} runs of {} kinds", options.n, Kind::ALL.len()));
     let report = measure(options, release)?;
     if options.json {

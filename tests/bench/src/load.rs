@@ -16,8 +16,8 @@ use wolfpack_lab::lab::{Lab, LabOptions};
 use wolfpack_lab::network::Wire;
 use wolfpack_lab::scenarios::Stage;
 
-use wolfpack_lab::setup;
-use wolfpack_lab::step::{self, Steps, run};
+use xtask::setup;
+use xtask::step::{Steps, run};
 
 use crate::failover;
 use crate::net::lab::median;
@@ -30,7 +30,7 @@ const FLOOD: (&str, &str) = ("2000", "10");
 const CHANGES: usize = 20;
 
 #[derive(Args, Debug)]
-pub struct Options {
+pub(crate) struct Options {
     /// Take the programs from this directory (with the example 'load' in 'examples'), instead of building them.
     #[arg(long, value_name = "DIRECTORY")]
     binaries: Option<PathBuf>,
@@ -109,9 +109,10 @@ pub(crate) fn run_all(options: &Options) -> Result<()> {
     setup::run()?;
     setup::api_peers()?;
     wolfpack_lab::netns::requirements()?;
-    let programs = step::programs(&mut steps, options.binaries.as_deref(), &["wolfpack-api"])?;
+    let programs =
+        xtask::programs::to_measure(&mut steps, options.binaries.as_deref(), &["wolfpack-api"])?;
     if options.binaries.is_none() {
-        let load = ["build", "--quiet", "--release", "-p", "wolfpack-api", "--example", "load"];
+        let load = ["build", "--release", "-p", "wolfpack-api", "--example", "load"];
         run("cargo", &load)?;
     }
     let mut say = |line: &str| eprintln!("    {line}");

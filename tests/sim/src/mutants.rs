@@ -127,7 +127,7 @@ const OF_MIRRORS: [(&str, Rule, Found); 8] = [
 #[must_use]
 pub fn markdown() -> String {
     let rows = table().into_iter().map(|m| format!("| `{}` | {} |\n", m.name, m.found));
-    "| rule taken away | missed by |\n|---|---|\n".to_owned() + &rows.collect::<String>()
+    "| rule taken away | found by |\n|---|---|\n".to_owned() + &rows.collect::<String>()
 }
 
 /// Looks for the violation that a mutant leads to.

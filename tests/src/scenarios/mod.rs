@@ -44,7 +44,7 @@ pub struct Scenario {
     run: fn(&mut Stage<'_>) -> Result<()>,
 }
 
-/// All of them, in the order of the README's table.
+/// All of them.
 pub const ALL: [Scenario; 17] = [
     Scenario {
         name: "power-cut",
@@ -291,8 +291,8 @@ pub struct Shape {
 /// How a scenario is run.
 pub struct Run<'a> {
     pub profile: Profile,
-    /// Where the programs are; none: beside the running one.
-    pub binaries: Option<std::path::PathBuf>,
+    /// Whether commands and details are reported too.
+    pub verbose: bool,
     /// Told what happens, line by line.
     pub say: &'a mut dyn FnMut(&str),
 }
@@ -316,8 +316,7 @@ impl Scenario {
     /// # Errors
     /// What did not happen, or what the watchers saw; the nodes' logs are kept, and where is said.
     pub fn run<'a>(&self, run: Run<'a>) -> Result<(Stage<'a>, Timeline)> {
-        let mut options =
-            LabOptions { profile: run.profile, binaries: run.binaries, ..LabOptions::default() };
+        let mut options = LabOptions { profile: run.profile, ..LabOptions::default() };
         if let Some((shape, _)) = OTHERS.iter().find(|(_, s)| s.name == self.name) {
             (options.nodes, options.quorum) = (shape.nodes, shape.quorum);
         }
@@ -327,6 +326,7 @@ impl Scenario {
             _ => None,
         };
         let mut stage = Stage::new(options, run.say)?;
+        stage.verbose = run.verbose;
         let done = stage.make_cluster().and_then(|()| (self.run)(&mut stage));
         let done = done.and_then(|()| stage.lab.check_watchers());
         if let Err(e) = done {
@@ -352,7 +352,7 @@ pub fn test(name: &str) {
     }
     let scenario = Scenario::find(name).expect("a scenario of this name");
     let mut say = |line: &str| eprintln!("{line}");
-    let run = Run { profile: Profile::Standard, binaries: None, say: &mut say };
+    let run = Run { profile: Profile::Standard, verbose: true, say: &mut say };
     match scenario.run(run) {
         Ok((stage, timeline)) => {
             eprintln!("\n{}", timeline.text());

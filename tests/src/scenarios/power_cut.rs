@@ -23,7 +23,7 @@ pub(super) fn run(stage: &mut Stage<'_>) -> Result<()> {
             if name == GROUP && owner.node.get() == id)
     })?;
     let story = told(stage, other, named.id, &owner)?;
-    stage.say(&format!("the whole story, by 'wolfpack events --chain {}':\n{story}", named.id));
+    stage.detail(&format!("the whole story, by 'wolfpack events --chain {}':\n{story}", named.id));
     stage.lab.power_on(&owner)?;
     stage.lab.wait_members(&["a", "b"])?;
     stage.say(&format!("node {owner} is back, as a member"));
@@ -36,7 +36,7 @@ pub(super) fn run(stage: &mut Stage<'_>) -> Result<()> {
         told(stage, &owner, named.id, &owner)? == story,
         "node {owner} tells another story of what happened while it was away"
     );
-    stage.say(&format!("node {owner} has the events that it missed in its own log"));
+    stage.detail(&format!("node {owner} has the events that it missed in its own log"));
     stage.move_group(&owner)
 }
 

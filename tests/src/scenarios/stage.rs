@@ -19,6 +19,7 @@ pub const GROUP: &str = "web";
 /// A lab with a cluster on it, and whom to tell.
 pub struct Stage<'a> {
     pub lab: Lab,
+    pub(super) verbose: bool,
     say: &'a mut dyn FnMut(&str),
     started_us: u64,
     fault: Option<(String, u64)>,
@@ -37,7 +38,8 @@ impl<'a> Stage<'a> {
     /// As [`Lab::new`].
     pub fn new(options: LabOptions, say: &'a mut dyn FnMut(&str)) -> Result<Self> {
         let started_us = now_us();
-        let mut stage = Self { lab: Lab::new(options)?, say, started_us, fault: None };
+        let mut stage =
+            Self { lab: Lab::new(options)?, verbose: true, say, started_us, fault: None };
         let nodes = stage.lab.nodes.len();
         stage.say(&format!(
             "{nodes} nodes, a client and a disk array are set up in network namespaces"
@@ -51,6 +53,13 @@ impl<'a> Stage<'a> {
         (self.say)(&format!("[{:>3}.{:03} s] {what}", ms / 1000, ms % 1000));
     }
 
+    /// Reports what only a verbose run shows.
+    pub fn detail(&mut self, what: &str) {
+        if self.verbose {
+            self.say(what);
+        }
+    }
+
     /// Runs a `wolfpack` command on a node, and shows it.
     ///
     /// # Errors
@@ -60,7 +69,7 @@ impl<'a> Stage<'a> {
             .iter()
             .map(|a| if a.contains(' ') { format!("'{a}'") } else { (*a).to_owned() })
             .collect();
-        self.say(&format!("{node}$ wolfpack {}", quoted.join(" ")));
+        self.detail(&format!("{node}$ wolfpack {}", quoted.join(" ")));
         self.lab.wolfpack(node, args)
     }
 

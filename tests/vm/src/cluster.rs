@@ -108,6 +108,8 @@ pub struct ClusterOptions {
     pub default_times: bool,
     /// Made from the package by the three commands of a stranger, not by the lab's files.
     pub packaged: bool,
+    /// The package that is installed first, if not today's.
+    pub first_package: Option<std::path::PathBuf>,
     pub lab: LabOptions,
 }
 
@@ -122,6 +124,7 @@ impl Default for ClusterOptions {
             extra: String::new(),
             default_times: false,
             packaged: false,
+            first_package: None,
             lab: LabOptions { luns: vec![QUORUM_BYTES, DATA_BYTES], ..LabOptions::default() },
         }
     }
@@ -153,7 +156,7 @@ pub struct Cluster {
     pub address: AddressWatcher,
     pub disk: DiskWatcher,
     pub client_ns: Netns,
-    options: ClusterOptions,
+    pub(crate) options: ClusterOptions,
     lio: Option<Lio>,
     /// Where among the address watcher's breaches those of a frozen machine begin, and how many.
     stale: (usize, usize),

@@ -1,14 +1,15 @@
 //! A cluster as a stranger makes it: the package installed by `apt`, then three commands. Nothing is
 //! configured by the lab but the times, which are those of machines under emulation.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, ensure};
 use wolfpack_lab::binaries::Binaries;
 use wolfpack_lab::netns::run;
+use xtask::package::{self, Packing, Parts};
+use xtask::step::root;
 
 use crate::cluster::{Cluster, PATIENCE, QUORUM_LUN, times};
-use crate::package::{self, Packing, Parts};
 
 /// Where the package is in the machines.
 const PACKAGE: &str = "/share/wolfpack.deb";
@@ -25,8 +26,16 @@ impl Cluster {
     /// # Errors
     /// What apt said.
     pub fn install_package(&self, node: &str) -> Result<String> {
-        let job = self.lab.machine(node).start(&format!("{APT} install --reinstall {PACKAGE}"))?;
-        job.wait(PATIENCE)?.ok()
+        self.install_file(node, PACKAGE)
+    }
+
+    /// Installs a package that the machines have at this path.
+    ///
+    /// # Errors
+    /// What apt said.
+    pub fn install_file(&self, machine: &str, package: &str) -> Result<String> {
+        let command = format!("{APT} install --reinstall {package}");
+        self.lab.machine(machine).start(&command)?.wait(PATIENCE)?.ok()
     }
 
     /// Installs the package of the witness on a machine.
@@ -34,11 +43,10 @@ impl Cluster {
     /// # Errors
     /// It cannot be built, or what apt said.
     pub fn install_witness(&self, machine: &str) -> Result<String> {
-        let (sources, programs) = (package::own_sources(), Binaries::find()?);
-        let parts = Parts { sources: &sources, programs: &programs };
+        let programs = Binaries::find()?;
+        let parts = Parts { sources: root(), programs: programs.directory() };
         let package = package::build_witness(parts, self.lab.dir(), Packing::Quick)?;
-        let command = format!("{APT} install --reinstall {}", self.lab.share(&package)?);
-        self.lab.machine(machine).start(&command)?.wait(PATIENCE)?.ok()
+        self.install_file(machine, &self.lab.share(&package)?)
     }
 
     /// Removes it and all that a node leaves.
@@ -54,12 +62,9 @@ impl Cluster {
     /// # Errors
     /// It cannot be built or installed, or something is enabled by it.
     pub fn install_everywhere(&mut self) -> Result<()> {
-        let programs = Binaries::find()?;
-        let sources = package::own_sources();
-        let parts = Parts { sources: &sources, programs: &programs };
-        let package = package::build(parts, self.lab.dir(), Packing::Quick)?;
+        let package = self.options.first_package.clone().map_or_else(|| self.pack(), Ok)?;
         std::fs::copy(&package, self.lab.share_dir().join("wolfpack.deb"))?;
-        let app = self.lab.share(&programs.app)?;
+        let app = self.lab.share(&Binaries::find()?.app)?;
         self.lab.boot()?;
         let command = format!("{APT} install {PACKAGE} && ln -sf {app} /usr/bin/wolfpack-demo-app");
         let nodes: Vec<_> = self.nodes().collect();
@@ -72,12 +77,37 @@ impl Cluster {
             machine
                 .sh("! systemctl -q is-enabled wolfpackd && ! systemctl -q is-active wolfpackd")?;
         }
-        self.remember_package(&package, &app)?;
+        self.remember_package(&package)?;
+        for unit in UNITS {
+            let wants = format!("/etc/systemd/system/multi-user.target.wants/{unit}");
+            self.lab.install_link(&wants, &format!("/usr/lib/systemd/system/{unit}"))?;
+        }
+        self.lab.install_link("/usr/bin/wolfpack-demo-app", &app)?;
         self.lab.machine("a").write(SETTINGS, times().as_bytes())
     }
 
+    /// Gives the machines today's package beside the first one, and returns its path there: a new
+    /// one, because they cache `/share`. A machine that boots from now on has it installed.
+    ///
+    /// # Errors
+    /// It cannot be built.
+    pub fn share_todays_package(&self) -> Result<String> {
+        let package = self.pack()?;
+        self.remember_package(&package)?;
+        self.lab.share(&package)
+    }
+
+    fn pack(&self) -> Result<PathBuf> {
+        let programs = Binaries::find()?;
+        let parts = Parts { sources: root(), programs: programs.directory() };
+        package::build(parts, self.lab.dir(), Packing::Quick)
+    }
+
     /// The three commands, and what is refused on the way.
-    pub(crate) fn make_by_commands(&mut self) -> Result<()> {
+    ///
+    /// # Errors
+    /// One of them fails.
+    pub fn make_by_commands(&mut self) -> Result<()> {
         self.install_everywhere()?;
         // A new machine has nothing that keeps a cluster from working.
         self.wolfpack("a", "validate")?;
@@ -123,15 +153,10 @@ impl Cluster {
 
     /// The machines' root is in memory: what the package and the commands put there is put there again at
     /// their next start, as a disk would have kept it.
-    fn remember_package(&self, package: &Path, app: &str) -> Result<()> {
+    fn remember_package(&self, package: &Path) -> Result<()> {
         let overlay = self.lab.share_dir().join(".overlay");
         std::fs::create_dir_all(&overlay)?;
         let (package, to) = (package.display().to_string(), overlay.display().to_string());
-        run("dpkg-deb", &["-x", &package, &to], None)?;
-        for unit in UNITS {
-            let wants = format!("/etc/systemd/system/multi-user.target.wants/{unit}");
-            self.lab.install_link(&wants, &format!("/usr/lib/systemd/system/{unit}"))?;
-        }
-        self.lab.install_link("/usr/bin/wolfpack-demo-app", app)
+        run("dpkg-deb", &["-x", &package, &to], None)
     }
 }

@@ -53,7 +53,6 @@ pub mod lio;
 pub mod machine;
 pub mod mirror;
 pub mod pace;
-pub mod package;
 mod qmp;
 pub mod scenario;
 pub mod snapshot;

@@ -5,10 +5,10 @@ mod mounts;
 
 use anyhow::Result;
 use clap::Args;
-use wolfpack_lab::{setup, step};
+use xtask::{setup, step};
 
 #[derive(Args, Debug)]
-pub struct Options {
+pub(crate) struct Options {
     /// Runs of each take-over and challenge.
     #[arg(long, default_value_t = 20)]
     n: usize,
@@ -29,7 +29,7 @@ pub(crate) fn run(options: &Options) -> Result<()> {
     steps.announce("set-up");
     setup::run()?;
     let n = options.n.to_string();
-    let mut args = vec!["run", "--quiet", "--release", "-p", "wolfpack-diskarb"];
+    let mut args = vec!["run", "--release", "-p", "wolfpack-diskarb"];
     args.extend(["--example", "bench-disk", "--", "--n", &n]);
     args.extend(options.json.then_some("--json"));
     steps.run("figures", "cargo", &args)

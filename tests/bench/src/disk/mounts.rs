@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use serde_json::json;
-use wolfpack_lab::binaries::BUILD;
-use wolfpack_lab::{setup, step};
 use wolfpack_types::event::{EventKind, StampedEvent};
 use wolfpack_types::objects::{GroupState, ResourceState};
 use wolfpack_vmlab::cluster::{Array, GROUP, Path, wait_for};
 use wolfpack_vmlab::{Cluster, ClusterOptions};
+use xtask::programs::BUILD;
+use xtask::{setup, step};
 
 const MOUNT: &str = "/srv/data";
 const EVENTS: &str = "/var/lib/wolfpack/events.jsonl";

@@ -10,10 +10,10 @@ use std::time::Duration;
 
 use anyhow::Result;
 use clap::Args;
-use wolfpack_lab::{setup, step};
 use wolfpack_vmlab::mirror::{self, Acknowledged};
 use wolfpack_vmlab::scenario::with_cluster;
 use wolfpack_vmlab::{Cluster, image};
+use xtask::{setup, step};
 
 use crate::failover::machine;
 use crate::net::lab::spread;
@@ -24,7 +24,7 @@ const SIZE: &str = "128M";
 const REST: Duration = Duration::from_secs(8);
 
 #[derive(Args, Debug)]
-pub struct Options {
+pub(crate) struct Options {
     /// Power cuts of each cluster; with 0 only the speed is measured.
     #[arg(long, default_value_t = 3)]
     n: u8,
@@ -44,7 +44,8 @@ pub(crate) fn run(options: &Options) -> Result<()> {
     image::requirements()?;
     let more = ["wolfpack-mirror", "wolfpack-vmlab"];
     let mut machines = mirror::options(2);
-    machines.lab.binaries = Some(step::programs(&mut steps, options.binaries.as_deref(), &more)?);
+    machines.lab.binaries =
+        Some(xtask::programs::to_measure(&mut steps, options.binaries.as_deref(), &more)?);
     (machines.lab.packages, machines.lab.machine.memory) = (pacemaker::PACKAGES, 1024);
     machines.default_times = true;
     with_cluster("bench-mirror", machines, |cluster| measure(cluster, options, &mut steps))

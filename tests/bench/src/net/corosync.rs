@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use wolfpack_lab::clock::wait_for;
-use wolfpack_lab::step;
+use xtask::step;
 
 use super::lab::{NETS, NetLab, Program, write_secret};
 

@@ -16,10 +16,10 @@ mod stress;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Result, bail};
 use clap::{Args, ValueEnum};
 use serde::Serialize;
-use wolfpack_lab::{setup, step};
+use xtask::{setup, step};
 
 use idle::IdleRow;
 use judge::Verdict;
@@ -72,7 +72,7 @@ impl Part {
 }
 
 #[derive(Args, Debug)]
-pub struct Options {
+pub(crate) struct Options {
     /// Only these parts.
     #[arg(long, value_enum, value_delimiter = ',')]
     only: Vec<Part>,
@@ -170,7 +170,7 @@ pub(crate) fn run(options: &Options) -> Result<()> {
     setup::peers()?;
     wolfpack_lab::netns::requirements()?;
     let profile = if options.debug { "dev" } else { "release" };
-    let build = ["build", "--quiet", "--profile", profile];
+    let build = ["build", "--profile", profile];
     let bins = ["-p", "wolfpack-service", "-p", "wolfpack-resmon", "-p", "wolfpack-cli"];
     let rest = ["-p", "wolfpack-lab", "--bins"];
     let example = ["-p", "wolfpack-netdrv", "--examples"];
@@ -179,7 +179,7 @@ pub(crate) fn run(options: &Options) -> Result<()> {
         step::run("cargo", &[&build[..], &bins[..], &rest[..]].concat())?;
     }
     let place = if options.debug { "debug" } else { "release" };
-    let release = step::target_dir()?.parent().context("no target directory")?.join(place);
+    let release = xtask::programs::directory(place)?;
     let bench = release.join("examples/wolfpack-net-bench");
     if !bench.is_file() {
         bail!("{} was not built", bench.display());

@@ -51,7 +51,7 @@ fn row(who: String, outages: Vec<f64>, stages: String) -> PowerRow {
 
 pub(crate) fn measure(programs: &Programs, n: usize) -> Result<Vec<PowerRow>> {
     let mut rows = Vec::new();
-    for (interval, realtime) in [("0.05", false), ("0.01", true)] {
+    for (interval, realtime) in [("1", false), ("0.05", false), ("0.01", true)] {
         eprintln!("    power cut: keepalived, advert_int {interval}");
         let outages = keepalived(programs, n, interval, realtime)?;
         let rt = if realtime { " + real time" } else { "" };

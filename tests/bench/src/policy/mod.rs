@@ -13,8 +13,8 @@ use std::process::Command;
 use anyhow::{Context, Result, ensure};
 use clap::Args;
 use serde::Serialize;
-use wolfpack_lab::process::with_signals;
-use wolfpack_lab::{setup, step};
+use xtask::with_signals;
+use xtask::{setup, step};
 
 pub(crate) use status::fill;
 
@@ -28,7 +28,7 @@ pub(crate) const RESOURCES: usize = 10;
 const LOST: usize = GROUPS.div_ceil(NODES);
 
 #[derive(Args, Debug)]
-pub struct Options {
+pub(crate) struct Options {
     /// Take the programs from this directory, instead of building them.
     #[arg(long, value_name = "DIRECTORY")]
     binaries: Option<PathBuf>,
@@ -65,7 +65,7 @@ pub(crate) fn run(options: &Options) -> Result<()> {
     setup::run()?;
     setup::scheduler()?;
     wolfpack_lab::netns::requirements()?;
-    let release = step::programs(&mut steps, options.binaries.as_deref(), &[])?;
+    let release = xtask::programs::to_measure(&mut steps, options.binaries.as_deref(), &[])?;
     let loadavg = std::fs::read_to_string("/proc/loadavg").unwrap_or_default();
     steps.announce("the planner");
     let plan = planner()?;

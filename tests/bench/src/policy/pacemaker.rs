@@ -8,7 +8,7 @@ use std::path::Path;
 use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
-use wolfpack_lab::process::with_signals;
+use xtask::with_signals;
 
 use super::{GROUPS, LOST, NODES, RESOURCES};
 

@@ -15,7 +15,7 @@ use anyhow::{Result, bail};
 use clap::{Args, ValueEnum};
 use serde::Serialize;
 use wolfpack_lab::clock::now_us;
-use wolfpack_lab::{setup, step};
+use xtask::{setup, step};
 
 use crate::idle::Needs;
 
@@ -44,7 +44,7 @@ enum Part {
 }
 
 #[derive(Args, Debug)]
-pub struct Options {
+pub(crate) struct Options {
     /// Only these parts.
     #[arg(long, value_enum, value_delimiter = ',')]
     only: Vec<Part>,
@@ -87,7 +87,7 @@ pub(crate) fn run(options: &Options) -> Result<()> {
         setup::core_peers()?;
     }
     wolfpack_lab::netns::requirements()?;
-    let release = step::programs(&mut steps, options.binaries.as_deref(), &[])?;
+    let release = xtask::programs::to_measure(&mut steps, options.binaries.as_deref(), &[])?;
     if wanted(Part::Monitor) {
         let build = ["test", "--quiet", "--release", "-p", "wolfpack-resmon", "--test", "figures"];
         let only = if options.quick { "quick_" } else { "figures_" };

@@ -15,7 +15,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use clap::{Args, ValueEnum};
 use serde::Serialize;
-use wolfpack_lab::{setup, step};
+use xtask::{setup, step};
 
 use load::Figures;
 
@@ -33,7 +33,7 @@ enum Part {
 }
 
 #[derive(Args, Debug)]
-pub struct Options {
+pub(crate) struct Options {
     /// Only these parts.
     #[arg(long, value_enum, value_delimiter = ',')]
     only: Vec<Part>,
@@ -87,7 +87,8 @@ pub(crate) fn run(options: &Options) -> Result<()> {
         setup::core_peers()?;
     }
     wolfpack_lab::netns::requirements()?;
-    let release = step::programs(&mut steps, options.binaries.as_deref(), &["wolfpack-sim"])?;
+    let release =
+        xtask::programs::to_measure(&mut steps, options.binaries.as_deref(), &["wolfpack-sim"])?;
     steps.announce("measurements");
     let span = Duration::from_secs(options.seconds);
     let loadavg = std::fs::read_to_string("/proc/loadavg").unwrap_or_default();

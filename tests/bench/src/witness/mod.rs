@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 use anyhow::Result;
 use clap::Args;
 use wolfpack_lab::netns::Netns;
-use wolfpack_lab::{setup, step};
+use xtask::{setup, step};
 
 use crate::failover::machine;
 use crate::net::lab::{Cost, costs, spread};
@@ -25,7 +25,7 @@ const APART: Duration = Duration::from_millis(23);
 const SPAN: Duration = Duration::from_secs(16);
 
 #[derive(Args, Debug)]
-pub struct Options {
+pub(crate) struct Options {
     /// Power cuts at each distance.
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u8).range(1..))]
     n: u8,
@@ -39,7 +39,11 @@ pub(crate) fn run(options: &Options) -> Result<()> {
     steps.announce("set-up");
     setup::run()?;
     setup::witness_peers()?;
-    let programs = step::programs(&mut steps, options.binaries.as_deref(), &["wolfpack-witness"])?;
+    let programs = xtask::programs::to_measure(
+        &mut steps,
+        options.binaries.as_deref(),
+        &["wolfpack-witness"],
+    )?;
     steps.announce("many clusters");
     let cost = |c: Cost| format!("{:.1} % of a core, {:.0} MB", c.cpu_percent, c.rss_mb);
     let (theirs, own) = (cost(qnetd::many()?), cost(ours::many(&programs)?));

@@ -100,7 +100,7 @@ fn crates_named(text: &str) -> BTreeSet<String> {
 
 #[cfg(test)]
 mod tests {
-    use wolfpack_lab::step::root;
+    use xtask::step::root;
 
     use super::*;
 

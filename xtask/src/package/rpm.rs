@@ -5,9 +5,9 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
-use wolfpack_lab::netns::{output, run};
 
 use super::{Stage, epoch};
+use crate::step::output;
 
 /// What the programs start (SUSE has udev in a package of that name). What they are linked with `rpmbuild` finds
 /// itself.
@@ -40,7 +40,7 @@ pub(super) fn pack(stage: &Stage<'_>, work: &Path, to: &Path) -> Result<PathBuf>
     let mut all = vec![time.as_str(), "rpmbuild", "--quiet", "-bb"];
     all.extend(arguments.iter().map(String::as_str));
     all.push(&spec);
-    run("env", &all, None).context("'rpmbuild' is in the package rpm")?;
+    output("env", &all).context("'rpmbuild' is in the package rpm")?;
     let made = fs::read_dir(&built)?.next().context("rpmbuild has made nothing")??.path();
     let package = to.join(made.file_name().context("a package without a name")?);
     fs::copy(&made, &package)?;
@@ -58,7 +58,6 @@ fn text(stage: &Stage<'_>) -> Result<String> {
             "sh",
             &stage.tree.display().to_string(),
         ],
-        None,
     )?;
     // Kept as the administrator has it.
     let config = |line: &str| if line.starts_with("/etc/") { "%config(noreplace) " } else { "" };

@@ -3,7 +3,7 @@
 use std::process::Command;
 
 use anyhow::{Result, ensure};
-use wolfpack_lab::step::{self, Steps, root, run};
+use xtask::step::{self, Steps, root, run};
 
 /// Fuzzes an API by its description.
 const SCHEMATHESIS: &str = "schemathesis==4.32.5";

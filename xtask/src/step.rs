@@ -1,13 +1,13 @@
 //! Steps of a command: each is announced, run with its output shown, and timed.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::{Command, ExitStatus};
 use std::sync::atomic::{AtomicI32, Ordering};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
 
-use crate::process::with_signals;
+use crate::with_signals;
 
 static RUNNING: AtomicI32 = AtomicI32::new(0);
 
@@ -22,15 +22,6 @@ pub fn root() -> &'static Path {
     here.parent().unwrap_or(here)
 }
 
-/// Where cargo has put this program, and so puts the others of the same profile.
-///
-/// # Errors
-/// The running program has no path.
-pub fn target_dir() -> Result<PathBuf> {
-    let me = std::env::current_exe().context("the path of the running program")?;
-    Ok(me.parent().context("the running program has no directory")?.to_owned())
-}
-
 /// A number that is fresh with every commit, and the same for everybody who has that commit.
 ///
 /// # Errors
@@ -41,7 +32,7 @@ pub fn commit_number() -> Result<u64> {
     hex.and_then(|hex| u64::from_str_radix(hex, 16).ok()).context("git names no commit")
 }
 
-/// How long this process has run. It was cargo before, or the script of CI: their build counts.
+/// How long this process has run. It was cargo before, so the build of `xtask` counts.
 ///
 /// # Errors
 /// `ps` is missing.
@@ -57,7 +48,8 @@ pub fn age() -> Result<Duration> {
 pub fn output(program: &str, args: &[&str]) -> Result<String> {
     let mut command = Command::new(program);
     command.args(args).current_dir(root()).stderr(std::process::Stdio::inherit());
-    let done = command.output().with_context(|| format!("starting '{program}'"))?;
+    let done =
+        with_signals(&mut command).output().with_context(|| format!("starting '{program}'"))?;
     if !done.status.success() {
         bail!("`{program} {}` failed: {}", args.join(" "), done.status);
     }
@@ -94,24 +86,6 @@ impl Steps {
         self.number += 1;
         eprintln!("==> [{}/{}] {what}", self.number, self.of);
     }
-}
-
-/// Where the daemons, the command line and the lab's programs are that a benchmark measures: in the given
-/// directory, or built now for release, with the programs of `more` packages.
-///
-/// # Errors
-/// The build fails.
-pub fn programs(steps: &mut Steps, given: Option<&Path>, more: &[&str]) -> Result<PathBuf> {
-    if let Some(directory) = given {
-        steps.announce(&format!("programs of {}", directory.display()));
-        // Nodes run in other directories.
-        return Ok(std::path::absolute(directory)?);
-    }
-    let mut build = vec!["build", "--quiet", "--release", "--bins"];
-    let packages = ["wolfpack-service", "wolfpack-resmon", "wolfpack-cli", "wolfpack-lab"];
-    build.extend(packages.iter().chain(more).flat_map(|package| ["-p", package]));
-    steps.run("release build", "cargo", &build)?;
-    Ok(target_dir()?.parent().context("no target directory")?.join("release"))
 }
 
 /// Runs a program in the repository's root, with its output shown.

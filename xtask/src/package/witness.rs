@@ -3,9 +3,9 @@
 use std::path::Path;
 
 use anyhow::Result;
-use wolfpack_lab::netns::output;
 
 use super::{About, Stage, manual};
+use crate::step::output;
 
 pub(super) const NAME: &str = "wolfpack-witness";
 const FROM: &str = "witness/package";
@@ -30,19 +30,11 @@ pub(super) fn fill(stage: &Stage<'_>, program: &Path) -> Result<()> {
     let users = "usr/lib/sysusers.d/wolfpack-witness.conf";
     stage.copy(&from.join("wolfpack-witness.sysusers"), users, 0o644)?;
     let page = std::fs::read_to_string(stage.sources.join("docs/witness.md"))?;
-    let help = output(&program.display().to_string(), &["--help"], None)?;
+    let help = output(&program.display().to_string(), &["--help"])?;
     let title = manual::Title { name: NAME, section: 8, about: "witness for Wolfpack clusters" };
     let place = format!("usr/share/man/man8/{NAME}.8");
     let text = format!("```\n{help}```\n{page}");
     stage.write(&place, manual::page(title, &text), 0o644)?;
     stage.pack(&place)?;
-    let doc = format!("usr/share/doc/{NAME}");
-    for file in ["CHANGELOG.md", "LICENSE-APACHE", "LICENSE-MIT"] {
-        stage.copy(&stage.sources.join(file), &format!("{doc}/{file}"), 0o644)?;
-    }
-    stage.write(
-        &format!("{doc}/copyright"),
-        "Licensed under either of Apache-2.0 (LICENSE-APACHE) or MIT (LICENSE-MIT).\n",
-        0o644,
-    )
+    stage.notices(&format!("usr/share/doc/{NAME}"))
 }

@@ -4,8 +4,8 @@ use std::ffi::OsStr;
 use std::process::{Child, Command};
 
 use anyhow::{Context, Result, ensure};
-use wolfpack_lab::process::with_signals;
-use wolfpack_lab::step::root;
+use xtask::step::root;
+use xtask::with_signals;
 
 /// Runs a program at the lowest priority. Where the kernel shares the processor among sessions, as it does with
 /// autogroups, the priority of a process counts only within its own; so the session gets the lowest too.

@@ -4,9 +4,9 @@
 
 use anyhow::{Context, Result};
 use clap::Args;
-use wolfpack_lab::step::{self, Steps, commit_number, target_dir};
+use xtask::step::{self, Steps, commit_number};
 
-use crate::beside::Beside;
+use super::beside::Beside;
 
 const GATE_SEEDS: u64 = 3_000;
 /// They end when the run, with its build, is so many minutes old: about when the tests do.
@@ -36,7 +36,7 @@ pub(crate) fn gate(steps: &mut Steps) -> Result<Beside> {
     let seeds = seeds(first_seed()?, GATE_SEEDS);
     steps.announce(&format!("simulator, seeds {seeds}; beside the next step"));
     // Those of mirrored disks take seconds.
-    let simulator = target_dir()?.join("wolfpack-sim");
+    let simulator = xtask::programs::directory("debug")?.join("wolfpack-sim");
     step::run(&simulator.to_string_lossy(), &["--mirror", "--seeds", &seeds])?;
     let failure = "the simulator failed: look for 'VIOLATION' above";
     let minutes = GATE_OVER_AT.saturating_sub(step::age()?.as_secs() / 60).max(GATE_MINUTES_MIN);
@@ -52,7 +52,7 @@ pub(crate) fn run(options: &Options) -> Result<()> {
     let mut steps = Steps::new(4);
     let first = options.first.map_or_else(first_seed, Ok)?;
     let seeds = seeds(first, options.seeds);
-    let sim = ["run", "--quiet", "--release", "-p", "wolfpack-sim", "--"];
+    let sim = ["run", "--release", "-p", "wolfpack-sim", "--"];
     let minutes = options.minutes.map(|m| m.to_string());
     let mut arguments = [&sim[..], &["--seeds", &seeds]].concat();
     if let Some(minutes) = &minutes {

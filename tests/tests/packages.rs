@@ -1,9 +1,27 @@
-//! The package for distributions of the other kind.
+//! The packages as files. The scenarios on virtual machines install them.
 
 use anyhow::{Result, ensure};
 use wolfpack_lab::binaries::Binaries;
 use wolfpack_lab::netns::output;
-use wolfpack_vmlab::package::{self, Packing, Parts};
+use xtask::package::{self, Packing, Parts};
+use xtask::step::root;
+
+#[test]
+fn lintian_finds_no_error() -> Result<()> {
+    if !std::path::Path::new("/usr/bin/lintian").exists() {
+        eprintln!("SKIPPED: there is no lintian (package lintian)");
+        return Ok(());
+    }
+    let (dir, programs) = (tempfile::tempdir()?, Binaries::find()?);
+    let parts = Parts { sources: root(), programs: programs.directory() };
+    for build in [package::build, package::build_witness] {
+        let package = build(parts, dir.path(), Packing::Quick)?;
+        let mut lintian = std::process::Command::new("lintian");
+        let checked = lintian.args(["--allow-root", "--fail-on=error"]).arg(package).output()?;
+        ensure!(checked.status.success(), "{checked:?}");
+    }
+    Ok(())
+}
 
 /// The RPM is the same tree under another system of packages; it can be unpacked and asked here.
 #[test]
@@ -13,8 +31,8 @@ fn an_rpm_has_the_same_files() -> Result<()> {
         return Ok(());
     }
     let dir = tempfile::tempdir()?;
-    let (sources, programs) = (package::own_sources(), Binaries::find()?);
-    let parts = Parts { sources: &sources, programs: &programs };
+    let programs = Binaries::find()?;
+    let parts = Parts { sources: root(), programs: programs.directory() };
     let package = package::build_rpm(parts, dir.path(), Packing::Quick)?;
     let package = package.display().to_string();
     let ask = |what: &str| output("rpm", &["-qp", what, &package], None);
@@ -34,10 +52,10 @@ fn an_rpm_has_the_same_files() -> Result<()> {
     ensure!(requires.contains("(systemd-udev or udev)"), "{requires}");
     let scripts = ask("--scripts")?;
     ensure!(scripts.contains("systemctl --quiet stop wolfpack-guard"), "{scripts}");
-    let root = dir.path().join("root").display().to_string();
-    let install = ["--root", &root, "-i", "--nodeps", "--noscripts", "--ignorearch", &package];
+    let tree = dir.path().join("root").display().to_string();
+    let install = ["--root", &tree, "-i", "--nodeps", "--noscripts", "--ignorearch", &package];
     output("rpm", &install, None)?;
-    let installed = format!("{root}/usr/bin/wolfpack");
+    let installed = format!("{tree}/usr/bin/wolfpack");
     ensure!(output(&installed, &["--version"], None)?.contains("wolfpack"));
     Ok(())
 }

@@ -1,19 +1,26 @@
-//! `cargo xtask vm`: a cluster of virtual machines to play with.
+//! `cargo xtask vm`: a cluster of virtual machines to play with. `cargo xtask test` also calls it,
+//! to make the machines' image and to measure the host.
 
+use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
-use clap::{Args, Subcommand};
-use wolfpack_lab::binaries::BUILD;
-use wolfpack_lab::{setup, step};
+use clap::{Args, Parser};
+use wolfpack_lab::reaper;
 use wolfpack_vmlab::cluster::{self, Cluster, ClusterOptions};
+use wolfpack_vmlab::image::{self, Image};
+use wolfpack_vmlab::pace;
 use wolfpack_vmlab::visit::{self, Running};
+use xtask::programs::BUILD;
+use xtask::{setup, step};
 
 /// How long a single command in a machine may take.
 const PATIENCE: Duration = Duration::from_secs(600);
 
-#[derive(Subcommand, Debug)]
-pub(crate) enum Vm {
+/// A cluster of virtual machines to play with.
+#[derive(Parser, Debug)]
+#[command(name = "cargo xtask vm", bin_name = "cargo xtask vm")]
+enum Vm {
     /// Boots machines with a cluster and a group on them, and keeps them up until Ctrl-C or `vm down`.
     Up(Up),
     /// Ends what `vm up` keeps up.
@@ -22,10 +29,12 @@ pub(crate) enum Vm {
     Shell(Shell),
     /// Which machines run.
     List,
+    /// Makes the image, boots two machines, and prints how many times slower than usual that was.
+    Pace,
 }
 
 #[derive(Args, Debug)]
-pub(crate) struct Up {
+struct Up {
     /// Two or three.
     #[arg(long, default_value_t = 2, value_parser = clap::value_parser!(u8).range(1..=3))]
     nodes: u8,
@@ -38,7 +47,7 @@ pub(crate) struct Up {
 }
 
 #[derive(Args, Debug)]
-pub(crate) struct Shell {
+struct Shell {
     /// The machine: a, b or c.
     machine: String,
     /// What to run there; nothing: a shell.
@@ -46,13 +55,27 @@ pub(crate) struct Shell {
     command: Vec<String>,
 }
 
-pub(crate) fn run(what: &Vm) -> Result<()> {
+fn main() -> ExitCode {
+    xtask::signals::run_main(reaper::clean_up_all, || run(&Vm::parse()))
+}
+
+fn run(what: &Vm) -> Result<()> {
     match what {
         Vm::Up(options) => up(options),
         Vm::Down => down(),
         Vm::Shell(options) => shell(options),
         Vm::List => list(),
+        Vm::Pace => measure_pace(),
     }
+}
+
+fn measure_pace() -> Result<()> {
+    // Where no machine can run, the scenarios say so.
+    if image::requirements().is_ok() {
+        Image::get(&[], &mut |line| eprintln!("    {line}"))?;
+    }
+    println!("{}", pace::measure()?);
+    Ok(())
 }
 
 fn up(options: &Up) -> Result<()> {

@@ -51,7 +51,7 @@ pub(crate) fn run(options: &Options) -> Result<()> {
         }
         command.args(["--", "-max_len=4096", "-rss_limit_mb=2048", "-print_final_stats=1"]);
         command.arg(format!("-max_total_time={seconds}"));
-        let status = wolfpack_lab::step::wait_for(command.current_dir(&folder));
+        let status = xtask::step::wait_for(command.current_dir(&folder));
         let status = status.context("cannot run cargo fuzz")?;
         if !status.success() {
             bail!("{target}: a finding, see above and tests/fuzz/artifacts/{target}/");

@@ -1,12 +1,10 @@
-//! The house rules that no compiler checks, as a test: every file says what it is, none is too
-//! long, nothing is left unfinished, every `unsafe` says why it is sound, and resource types are named in their own
-//! files only.
+//! House rules that no compiler checks: every file has a header, none is too long, nothing is left
+//! unfinished, and every `unsafe` has its reason.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
-use wolfpack_types::kinds;
 
 /// No file may be longer.
 const LINES_MAX: usize = 800;
@@ -19,23 +17,6 @@ const MARKS: [&str; 6] = [
     concat!("unimplemented", "!("),
     concat!("allow(", "dead_code)"),
 ];
-
-/// Code that names built-in resource types, and why it must. All other code of the product knows types by their
-/// schemas, so that a new type needs no change there.
-const NAMES_TYPES: [(&str, &str); 9] = [
-    ("types/src/kinds/", "their schemas"),
-    ("types/src/kinds.rs", "the table of them"),
-    ("types/src/properties/outside.rs", "advice: what to use instead of some commands"),
-    ("node/resmon/src/kinds/", "what their resources do"),
-    ("node/resmon/src/daemons.rs", "advice"),
-    ("node/resmon/src/storage/", "mounts and checks what is on a disk"),
-    ("admin/cli/src/import.rs", "makes resources of what other clusters have"),
-    ("admin/cli/src/import/", "the same"),
-    ("admin/cli/src/validate/", "advice"),
-];
-
-/// What is not part of the product creates resources of any type.
-const LABS: [&str; 2] = ["tests/", "xtask/"];
 
 /// Everything untidy below `root`, as `file:line: what`.
 ///
@@ -51,8 +32,7 @@ pub(crate) fn problems(root: &Path) -> Result<Vec<String>> {
         let name = path.strip_prefix(root).unwrap_or(&path).display().to_string();
         match String::from_utf8(bytes) {
             Ok(text) => {
-                let all = check(&text).into_iter().chain(types_named(&name, &text));
-                found.extend(all.map(|(n, p)| format!("{name}:{n}: {p}")));
+                found.extend(check(&text).into_iter().map(|(n, p)| format!("{name}:{n}: {p}")));
             }
             Err(_) => found.push(format!("{name}:1: is not UTF-8")),
         }
@@ -97,31 +77,6 @@ fn check(text: &str) -> Vec<(usize, String)> {
     found
 }
 
-/// Built-in resource types that a file names though it is none of [`NAMES_TYPES`]. Tests may name them.
-fn types_named(file: &str, text: &str) -> Vec<(usize, String)> {
-    let is_test = file.contains("/tests/")
-        || ["tests.rs", "fixtures.rs"].iter().any(|end| file.ends_with(end));
-    let mut places = NAMES_TYPES.iter().map(|(place, _)| place).chain(&LABS);
-    if is_test || places.any(|place| file.starts_with(place)) {
-        return Vec::new();
-    }
-    let lines: Vec<&str> = text.lines().collect();
-    let tests = lines.windows(2).position(|two| two[0] == "#[cfg(test)]" && two[1].ends_with('{'));
-    let mut found = Vec::new();
-    for (i, line) in lines[..tests.unwrap_or(lines.len())].iter().enumerate() {
-        let code = line.split("//").next().unwrap_or_default();
-        let named = |name: &str| {
-            code.contains(name) || code.contains(&format!("{}::", name.replace('-', "_")))
-        };
-        if let Some(schema) = kinds::all().iter().find(|schema| named(&schema.name)) {
-            let what =
-                format!("names the resource type '{}': use a trait of its schema", schema.name);
-            found.push((i + 1, what));
-        }
-    }
-    found
-}
-
 fn opens_unsafe(line: &str) -> bool {
     let code = line.split("//").next().unwrap_or_default();
     // Put together so that this line does not find itself.
@@ -145,7 +100,7 @@ fn explained(above: &[&str]) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use wolfpack_lab::step::root;
+    use xtask::step::root;
 
     use super::*;
 
@@ -169,30 +124,13 @@ mod tests {
         assert_eq!(what(&format!("//! A file.\n{}", "\n".repeat(LINES_MAX))), [LINES_MAX + 1]);
     }
 
+    /// Every crate that it links is compiled before the first line of output, and the product's
+    /// crates need libraries that `xtask` has yet to install.
     #[test]
-    fn a_resource_type_is_named_in_its_own_files_only() {
-        let named = |file: &str| {
-            let code = "//! Not an ip-address.\nif kind == \"ip-address\" {}\n";
-            let tests = "use kinds::ip_address::NAME;\n#[cfg(test)]\nmod tests {\n\"ip-address\"";
-            let found = types_named(file, &format!("{code}{tests}"));
-            found.into_iter().map(|(n, _)| n).collect::<Vec<_>>()
-        };
-        assert_eq!(named("core/src/resource.rs"), [2, 3]);
-        for file in
-            ["core/src/resource/tests.rs", "core/tests/rig/mod.rs", "admin/cli/src/import.rs"]
-        {
-            assert!(named(file).is_empty(), "{file}");
-        }
-    }
-
-    /// What installs a library cannot need it to be built: on a fresh machine nothing would begin.
-    #[test]
-    fn the_project_s_commands_build_without_the_iscsi_library() {
-        let mut tree = std::process::Command::new(env!("CARGO"));
-        tree.args(["tree", "--offline", "-p", "xtask", "-e", "normal,build,features"]);
-        let out = tree.current_dir(root()).output().unwrap();
-        let said = String::from_utf8(out.stdout).unwrap();
-        assert!(said.contains("wolfpack-diskarb"), "{}", String::from_utf8_lossy(&out.stderr));
-        assert!(!said.contains(r#"wolfpack-diskarb feature "iscsi""#), "{said}");
+    fn xtask_links_no_crate_of_the_product() {
+        let tree = ["tree", "--offline", "-p", "xtask", "-e", "normal,build", "--prefix=none"];
+        let tree = xtask::step::output(env!("CARGO"), &tree).unwrap();
+        assert!(tree.contains("\nclap "), "{tree}");
+        assert!(!tree.contains("\nwolfpack"), "{tree}");
     }
 }

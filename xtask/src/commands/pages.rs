@@ -1,5 +1,5 @@
-//! The house rules of documents, as a test: links and anchors lead somewhere, every rule that a comment cites is
-//! in the protocol's page, every key of the configuration is explained, and pages describe the present.
+//! House rules of documents: links and anchors lead somewhere, every rule that a comment cites is in
+//! the protocol's page, and pages describe the present.
 //!
 //! Reads files and changes nothing. What the guides say is executed by tests of their own.
 
@@ -8,11 +8,8 @@ use std::fs;
 use std::path::{Component, Path, PathBuf};
 
 use anyhow::{Context, Result};
-use wolfpack_types::config::Config;
-use wolfpack_types::times::{Profile, Times};
 
 const PROTOCOL: &str = "docs/internals/protocol.md";
-const CONFIGURATION: &str = "docs/configuration.md";
 /// The one page that names commits: those that released a format.
 const FORMAT: &str = "docs/format.md";
 
@@ -31,20 +28,6 @@ const WORDS: [&str; 13] = [
     "tells",
     "wish",
     "wishes",
-];
-
-/// The sections of a node's configuration, each with a key that does not exist: the error names those that do.
-const SECTIONS: [&str; 10] = [
-    "no_such_key = 1",
-    "[[network]]\nno_such_key = 1",
-    "[[peer]]\nno_such_key = 1",
-    "[[peer]]\n[[peer.fence]]\nno_such_key = 1",
-    "[witness]\nno_such_key = 1",
-    "[watchdog]\nno_such_key = 1",
-    "[security]\nno_such_key = 1",
-    "[recorder]\nno_such_key = 1",
-    "[log]\nno_such_key = 1",
-    "[times]\nno_such_key = 1",
 ];
 
 /// Everything wrong with the documents below `root`, as `file:line: what`.
@@ -77,9 +60,6 @@ pub(crate) fn problems(root: &Path) -> Result<Vec<String>> {
     for (name, text) in &code {
         found.extend(citations(root, page(PROTOCOL), name, text));
     }
-    found.extend(
-        keys(page(CONFIGURATION)).into_iter().map(|what| format!("{CONFIGURATION}:1: {what}")),
-    );
     Ok(found)
 }
 
@@ -229,56 +209,9 @@ fn rule(word: &str) -> Option<(u8, Option<u8>)> {
     }
 }
 
-/// What the page of the configuration lacks, by the types that read it.
-fn keys(page: &str) -> Vec<String> {
-    let mut found = Vec::new();
-    for section in SECTIONS {
-        let error = Config::parse(section).err().map(|e| e.to_string()).unwrap_or_default();
-        let known = error.split_once("expected").map_or("", |(_, known)| known);
-        let known: Vec<&str> = known.split('`').skip(1).step_by(2).collect();
-        if known.is_empty() {
-            found.push(format!("the keys of '{section}' cannot be found out: {error}"));
-        }
-        // Sections are headings: `[[peer.fence]]`.
-        let there =
-            |key: &str| page.contains(&format!("`{key}`")) || page.contains(&format!("{key}]"));
-        found.extend(
-            known
-                .into_iter()
-                .filter(|key| !there(key))
-                .map(|key| format!("`{key}` is not explained")),
-        );
-    }
-    found.extend(
-        times()
-            .into_iter()
-            .filter(|row| !page.contains(row))
-            .map(|row| format!("the table lacks '{row}'")),
-    );
-    found
-}
-
-/// The beginning of each row of the table of times: key and defaults.
-fn times() -> Vec<String> {
-    let profiles = [Profile::Standard, Profile::Fast, Profile::Turbo, Profile::Wan];
-    let profiles = profiles.map(|p| serde_json::to_value(Times::of(p)).unwrap_or_default());
-    let value =
-        |of: &serde_json::Value| match (of.as_u64(), of["secs"].as_u64(), of["nanos"].as_u64()) {
-            (None, Some(secs), Some(nanos)) => secs * 1000 + nanos / 1_000_000,
-            (number, ..) => number.unwrap_or_default(),
-        };
-    let names = profiles[0].as_object().into_iter().flatten();
-    let rows = names.map(|(name, first)| {
-        let unit = if first.is_u64() { "" } else { "_ms" };
-        let values = profiles.each_ref().map(|p| value(&p[name]).to_string()).join(" | ");
-        format!("| `{name}{unit}` | {values} |")
-    });
-    rows.collect()
-}
-
 #[cfg(test)]
 mod tests {
-    use wolfpack_lab::step::root;
+    use xtask::step::root;
 
     use super::*;
 
@@ -300,6 +233,5 @@ mod tests {
         let cited = |text: &str| citations(root(), "\n## P2 State\n| 3 | x", page, text).len();
         assert_eq!(cited("// As P2 and P10.3 say, in docs/format.md.\nlet P9 = 1;\n"), 0);
         assert_eq!(cited(concat!("// P3, P10.4: docs/", "nothing.md\n")), 3);
-        assert!(keys("").len() > 50, "{:?}", keys(""));
     }
 }

@@ -3,7 +3,7 @@
 use std::process::Command;
 
 use anyhow::{Result, ensure};
-use wolfpack_lab::step::{self, Steps, root, run};
+use xtask::step::{self, Steps, root, run};
 
 const AXE: &str = "axe-core@4.14.1";
 
@@ -20,11 +20,7 @@ pub(crate) fn verify() -> Result<()> {
         let place = tools.display().to_string();
         run("npm", &["install", "--silent", "--no-save", "--prefix", &place, AXE])?;
     }
-    steps.run(
-        "build",
-        "cargo",
-        &["build", "--quiet", "--workspace", "--bins", "--test", "console"],
-    )?;
+    steps.run("build", "cargo", &["build", "--workspace", "--bins", "--test", "console"])?;
     steps.announce("the pages of the console");
     let pictures = root().join("target/console");
     std::fs::create_dir_all(&pictures)?;

@@ -1,9 +1,9 @@
 //! `verify` reads, `fix` writes, `tidy` checks the rules that no compiler checks.
 
 use anyhow::{Result, bail};
-use wolfpack_lab::step::{Steps, output, root, run, works};
+use xtask::step::{Steps, output, root, run, works};
 
-use crate::{dependencies, pages, tidy as rules};
+use super::{dependencies, pages, tidy as rules};
 
 pub(crate) fn verify() -> Result<()> {
     let mut steps = Steps::new(5);
@@ -63,8 +63,8 @@ pub(crate) fn tidy() -> Result<()> {
     problems.extend(pages::problems(root())?);
     problems.extend(dependencies::problems(root())?);
     if problems.is_empty() {
-        eprintln!("    tidy");
-        return Ok(());
+        // The rules that need the product's types are tests.
+        return run("cargo", &["test", "--profile=quick", "-p", "xtask", "--test", "*"]);
     }
     bail!("{} untidy places:\n  {}", problems.len(), problems.join("\n  "));
 }

@@ -18,13 +18,16 @@ mod resources;
 mod updates;
 mod witness;
 
-use anyhow::Result;
-use clap::{Subcommand, ValueEnum};
-use wolfpack_types::times::Profile;
+use std::process::ExitCode;
 
-/// What is measured.
-#[derive(Subcommand, Debug)]
-pub enum Bench {
+use anyhow::Result;
+use clap::Parser;
+use wolfpack_lab::reaper;
+
+/// Measures Wolfpack, beside its peers where it has some.
+#[derive(Parser, Debug)]
+#[command(name = "cargo xtask bench", bin_name = "cargo xtask bench")]
+enum Bench {
     /// The Cluster API with 10,000 resources: answers, 1,000 listeners, and a flood that is refused.
     Api(load::Options),
     /// Client outage at power cut, daemon kill and planned move; an idle node's needs.
@@ -47,12 +50,12 @@ pub enum Bench {
     Witness(witness::Options),
 }
 
+fn main() -> ExitCode {
+    xtask::signals::run_main(reaper::clean_up_all, || Bench::parse().run())
+}
+
 impl Bench {
-    /// Measures, and prints the figures.
-    ///
-    /// # Errors
-    /// Something that it needs is missing, or a part of it fails.
-    pub fn run(&self) -> Result<()> {
+    fn run(&self) -> Result<()> {
         match self {
             Self::Api(options) => load::run_all(options),
             Self::Failover(options) => failover::run(options),
@@ -64,26 +67,6 @@ impl Bench {
             Self::Policy(options) => policy::run(options),
             Self::Resources(options) => resources::run(options),
             Self::Witness(options) => witness::run(options),
-        }
-    }
-}
-
-/// The cluster's times.
-#[derive(Clone, Copy, Debug, ValueEnum)]
-pub enum ProfileName {
-    Standard,
-    Fast,
-    Turbo,
-    Wan,
-}
-
-impl From<ProfileName> for Profile {
-    fn from(name: ProfileName) -> Self {
-        match name {
-            ProfileName::Standard => Self::Standard,
-            ProfileName::Fast => Self::Fast,
-            ProfileName::Turbo => Self::Turbo,
-            ProfileName::Wan => Self::Wan,
         }
     }
 }

@@ -1,24 +1,36 @@
-//! What a fresh Debian 12 lacks: as root it is installed, and said so; otherwise the exact line to
-//! run is printed.
+//! Installs the Debian packages that a command needs. A user who is not root gets one complete
+//! `apt install` line instead.
 
+use std::collections::BTreeMap;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::process::Command;
 
 use anyhow::{Context, Result, bail};
 
-use crate::process::with_signals;
-use crate::step;
+use crate::{step, with_signals};
 
-/// Debian packages, and what each is for.
-const PACKAGES: &[(&str, &str)] = &[
-    ("iproute2", "network namespaces of the labs (ip)"),
+/// A Debian package, and what it is for.
+pub type Package = (&'static str, &'static str);
+
+const ISCSI: Package = ("libiscsi-dev", "userspace iSCSI, to build with");
+
+/// What a build of all programs links to.
+const LIBRARIES: &[Package] = &[ISCSI, ("libpam0g-dev", "passwords of users, to build with")];
+
+/// What a cluster in network namespaces needs.
+const LAB: &[Package] = &[
+    ("iproute2", "network namespaces (ip)"),
     ("nftables", "the kernel's lease on addresses, and faults of networks (nft)"),
+    ("tgt", "the disk array (tgtd)"),
+    ISCSI,
+];
+
+/// What the tests need beside [`LIBRARIES`] and [`LAB`].
+const TESTS: &[Package] = &[
+    ("git", "the commit, which chooses seeds and scenarios"),
     ("procps", "what looks at processes (ps)"),
-    ("tgt", "the labs' disk array (tgtd)"),
-    ("libiscsi-dev", "userspace iSCSI, to build with"),
-    ("libpam0g-dev", "passwords of users, to build with"),
-    ("libiscsi7", "userspace iSCSI, to run with"),
+    ("lintian", "the checker of Debian packages"),
     ("qemu-system-x86", "the virtual machines of their laboratory"),
     ("mmdebstrap", "what runs in them, made from Debian packages"),
     ("xz-utils", "their kernel, unpacked"),
@@ -58,7 +70,7 @@ const PACKAGES: &[(&str, &str)] = &[
 ];
 
 /// What the network driver is measured beside, and what makes a machine busy.
-const PEERS: &[(&str, &str)] = &[
+const PEERS: &[Package] = &[
     ("corosync", "the peer of the network driver (benchmark)"),
     ("libcpg-dev", "its client library, to build a client with (benchmark)"),
     ("gcc", "to build that client (benchmark)"),
@@ -67,7 +79,7 @@ const PEERS: &[(&str, &str)] = &[
 ];
 
 /// What the core is measured beside.
-const CORE_PEERS: &[(&str, &str)] = &[
+const CORE_PEERS: &[Package] = &[
     ("etcd-server", "a peer of global updates (benchmark)"),
     ("corosync", "what Pacemaker speaks through (benchmark)"),
     ("pacemaker", "a peer of global updates (benchmark)"),
@@ -76,7 +88,7 @@ const CORE_PEERS: &[(&str, &str)] = &[
 ];
 
 /// What the planner is measured beside.
-const SCHEDULER: &[(&str, &str)] =
+const SCHEDULER: &[Package] =
     &[("pacemaker-cli-utils", "Pacemaker's scheduler, crm_simulate (benchmark)")];
 
 /// Installs what the benchmark of the planner lacks.
@@ -125,7 +137,7 @@ pub fn api_peers() -> Result<()> {
 }
 
 /// Installs, and starts none of the services: a policy forbids it meanwhile.
-fn install_quietly(packages: &[(&str, &str)]) -> Result<()> {
+fn install_quietly(packages: &[Package]) -> Result<()> {
     let policy = Path::new("/usr/sbin/policy-rc.d");
     let ours = !policy.exists() && packages.iter().any(|(name, _)| !installed(name));
     if ours && nix::unistd::geteuid().is_root() {
@@ -167,26 +179,20 @@ const SERVERS: &[(&str, &str)] = &[
     ("podman", "podman.socket"),
 ];
 
-/// Installs what is missing.
+/// Installs what the tests need.
 ///
 /// # Errors
-/// Not root (with the line to run), no Debian, or apt-get fails.
+/// Not root (with the line to run), or apt-get fails.
 pub fn run() -> Result<()> {
-    install_quietly(PACKAGES)
+    install_quietly(&[LIBRARIES, LAB, TESTS].concat())
 }
 
-/// Installs what a build and the demo of an ordinary user need, or says all of it at once.
+/// Installs what the demo needs, and `more` for its scenario.
 ///
 /// # Errors
 /// As [`run`].
-pub fn demo() -> Result<()> {
-    install_quietly(&[
-        ("iproute2", "namespaces and their networks"),
-        ("nftables", "the filter of leased addresses"),
-        ("tgt", "an iSCSI target"),
-        ("libiscsi-dev", "to build the userspace initiator"),
-        ("libiscsi7", "the userspace initiator"),
-    ])
+pub fn demo(more: &[Package]) -> Result<()> {
+    install_quietly(&[LAB, more].concat())
 }
 
 /// Installs what the build of a witness for arm64 needs, beside Rust's library for it.
@@ -205,42 +211,36 @@ pub fn arm64() -> Result<()> {
 /// # Errors
 /// As [`run`].
 pub fn package() -> Result<()> {
-    install(&[
-        ("libiscsi-dev", "to build the userspace initiator"),
-        ("libpam0g-dev", "to build the check of passwords"),
-    ])
+    install(LIBRARIES)
 }
 
-fn install(packages: &[(&str, &str)]) -> Result<()> {
+fn install(packages: &[Package]) -> Result<()> {
     if !step::works("dpkg-query", &["--version"]) {
-        eprintln!(
-            "    this is no Debian: make sure that `ip`, `nft`, `tgtd` and the development files \
-             of libiscsi are installed"
-        );
+        let names: Vec<&str> = packages.iter().map(|(name, _)| *name).collect();
+        eprintln!("    this is not Debian: install the equivalents of {}", names.join(" "));
         return Ok(());
     }
-    let missing: Vec<_> = packages.iter().filter(|(name, _)| !installed(name)).collect();
+    let missing: BTreeMap<_, _> =
+        packages.iter().copied().filter(|(name, _)| !installed(name)).collect();
     if missing.is_empty() {
         eprintln!("    all Debian packages that are needed are installed");
         return Ok(());
     }
-    let names: Vec<&str> = missing.iter().map(|(name, _)| *name).collect();
+    let names: Vec<&str> = missing.keys().copied().collect();
     if !nix::unistd::geteuid().is_root() {
         bail!(
             "packages are missing; run this, then try again:\n\n    \
-             sudo apt-get install --no-install-recommends {}\n",
+             sudo apt update && sudo apt install --no-install-recommends {}\n",
             names.join(" ")
         );
     }
     for (name, purpose) in missing {
         eprintln!("    installing {name}: {purpose}");
     }
-    let fresh = apt(&[&["install", "-y", "--no-install-recommends"], names.as_slice()].concat());
-    if fresh.is_ok() {
-        return Ok(());
+    // A fresh machine has no package lists. One source that is down need not stop the rest.
+    if let Err(e) = apt(&["update"]) {
+        eprintln!("    {e}: trying with the package lists that are here");
     }
-    eprintln!("    the package lists may be old: fetching them");
-    apt(&["update"])?;
     apt(&[&["install", "-y", "--no-install-recommends"], names.as_slice()].concat())
 }
 

@@ -6,7 +6,8 @@ use std::path::Path;
 
 use anyhow::{Context, Result};
 use serde_json::{Value, json};
-use wolfpack_lab::netns::output;
+
+use crate::step::output;
 
 /// The packages whose programs are installed.
 const PROGRAMS: [&str; 6] = [
@@ -26,7 +27,7 @@ pub(super) fn of_materials(root: &Path) -> Result<String> {
     let manifest = root.join("Cargo.toml").display().to_string();
     let host = format!("{}-unknown-linux-gnu", std::env::consts::ARCH);
     let arguments = ["metadata", "--format-version", "1", "--locked", "--filter-platform", &host];
-    let said = output("cargo", &[&arguments[..], &["--manifest-path", &manifest]].concat(), None)?;
+    let said = output("cargo", &[&arguments[..], &["--manifest-path", &manifest]].concat())?;
     let metadata = serde_json::from_str(&said).context("what 'cargo metadata' said")?;
     Ok(serde_json::to_string_pretty(&bill(&metadata))? + "\n")
 }

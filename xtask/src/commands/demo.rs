@@ -1,0 +1,68 @@
+//! `cargo xtask demo`: installs and builds what one scenario needs, then starts `wolfpack-demo`.
+
+use anyhow::Result;
+use clap::Args;
+use xtask::programs::{self, CLUSTER};
+use xtask::setup::{self, Package};
+use xtask::step::Steps;
+
+/// Builds soonest; see the workspace's manifest.
+const PROFILE: &str = "quick";
+
+const REDIS: Package = ("redis-tools", "Redis");
+const AGENTS: Package = ("resource-agents", "OCF agents");
+
+#[derive(Args, Debug)]
+pub(crate) struct Options {
+    /// Name the scenarios.
+    #[arg(long)]
+    list: bool,
+    /// The fault to show.
+    #[arg(long, default_value = "power-cut", value_name = "NAME")]
+    scenario: String,
+    /// Show every command and every event.
+    #[arg(long)]
+    verbose: bool,
+    /// Leave the cluster up until Ctrl-C, and say how to look around.
+    #[arg(long)]
+    keep: bool,
+    /// Print the timeline for machines (with outage_ms); all else goes to the error stream.
+    #[arg(long)]
+    json: bool,
+    /// The cluster's times.
+    #[arg(long, default_value = "standard", value_parser = ["standard", "fast", "turbo", "wan"])]
+    profile: String,
+}
+
+pub(crate) fn run(options: &Options) -> Result<()> {
+    let Options { list, scenario, verbose, keep, json, profile } = options;
+    let (debian, crates) = needs(scenario);
+    let mut steps = Steps::new(3);
+    steps.announce("set-up");
+    setup::demo(debian)?;
+    programs::build(&mut steps, PROFILE, &[&CLUSTER[..], crates].concat())?;
+    steps.announce("demo");
+    let flags = [("--list", list), ("--verbose", verbose), ("--keep", keep), ("--json", json)];
+    let mut args: Vec<&str> = vec![scenario, "--profile", profile];
+    args.extend(flags.iter().filter(|(_, given)| **given).map(|(flag, _)| flag));
+    programs::continue_as(&programs::directory(PROFILE)?.join("wolfpack-demo"), &args)
+}
+
+/// The Debian packages and the crates that a scenario needs beyond those of every scenario.
+fn needs(scenario: &str) -> (&'static [Package], &'static [&'static str]) {
+    match scenario {
+        "applications" => (&[REDIS, AGENTS], &[]),
+        "database" => (
+            &[
+                REDIS,
+                AGENTS,
+                ("postgresql", "PostgreSQL"),
+                ("nginx", "nginx"),
+                ("qemu-system-x86", "the database's disk as a file (qemu-storage-daemon)"),
+            ],
+            &[],
+        ),
+        "far-witness" => (&[], &["wolfpack-witness"]),
+        _ => (&[], &[]),
+    }
+}

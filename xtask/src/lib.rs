@@ -1,0 +1,11 @@
+//! The parts of `cargo xtask` that labs and benchmarks use too: installing Debian packages, running
+//! and timing steps, building the programs, packing them, and handling Ctrl-C.
+
+pub mod package;
+pub mod programs;
+pub mod setup;
+pub mod signals;
+pub mod step;
+mod sys;
+
+pub use sys::with_signals;

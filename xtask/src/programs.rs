@@ -1,0 +1,61 @@
+//! Builds the programs of the workspace, and starts those that continue a command of `xtask`.
+
+use std::ffi::OsStr;
+use std::os::unix::process::CommandExt;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use anyhow::{Context, Result};
+
+use crate::step::Steps;
+use crate::with_signals;
+
+/// Cargo's arguments to build all programs that are shipped: the workspace's default members.
+pub const BUILD: [&str; 2] = ["build", "--bins"];
+
+/// The packages whose programs run a cluster in network namespaces.
+pub const CLUSTER: [&str; 4] =
+    ["wolfpack-service", "wolfpack-resmon", "wolfpack-cli", "wolfpack-lab"];
+
+/// The directory of a profile's programs (`debug`, `release`, `quick`), wherever cargo builds.
+///
+/// # Errors
+/// The running program is not in cargo's target directory.
+pub fn directory(profile: &str) -> Result<PathBuf> {
+    let me = std::env::current_exe().context("the path of the running program")?;
+    Ok(me.ancestors().nth(2).context("no target directory")?.join(profile))
+}
+
+/// Builds the programs of these packages, as the next step.
+///
+/// # Errors
+/// The build fails.
+pub fn build(steps: &mut Steps, profile: &str, packages: &[&str]) -> Result<()> {
+    let mut args = [&BUILD[..], &["--profile", profile]].concat();
+    args.extend(packages.iter().flat_map(|package| ["-p", package]));
+    steps.run("build", "cargo", &args)
+}
+
+/// The directory of the programs that a benchmark measures: the given one, or that of a release
+/// build of [`CLUSTER`] and `more` packages.
+///
+/// # Errors
+/// The build fails.
+pub fn to_measure(steps: &mut Steps, given: Option<&Path>, more: &[&str]) -> Result<PathBuf> {
+    if let Some(directory) = given {
+        steps.announce(&format!("programs of {}", directory.display()));
+        // Nodes run in other directories.
+        return Ok(std::path::absolute(directory)?);
+    }
+    build(steps, "release", &[&CLUSTER[..], more].concat())?;
+    directory("release")
+}
+
+/// Replaces this process by another program, which then gets its signals and gives the exit code.
+///
+/// # Errors
+/// Returns only if the program cannot be started.
+pub fn continue_as(program: &Path, args: &[impl AsRef<OsStr>]) -> Result<()> {
+    let error = with_signals(Command::new(program).args(args)).exec();
+    Err(error).with_context(|| format!("starting {}", program.display()))
+}
