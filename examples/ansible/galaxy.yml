@@ -1,6 +1,6 @@
 namespace: wolfpack
 name: cluster
-version: 0.1.0
+version: 0.2.0
 readme: README.md
 authors: [Wolfpack developers]
 description: Keeps the groups and resources of a Wolfpack cluster as declared

@@ -1,0 +1,207 @@
+//! The two promises to users of earlier releases: what a release stored opens whole, and what was
+//! written against it (programs, texts, plug-ins) works. `tests/vm/tests/upgrade.rs` has the mirror.
+
+mod compare;
+mod rest;
+mod upgrade;
+
+use std::fs;
+use std::path::Path;
+use std::process::Command;
+
+use serde_json::Value;
+use wolfpack_lab::binaries::Binaries;
+use wolfpack_lab::lab::{Lab, LabOptions};
+use wolfpack_lab::netns;
+use wolfpack_lab::released::{self, FIRST, SECOND};
+use wolfpack_lab::san::Lun;
+
+use self::compare::compare;
+
+/// Its two nodes, groups and disks as the archive has them after a power cut of both.
+const NODES: [&str; 2] = ["a", "b"];
+
+/// The questions whose answers a release's archive lacks.
+const NOT_ASKED: [(&str, &str); 3] =
+    [(FIRST, "api-status"), (FIRST, "access-list"), (SECOND, "events")];
+
+/// What a program asked for, and the file with the answer that it got.
+const QUESTIONS: [(&str, &[&str]); 16] = [
+    ("status", &["status"]),
+    ("group-status", &["group", "status"]),
+    ("resource-status", &["resource", "status"]),
+    ("resource-type-list", &["resource-type", "list"]),
+    ("node-status", &["node", "status"]),
+    ("network-status", &["network", "status"]),
+    ("disk-list", &["disk", "list"]),
+    ("quorum-show", &["quorum", "show"]),
+    ("quorum-explain", &["quorum", "explain"]),
+    ("what-if-node-fails-a", &["what-if", "node-fails", "a"]),
+    ("why-group-db", &["why", "group", "db"]),
+    ("log---incidents", &["log", "--incidents"]),
+    ("config-export", &["config", "export"]),
+    ("events", &["events"]),
+    ("api-status", &["api", "status"]),
+    ("access-list", &["access", "list"]),
+];
+
+fn lab() -> Option<Lab> {
+    if let Err(e) = netns::requirements() {
+        eprintln!("SKIPPED: {e}");
+        return None;
+    }
+    Some(Lab::new(LabOptions::default()).unwrap())
+}
+
+/// The release's programs; none, loudly, where its package is not at hand.
+fn programs(release: &str, dir: &Path) -> Option<Binaries> {
+    released::programs(release, dir).inspect_err(|e| eprintln!("SKIPPED: {e:#}")).ok()
+}
+
+/// The lab's machines get the disks of others.
+fn give_disks(lab: &Lab, written: &Path) {
+    for (lun, image) in [(Lun::Quorum, "quorum.img"), (Lun::Spare, "spare.img")] {
+        // Into the file that the array has open; holes stay holes.
+        let copied = Command::new("cp")
+            .args(["--sparse=always", "--no-preserve=all"])
+            .args([written.join(image), lab.san.image(lun)])
+            .status();
+        assert!(copied.unwrap().success());
+    }
+    for node in &lab.nodes {
+        let from = written.join(node.name());
+        let copied = Command::new("cp").arg("-a").arg(from.join("state")).arg(node.dir()).status();
+        assert!(copied.unwrap().success());
+        fs::copy(from.join("key"), node.dir().join("key")).unwrap();
+        let config = fs::read_to_string(from.join("wolfpack.toml")).unwrap();
+        let here = lab.dir().to_str().unwrap();
+        fs::write(node.config_file(), config.replace("@LAB@", here)).unwrap();
+        // Where its applications had their programs and files.
+        let programs = node.root_files().join("opt/wolfpack");
+        fs::create_dir_all(&programs).unwrap();
+        fs::copy(&lab.binaries.app, programs.join("wolfpack-demo-app")).unwrap();
+        fs::create_dir_all(node.root_files().join("srv/travel")).unwrap();
+    }
+}
+
+fn ask(lab: &Lab, args: &[&str]) -> Vec<Value> {
+    let text = lab.wolfpack("a", &[&["--json"], args].concat()).unwrap();
+    text.lines().map(|line| serde_json::from_str(line).unwrap()).collect()
+}
+
+/// The lines of a text that are no comments.
+fn settings(text: &str) -> Vec<&str> {
+    text.lines().filter(|l| !l.trim().is_empty() && !l.starts_with('#')).collect()
+}
+
+fn answers_are_still_there(lab: &Lab, release: &str, written: &Path) {
+    let mut missing = Vec::new();
+    for (file, args) in QUESTIONS {
+        if NOT_ASKED.contains(&(release, file)) {
+            continue;
+        }
+        let text = fs::read_to_string(written.join(format!("json-{file}.jsonl"))).unwrap();
+        let then: Value = serde_json::from_str(text.lines().next().unwrap()).unwrap();
+        compare(file, &then, &ask(lab, args)[0], &mut missing);
+    }
+    assert!(missing.is_empty(), "programs look for these in vain:\n  {}", missing.join("\n  "));
+}
+
+/// Starts the cluster that a release left behind, and unpacks its archive into `dir`.
+fn stored_cluster(release: &str, dir: &Path) -> Option<Lab> {
+    let mut lab = lab()?;
+    released::unpack_written(release, dir).unwrap();
+    give_disks(&lab, dir);
+    for node in NODES {
+        lab.power_on(node).unwrap();
+    }
+    lab.wait_members(&NODES).unwrap();
+    for group in ["web", "db"] {
+        lab.wait_online("a", group).unwrap();
+    }
+    Some(lab)
+}
+
+/// Runs each check as a test of its own for each release.
+macro_rules! for_each_release {
+    ($($check:ident),*) => {$(
+        mod $check {
+            #[test]
+            fn first() {
+                super::$check(super::FIRST);
+            }
+
+            #[test]
+            fn second() {
+                super::$check(super::SECOND);
+            }
+        }
+    )*};
+}
+
+for_each_release!(stores_open_whole_and_programs_are_answered, a_backup_restores, a_plug_in_runs);
+
+fn stores_open_whole_and_programs_are_answered(release: &str) {
+    let dir = tempfile::tempdir().unwrap();
+    let Some(mut lab) = stored_cluster(release, dir.path()) else { return };
+    let text = fs::read_to_string(dir.path().join("cluster.toml")).unwrap();
+    let today = lab.wolfpack("a", &["config", "export"]).unwrap();
+    assert_eq!(settings(&today), settings(&text), "the configuration");
+    answers_are_still_there(&lab, release, dir.path());
+
+    // The text that it exported, and its command line, work with today's service.
+    let file = dir.path().join("cluster.toml");
+    lab.wolfpack("a", &["config", "apply", file.to_str().unwrap()]).unwrap();
+    if let Some(former) = programs(release, &dir.path().join("package")) {
+        lab.nodes[0].install(&former);
+        answers_are_still_there(&lab, release, dir.path());
+        lab.wolfpack("a", &["config", "apply", file.to_str().unwrap()]).unwrap();
+        lab.wolfpack("a", &["group", "move", "web", "--to", "b", "--wait"]).unwrap();
+        lab.wolfpack("a", &["group", "create", "more", "--preferred", "b"]).unwrap();
+    }
+}
+
+fn a_backup_restores(release: &str) {
+    let Some(mut lab) = lab() else { return };
+    let dir = tempfile::tempdir().unwrap();
+    released::unpack_written(release, dir.path()).unwrap();
+    lab.start("a").unwrap();
+    let backup = dir.path().join("cluster.backup");
+    let restore = ["database", "restore", backup.to_str().unwrap(), "--dead", "b", "--yes"];
+    lab.wolfpack("a", &restore).unwrap();
+    lab.wait_members(&["a"]).unwrap();
+    let text = fs::read_to_string(dir.path().join("cluster.toml")).unwrap();
+    let today = lab.wolfpack("a", &["config", "export"]).unwrap();
+    assert_eq!(settings(&today), settings(&text));
+}
+
+fn a_plug_in_runs(release: &str) {
+    let Some(mut lab) = lab() else { return };
+    let released = Path::new(env!("CARGO_MANIFEST_DIR")).join("released").join(release);
+    let plugin = lab.share().join("heartbeat_file.so");
+    let compiled = Command::new("cc")
+        .args(["-shared", "-fPIC", "-o"])
+        .arg(&plugin)
+        .arg("-I")
+        .arg(&released)
+        .arg(released.join("heartbeat_file.c"))
+        .status();
+    assert!(compiled.unwrap().success());
+    for node in NODES {
+        let file = lab.node(node).config_file();
+        let config = fs::read_to_string(&file).unwrap();
+        let plugin_dir = format!("plugin_dir = \"{}\"\n", lab.share().display());
+        fs::write(&file, plugin_dir + &config).unwrap();
+        lab.start(node).unwrap();
+    }
+    lab.wolfpack("a", &["cluster", "create", "demo"]).unwrap();
+    lab.wait_members(&NODES).unwrap();
+    let file = lab.share().join("beat");
+    lab.wolfpack("a", &["resource-type", "add", plugin.to_str().unwrap()]).unwrap();
+    lab.wolfpack("a", &["group", "create", "web"]).unwrap();
+    let set = format!("path={}", file.display());
+    let create = ["resource", "create", "beat", "--group", "web", "--type", "heartbeat-file"];
+    lab.wolfpack("a", &[&create[..], &["--set", &set]].concat()).unwrap();
+    lab.wolfpack("a", &["group", "online", "web", "--wait"]).unwrap();
+    assert!(file.exists());
+}

@@ -1,0 +1,150 @@
+//! Rolling upgrades: nodes of a release and today's form one cluster.
+
+use std::time::Duration;
+
+use wolfpack_lab::binaries::Binaries;
+use wolfpack_lab::far::FarWitness;
+use wolfpack_lab::lab::{Lab, LabOptions, PATIENCE};
+use wolfpack_lab::netns;
+use wolfpack_lab::released::{FIRST, SECOND};
+use wolfpack_lab::san::{Lun, San};
+use wolfpack_lab::scenarios::{GROUP, Stage};
+use wolfpack_types::api::ClusterStatus;
+use wolfpack_types::membership::shown_place;
+
+use crate::{NODES, programs};
+
+/// A node ends, gets other programs, and comes back; the group goes on meanwhile.
+fn replace(stage: &mut Stage<'_>, node: &str, programs: &Binaries) {
+    let other = stage.lab.other(node).name();
+    stage.lab.node(node).stop_cleanly(PATIENCE).unwrap();
+    stage.lab.wait_online(other, GROUP).unwrap();
+    stage.lab.power_cut(node).unwrap();
+    stage.lab.nodes.iter_mut().find(|n| n.name() == node).unwrap().install(programs);
+    stage.lab.power_on(node).unwrap();
+    stage.lab.wait_members(&NODES).unwrap();
+}
+
+fn versions(lab: &Lab, node: &str) -> (u16, Option<u16>) {
+    let status = lab.status(node).unwrap();
+    (status.protocol, status.next_protocol)
+}
+
+/// Moves the witness. Answers whether it is sealed there.
+fn move_witness(lab: &Lab, to: Lun) -> Option<bool> {
+    let place = San::url(to);
+    let set = ["quorum", "set", "--witness", &place, "--exclusion", "reserve", "--overwrite"];
+    lab.wolfpack("b", &set).unwrap();
+    for node in NODES {
+        let moved = |s: &ClusterStatus| {
+            (s.quorum.witness.as_deref() == Some(&place) && s.quorum.total == 3).then_some(())
+        };
+        lab.wait_status(node, "the new witness", moved).unwrap();
+    }
+    lab.status("b").unwrap().quorum.witness_sealed
+}
+
+#[test]
+fn from_the_first_release() {
+    if let Err(e) = netns::requirements() {
+        eprintln!("SKIPPED: {e}");
+        return;
+    }
+    let dir = tempfile::tempdir().unwrap();
+    let Some(former) = programs(FIRST, dir.path()) else { return };
+    let mut say = |line: &str| eprintln!("{line}");
+    let mut stage = Stage::new(LabOptions::default(), &mut say).unwrap();
+    let today = stage.lab.binaries.clone();
+    for node in &mut stage.lab.nodes {
+        node.install(&former);
+    }
+    stage.make_cluster().unwrap();
+
+    replace(&mut stage, "b", &today);
+    assert_eq!(versions(&stage.lab, "b"), (1, None), "one of the former release is here");
+    // In either order: whoever comes first forms the cluster, and the other joins it.
+    for (first, second) in [("a", "b"), ("b", "a")] {
+        for node in NODES {
+            stage.lab.power_cut(node).unwrap();
+        }
+        stage.lab.power_on(first).unwrap();
+        stage.lab.wait_online(first, GROUP).unwrap();
+        stage.lab.power_on(second).unwrap();
+        stage.lab.wait_members(&NODES).unwrap();
+        // Each leads once, and each takes the group over from the other.
+        for node in [second, first] {
+            stage.lab.wolfpack(node, &["group", "move", GROUP, "--to", node, "--wait"]).unwrap();
+        }
+        stage.lab.wolfpack(second, &["quorum", "move", "--to", second]).unwrap();
+        stage.lab.wait_members(&NODES).unwrap();
+    }
+    // The former release could not read a sealed witness.
+    assert_eq!(move_witness(&stage.lab, Lun::Spare), Some(false));
+    // The way back, while the cluster speaks as the former release does.
+    replace(&mut stage, "b", &former);
+    replace(&mut stage, "b", &today);
+    replace(&mut stage, "a", &today);
+    stage.lab.wolfpack("a", &["cluster", "upgrade"]).unwrap();
+    stage.lab.wait_members(&NODES).unwrap();
+    assert_eq!(versions(&stage.lab, "a"), (2, None));
+    assert_eq!(move_witness(&stage.lab, Lun::Quorum), Some(true));
+    stage.lab.wolfpack("a", &["group", "move", GROUP, "--to", "a", "--wait"]).unwrap();
+    let at = stage.lab.power_cut("a").unwrap();
+    stage.strike("the power of node a is cut", at);
+    stage.wait_moved("b", at).unwrap();
+    stage.lab.power_on("a").unwrap();
+    stage.lab.wait_members(&NODES).unwrap();
+    stage.lab.check_watchers().unwrap();
+}
+
+/// Cuts the power of a node while it has the group: the other one needs the witness's vote.
+fn fail_over_from(stage: &mut Stage<'_>, node: &str) {
+    let other = stage.lab.other(node).name();
+    if stage.owner(node).unwrap() != node {
+        stage.lab.wolfpack(node, &["group", "move", GROUP, "--to", node, "--wait"]).unwrap();
+    }
+    let at = stage.lab.power_cut(node).unwrap();
+    stage.wait_moved(other, at).unwrap();
+    stage.lab.power_on(node).unwrap();
+    stage.lab.wait_members(&NODES).unwrap();
+}
+
+#[test]
+fn from_the_second_release_with_its_witness_machine() {
+    if let Err(e) = netns::requirements() {
+        eprintln!("SKIPPED: {e}");
+        return;
+    }
+    let dir = tempfile::tempdir().unwrap();
+    let Some(former) = programs(SECOND, dir.path()) else { return };
+    let mut say = |line: &str| eprintln!("{line}");
+    let mut stage = Stage::new(LabOptions::default(), &mut say).unwrap();
+    let today = stage.lab.binaries.clone();
+    for node in &mut stage.lab.nodes {
+        node.install(&former);
+    }
+    stage.make_cluster().unwrap();
+    let program = former.service.with_file_name("wolfpack-witness");
+    let mut far = FarWitness::start_program(&stage.lab, Duration::ZERO, program).unwrap();
+    let invitation = far.invite("demo").unwrap();
+    stage.lab.wolfpack("b", &["quorum", "set", "--witness", &invitation]).unwrap();
+    for node in NODES {
+        let moved = |s: &ClusterStatus| {
+            let there = s.quorum.witness.as_deref() == Some(shown_place(&invitation));
+            (there && s.quorum.total == 3 && !s.quorum.witness_fails).then_some(())
+        };
+        stage.lab.wait_status(node, "the witness machine", moved).unwrap();
+    }
+
+    replace(&mut stage, "b", &today);
+    assert_eq!(versions(&stage.lab, "b"), (2, None));
+    // Today's node with the release's witness.
+    fail_over_from(&mut stage, "a");
+    // The release's node with today's witness, which reads the release's files.
+    far.upgrade(&stage.lab).unwrap();
+    far.wait_status("nodes 1, 2 are connected").unwrap();
+    fail_over_from(&mut stage, "b");
+    replace(&mut stage, "a", &today);
+    fail_over_from(&mut stage, "a");
+    stage.lab.check_watchers().unwrap();
+}
