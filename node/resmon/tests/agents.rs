@@ -171,7 +171,9 @@ fn an_agent_with_roles_is_promoted_and_demoted() {
     let promoted = agent(2, "Stateful", &[("state", path), ("promoted", "true")]);
     monitor.online(&promoted).unwrap();
     assert_eq!(fs::read_to_string(&state).unwrap().trim(), "master");
-    fs::write(&state, "slave\n").unwrap();
+    // By a rename: a check must not find the file empty.
+    fs::write(lab.path("next-role"), "slave\n").unwrap();
+    fs::rename(lab.path("next-role"), &state).unwrap();
     let MonitorEvent::Failed { why, .. } = monitor.event() else { panic!("no failure") };
     assert!(why.contains("not promoted"), "{why}");
     monitor.outcome(monitor.begin_terminate(&promoted)).unwrap();
@@ -181,6 +183,29 @@ fn an_agent_with_roles_is_promoted_and_demoted() {
     monitor.online(&promoted).unwrap();
     monitor.offline(&promoted).unwrap();
     assert!(!state.exists());
+}
+
+#[test]
+fn a_check_that_a_terminate_kills_is_no_failure() {
+    let Some((lab, _service, monitor)) = setup() else { return };
+    let script = lab.path("script");
+    for (n, check, periods) in [(1, "looks-alive", (100, 0)), (2, "is-alive", (0, 100))] {
+        let hang = format!("[ $1 != {check} ] || {{ echo $$ > pid; sleep 1000; }}");
+        fs::write(&script, format!("#!/bin/sh\ncd $(dirname $0)\n[ -e hang ] || exit 0\n{hang}\n"))
+            .unwrap();
+        fs::set_permissions(&script, fs::Permissions::from_mode(0o755)).unwrap();
+        let mut spec = spec(n, "generic-script", &[("script", script.to_str().unwrap())]);
+        (spec.policy.looks_alive_ms, spec.policy.is_alive_ms) = periods;
+        monitor.online(&spec).unwrap();
+        fs::write(lab.path("hang"), "").unwrap();
+        let pid = lab.pid_in("pid");
+        // This panics if the monitor reports a failure first.
+        monitor.outcome(monitor.begin_terminate(&spec)).unwrap();
+        assert!(!runs(pid));
+        for file in ["hang", "pid"] {
+            fs::remove_file(lab.path(file)).unwrap();
+        }
+    }
 }
 
 /// The daemon ends with the lease, and what is in the kernel is taken back by the agent, before anything

@@ -19,8 +19,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::time::Duration;
 
-use wolfpack_os::boottime;
-use wolfpack_os::lock;
+use wolfpack_os::{boottime, lock};
 use wolfpack_resource::kind::{Authority, Fault, Progress, ResourceType};
 use wolfpack_types::Instant;
 use wolfpack_types::monitor::{EntryPoint, OnlineMode, ResourceSpec};
@@ -540,6 +539,8 @@ impl Worker {
         self.take_deferred(actor, site);
     }
 
+    /// Runs the checks that are due. A check that a terminate overtakes is killed, which says
+    /// nothing about the resource; the terminate's job follows and answers.
     fn watch(&mut self, stirred: bool, site: &mut CallSite<'_>) {
         let State::On { mut looks_at, mut is_at, mut house_at } = self.state else { return };
         let now = boottime();
@@ -551,6 +552,9 @@ impl Worker {
             looks_at = after(now, policy.looks_alive_ms);
             // A resource that does not look alive is asked thoroughly at once; that decides.
             if let Err(looks) = self.call(site, EntryPoint::LooksAlive, |kind| kind.looks_alive()) {
+                if self.authority.cancelled() {
+                    return;
+                }
                 tracing::warn!(resource = self.spec.name, "does not look alive: {looks}");
                 // One that hangs would only hang once more.
                 let hangs = boottime().since(now) >= HANGS;
@@ -580,7 +584,9 @@ impl Worker {
             house_at = now;
         }
         self.state = State::On { looks_at, is_at, house_at };
-        if let Err(fault) = health {
+        if let Err(fault) = health
+            && !self.authority.cancelled()
+        {
             self.fail(&fault);
         }
     }
