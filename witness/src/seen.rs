@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
-use std::fs::{self};
+use std::fs;
 use std::io;
 use std::net::IpAddr;
 use std::path::PathBuf;

@@ -6,7 +6,7 @@
 //! edit to it. A change that was interrupted at any point, on any nodes, is completed by starting
 //! it again.
 
-use std::io::{self};
+use std::io;
 use std::path::Path;
 
 use wolfpack_os::replace_file;

@@ -1,8 +1,8 @@
 //! A node's files: their locations, how they are written, and the check that no other node's files
 //! are present.
 
-use std::fs::{self};
-use std::io::{self};
+use std::fs;
+use std::io;
 use std::path::{Path, PathBuf};
 
 use wolfpack_netdrv::{KeyError, NodeKey};
