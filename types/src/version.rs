@@ -24,8 +24,12 @@ impl VersionRange {
     /// functional level on.
     pub const SECOND: u16 = 2;
 
+    /// What releases of the second version cannot read, or would decide differently, is used from this
+    /// functional level on.
+    pub const THIRD: u16 = 3;
+
     /// What this release speaks.
-    pub const OWN: Self = Self { min: Self::FIRST, max: Self::SECOND };
+    pub const OWN: Self = Self { min: Self::FIRST, max: Self::THIRD };
 
     /// The newest version that both speak; none if they have no version in common, or if one of
     /// the ranges is no range.
