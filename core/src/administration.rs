@@ -60,7 +60,7 @@ pub(crate) fn translate(
     let update = match request {
         Request::ClusterShutdown => Ok(Update::ShutDown),
         Request::ClusterSet { set, expect } => {
-            set_properties(database, Object::Cluster, set, expect)
+            set_properties(database, Object::Cluster, set, expect).map(policies::stored)
         }
         Request::GroupCreate { group, preferred } => {
             create_group(database, group, preferred, entropy)
@@ -253,7 +253,9 @@ fn stored(schema: Option<&TypeSchema>, name: &str, value: &str) -> String {
             values::with_prefix(value.trim()).into_owned()
         }
         Some(p) => values::property(name, &p.value, value),
-        None if name == outside::NAME => values::property(name, &ValueKind::Boolean, value),
+        None if outside::SCHEMA.iter().any(|p| p.name == name) => {
+            values::property(name, &ValueKind::Boolean, value)
+        }
         None => values::policy(name, value),
     }
 }

@@ -169,7 +169,8 @@ impl Core {
             Request::WhatIf(what) => {
                 let wait = self.config.times.budget().failover.as_millis();
                 let wait = u64::try_from(wait).unwrap_or(u64::MAX);
-                status::forecast(&facts, database, what, wait).map(Reply::Forecast)
+                let holds = |f| status::holds::add(f, database, what, self.wall_ms(now));
+                status::forecast(&facts, database, what, wait).map(holds).map(Reply::Forecast)
             }
             Request::TreeGet { key, name: None } => tree::key(database, key),
             Request::TreeGet { key, name: Some(name) } => tree::value(database, key, name),
@@ -185,6 +186,8 @@ impl Core {
                 status.next_protocol = Some(possible).filter(|next| *next > status.protocol);
                 status.refused.clone_from(self.nodes.illegal());
                 status.watchdog.clone_from(&self.watchdog);
+                status.held_ms =
+                    self.manager.held_since().map(|at| wolfpack_types::millis(now - at));
                 status.budget = Some(self.config.times.budget().into());
                 Ok(Reply::Cluster(Box::new(status)))
             }

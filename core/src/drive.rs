@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use wolfpack_types::api::Request;
 use wolfpack_types::event::{EventKind, Proof, Severity};
-use wolfpack_types::heartbeat::{HeartbeatCommand, HeartbeatNotice, Reach};
+use wolfpack_types::heartbeat::{HeartbeatCommand, HeartbeatNotice};
 use wolfpack_types::monitor::{MonitorEvent, WatchdogState};
 use wolfpack_types::peer::PeerMessage;
 use wolfpack_types::schema::REGISTRY_KEY;
@@ -62,6 +62,7 @@ impl Core {
             Input::Restore { id, backup, dead, foreign } => {
                 self.restore(now, id, *backup, &dead, foreign);
             }
+            Input::Hold(event) => self.manage(now, ResourceInput::Hold(&event)),
             Input::Lineage(forces) => self.membership.inherit(forces),
             Input::StopForRestore { id, backup, dead, foreign } => {
                 match self.may_stop_for(&backup, &dead, foreign) {
@@ -204,7 +205,9 @@ impl Core {
                 self.on_heard(now, from, standing, (row, networks));
             }
             HeartbeatNotice::Reach { node, reach, silence } => {
+                let alarm = self.failover.note_reach(&context!(self, now), node, reach, silence);
                 self.on_reach(now, node, reach, silence);
+                alarm.into_iter().for_each(|update| self.submit(now, update, None));
             }
             HeartbeatNotice::Path { network, node, up, .. } => {
                 self.networks.path_changed(&mut context!(self, now), network, node, up);
@@ -218,7 +221,9 @@ impl Core {
                 let behind_ms = millis(behind);
                 let text = format!("this node was paused for about {behind_ms} ms");
                 self.event(Severity::Error, EventKind::Paused { behind_ms }, text.clone());
-                if !self.manager.idle() {
+                self.membership.reprieve.was_stalled(now, &self.config.times);
+                // The driver has dropped all grants, so the rest is held until new ones arrive.
+                if self.manager.hold_obstacle(&self.database).is_some() {
                     self.exit(ExitReason::Fenced(text));
                 }
             }
@@ -230,6 +235,9 @@ impl Core {
                 tell_delays(&mut context!(self, now), safe, delays);
             }
             HeartbeatNotice::Stalled { late } => {
+                if late >= self.config.times.detect() {
+                    self.membership.reprieve.was_stalled(now, &self.config.times);
+                }
                 let late_ms = millis(late);
                 let text = format!(
                     "the network driver ran {late_ms} ms late; heartbeats missed in that time do \
@@ -367,35 +375,10 @@ impl Core {
                         self.output(Output::Monitor { monitor, command });
                     }
                 }
+                ResourceOutput::Hold(command) => self.output(Output::Hold(command)),
                 ResourceOutput::Propose(update) => self.submit(now, update, None),
                 ResourceOutput::Event(e) => self.event(e.severity, e.kind, e.text),
             }
-        }
-    }
-
-    /// Authority gained or lost; a lease that has ended while something runs ends this instance.
-    fn authority(&mut self, now: Instant) {
-        let authority = self.has_lease(now) && !self.exiting;
-        if !authority && !self.manager.idle() && !self.exiting {
-            let silent = self.membership.peers.iter().filter(|(_, p)| p.reach != Reach::Up);
-            let silent: Vec<&str> = silent.map(|(&node, _)| self.name(node)).collect();
-            let why = match silent.is_empty() {
-                true => {
-                    "it was not renewed in time although all nodes are reachable: the witness or \
-                     this machine was too slow"
-                        .to_owned()
-                }
-                false => format!("no longer reachable: {}", silent.join(", ")),
-            };
-            let text = format!(
-                "the lease of this node has expired: its resources are stopped immediately ({why})"
-            );
-            self.event(Severity::Error, EventKind::LeaseEnded, text);
-            self.exit(ExitReason::Fenced("the lease has expired".into()));
-        }
-        if authority != self.told_authority {
-            self.told_authority = authority;
-            self.manage(now, ResourceInput::Authority(authority));
         }
     }
 

@@ -14,6 +14,7 @@ mod lead;
 mod outside;
 #[cfg(test)]
 mod outside_tests;
+mod patience;
 mod placement;
 #[cfg(test)]
 mod policy_tests;
@@ -38,6 +39,7 @@ use crate::fencing::FENCE_AGAIN;
 
 pub(crate) use failback::{LocalTime, Returned};
 pub(crate) use lead::{Failover, tell_ownership};
+pub(crate) use patience::Silences;
 pub(crate) use placement::{Need, Nodes};
 
 /// All that the leader's plan depends on. It can be made of copies: what would follow from a loss is
@@ -50,6 +52,7 @@ pub(crate) struct Situation<'a> {
     pub(crate) view: &'a View,
     /// Own time at which the last lease of a node outside the view, with margin, is over (P6).
     pub(crate) not_before: &'a BTreeMap<NodeId, Instant>,
+    pub(crate) silences: &'a Silences,
     /// Instances of which nothing runs any more, and who proved it.
     pub(crate) dead: &'a BTreeMap<NodeInc, Proof>,
     /// Members that want to leave: their groups go, none comes.
@@ -165,6 +168,9 @@ impl<'a> Planner<'a> {
         let proven = s.dead.get(&owner).copied();
         let outside = s.database.unproven(group.id, owner, proven).is_some()
             && s.rules.holds(Rule::ProvenEnd);
+        if self.awaits_owner(group, owner) {
+            return;
+        }
         match may_replace(s, owner, outside) {
             Ok(cause @ Cause::OwnerRestarted { .. })
                 if outside && s.database.leaves_strays(group.id) =>
@@ -176,7 +182,11 @@ impl<'a> Planner<'a> {
                 if let Some((chosen, cause)) = self.destination(group) {
                     return self.assign(group, Some(chosen), cause);
                 }
-                let need = if matches!(cause, Cause::OwnerRestarted { .. }) {
+                let restarted = matches!(cause, Cause::OwnerRestarted { .. });
+                if restarted && s.silences.saw(owner) && self.keeps(group, owner.node) {
+                    return self.bring_home(group, owner, cause);
+                }
+                let need = if restarted {
                     Need::Best { home: Some(owner.node), not: None }
                 } else {
                     Need::Loss { from: owner.node }
@@ -185,7 +195,7 @@ impl<'a> Planner<'a> {
                 self.assign(group, chosen, cause);
             }
             Err(Some(at)) if s.now < at => {
-                self.plan.waits.insert(owner.node, at);
+                self.plan.waits.entry(owner.node).or_insert(at);
                 self.plan.lost.insert(owner);
                 self.plan.look_again(at);
             }
@@ -198,6 +208,29 @@ impl<'a> Planner<'a> {
         }
     }
 
+    /// Whether a lost owner may still return to a group that it holds (H10, H11). Fencing agents
+    /// wait as long.
+    fn awaits_owner(&mut self, group: &Group, owner: NodeInc) -> bool {
+        let s = self.s;
+        let patience = s.database.patience(group, owner.node, s.local.wall_ms);
+        let until = s.silences.until(owner, patience, s.rules);
+        let gone = s.dead.contains_key(&owner) || s.view.has_node(owner.node);
+        if gone || s.now >= until {
+            return false;
+        }
+        let lease = s.not_before.get(&owner.node).copied().unwrap_or(until);
+        let waits = self.plan.waits.entry(owner.node).or_insert(until);
+        *waits = until.max(lease).max(*waits);
+        self.plan.look_again(until);
+        true
+    }
+
+    /// Whether a group that its node may be holding stays there, whatever it prefers (H6).
+    fn keeps(&mut self, group: &Group, node: NodeId) -> bool {
+        let nodes = self.nodes();
+        nodes.bars(group, node).is_none() && nodes.lacks(group, node).is_none()
+    }
+
     /// In maintenance a group stays with its node, whatever becomes of that. A node that is back has its
     /// groups again, offline: an administrator can then start them, or end the maintenance.
     fn left_alone(&mut self, group: &'a Group, owner: NodeInc) {
@@ -208,8 +241,8 @@ impl<'a> Planner<'a> {
         }
     }
 
-    /// The node is back, and what another daemon did there for its former instance may have gone on: only a
-    /// start in the same place finds it.
+    /// The node is back, and holds the group, or what another daemon did there for its former instance may
+    /// have gone on: only a start in the same place finds it.
     fn bring_home(&mut self, group: &'a Group, owner: NodeInc, cause: Cause) {
         if self.nodes().bars(group, owner.node).is_some() {
             self.plan.unproven.insert(group.id, owner);
@@ -307,7 +340,9 @@ fn may_replace(s: &Situation<'_>, owner: NodeInc, outside: bool) -> Result<Cause
         return Ok(Cause::OwnerRestarted { node });
     }
     let lost = || Cause::OwnerLost { node, view: s.view.ballot.to_string() };
-    if !s.rules.holds(Rule::OwnerWait) {
+    if !s.rules.holds(Rule::OwnerWait)
+        || !s.rules.holds(Rule::PatienceOnTop) && s.silences.saw(owner)
+    {
         return Ok(lost());
     }
     match s.not_before.get(&node) {

@@ -11,6 +11,7 @@ use wolfpack_types::call::Call;
 use wolfpack_types::event::{Event, Proof, StampedEvent};
 use wolfpack_types::fence::FenceReport;
 use wolfpack_types::heartbeat::{HeartbeatCommand, HeartbeatNotice};
+use wolfpack_types::hold::{HoldCommand, HoldEvent};
 use wolfpack_types::log::ObjectChange;
 use wolfpack_types::membership::WitnessSpec;
 use wolfpack_types::monitor::{MonitorCommand, MonitorEvent, WatchdogState};
@@ -105,6 +106,8 @@ pub enum Input {
     },
     /// What an earlier instance ended with ([`ExitReason::StartsOver`]): a restored cluster descends from these forces.
     Lineage(Vec<Force>),
+    /// From the guard.
+    Hold(HoldEvent),
 }
 
 /// One thing to do.
@@ -174,6 +177,8 @@ pub enum Output {
     Greet(Node),
     /// For the object log. After a restart, what the last updates did may be said again.
     Objects(Vec<ObjectChange>),
+    /// To the guard.
+    Hold(HoldCommand),
 }
 
 /// Why an instance ends. The service ends its resources through the guard, then itself.

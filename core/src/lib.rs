@@ -14,6 +14,7 @@
 
 mod administration;
 mod answer;
+mod authority;
 pub mod backup;
 mod catch_up;
 pub mod checkpoint;
@@ -230,7 +231,8 @@ impl Core {
     /// When to call with [`Input::Deadline`] at the latest.
     #[must_use]
     pub fn next_deadline(&self) -> Option<Instant> {
-        let ends = !self.manager.idle() && self.config.rules.holds(Rule::Lease);
+        let ends =
+            !self.manager.idle() && self.told_authority && self.config.rules.holds(Rule::Lease);
         let lease = ends.then_some(self.membership.lease_end);
         [
             Some(self.next_tick),

@@ -5,8 +5,8 @@
 //! A failed resource is restarted; if that does not help, its group moves. A moving group is
 //! released once none of its resources runs. The manager starts nothing without authority (P6), and
 //! immediately terminates anything that it does not own. The core drives it, and it reaches
-//! monitors and the locker only through outputs. Terminating everything at lease end is the guard's
-//! job, not this module's.
+//! monitors and the locker only through outputs. Holding or terminating everything at lease end is the
+//! guard's job, not this module's.
 //!
 //! ```text
 //!            Online           Done             Offline           Done
@@ -22,6 +22,7 @@ mod aftermath;
 mod copies;
 mod desired;
 mod forget;
+pub(crate) mod hold;
 mod load;
 mod local;
 mod monitors;
@@ -35,6 +36,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use wolfpack_types::event::{Cause, Event, EventKind, Severity};
+use wolfpack_types::hold::{HoldCommand, HoldEvent};
 use wolfpack_types::monitor::{MonitorCommand, MonitorEvent, ResourceSpec};
 use wolfpack_types::objects::{Group, GroupState, Wanted};
 use wolfpack_types::policy::RestartAction;
@@ -113,6 +115,9 @@ pub(crate) enum ResourceInput<'a> {
     View,
     /// This service is to leave cleanly: hand over every group.
     Leave,
+    Hold(&'a HoldEvent),
+    /// Everything that is held is to be killed (H5).
+    EndHold,
 }
 
 impl ResourceInput<'_> {
@@ -142,6 +147,8 @@ pub(crate) enum ResourceOutput {
     },
     /// To the locker.
     Propose(Update),
+    /// To the guard.
+    Hold(HoldCommand),
     Event(Event),
 }
 
@@ -162,6 +169,7 @@ pub(crate) struct ResourceManager {
     leaving: bool,
     /// The guard has ended everything: this instance starts nothing any more.
     ended: bool,
+    hold: Option<hold::Hold>,
     /// Monitors that have died and do not run again yet.
     monitors_down: BTreeSet<u32>,
     /// Whose the monitors beside the default one are.
@@ -191,6 +199,7 @@ impl ResourceManager {
             authority: false,
             leaving: false,
             ended: false,
+            hold: None,
             monitors_down: BTreeSet::new(),
             owners: BTreeMap::new(),
             locals: BTreeMap::new(),
@@ -230,8 +239,15 @@ impl ResourceManager {
             ResourceInput::Monitor(event) => self.on_monitor(now, here, event),
             ResourceInput::Deadline => {}
             ResourceInput::Authority(authority) => self.authority = authority,
+            // The thaw does this.
+            ResourceInput::View if self.hold.is_some() => {}
             ResourceInput::View => self.on_view(here),
             ResourceInput::Leave => self.leaving = true,
+            ResourceInput::Hold(event) => self.on_hold(now, here, event),
+            ResourceInput::EndHold => self.end_hold(now),
+        }
+        if self.tend_hold(now, here) {
+            return;
         }
         self.end_maintenance(now, here);
         self.expire(now, here);
@@ -626,5 +642,6 @@ fn spec(
         properties,
         policy: resource.policy,
         origin: schema.origin.clone(),
+        hold: hold::fingerprint(database, resource),
     })
 }

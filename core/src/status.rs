@@ -5,6 +5,7 @@
 
 mod explain;
 mod forecast;
+pub(crate) mod holds;
 mod mirrors;
 mod quorum;
 mod since;
@@ -141,8 +142,13 @@ pub(crate) fn cluster(facts: &Facts<'_>, database: &Database) -> ClusterStatus {
         stuck: Vec::new(),
         refused: BTreeMap::new(),
         watchdog: None,
+        held_ms: None,
         budget: None,
-        policy: database.cluster.as_ref().map(Database::cluster_properties).unwrap_or_default(),
+        policy: database
+            .cluster
+            .as_ref()
+            .map(|c| database.cluster_properties(c))
+            .unwrap_or_default(),
         unready: unready::missing(facts, database)
             .iter()
             .map(|m| m.words(facts, database))
@@ -339,7 +345,7 @@ fn because(facts: &Facts<'_>, database: &Database, group: &Group) -> String {
     match facts.waits.get(&owner.node).map(|&until| until - facts.now) {
         Some(left) if left > Duration::ZERO => {
             format!(
-                "node '{name}' is lost; its lease and the safety margin expire in {} ms",
+                "node '{name}' is lost; the group waits {} ms more, for its lease or its return",
                 millis(left)
             )
         }

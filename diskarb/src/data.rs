@@ -35,6 +35,17 @@ pub type Authority = Arc<dyn Fn() -> bool + Send + Sync>;
 /// Holds the gate of the disk's applications, or lets it go on. May block as long as the disk keeps a request.
 pub type Valve = Box<dyn Fn(Flow) -> Result<(), String> + Send>;
 
+/// What a disk's thread needs of the node that it works for.
+#[expect(missing_debug_implementations, reason = "it has only closures")]
+pub struct Host {
+    /// The lease. It is asked before anything is changed at the disk.
+    pub authority: Authority,
+    /// Whether the node was held a short while ago ([`Input::Excuse`]); must not block.
+    pub recovering: Box<dyn Fn() -> bool + Send>,
+    /// The gate by which applications reach the disk.
+    pub valve: Valve,
+}
+
 /// So often it is looked for paths that came or went, though the kernel has not told of any.
 const PATHS_EVERY: Duration = Duration::from_secs(2);
 /// Requests that wait for the disk thread: few, so that whoever asks feels the disk's pace.
@@ -72,6 +83,8 @@ pub enum IoError {
     NotHeld,
     #[error("the node has no lease for the disk")]
     NoAuthority,
+    #[error("the disk does not answer")]
+    Silent,
     #[error(
         "{0} bytes at {1} are outside the disk of {2} bytes, or more than one request may have"
     )]
@@ -143,12 +156,12 @@ impl DataDisk {
         on_event: impl Fn(DataEvent) + Send + 'static,
     ) -> Result<Self, TakeError> {
         // Whoever writes through the session alone has nothing behind it.
-        Self::claim_known(disk, None, naming, claim, authority, Box::new(|_| Ok(())), on_event)
+        let host = Host { authority, recovering: Box::new(|| false), valve: Box::new(|_| Ok(())) };
+        Self::claim_known(disk, None, naming, claim, host, on_event)
     }
 
     /// As [`DataDisk::claim`]; if a disk is `wanted`, another one at its place is refused before
-    /// anything is changed at it, now and whenever the session is opened anew. `valve`: the gate by which
-    /// applications reach it.
+    /// anything is changed at it, now and whenever the session is opened anew.
     ///
     /// # Errors
     /// As for [`DataDisk::claim`], and when another disk is there.
@@ -157,13 +170,12 @@ impl DataDisk {
         wanted: Option<&DiskId>,
         naming: &Naming,
         claim: Claim,
-        authority: Authority,
-        valve: Valve,
+        host: Host,
         on_event: impl Fn(DataEvent) + Send + 'static,
     ) -> Result<Self, TakeError> {
         let device = open_known(disk, naming, wanted)?;
         let (deadline, exclusion) = (claim.times.command_timeout, claim.exclusion);
-        let mut bench = Bench::new(device, claim, authority, valve, deadline);
+        let mut bench = Bench::new(device, claim, host, deadline);
         bench.take().map_err(|why| match why {
             Failure::Defended(by) if exclusion == Exclusion::Reserve => {
                 tracing::debug!(disk, by, "defended");
@@ -207,6 +219,12 @@ impl DataDisk {
     /// Why the disk is not usable.
     pub fn check(&self) -> Result<(), IoError> {
         self.handle.ask(Ask::Check).map(drop)
+    }
+
+    /// Defends the disk now. Whether it has answered, and is still this node's.
+    #[must_use]
+    pub fn confirm(&self) -> bool {
+        self.handle.ask(Ask::Confirm).is_ok()
     }
 
     /// For reading and writing.
@@ -311,6 +329,7 @@ enum Ask {
     Read { offset: u64, length: u32 },
     Write { offset: u64, data: Vec<u8>, authority: Authority },
     Check,
+    Confirm,
     Release,
 }
 
@@ -333,8 +352,7 @@ fn always() -> Authority {
 struct Bench {
     device: Device,
     arbiter: Arbiter,
-    authority: Authority,
-    valve: Valve,
+    host: Host,
     deadline: Duration,
     /// The exclusion outlasts a path: a command that a path has failed is not the disk's loss.
     outlasts_paths: bool,
@@ -345,29 +363,13 @@ struct Bench {
 }
 
 impl Bench {
-    fn new(
-        device: Device,
-        claim: Claim,
-        authority: Authority,
-        valve: Valve,
-        deadline: Duration,
-    ) -> Self {
+    fn new(device: Device, claim: Claim, host: Host, deadline: Duration) -> Self {
         let epoch = Instant::now();
         let outlasts_paths = claim.exclusion == Exclusion::Persistent;
         let arbiter = Arbiter::new(wolfpack_types::Instant::ZERO, claim);
         let paths_at = epoch + PATHS_EVERY;
         let changes = find::changes();
-        Self {
-            device,
-            arbiter,
-            authority,
-            valve,
-            deadline,
-            outlasts_paths,
-            epoch,
-            paths_at,
-            changes,
-        }
+        Self { device, arbiter, host, deadline, outlasts_paths, epoch, paths_at, changes }
     }
 
     fn now(&self) -> wolfpack_types::Instant {
@@ -386,20 +388,23 @@ impl Bench {
     /// if it has said one.
     fn drive(&mut self, input: Input) -> Option<Event> {
         let mut word = None;
-        self.arbiter.handle(self.now(), (self.authority)(), input);
+        self.arbiter.handle(self.now(), (self.host.authority)(), input);
         while let Some(output) = self.arbiter.poll_output() {
             match output {
                 Output::Disk { id, op } => {
                     let outcome = self.execute(&op);
+                    if (self.host.recovering)() {
+                        self.arbiter.handle(self.now(), (self.host.authority)(), Input::Excuse);
+                    }
                     let done = Input::Done { id, outcome };
-                    self.arbiter.handle(self.now(), (self.authority)(), done);
+                    self.arbiter.handle(self.now(), (self.host.authority)(), done);
                 }
                 Output::Gate(Flow::Hold) => {
-                    let quiet = Input::Quiet((self.valve)(Flow::Hold));
-                    self.arbiter.handle(self.now(), (self.authority)(), quiet);
+                    let quiet = Input::Quiet((self.host.valve)(Flow::Hold));
+                    self.arbiter.handle(self.now(), (self.host.authority)(), quiet);
                 }
                 Output::Gate(Flow::GoOn) => {
-                    if let Err(why) = (self.valve)(Flow::GoOn) {
+                    if let Err(why) = (self.host.valve)(Flow::GoOn) {
                         let why = format!("its gate stays closed: {why}");
                         return Some(Event::Lost { why });
                     }
@@ -434,7 +439,7 @@ impl Bench {
             }
             std::thread::sleep(NEXUS_QUARANTINE);
             // A new nexus: registered before it is used.
-            self.arbiter.handle(self.now(), (self.authority)(), Input::PathsChanged);
+            self.arbiter.handle(self.now(), (self.host.authority)(), Input::PathsChanged);
         }
         self.device.execute(op, self.deadline)
     }
@@ -543,6 +548,13 @@ impl DiskThread {
                 self.command("TEST UNIT READY", &DiskOp::Test, None)?;
                 self.command("READ", &DiskOp::Read { lba: 0, blocks: 1 }, None)
             }
+            Ask::Confirm => {
+                self.bench.defend(true).map_err(Trouble::Lost)?;
+                match self.bench.arbiter.confirmed() {
+                    true => Ok(Vec::new()),
+                    false => Err(Trouble::Failed(IoError::Silent)),
+                }
+            }
             Ask::Release => Ok(Vec::new()),
         }
     }
@@ -634,6 +646,9 @@ impl DiskThread {
                     self.bench.defend(true).map_err(Trouble::Lost)?;
                 }
                 // The defence finds out whether the disk is lost too.
+                DiskOutcome::Timeout if *op == DiskOp::Test => {
+                    return Err(Trouble::Failed(IoError::Silent));
+                }
                 other @ (DiskOutcome::Timeout | DiskOutcome::Transport(_))
                     if self.bench.outlasts_paths =>
                 {

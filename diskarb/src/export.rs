@@ -335,7 +335,9 @@ fn error(e: &IoError, write: bool) -> u32 {
     match e {
         IoError::Range(..) if write => nbd::ENOSPC,
         IoError::Range(..) => nbd::EINVAL,
-        IoError::NotHeld | IoError::NoAuthority | IoError::Failed { .. } => nbd::EIO,
+        IoError::NotHeld | IoError::NoAuthority | IoError::Failed { .. } | IoError::Silent => {
+            nbd::EIO
+        }
     }
 }
 

@@ -24,6 +24,7 @@ mod owner;
 mod probe;
 mod route;
 mod secondaries;
+mod silence;
 mod sys;
 mod watch;
 
@@ -33,4 +34,5 @@ pub use error::IpError;
 pub use filter::{LEASE_MAX, LEASE_MIN, Renewal};
 pub use owner::{Claim, IpOwner};
 pub use probe::ProbeOutcome;
+pub use silence::{CgroupId, Silence};
 pub use watch::{Watch, WatchEvent};

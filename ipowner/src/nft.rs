@@ -11,17 +11,17 @@ use wolfpack_types::millis;
 
 use crate::frame::{Frame, Writer, attributes};
 
-const SUBSYSTEM: u16 = 10;
-const BATCH_BEGIN: u16 = 0x10;
-const BATCH_END: u16 = 0x11;
+pub(crate) const SUBSYSTEM: u16 = 10;
+pub(crate) const BATCH_BEGIN: u16 = 0x10;
+pub(crate) const BATCH_END: u16 = 0x11;
 const NEW_SETELEM: u16 = SUBSYSTEM << 8 | 12;
 const GET_SETELEM: u16 = SUBSYSTEM << 8 | 13;
 const DEL_SETELEM: u16 = SUBSYSTEM << 8 | 14;
 
-const F_REQUEST: u16 = 1;
-const F_ACK: u16 = 4;
+pub(crate) const F_REQUEST: u16 = 1;
+pub(crate) const F_ACK: u16 = 4;
 const F_DUMP: u16 = 0x300;
-const F_CREATE: u16 = 0x400;
+pub(crate) const F_CREATE: u16 = 0x400;
 
 // Attributes of a list of elements, of an element, and of its data.
 const LIST_TABLE: u16 = 1;
@@ -174,7 +174,7 @@ fn read_element(bytes: &[u8]) -> Option<Element> {
 }
 
 /// `nfgenmsg` of a batch: no family, version 0, the subsystem in network order.
-fn batch_header(w: &mut Writer) {
+pub(crate) fn batch_header(w: &mut Writer) {
     w.raw(&[0, 0]);
     w.raw(&SUBSYSTEM.to_be_bytes());
 }

@@ -310,6 +310,15 @@ impl IpOwner {
         self.remove_from_interface(claim, false)
     }
 
+    /// Takes an address from its interface for the time of a hold. It stays claimed, and so shut.
+    ///
+    /// # Errors
+    /// The kernel refuses.
+    pub fn withdraw(&mut self, address: &Address) -> Result<(), IpError> {
+        let claim = Claim { ip: address.ip(), interface: address.interface().into() };
+        self.remove_from_interface(&claim, true)
+    }
+
     fn remove_from_interface(&mut self, claim: &Claim, only_mortal: bool) -> Result<(), IpError> {
         let link = match self.route.link(&claim.interface) {
             Ok(link) => link,

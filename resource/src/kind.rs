@@ -100,6 +100,12 @@ pub trait ResourceType: Send {
         false
     }
 
+    /// Asked while it is online: whether anything that only this machine knows keeps a hold from
+    /// silencing it. The core has judged the type and the properties before.
+    fn can_be_held(&self) -> bool {
+        true
+    }
+
     /// Asked when it has come online: who else could change the program that it runs, in words.
     fn doubt(&self) -> Option<String> {
         None

@@ -426,6 +426,17 @@ impl Node {
         Ok(self.netns()?.pids()?.into_iter().filter(matches).collect())
     }
 
+    /// Whether the node's guard holds a process: its cgroup is frozen.
+    #[must_use]
+    pub fn holds(&self, pid: i32) -> bool {
+        let read = |path: PathBuf| fs::read_to_string(path).unwrap_or_default();
+        let own = read(format!("/proc/{pid}/cgroup").into());
+        let name = own.lines().find_map(|line| line.strip_prefix("0::")?.rsplit('/').next());
+        let cgroup =
+            PathBuf::from(read(self.dir.join("run/cgroup"))).join(name.unwrap_or_default());
+        read(cgroup.join("cgroup.events")).contains("frozen 1")
+    }
+
     /// The resource monitor: the one that is not the guard.
     ///
     /// # Errors

@@ -478,6 +478,9 @@ pub struct ClusterStatus {
     /// The watchdog timer of this node, where it has one.
     #[serde(default)]
     pub watchdog: Option<crate::monitor::WatchdogState>,
+    /// For how long this node's resources have been frozen, if they are: it has no lease.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub held_ms: Option<u64>,
     /// What the configured times allow a failover to take.
     #[serde(default)]
     pub budget: Option<BudgetStatus>,

@@ -16,6 +16,7 @@ pub use joined::joined_path;
 
 use crate::disk::Exclusion;
 use crate::fence::{FenceAction, FenceAgent};
+use crate::hold::LIMIT_DEFAULT;
 use crate::log::LogConfig;
 use crate::membership::{QuorumType, WitnessKind, can_be_reserved};
 use crate::security::{Cipher, PublicKey, SecurityLevel};
@@ -43,6 +44,8 @@ pub struct Config {
     /// The event loop of the network driver.
     pub event_loop: EventLoop,
     pub times: Times,
+    /// How long resources are held without a lease (P13). Zero: they are stopped at once.
+    pub hold: Duration,
     /// The profile that the times began with.
     pub profile: Profile,
     /// Start with times that need real-time scheduling also where there is none: with a warning.
@@ -226,6 +229,7 @@ struct FileTimes {
     command_timeout_ms: Option<u64>,
     update_timeout_ms: Option<u64>,
     hang_timeout_ms: Option<u64>,
+    hold_ms: Option<u32>,
     probe_ms: Option<u64>,
     suspected_wait_ms: Option<u64>,
     vote_budget_ms: Option<u64>,
@@ -356,6 +360,7 @@ impl Config {
             event_loop: file.event_loop,
             times,
             profile: file.profile,
+            hold: file.times.hold_ms.map_or(LIMIT_DEFAULT, |ms| Duration::from_millis(ms.into())),
             without_realtime: file.times.without_realtime,
             networks,
             nodes,

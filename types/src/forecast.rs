@@ -26,7 +26,7 @@ pub struct Forecast {
     /// Nodes that could not do what they would have to, one clause each.
     #[serde(default)]
     pub unready: Vec<String>,
-    /// How long groups wait before they may start elsewhere, at most as the times are configured.
+    /// How long groups wait before they may start elsewhere, at most: by the configured times, or their patience.
     pub wait_ms: u64,
     pub moves: Vec<ForecastMove>,
     /// Groups that nobody could take, each with why not, by node.
@@ -34,6 +34,10 @@ pub struct Forecast {
     /// Groups that would go offline to make room, each with the group that needs it.
     #[serde(default)]
     pub preempted: BTreeMap<String, String>,
+    /// Why the node would stop all its resources, not hold them, if it only lost its lease for a
+    /// moment: one clause for each resource.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub not_held: Vec<String>,
 }
 
 /// A group that would go to another node.

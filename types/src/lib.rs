@@ -22,6 +22,7 @@ pub mod event;
 pub mod fence;
 pub mod forecast;
 pub mod heartbeat;
+pub mod hold;
 mod ids;
 pub mod kinds;
 pub mod log;

@@ -5,13 +5,14 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+use crate::hold::{HeldResource, HoldCommand, HoldEvent};
 use crate::objects::ResourceType;
 use crate::policy::Policy;
 use crate::schema::Origin;
 use crate::{NodeInc, ResourceId};
 
 /// Version of this protocol; both sides say it first.
-pub const MONITOR_PROTOCOL: u16 = 6;
+pub const MONITOR_PROTOCOL: u16 = 7;
 
 /// The monitor that runs what needs no other.
 pub const DEFAULT_MONITOR: u32 = 1;
@@ -36,6 +37,9 @@ pub struct ResourceSpec {
     pub policy: Policy,
     /// Where the code of a registered type is.
     pub origin: Origin,
+    /// `None` if it cannot be held. Otherwise a fingerprint of its definition, by which an heir
+    /// notices a change (H6).
+    pub hold: Option<u32>,
 }
 
 /// How a resource comes online.
@@ -96,6 +100,8 @@ pub enum MonitorCommand {
     Regroup {
         begun: bool,
     },
+    /// To all monitors: a hold is over. It only wakes them; the section says the rest.
+    Thawed,
 }
 
 /// A monitor to the service.
@@ -262,6 +268,12 @@ pub enum GuardCommand {
     EndMonitor {
         number: u32,
     },
+    Hold(HoldCommand),
+    /// This instance is excluded: its resources are held for the next one if they can be (H6), and
+    /// killed otherwise. The answer is `Bequeathed` or `Terminated`.
+    Bequeath {
+        why: String,
+    },
 }
 
 /// The watchdog timer that resets a machine whose guard does not come to its end (protection
@@ -294,9 +306,10 @@ impl std::fmt::Display for WatchdogState {
 /// Guard to service.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum GuardEvent {
-    /// With the shared section's descriptor.
+    /// With the shared section's descriptor, and what the former instance left frozen.
     Attached {
         version: u16,
+        held: Vec<HeldResource>,
     },
     Refused {
         why: String,
@@ -319,6 +332,9 @@ pub enum GuardEvent {
     },
     /// How the watchdog timer is; said when a monitor was started and when it is another.
     Watchdog(WatchdogState),
+    Hold(HoldEvent),
+    /// The resources of this instance are frozen, and wait for the next one.
+    Bequeathed,
 }
 
 #[cfg(test)]

@@ -22,6 +22,8 @@ pub const FAILBACK_LIMIT_DEFAULT: u32 = 3;
 pub const POLICIES_KEY: &str = "Policies";
 /// A property of groups, and its value in that key.
 pub const FAILBACK_LIMIT: &str = "failback_limit";
+/// A property of groups, and its value in that key; of the cluster, and its value in [`POLICIES_KEY`] itself.
+pub const PATIENCE: &str = "patience_ms";
 
 /// Policy of a group.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]

@@ -88,6 +88,30 @@ pub enum Rule {
     /// Who comes back to such a witness gets nothing from it before all leases that it may have granted to others are
     /// over (P4).
     WitnessDoubt,
+    /// Resources that can be held are frozen at lease end, not killed (P13, H1).
+    Hold,
+    /// A hold also suspends the gates of disks (P13, H1).
+    HoldIsSilent,
+    /// A hold is no proof of death (P13, H2).
+    HoldProvesNothing,
+    /// Only a valid lease thaws (P13, H3).
+    ThawByLease,
+    /// A hold ends before its node promises a forced ballot (P13, H5).
+    ForceEndsHold,
+    /// An excluded instance leaves its hold to the next one (P13, H6).
+    Heir,
+    /// An heir thaws only groups that no other node has owned meanwhile (P13, H6).
+    Tenure,
+    /// A member that is heard again before `Accept` is not excluded (P13, H7).
+    Reprieve,
+    /// The groups of a lost owner wait for their patience (P13, H10).
+    Patience,
+    /// Patience never shortens the wait for `not_before` (P13, H10).
+    PatienceOnTop,
+    /// A lost owner that is heard again gets time to join (P13, H10).
+    TimeToJoin,
+    /// A leader that was cut off itself waits longer for lost owners (P13, H11).
+    Grace,
     /// A copy of a mirror is promoted without its peer only after the database calls the peer outdated (P12, M1).
     MirrorRecord,
     /// A primary that has lost its peer writes again only after the database calls the peer outdated (P12, M2).
@@ -108,7 +132,7 @@ pub enum Rule {
 
 impl Rule {
     /// All of them, for the simulator's table of mutants.
-    pub const EVERY: [Self; 46] = [
+    pub const EVERY: [Self; 58] = [
         Self::Mask,
         Self::MaskBeforePromise,
         Self::Drift,
@@ -147,6 +171,18 @@ impl Rule {
         Self::Seal,
         Self::WitnessMemory,
         Self::WitnessDoubt,
+        Self::Hold,
+        Self::HoldIsSilent,
+        Self::HoldProvesNothing,
+        Self::ThawByLease,
+        Self::ForceEndsHold,
+        Self::Heir,
+        Self::Tenure,
+        Self::Reprieve,
+        Self::Patience,
+        Self::PatienceOnTop,
+        Self::TimeToJoin,
+        Self::Grace,
         Self::MirrorRecord,
         Self::MirrorFreeze,
         Self::MirrorLostDisk,

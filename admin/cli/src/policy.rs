@@ -26,6 +26,9 @@ pub(crate) struct Expect {
 /// Properties of the cluster.
 #[derive(ClapArgs, Debug)]
 pub(crate) struct ClusterSet {
+    /// The patience of groups that have none of their own (see 'group set')
+    #[arg(long, value_name = "TIME|auto")]
+    patience: Option<String>,
     /// Report failures; start, stop and move nothing except by command
     #[arg(long, value_name = "yes|no")]
     maintenance: Option<String>,
@@ -58,6 +61,10 @@ pub(crate) struct GroupSet {
     /// Returns within the failover period, after which it stays: 1 to 50
     #[arg(long, value_name = "NUMBER")]
     failback_limit: Option<String>,
+    /// How long its owner may be silent before it moves, such as 10s; auto: the cluster's, or learned
+    /// from that node's false alarms
+    #[arg(long, value_name = "TIME|auto")]
+    patience: Option<String>,
     /// Classes: groups that share one are kept on different nodes; '' for none
     #[arg(long, value_name = "CLASS,...")]
     anti_affinity: Option<String>,
@@ -115,6 +122,10 @@ pub(crate) struct ResourceSet {
     /// Time to come online or go offline
     #[arg(long, value_name = "MS")]
     pending_timeout_ms: Option<String>,
+    /// Whether it is frozen instead of stopped while its node has no lease; '' lets its type decide
+    /// (applies from the next start)
+    #[arg(long, value_name = "yes|no")]
+    hold: Option<String>,
     /// A property of its type (applies from the next start); may be repeated
     #[arg(long = "set", value_name = "KEY=VALUE", value_parser = property)]
     set: Vec<(String, String)>,
@@ -178,6 +189,7 @@ pub(crate) fn group(
         ("failover_period_hours", &flags.failover_period_hours),
         ("failback", &flags.failback),
         ("failback_limit", &flags.failback_limit),
+        ("patience_ms", &flags.patience),
         ("anti_affinity", &flags.anti_affinity),
         ("after", &flags.after),
         ("start_wait_s", &flags.start_wait_s),
@@ -211,6 +223,7 @@ pub(crate) fn resource(
         ("looks_alive_ms", &flags.looks_alive_ms),
         ("is_alive_ms", &flags.is_alive_ms),
         ("pending_timeout_ms", &flags.pending_timeout_ms),
+        (wolfpack_types::hold::PROPERTY, &flags.hold),
     ]));
     let expect = properties(&flags.expect.expect).map_err(wrong)?;
     let request = Request::ResourceSet { resource: flags.name.clone(), set: pairs.clone(), expect };
@@ -250,7 +263,7 @@ pub(crate) fn cluster(
     output: &mut Output,
     flags: &ClusterSet,
 ) -> Result<(), Failure> {
-    let pairs = given([("maintenance", &flags.maintenance)]);
+    let pairs = given([("maintenance", &flags.maintenance), ("patience_ms", &flags.patience)]);
     if flags.place.is_given() {
         crate::address::set(session, output, &flags.place)?;
         if pairs.is_empty() {

@@ -92,6 +92,12 @@ fn told(forecast: &Forecast, what: &WhatIf, story: &Story) -> String {
     for unready in &forecast.unready {
         let _ = writeln!(out, "BUT {}.", clean(unready));
     }
+    if !forecast.not_held.is_empty() {
+        out.push_str("Even a short loss of its lease would stop all resources of that node:\n");
+        for why in &forecast.not_held {
+            let _ = writeln!(out, "  {}", clean(why));
+        }
+    }
     if out.is_empty() {
         out.push_str(match what {
             WhatIf::NodeFails { .. } => "No group runs there: nothing would move.\n",

@@ -10,13 +10,14 @@ use wolfpack_types::api::ClusterStatus;
 use crate::lines::Lines;
 
 /// Properties that every group has, as `group set` takes them.
-const GROUP: [&str; 10] = [
+const GROUP: [&str; 11] = [
     "preferred",
     "priority",
     "failover_threshold",
     "failover_period_hours",
     "failback",
     "failback_limit",
+    "patience_ms",
     "anti_affinity",
     "after",
     "start_wait_s",

@@ -141,6 +141,7 @@ pub(crate) fn status() -> ClusterStatus {
         stuck: Vec::new(),
         refused: BTreeMap::new(),
         watchdog: None,
+        held_ms: None,
         budget: None,
         policy: BTreeMap::new(),
         unready: Vec::new(),

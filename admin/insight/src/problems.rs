@@ -120,8 +120,9 @@ fn service(s: &ClusterStatus) -> Option<Problem> {
         }
         _ if !s.quorum.has_quorum => {
             let missing = waiting.unwrap_or(&s.quorum.explanation);
-            let what =
-                format!("no quorum: node '{}' runs nothing; it is waiting for {missing}", s.node);
+            let held = |ms| format!("has held its groups frozen for {} s", ms / 1000);
+            let does = s.held_ms.map_or_else(|| "runs nothing".into(), held);
+            let what = format!("no quorum: node '{}' {does}; it is waiting for {missing}", s.node);
             let advice = "repair the missing nodes or the witness; 'wolfpack quorum explain' shows which \
                  are enough, and the last resort";
             Some(Problem::error(what, advice))

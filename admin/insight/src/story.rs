@@ -88,6 +88,8 @@ fn join_instances(events: &mut [StampedEvent]) {
                     starts.push((e.node.clone(), e.wall_us, e.id));
                 }
             }
+            // A hold is over, and the instance has lived on.
+            EventKind::GroupState { ref state, .. } if state == "online" => end = None,
             EventKind::ServiceStopping { .. }
             | EventKind::LeaseEnded
             | EventKind::Excluded { .. }

@@ -1,10 +1,10 @@
-//! Group policies that are stored in the tree ([`POLICIES_KEY`]), because group rows cannot gain
+//! Policies that are stored in the tree ([`POLICIES_KEY`]), because the rows of objects cannot gain
 //! new fields. They are validated like any other property and written by the same update.
 
 use wolfpack_types::GroupId;
-use wolfpack_types::policy::{FAILBACK_LIMIT, POLICIES_KEY};
+use wolfpack_types::policy::{FAILBACK_LIMIT, PATIENCE, POLICIES_KEY};
 use wolfpack_types::tree::{Transaction, TreeOp, TreeValue};
-use wolfpack_types::update::{Object, Update};
+use wolfpack_types::update::{Object, PropertyChange, Update};
 
 use crate::database::Database;
 
@@ -12,16 +12,27 @@ fn with(update: Update, ops: Vec<TreeOp>) -> Update {
     Update::Batch(vec![update, Update::Tree(Transaction { preconditions: Vec::new(), ops })])
 }
 
-/// A change of a group's properties, with what it writes to the tree.
+/// A change of the properties of a group or the cluster, with what it writes to the tree.
 pub(super) fn stored(update: Update) -> Update {
-    let Update::SetProperties { object: Object::Group(id), changes } = &update else {
-        return update;
+    let (key, changes) = match &update {
+        Update::SetProperties { object: Object::Group(id), changes } => {
+            (format!("{POLICIES_KEY}/{id}"), changes)
+        }
+        Update::SetProperties { object: Object::Cluster, changes } => {
+            (POLICIES_KEY.into(), changes)
+        }
+        _ => return update,
     };
-    let limit = changes.iter().find(|c| c.name == FAILBACK_LIMIT && c.was != c.value);
-    // What is no number is refused by the first part.
-    let Some(limit) = limit.and_then(|c| c.value.parse().ok()) else { return update };
-    let (key, name) = (format!("{POLICIES_KEY}/{id}"), FAILBACK_LIMIT.to_owned());
-    with(update, vec![TreeOp::SetValue { key, name, value: TreeValue::Dword(limit) }])
+    let in_tree = |c: &&PropertyChange| [FAILBACK_LIMIT, PATIENCE].contains(&&*c.name);
+    let write = |change: &PropertyChange| {
+        // The first part refuses what is neither a number nor 'auto'.
+        let text = |_| TreeValue::Sz(change.value.clone());
+        let value = change.value.parse().map_or_else(text, TreeValue::Dword);
+        TreeOp::SetValue { key: key.clone(), name: change.name.clone(), value }
+    };
+    let ops: Vec<_> =
+        changes.iter().filter(in_tree).filter(|c| c.was != c.value).map(write).collect();
+    if ops.is_empty() { update } else { with(update, ops) }
 }
 
 pub(super) fn delete_group(database: &Database, id: GroupId) -> Update {

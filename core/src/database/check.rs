@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use wolfpack_types::config::valid_name;
 use wolfpack_types::equipment::Equipment;
+use wolfpack_types::hold;
 use wolfpack_types::kinds;
 use wolfpack_types::objects::{
     Cluster, Group, Node, OBJECTS_MAX, Policy, Resource, ResourceState, ResourceType, Wanted,
@@ -180,14 +181,19 @@ impl Database {
     /// already stay as they are, and so do clusters in which some nodes would not know the mark.
     fn check_outside(&self, new: &Resource, old: Option<&Resource>) -> Result<(), Refusal> {
         let refuse = |why: String| Err(invalid(format!("resource '{}': {why}", new.name)));
-        if let Some(value) = new.properties.get(outside::NAME) {
-            let mark = BTreeMap::from([(outside::NAME.to_owned(), value.clone())]);
+        for (name, level) in
+            [(outside::NAME, VersionRange::SECOND), (hold::PROPERTY, VersionRange::THIRD)]
+        {
+            let Some(value) = new.properties.get(name) else { continue };
+            let mark = BTreeMap::from([(name.to_owned(), value.clone())]);
             if let Err(e) = check_properties("a resource", outside::SCHEMA.iter(), &mark) {
                 return refuse(e.to_string());
             }
-            if self.functional_level() < VersionRange::SECOND {
-                return refuse(format!("property '{}' {UPGRADE_FIRST}", outside::NAME));
+            if self.functional_level() < level {
+                return refuse(format!("property '{name}' {UPGRADE_FIRST}"));
             }
+        }
+        if new.properties.contains_key(outside::NAME) {
             return Ok(());
         }
         let command = |r: &Resource| self.schema(r.kind)?.command(&r.properties).cloned();

@@ -11,11 +11,11 @@ use std::str::FromStr;
 use wolfpack_types::config::valid_name;
 use wolfpack_types::objects::{Cluster, Group, Node, Resource};
 use wolfpack_types::policy::{
-    FAILBACK_LIMIT, FAILBACK_LIMIT_DEFAULT, PERIOD_HOURS_MAX, POLICIES_KEY, PRIORITY_MAX,
+    FAILBACK_LIMIT, FAILBACK_LIMIT_DEFAULT, PATIENCE, PERIOD_HOURS_MAX, POLICIES_KEY, PRIORITY_MAX,
 };
 use wolfpack_types::tree::TreeValue;
 use wolfpack_types::update::{Object, PropertyChange, Refusal};
-use wolfpack_types::{GroupId, NodeId, VersionRange};
+use wolfpack_types::{GroupId, NodeId, VersionRange, millis};
 
 use super::check::{UPGRADE_FIRST, invalid};
 use super::{Database, STRING_BYTES_MAX, circle};
@@ -28,6 +28,7 @@ const DAY_MS: u32 = 86_400_000;
 const START_WAIT_S_MAX: u16 = 1800;
 /// Fewer than a group remembers.
 const FAILBACK_LIMIT_MAX: u32 = 50;
+const PATIENCE_MS_MAX: u32 = 600_000;
 
 /// Properties by name.
 pub(crate) type Texts = BTreeMap<String, String>;
@@ -121,7 +122,23 @@ impl Database {
         if self.functional_level() >= VersionRange::SECOND {
             all.insert(FAILBACK_LIMIT.into(), self.failback_limit(group.id).to_string());
         }
+        all.extend(self.patience_property(Some(group.id)));
         all
+    }
+
+    /// The patience of a group, or of the cluster if `group` is none.
+    fn patience_property(&self, group: Option<GroupId>) -> Option<(String, String)> {
+        let set = self.configured_patience(group).map(|patience| millis(patience).to_string());
+        let known = self.functional_level() >= VersionRange::THIRD;
+        known.then(|| (PATIENCE.into(), set.unwrap_or_else(|| "auto".into())))
+    }
+
+    /// The same update writes the value to the tree.
+    fn check_patience(&self, value: &str) -> Result<(), String> {
+        if self.functional_level() < VersionRange::THIRD {
+            return Err(format!("it {UPGRADE_FIRST}"));
+        }
+        number_or(value, "auto", PATIENCE_MS_MAX).map(drop)
     }
 
     fn set_of_group(&self, group: &mut Group, name: &str, value: &str) -> Result<(), String> {
@@ -139,6 +156,7 @@ impl Database {
             }
             // The same update writes it to the tree.
             FAILBACK_LIMIT => drop(number(value, 1, FAILBACK_LIMIT_MAX)?),
+            PATIENCE => self.check_patience(value)?,
             "anti_affinity" => {
                 let classes: BTreeSet<String> = items(value).map(Into::into).collect();
                 if classes.len() > CLASSES_MAX || !classes.iter().all(|c| valid_name(c)) {
@@ -232,14 +250,17 @@ impl Database {
     }
 
     /// The properties of the cluster.
-    pub(crate) fn cluster_properties(cluster: &Cluster) -> Texts {
-        texts([("maintenance", shown(cluster.maintenance).into())])
+    pub(crate) fn cluster_properties(&self, cluster: &Cluster) -> Texts {
+        let mut all = texts([("maintenance", shown(cluster.maintenance).into())]);
+        all.extend(self.patience_property(None));
+        all
     }
 
-    fn set_of_cluster(cluster: &mut Cluster, name: &str, value: &str) -> Result<(), String> {
+    fn set_of_cluster(&self, cluster: &mut Cluster, name: &str, value: &str) -> Result<(), String> {
         match name {
             "maintenance" => cluster.maintenance = yes_or_no(value)?,
-            _ => return Err(unknown_property("cluster", &Self::cluster_properties(cluster))),
+            PATIENCE => self.check_patience(value)?,
+            _ => return Err(unknown_property("cluster", &self.cluster_properties(cluster))),
         }
         Ok(())
     }
@@ -280,7 +301,7 @@ impl Database {
             }
             Object::Cluster => {
                 let cluster = self.cluster_or_refusal()?;
-                (format!("cluster '{}'", cluster.name), Self::cluster_properties(cluster))
+                (format!("cluster '{}'", cluster.name), self.cluster_properties(cluster))
             }
         })
     }
@@ -325,7 +346,7 @@ impl Database {
                 Changed::Group(group) => self.set_of_group(group, name, value),
                 Changed::Resource(resource) => self.set_of_resource(resource, name, value),
                 Changed::Node(node) => Self::set_of_node(node, name, value),
-                Changed::Cluster(cluster) => Self::set_of_cluster(cluster, name, value),
+                Changed::Cluster(cluster) => self.set_of_cluster(cluster, name, value),
             };
             set.map_err(|why| {
                 let shown: String = value.chars().take(80).flat_map(char::escape_debug).collect();

@@ -3,13 +3,15 @@
 //! may become the leader.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use wolfpack_types::event::{EventKind, Proof, Severity};
 use wolfpack_types::fence::FenceReport;
+use wolfpack_types::heartbeat::Reach;
 use wolfpack_types::update::Update;
 use wolfpack_types::{Instant, NodeId, View};
 
-use super::{Returned, Situation, plan};
+use super::{Returned, Silences, Situation, plan};
 use crate::Core;
 use crate::context::{Context, context};
 use crate::database::Change;
@@ -26,6 +28,7 @@ pub(crate) struct Failover {
     /// Who was a member before a stop of the whole cluster, has not come yet, and since when others
     /// are here.
     expected: BTreeMap<NodeId, Instant>,
+    silences: Silences,
     fencing: Fencing,
 }
 
@@ -45,6 +48,17 @@ impl Failover {
         &self.waits
     }
 
+    /// The failure detector reports on a node. Returns what is to be stored about that.
+    pub(crate) fn note_reach(
+        &mut self,
+        cx: &Context<'_>,
+        node: NodeId,
+        reach: Reach,
+        silence: Duration,
+    ) -> Option<Update> {
+        self.silences.note(cx, node, reach, silence)
+    }
+
     /// A view is installed.
     pub(crate) fn view_installed(&mut self, cx: &Context<'_>, view: &View) {
         // No instance of the view before: the whole cluster was down.
@@ -54,16 +68,19 @@ impl Failover {
             self.expected = before.map(|who| (who.node, cx.now)).collect();
         }
         self.expected.retain(|node, _| !view.has_node(*node));
+        self.silences.of.retain(|_, lost| lost.over.is_none() || !view.has(lost.who));
     }
 
     /// Who is to own what, in a view that this node leads.
     fn plan(&mut self, cx: &mut Context<'_>, view: &View, random: u64) -> Vec<Update> {
         self.note_returned(cx);
+        self.silences.doubted = cx.membership.reprieve.doubted;
         let plan = plan(&Situation {
             now: cx.now,
             database: cx.database,
             view,
             not_before: &cx.membership.not_before,
+            silences: &self.silences,
             dead: &cx.membership.dead,
             leaving: &cx.membership.leaving,
             returned: &self.returned,

@@ -415,6 +415,7 @@ impl World {
                 database: &self.db,
                 view: &self.view,
                 not_before: &self.not_before,
+                silences: &Silences::default(),
                 dead: &self.dead,
                 leaving: &self.leaving,
                 returned: &self.returned,

@@ -76,6 +76,7 @@ impl Scene {
             database: &self.db,
             view: &self.view,
             not_before: &self.not_before,
+            silences: &Silences::default(),
             dead: &self.dead,
             leaving: &self.leaving,
             returned: &self.returned,

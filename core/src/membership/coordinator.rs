@@ -36,6 +36,7 @@ impl Core {
         m.patience.not_answered(now, &silent, m.installed.as_ref());
         if self.witness_is_silent() {
             self.witness_fails();
+            self.note_cut_off(now);
         }
         self.give_up(now, Duration::ZERO, &why);
         if step == Step::Ballot && self.membership.pending.is_none() {
@@ -141,6 +142,9 @@ impl Core {
     }
 
     pub(super) fn register_promised(&mut self, now: Instant, written: Instant, best: Option<Slot>) {
+        if self.note_witness_contact(now) {
+            return;
+        }
         let attempt = self.membership.attempt_mut();
         attempt.register_promised(written, best);
         let ballot = attempt.ballot;

@@ -218,7 +218,8 @@ impl Core {
         // A coordinator that keeps failing with long timeouts must not hold up the administrator.
         let m = &self.membership;
         let free = m.patience.back_off().min(m.promised_at + self.yield_budget());
-        if now >= due && now >= free && m.pending.is_none() {
+        let ready = now >= due && now >= free && m.pending.is_none();
+        if self.end_hold_for_force(now) && ready {
             self.force_now(now, asserted);
         }
         true

@@ -62,7 +62,7 @@ impl Membership {
             let exits = self.exits.entry(who.node).or_default();
             exits.marks.retain(|&at| now - at < MEMORY);
             exits.marks.push(now);
-            exits.pruned = heard;
+            exits.pruned = heard && !self.reprieve.has_returned(who.node);
             exits.connected = None;
         }
     }
@@ -85,7 +85,12 @@ impl Core {
     pub(crate) fn joiners(&self, now: Instant) -> BTreeSet<NodeId> {
         let m = &self.membership;
         let Some(view) = &m.installed else { return BTreeSet::new() };
-        let ripe = |n: &NodeId| m.exits.get(n).is_none_or(|e| e.ripe(now));
+        // A node that falls silent often has learned patience for that, and its groups wait for it.
+        let awaited = |n: NodeId| {
+            self.database.groups.values().any(|g| g.owner.is_some_and(|owner| owner.node == n))
+        };
+        let ripe =
+            |n: &NodeId| m.exits.get(n).is_none_or(|e| e.ripe(now) || !e.pruned && awaited(*n));
         self.connected(view).into_iter().filter(ripe).collect()
     }
 

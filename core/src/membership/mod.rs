@@ -16,7 +16,8 @@
 //!   `candidates` which nodes it includes. `pruning` is the graph search behind that.
 //! - `attempt` is the state of one attempt. `coordinator` drives it up to the pure decision in
 //!   `choose`, and `accepting` completes it. `creation`, `planned` and `force` are special cases.
-//! - `patience` remembers failures and computes back-offs and timeouts.
+//! - `patience` remembers failures and computes back-offs and timeouts, and `reprieve` waits for
+//!   members that are returning from a blip.
 //! - `voter` answers coordinators, and `witness` drives the register.
 //! - `heard` tracks the peers, and `joining` decides which of them may join.
 //! - `standing` keeps the mask and the lease terms up to date.
@@ -34,6 +35,7 @@ mod patience;
 pub(crate) mod planned;
 pub(crate) mod pruning;
 mod regroup;
+mod reprieve;
 mod standing;
 mod turn;
 mod voter;
@@ -55,6 +57,7 @@ use force::Forced;
 use joining::Exits;
 use patience::Patience;
 use regroup::{NoQuorum, Want};
+use reprieve::Reprieve;
 use standing::DriverSettings;
 
 /// T_stable: the base time for which a node that was left out must wait before it may return.
@@ -96,6 +99,7 @@ pub(crate) struct Membership {
     late_creation: Option<(u64, Instant)>,
     /// Past failures and their back-offs.
     pub(crate) patience: Patience,
+    pub(crate) reprieve: Reprieve,
     /// Highest counter ever seen in a ballot.
     pub(crate) counter_seen: u64,
     /// The ballot for the next attempt, if it was written before this node's turn.
@@ -182,6 +186,7 @@ impl Membership {
             last_failure: None,
             late_creation: None,
             patience: Patience::new(now),
+            reprieve: Reprieve::default(),
             counter_seen,
             early_ballot: None,
             peers: BTreeMap::new(),

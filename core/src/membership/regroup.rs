@@ -88,6 +88,7 @@ impl Core {
         // A node that was merely late does not reset the back-off.
         if reach == Reach::Up && silence >= self.config.times.detect() {
             self.membership.patience.somebody_came();
+            self.note_return(now, node);
         }
         self.events.look_at_nodes();
         let silent_ms = millis(silence);
@@ -132,6 +133,7 @@ impl Core {
             self.membership.want = None;
             // Any missing nodes have returned without a new view.
             self.membership.no_quorum = NoQuorum::default();
+            self.membership.reprieve.settle();
             return;
         };
         let since = match &self.membership.want {
@@ -269,6 +271,7 @@ impl Core {
     fn note_lost_quorum(&mut self, now: Instant, set: &BTreeSet<NodeId>) {
         self.membership.patience.back_off_until(now + self.config.times.vote_budget);
         self.membership.no_quorum.noted = true;
+        self.note_cut_off(now);
         let nodes = self.config.nodes.keys().copied();
         let missing: BTreeSet<NodeId> = nodes.filter(|n| !set.contains(n)).collect();
         if missing == self.membership.no_quorum.missing {

@@ -63,7 +63,7 @@ impl Core {
         if turn == 0 && self.must_win_witness(&set, reason) {
             due += self.head_start(&set);
         }
-        due
+        due.max(self.reprieve_until(&set))
     }
 
     fn some_member_is_suspected(&self) -> bool {

@@ -44,6 +44,11 @@ impl Core {
             );
             return self.send(from.node, PeerMessage::Nack { ballot, counter, refused: true });
         }
+        if ballot.force != self.membership.accepted_ballot().force && !self.end_hold_for_force(now)
+        {
+            // The coordinator tries again.
+            return;
+        }
         self.membership.pending =
             Some(Pending { ballot, members, from: from.node, patience, mask: 0, last_ack: None });
         let mask = self.set_mask();
@@ -259,6 +264,7 @@ impl Core {
         if let Some(former) = &former {
             m.note_exits(now, former, &view);
         }
+        m.reprieve.settle();
         m.patience.installed(now, former.as_ref(), &view);
         m.installed_at = now;
         m.want = None;

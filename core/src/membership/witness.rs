@@ -398,6 +398,9 @@ impl Core {
                     let said = format!("the witness did not take part in a regroup: {text}");
                     self.event(Severity::Warning, EventKind::WitnessFailing, said);
                 }
+                if trouble {
+                    self.note_cut_off(now);
+                }
                 if again && trouble {
                     self.membership.patience.witness_is_out_of_reach();
                 }

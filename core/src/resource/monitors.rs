@@ -98,6 +98,9 @@ impl ResourceManager {
         blame: Option<&Blame>,
     ) {
         self.monitors_down.insert(monitor);
+        if self.ends_hold() {
+            return;
+        }
         let blamed = blame.and_then(|b| self.locals.get(&b.resource)).map(|l| l.name.clone());
         let entry_point = blame.map(|b| b.entry_point.to_string());
         let text = match (&blamed, &entry_point) {

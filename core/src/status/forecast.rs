@@ -13,7 +13,7 @@ use wolfpack_types::{GroupId, NodeId, NodeInc, Rules};
 
 use super::Facts;
 use crate::database::Database;
-use crate::failover::{LocalTime, Need, Nodes, Situation, plan};
+use crate::failover::{LocalTime, Need, Nodes, Silences, Situation, plan};
 
 /// Later than any loss: nothing is said of quarantines, which may be over by then.
 const NO_CLOCK: u64 = u64::MAX;
@@ -70,6 +70,7 @@ fn node_fails(facts: &Facts<'_>, database: &Database, node: NodeId, wait_ms: u64
         database,
         view: &view,
         not_before: &over,
+        silences: &Silences::default(),
         dead: &dead,
         leaving: &BTreeSet::new(),
         returned: &none,

@@ -220,7 +220,7 @@ fn a_group_whose_owner_is_lost_is_not_shown_as_running() {
     assert_eq!(group.state, GroupState::Offline);
     assert_eq!(
         group.because,
-        "node 'n2' is lost; its lease and the safety margin expire in 700 ms"
+        "node 'n2' is lost; the group waits 700 ms more, for its lease or its return"
     );
     let resource = &resources(&s.facts(), &db, Some("ip")).unwrap()[0];
     assert_eq!(

@@ -73,6 +73,9 @@ pub enum Input {
     PathsChanged,
     /// What was asked by [`Flow::Hold`] is so, or why it cannot be had.
     Quiet(Result<(), String>),
+    /// The node was held a short while ago. The way to the disk may be the last thing to recover, so
+    /// the silence so far does not count against the disk.
+    Excuse,
     /// The disk is to be given up.
     Release,
 }
@@ -247,6 +250,11 @@ impl Arbiter {
                     method.quiet(common, now, authority, result);
                 }
             }
+            Input::Excuse => {
+                if let Some((since, _)) = &mut common.unknown_since {
+                    *since = now;
+                }
+            }
             Input::Deadline => {}
         }
         let common = &mut self.common;
@@ -279,6 +287,12 @@ impl Arbiter {
     #[must_use]
     pub fn held(&self) -> bool {
         self.common.state == State::Held
+    }
+
+    /// Whether the disk is held and has answered the last defence.
+    #[must_use]
+    pub fn confirmed(&self) -> bool {
+        self.held() && self.common.unknown_since.is_none()
     }
 
     fn done(&mut self, now: Instant, authority: bool, op: DiskOp, outcome: DiskOutcome) {

@@ -65,7 +65,7 @@ impl Reserve {
             }
             // Nothing was said of the reservation: it is asked for again.
             (DiskOutcome::Busy, State::Held) => common.unknown(now, "BUSY"),
-            (DiskOutcome::Timeout, State::Held) => common.lose("the disk does not answer"),
+            (DiskOutcome::Timeout, State::Held) => common.unknown(now, "the disk does not answer"),
             (other, State::Held) => {
                 common.lose(format!("the reservation could not be renewed: {}", words(&other)));
             }

@@ -107,6 +107,26 @@ impl Addresses {
         }
     }
 
+    /// Puts an address back that a hold has withdrawn, and opens it for what is left of the lease.
+    ///
+    /// # Errors
+    /// Its interface is gone, or the kernel refuses.
+    pub(crate) fn reinstate(
+        &mut self,
+        address: &Address,
+        remaining: Remaining<'_>,
+    ) -> Result<(), IpError> {
+        let owner = self.owner()?;
+        if let Err(IpError::NoFilter { .. }) = owner.claimed() {
+            owner.prepare_filter()?;
+        }
+        owner.own(address)?;
+        let Some(left) = remaining() else { return Ok(()) };
+        owner.add(address, left)?;
+        let claim = Claim { ip: address.ip(), interface: address.interface().into() };
+        self.lease(&[claim], remaining)
+    }
+
     /// Removes an address and sees that nothing of it is ours any more. The same address given to
     /// the interface by somebody else stays: it is not the cluster's. One that is `recorded` in the
     /// ledger is.

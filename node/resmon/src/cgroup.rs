@@ -4,6 +4,7 @@
 //! Without a writable cgroup file system, as in some containers and namespaces, everything relies
 //! on the process tree alone. The caller therefore holds an `Option<Base>`.
 
+mod freezer;
 mod limits;
 pub(crate) mod meter;
 
@@ -14,6 +15,8 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use nix::mount::MsFlags;
+use nix::sys::statfs::{SYSFS_MAGIC, statfs};
 use serde::{Deserialize, Serialize};
 
 pub(crate) use self::limits::Limits;
@@ -37,11 +40,8 @@ impl Base {
     /// # Errors
     /// Why there is none.
     pub(crate) fn create(node: &str, run_dir: &Path) -> Result<Self, String> {
-        let mount = MOUNTS
-            .iter()
-            .map(Path::new)
-            .find(|m| m.join("cgroup.controllers").exists())
-            .ok_or("no cgroup version 2 file system is mounted")?;
+        let mounted = MOUNTS.iter().map(Path::new).find(|m| m.join("cgroup.controllers").exists());
+        let mount = mounted.or_else(mount).ok_or("no cgroup version 2 file system is mounted")?;
         let own = fs::read_to_string("/proc/self/cgroup").map_err(|e| e.to_string())?;
         let own = own_path(&own).ok_or("/proc/self/cgroup names no version 2 cgroup")?;
         // Nodes of a lab share a machine: the name is of this run directory in this network.
@@ -91,6 +91,15 @@ impl Base {
     pub(crate) fn whole(&self) -> Cgroup {
         Cgroup { path: self.path.clone() }
     }
+}
+
+/// Mounts the unified hierarchy where /sys has nothing in its place, as under `ip netns exec`.
+fn mount() -> Option<&'static Path> {
+    let place = Path::new(MOUNTS[0]);
+    let bare = statfs(place).is_ok_and(|fs| fs.filesystem_type() == SYSFS_MAGIC);
+    let flags = MsFlags::MS_NOSUID | MsFlags::MS_NODEV | MsFlags::MS_NOEXEC;
+    let mount = || nix::mount::mount(Some("cgroup2"), place, Some("cgroup2"), flags, None::<&str>);
+    (bare && mount().is_ok()).then_some(place)
 }
 
 /// How often, and how many times, it is looked whether a former guard's cgroup has emptied.
@@ -153,7 +162,7 @@ fn own_path(text: &str) -> Option<&str> {
 }
 
 /// One cgroup and all below it.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 pub(crate) struct Cgroup {
     path: PathBuf,
 }

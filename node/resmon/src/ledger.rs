@@ -48,6 +48,20 @@ pub(crate) struct Entry {
     /// Its work is in processes of its own: some were there when it had come online.
     #[serde(default)]
     pub(crate) own_processes: bool,
+    #[serde(default)]
+    pub(crate) at_lease_end: AtLeaseEnd,
+}
+
+/// What the guard may do with a resource when the lease ends (P13).
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) enum AtLeaseEnd {
+    #[default]
+    Kill,
+    /// Hold it for this instance only: part of it lives in its monitor.
+    Hold,
+    /// Hold it, also for an heir that finds this fingerprint.
+    Bequeath(u32),
 }
 
 /// What a resource holds.
@@ -86,6 +100,36 @@ pub(crate) enum Held {
     },
 }
 
+impl Held {
+    /// The control group of its processes.
+    pub(crate) const fn cgroup(&self) -> Option<&Cgroup> {
+        match self {
+            Self::Application { cgroup, .. }
+            | Self::Program { cgroup, .. }
+            | Self::Plugin { cgroup, .. } => cgroup.as_ref(),
+            Self::Address { .. } | Self::Disk { .. } => None,
+        }
+    }
+
+    /// `fingerprint` is none if the core or the type forbids a hold. `steady`: it is neither
+    /// starting nor stopping.
+    pub(crate) fn at_lease_end(&self, fingerprint: Option<u32>, steady: bool) -> AtLeaseEnd {
+        let Some(fingerprint) = fingerprint else { return AtLeaseEnd::Kill };
+        match self {
+            Self::Application { client: Some(_), .. } => AtLeaseEnd::Kill,
+            // systemd and the kernel go on with a start or a stop while the monitor is frozen.
+            Self::Program { end, .. } if !end.inside && !steady => AtLeaseEnd::Kill,
+            Self::Disk { .. } if !steady => AtLeaseEnd::Kill,
+            Self::Disk { disk } if !disk.starts_with('/') => AtLeaseEnd::Hold,
+            Self::Plugin { .. } => AtLeaseEnd::Hold,
+            Self::Application { .. }
+            | Self::Address { .. }
+            | Self::Program { .. }
+            | Self::Disk { .. } => AtLeaseEnd::Bequeath(fingerprint),
+        }
+    }
+}
+
 impl Entry {
     /// An entry of this boot and this process.
     #[must_use]
@@ -100,6 +144,7 @@ impl Entry {
             name: name.into(),
             what,
             own_processes: false,
+            at_lease_end: AtLeaseEnd::Kill,
         }
     }
 

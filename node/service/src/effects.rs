@@ -181,6 +181,13 @@ impl Effects {
             Output::Greet(node) => self.greet(&node),
             Output::Fence { who, until } => self.fence(who, until),
             Output::LeaveWitness { former, view } => self.witness.leave(&former, view),
+            Output::Hold(command) => {
+                if let Err(e) = self.guard.hold(command) {
+                    return Some(ExitReason::Fenced(format!(
+                        "the guard does not accept commands: {e}"
+                    )));
+                }
+            }
             Output::Exit(reason) => return Some(reason),
             Output::Backup { id, backup } => self.write_backup(id, backup),
         }

@@ -11,6 +11,7 @@ use wolfpack_os::boottime;
 use wolfpack_store::StoreEvent;
 use wolfpack_types::event::{Event, EventKind, Severity};
 use wolfpack_types::heartbeat::HeartbeatNotice;
+use wolfpack_types::hold::HoldEvent;
 use wolfpack_types::monitor::GuardEvent;
 use wolfpack_types::store::Persist;
 use wolfpack_types::{Ballot, Instant, NodeInc, millis};
@@ -25,7 +26,7 @@ use crate::lease::KnownLease;
 use crate::post::{self, Turn};
 use crate::recorder::Recorder;
 use crate::signals::{Leave, Reload};
-use crate::supervise::{Supervision, guard_silent};
+use crate::supervise::Supervision;
 use crate::systemd;
 
 /// The loop goes round at least this often, for the wall clock and the signs of life.
@@ -164,6 +165,12 @@ impl Service {
         if let Some(reason) = self.drain() {
             return reason;
         }
+        let held = std::mem::take(&mut self.effects.guard.inheritance);
+        if !held.is_empty()
+            && let Some(reason) = self.step(Input::Hold(HoldEvent::Inherited(held)))
+        {
+            return reason;
+        }
         loop {
             self.effects.driver.core_alive();
             self.pulse.beat();
@@ -242,7 +249,7 @@ impl Service {
             systemd::still_stopping();
         }
         self.effects.forget_the_gone();
-        if let Some(reason) = guard_silent(&self.effects, now) {
+        if let Some(reason) = self.supervision.guard_silent(&self.effects, now) {
             return Some(reason);
         }
         let wall = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
@@ -397,19 +404,24 @@ impl Service {
         };
         let clean =
             matches!(reason, ExitReason::Left | ExitReason::ShutDown | ExitReason::StartsOver(_));
+        // A service that is being stopped has no heir.
+        let bequeaths = *reason == ExitReason::Excluded && self.leave_until.is_none();
         if clean {
             // The others have been told that nothing runs here and come for the witness: where it is free
             // by then, they need not challenge.
             self.effects.witness.let_go();
             tracing::info!("{why}");
         } else {
-            let text = format!("the service and all resources on this node stop: {why}");
+            let text = match bequeaths {
+                true => format!("the service restarts, and its resources are held or stop: {why}"),
+                false => format!("the service and all resources on this node stop: {why}"),
+            };
             let kind = EventKind::ResourcesTerminated { why: why.clone() };
             let event = Event { kind, severity: Severity::Error, text };
             // Whatever else the core has to say, this instance is over.
             let _ = self.step(Input::Report(event));
         }
-        self.end_resources(&why);
+        self.end_resources(&why, bequeaths);
         self.effects.witness.stop();
         if clean {
             std::thread::sleep(LINGER);
@@ -428,12 +440,13 @@ impl Service {
         code
     }
 
-    /// Has the guard end everything and waits until it says that it has.
-    fn end_resources(&mut self, why: &str) {
+    /// Has the guard end everything, or hold it for the next instance, and waits until it has.
+    fn end_resources(&mut self, why: &str, bequeaths: bool) {
         if self.supervision.ended {
             return;
         }
-        if let Err(e) = self.effects.guard.terminate_all(why) {
+        let guard = &self.effects.guard;
+        if let Err(e) = if bequeaths { guard.bequeath(why) } else { guard.terminate_all(why) } {
             // It ends everything when this process is gone, or is gone itself.
             tracing::error!("the guard does not accept commands: {e}");
             return;
@@ -457,6 +470,7 @@ impl Service {
                     }
                     return;
                 }
+                Got::Supervised(Supervised::Guard(GuardEvent::Bequeathed, _)) => return,
                 Got::Supervised(Supervised::GuardLost(e)) => {
                     tracing::error!("lost the connection to the guard: {e}");
                     return;

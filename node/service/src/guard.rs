@@ -13,6 +13,7 @@ use std::time::Duration;
 use crossbeam_channel::{Receiver, RecvTimeoutError};
 use wolfpack_resource::rpc::{Channel, RpcError};
 use wolfpack_resource::section::{CallReader, LeaseWriter};
+use wolfpack_types::hold::{HeldResource, HoldCommand};
 use wolfpack_types::monitor::{
     Blame, DEFAULT_MONITOR, GuardCommand, GuardEvent, MONITOR_PROTOCOL, MonitorEvent,
 };
@@ -54,6 +55,8 @@ pub(crate) struct Guard {
     channel: Arc<Channel<GuardCommand, GuardEvent>>,
     section: OwnedFd,
     lease: LeaseWriter,
+    /// What the former instance left frozen, until the core has been told.
+    pub(crate) inheritance: Vec<HeldResource>,
 }
 
 /// The guard, and the socket of the first monitor with its process id.
@@ -112,9 +115,11 @@ fn try_attach(
         Err(RpcError::Closed) => return Ok(Err("it closed the connection".into())),
         Err(e) => return Err(failed(e)),
     };
-    let section = match received.message {
-        GuardEvent::Attached { version: MONITOR_PROTOCOL } => received.fds.into_iter().next(),
-        GuardEvent::Attached { version } => {
+    let (section, inheritance) = match received.message {
+        GuardEvent::Attached { version: MONITOR_PROTOCOL, held } => {
+            (received.fds.into_iter().next(), held)
+        }
+        GuardEvent::Attached { version, .. } => {
             return Err(speech(format!("version {version}, not {MONITOR_PROTOCOL}")));
         }
         GuardEvent::Refused { why } => return Ok(Err(why)),
@@ -136,7 +141,7 @@ fn try_attach(
     let monitor = started.fds.into_iter().next();
     let monitor =
         monitor.ok_or_else(|| speech("the answer has no socket for the monitor".into()))?;
-    Ok(Ok((Guard { channel: Arc::new(channel), section, lease }, (monitor, pid))))
+    Ok(Ok((Guard { channel: Arc::new(channel), section, lease, inheritance }, (monitor, pid))))
 }
 
 impl Guard {
@@ -186,6 +191,16 @@ impl Guard {
     /// Everything of this instance is to be ended now.
     pub(crate) fn terminate_all(&self, why: &str) -> Result<(), RpcError> {
         self.channel.send(&GuardCommand::TerminateAll { why: why.to_owned() }, SEND)
+    }
+
+    /// This instance is excluded: its resources are to be held for the next one, or ended.
+    pub(crate) fn bequeath(&self, why: &str) -> Result<(), RpcError> {
+        self.channel.send(&GuardCommand::Bequeath { why: why.to_owned() }, SEND)
+    }
+
+    /// Passes on a command of the core.
+    pub(crate) fn hold(&self, command: HoldCommand) -> Result<(), RpcError> {
+        self.channel.send(&GuardCommand::Hold(command), SEND)
     }
 
     /// The cluster key file has changed.

@@ -137,6 +137,7 @@ mod tests {
                 properties: (0..properties).map(words).collect(),
                 policy: Policy::default(),
                 origin: Origin::BuiltIn,
+                hold: None,
             },
         };
         monitor.send(online(1, 17));

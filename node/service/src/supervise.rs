@@ -9,7 +9,10 @@ use std::time::Duration;
 use wolfpack_core::{ExitReason, Input};
 use wolfpack_os::boottime;
 use wolfpack_resource::rpc::RpcError;
-use wolfpack_types::monitor::{DEFAULT_MONITOR, GuardEvent, MONITOR_PROTOCOL, MonitorEvent};
+use wolfpack_types::hold::HoldEvent;
+use wolfpack_types::monitor::{
+    DEFAULT_MONITOR, GuardEvent, MONITOR_PROTOCOL, MonitorCommand, MonitorEvent,
+};
 use wolfpack_types::{Instant, NodeInc};
 
 use crate::effects::Effects;
@@ -72,6 +75,10 @@ pub(crate) struct Supervision {
     monitors: BTreeMap<u32, Watched>,
     /// When the monitors' beats are looked at next.
     look: Instant,
+    /// The monitors are frozen.
+    held: bool,
+    /// The guard's beat, if it was too old at the last look.
+    silent_beat: Option<Instant>,
     /// The guard has said that everything of this instance is ended.
     pub(crate) ended: bool,
 }
@@ -80,7 +87,16 @@ impl Supervision {
     /// For the instance `me`, whose first monitor (process `pid`) has just been started.
     pub(crate) fn new(me: NodeInc, notify: Post<Supervised>, pid: u32, now: Instant) -> Self {
         let monitors = BTreeMap::from([(DEFAULT_MONITOR, Watched::new(pid, now))]);
-        Self { me, notify, generation: 0, monitors, look: now + LOOK, ended: false }
+        Self {
+            me,
+            notify,
+            generation: 0,
+            monitors,
+            look: now + LOOK,
+            held: false,
+            silent_beat: None,
+            ended: false,
+        }
     }
 
     /// What is due by the clock, and monitors that are wanted for the first time.
@@ -104,8 +120,10 @@ impl Supervision {
             }
         }
         if now >= self.look {
+            // Monitors cannot go round during a hold, or while the whole machine stands still.
+            let judges = !self.held && now.since(self.look) < LOOK;
             self.look = now + LOOK;
-            for (&number, watched) in &mut self.monitors {
+            for (&number, watched) in self.monitors.iter_mut().filter(|_| judges) {
                 if let Err(e) = end_if_silent(effects, number, watched, now) {
                     return lost(e);
                 }
@@ -118,6 +136,31 @@ impl Supervision {
     pub(crate) fn deadline(&self) -> Instant {
         let of = |w: &Watched| w.start.unwrap_or(Instant::FAR).min(w.death.unwrap_or(Instant::FAR));
         self.monitors.values().map(of).fold(self.look, Instant::min)
+    }
+
+    /// A guard that stands still would not end anything at lease end. Generous, because the kernel's
+    /// own hand (the timeout of the address) acts meanwhile and a busy machine is no dead guard.
+    /// Called once a second.
+    pub(crate) fn guard_silent(&mut self, effects: &Effects, now: Instant) -> Option<ExitReason> {
+        let times = &effects.config.times;
+        let beat = effects.guard.last_beat();
+        let patience = ((times.lease + times.margin) * 2).max(GUARD_PATIENCE_MIN);
+        let silent = (beat != Instant::ZERO && now.since(beat) > patience).then_some(beat);
+        // Twice: after a stall of the whole machine the service may just have woken first.
+        let again = std::mem::replace(&mut self.silent_beat, silent) == silent;
+        silent.filter(|_| again).map(|beat| {
+            let ms = now.since(beat).as_millis();
+            ExitReason::Fenced(format!("no answer from the guard for {ms} ms"))
+        })
+    }
+
+    /// Frozen monitors cannot show that they live, so their silence counts from the thaw.
+    fn on_hold(&mut self, effects: &Effects, event: &HoldEvent) {
+        self.held = *event == HoldEvent::Held;
+        self.look = boottime() + LOOK;
+        if *event == HoldEvent::Thawed {
+            effects.monitors.values().for_each(|monitor| monitor.send(MonitorCommand::Thawed));
+        }
     }
 
     /// Takes what guard and monitors say.
@@ -179,6 +222,10 @@ impl Supervision {
             GuardEvent::Terminated { me, why, left } if me == self.me => {
                 self.ended = left.is_empty();
                 Ok(Some(Input::Monitor(MonitorEvent::Terminated { why, left })))
+            }
+            GuardEvent::Hold(event) => {
+                self.on_hold(effects, &event);
+                Ok(Some(Input::Hold(event)))
             }
             GuardEvent::Watchdog(state) => Ok(Some(Input::Watchdog(state))),
             other => {
@@ -256,19 +303,4 @@ fn on_monitor(effects: &Effects, number: u32, event: MonitorEvent) -> Option<Inp
         MonitorEvent::Crashed { .. } | MonitorEvent::Restarted { .. } => None,
         event => Some(Input::Monitor(event)),
     }
-}
-
-/// A guard that stands still would not end anything at lease end. Generous, because the kernel's
-/// own hand (the timeout of the address) acts meanwhile and a busy machine is no dead guard.
-pub(crate) fn guard_silent(effects: &Effects, now: Instant) -> Option<ExitReason> {
-    let times = &effects.config.times;
-    let beat = effects.guard.last_beat();
-    let patience = ((times.lease + times.margin) * 2).max(GUARD_PATIENCE_MIN);
-    let silent = beat != Instant::ZERO && now.since(beat) > patience;
-    silent.then(|| {
-        ExitReason::Fenced(format!(
-            "no answer from the guard for {} ms",
-            now.since(beat).as_millis()
-        ))
-    })
 }

@@ -113,7 +113,7 @@ impl Node {
             panic!("no attach")
         };
         let section = Section::create(me).unwrap();
-        let attached = GuardEvent::Attached { version: MONITOR_PROTOCOL };
+        let attached = GuardEvent::Attached { version: MONITOR_PROTOCOL, held: Vec::new() };
         guard.send_fds(&attached, &[section.as_fd()], PATIENCE).unwrap();
         let monitor = start_monitor(&guard, me);
         Self { dir, service, guard, section, monitor, me }

@@ -33,6 +33,7 @@ fn online(value_len: usize) -> MonitorCommand {
         properties: BTreeMap::from([("k".into(), "v".repeat(value_len))]),
         policy: Policy::default(),
         origin: wolfpack_types::schema::Origin::BuiltIn,
+        hold: None,
     };
     MonitorCommand::Online { call: 9, resource, mode: OnlineMode::Start { probe: true } }
 }

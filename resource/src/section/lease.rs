@@ -1,12 +1,16 @@
 //! The lease in the section: the service's driver thread writes it on every change, and the guard
 //! and the monitors read it (P6: "at lease end four mechanisms act independently").
 
+use std::ops::Range;
 use std::os::fd::BorrowedFd;
 use std::time::Duration;
 
 use wolfpack_types::{Instant, NodeInc};
 
-use super::{AT_ENDED, AT_GUARD_BEAT, AT_LEASE_END, HEAD, SectionError, check, instance_of};
+use super::{
+    AT_ENDED, AT_GUARD_BEAT, AT_HELD_AT, AT_LEASE_END, AT_THAWED_AT, HEAD, SectionError, check,
+    instance_of,
+};
 use crate::sys::{ReadMap, WriteMap};
 
 /// The service's side. Cheap to call from the driver thread: one store, no system call.
@@ -83,6 +87,12 @@ impl LeaseReader {
     #[must_use]
     pub fn ended(&self) -> bool {
         self.map.load(AT_ENDED) != 0
+    }
+
+    /// When the last hold began and ended. Both are zero if there was none.
+    #[must_use]
+    pub fn last_hold(&self) -> Range<Instant> {
+        Instant(self.map.load(AT_HELD_AT))..Instant(self.map.load(AT_THAWED_AT))
     }
 
     /// What is left of the authority to run anything: none once the lease is over, or once

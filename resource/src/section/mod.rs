@@ -12,6 +12,7 @@
 //!      32  lease_end     CLOCK_BOOTTIME ns; 0: none        written by the service
 //!      40  ended         CLOCK_BOOTTIME ns; 0: not ended   written by the guard, once
 //!      48  guard_beat    CLOCK_BOOTTIME ns                 written by the guard
+//!      56  held_at       64  thawed_at: the last hold      written by the guard, before it thaws
 //!    4096  area of monitor 1    16384 bytes: head and 255 call slots (see `calls`)
 //!   20480  area of monitor 2 ...
 //! ```
@@ -61,6 +62,8 @@ const AT_INCARNATION: usize = 24;
 const AT_LEASE_END: usize = 32;
 const AT_ENDED: usize = 40;
 const AT_GUARD_BEAT: usize = 48;
+const AT_HELD_AT: usize = 56;
+const AT_THAWED_AT: usize = 64;
 
 const _: () = assert!(calls::SLOTS_AT + CALL_SLOTS * calls::SLOT_BYTES <= AREA_BYTES);
 
@@ -127,6 +130,12 @@ impl Section {
     /// more and no lease counts.
     pub fn mark_ended(&self, now: Instant) {
         self.map.store(AT_ENDED, now.0.max(1));
+    }
+
+    /// Records a hold that ends now. Monitors are still frozen, and so read both times together.
+    pub fn mark_thawed(&self, held_at: Instant, now: Instant) {
+        self.map.store(AT_HELD_AT, held_at.0);
+        self.map.store(AT_THAWED_AT, now.0);
     }
 
     /// The guard lives.

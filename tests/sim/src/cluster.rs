@@ -41,6 +41,8 @@ pub enum End {
     GuardDied,
     /// By its own decision; the guard ends what is left.
     Exited,
+    /// By its exclusion; the guard holds what is left for the next instance, if it can.
+    Excluded,
 }
 
 /// What happened in a run, in numbers.
@@ -61,6 +63,9 @@ pub struct Tally {
     pub proofs: u64,
     pub requests: u64,
     pub lease_ends: u64,
+    pub holds: u64,
+    /// Holds of which an heir kept something.
+    pub inherited: u64,
     pub lost_stores: u64,
     /// Machines that stood still.
     pub freezes: u64,
@@ -94,6 +99,8 @@ impl Tally {
             proofs: self.proofs + o.proofs,
             requests: self.requests + o.requests,
             lease_ends: self.lease_ends + o.lease_ends,
+            holds: self.holds + o.holds,
+            inherited: self.inherited + o.inherited,
             lost_stores: self.lost_stores + o.lost_stores,
             freezes: self.freezes + o.freezes,
             blocked: self.blocked + o.blocked,
@@ -110,7 +117,7 @@ impl std::fmt::Display for Tally {
             f,
             "{:.2} cluster-hours; {} events; {} views, {} updates, {} moves; {} crashes, {} starts, {} excluded, \
              {} left; {} stopped services, {} partitions, {} disk resets, {} false alarms; \
-             {} machines stood still; {} lost stores, {} blocked, {} of them forced; {} leases over, {} proofs of death; {} requests",
+             {} machines stood still; {} lost stores, {} blocked, {} of them forced; {} leases over, {} holds, {} inherited, {} proofs of death; {} requests",
             self.sim_ns as f64 / 3.6e12,
             self.events,
             self.views,
@@ -129,6 +136,8 @@ impl std::fmt::Display for Tally {
             self.blocked,
             self.forced,
             self.lease_ends,
+            self.holds,
+            self.inherited,
             self.proofs,
             self.requests
         )
@@ -311,7 +320,7 @@ impl Cluster {
         true
     }
 
-    fn dispatch(&mut self, event: Event) {
+    pub(crate) fn dispatch(&mut self, event: Event) {
         let held = |node: NodeId| {
             let node = self.node(node);
             node.frozen.is_some() || node.paused && event.service().is_some()
@@ -320,7 +329,13 @@ impl Cluster {
             self.held.entry(node).or_default().push(event);
             return;
         }
+        if let Event::ToMonitor(NodeInc { node, .. }, _) | Event::CallEnds(node, _) = event
+            && let Some(hold) = &mut self.node_mut(node).machine.hold
+        {
+            return hold.waiting.push(event);
+        }
         match event {
+            Event::Hold(node, step) => self.step_hold(node, step),
             Event::Wake(who) => self.wake(who),
             Event::ToCore(who, input) => self.feed_core(who, *input),
             Event::ToDetector(who, input) => self.feed_detector(who, *input),
@@ -389,6 +404,7 @@ impl Cluster {
         self.drain_detector(who);
         let draft = self.recordings.draft(self.node(id).clock.local(now), None);
         self.drain_core(who, draft);
+        self.tell_inheritance(who);
         self.soon(Event::FormerInstances(who));
         self.tell_watchdog(who);
         if self.params.wide {
@@ -456,7 +472,6 @@ impl Cluster {
             self.all_is_off(who);
             return;
         }
-        node.machine.guard.ending = true;
         // A starved guard is late, but never later than the margin after lease end.
         let latest = node.clock.when(node.machine.guard.lease_end + late).max(now);
         let with_guard = matches!(how, End::KilledWithGuard | End::GuardDied);
@@ -465,6 +480,18 @@ impl Cluster {
             End::Killed if at_lease_end => latest,
             _ => (now + nanos(quick)).min(latest.max(now + nanos(quick / 10))),
         };
+        if how == End::Excluded && self.bequeath(who, at) {
+            return;
+        }
+        // A hold that is not complete is late by no more than it was going to be.
+        let at = self
+            .node(who.node)
+            .machine
+            .hold
+            .as_ref()
+            .and_then(|hold| hold.due())
+            .map_or(at, |due| at.min(due.max(now)));
+        self.node_mut(who.node).machine.guard.ending = true;
         self.plan_end(who, at, !with_guard);
     }
 
@@ -481,7 +508,10 @@ impl Cluster {
             self.tally.excluded += 1;
         }
         self.say(who, || format!("exits: {reason:?}"));
-        self.end(who.node, End::Exited);
+        self.end(
+            who.node,
+            if *reason == ExitReason::Excluded { End::Excluded } else { End::Exited },
+        );
         if *reason == ExitReason::Discarded {
             self.discard_store(who.node);
         }

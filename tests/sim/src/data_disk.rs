@@ -76,8 +76,13 @@ impl Cluster {
 
     /// Everything that runs on a machine writes to its disk.
     pub(crate) fn write_data(&mut self, id: NodeId) {
-        let runs: BTreeSet<(String, NodeInc)> =
-            self.node(id).machine.runs().map(|run| (run.group.clone(), run.instance)).collect();
+        let runs: BTreeSet<(String, NodeInc)> = self
+            .node(id)
+            .machine
+            .runs()
+            .filter(|run| !run.frozen)
+            .map(|run| (run.group.clone(), run.instance))
+            .collect();
         for (group, instance) in runs {
             let Some(disk) = self.data_disks.get(&group) else { continue };
             if disk.open.contains(&instance) && disk.keys.contains(&instance) {

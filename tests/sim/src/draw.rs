@@ -125,6 +125,8 @@ pub struct Params {
     pub exclusion: Exclusion,
     pub profile: Profile,
     pub times: Times,
+    /// How long a hold lasts at most.
+    pub hold: Duration,
     /// Length of the phase of faults.
     pub chaos: Duration,
     /// Datagrams lost, in a thousand.
@@ -260,6 +262,11 @@ impl Params {
             },
             profile,
             times,
+            hold: match seed % 4 {
+                1 => Duration::ZERO,
+                2 => times.lease * 4,
+                _ => wolfpack_types::hold::LIMIT_DEFAULT,
+            },
             chaos: times.lease * span,
             loss: if stress { 100 } else { dice.pick(&[0, 10, 30]) },
             corrupt: dice.pick(&[0, 0, 15]),

@@ -64,6 +64,7 @@ pub enum Event {
         who: NodeInc,
         proof: bool,
     },
+    Hold(NodeId, crate::hold::Step),
     /// The watchdog timer of a machine is over, if something of this instance still runs.
     Reset(NodeInc),
     Start(NodeId),
@@ -143,6 +144,7 @@ impl Event {
     #[must_use]
     pub const fn machine(&self) -> Option<NodeId> {
         match self {
+            Self::Hold(node, _) => Some(*node),
             Self::ToMonitor(who, _) | Self::GuardWake(who) | Self::GuardEnds { who, .. } => {
                 Some(who.node)
             }
@@ -169,6 +171,7 @@ impl Event {
             Self::Durable(who) => (11, who.inc.0),
             Self::FormerInstances(who) => (12, who.inc.0),
             Self::CallEnds(node, _) => (13, u64::from(node.get())),
+            Self::Hold(node, _) => (60, u64::from(node.get())),
             Self::GuardWake(who) => (14, who.inc.0),
             Self::GuardEnds { who, .. } => (15, who.inc.0),
             Self::Start(node) => (16, u64::from(node.get())),

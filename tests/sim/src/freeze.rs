@@ -96,7 +96,8 @@ impl Cluster {
         let node = self.node(id);
         let guard = &node.machine.guard;
         let over = node.clock.local(self.now) >= guard.lease_end || guard.ending;
-        if !over || node.machine.runs().next().is_none() {
+        let over = over || node.machine.hold.is_some();
+        if !over || node.machine.runs().all(|run| run.frozen) {
             self.oracle.frozen.remove(&id);
         }
     }

@@ -7,6 +7,7 @@ use wolfpack_core::Input as CoreInput;
 use wolfpack_types::monitor::MonitorEvent;
 use wolfpack_types::{NetworkId, NodeId, NodeInc};
 
+use crate::clock::Time;
 use crate::cluster::Cluster;
 use crate::event::Event;
 use crate::node::Queue;
@@ -14,6 +15,9 @@ use crate::node::Queue;
 impl Cluster {
     /// Plans the guard's look at the lease, if something runs and none is planned.
     pub fn watch_lease(&mut self, id: NodeId) {
+        if self.node(id).machine.hold.is_some() {
+            return self.consider_thaw(id);
+        }
         let (now, node) = (self.now, &mut self.nodes[id.index()]);
         let guard = &mut node.machine.guard;
         let Some(who) = guard.instance else { return };
@@ -35,17 +39,24 @@ impl Cluster {
             return;
         }
         guard.watching = false;
-        if node.clock.local(now) < guard.lease_end || node.machine.runs().next().is_none() {
+        let idle = node.machine.runs().next().is_none() || node.machine.hold.is_some();
+        let guard = &node.machine.guard;
+        if node.clock.local(now) < guard.lease_end || idle {
             self.watch_lease(who.node);
             return;
         }
-        // It has begun: this instance runs nothing ever again, even if its lease comes back.
-        let guard = &mut node.machine.guard;
-        guard.ended = true;
-        guard.ending = true;
         let at = node.clock.when(guard.lease_end + late).max(now);
         self.tally.lease_ends += 1;
-        self.say(who, || "lease over: the guard ends everything".into());
+        if !self.begin_hold(who.node, at) {
+            self.say(who, || "lease over: the guard ends everything".into());
+            self.end_everything(who, at);
+        }
+    }
+
+    /// From now on this instance runs nothing ever again, even if its lease comes back.
+    pub(crate) fn end_everything(&mut self, who: NodeInc, at: Time) {
+        let guard = &mut self.node_mut(who.node).machine.guard;
+        (guard.ended, guard.ending) = (true, true);
         self.plan_end(who, at, true);
     }
 
@@ -62,9 +73,13 @@ impl Cluster {
         let left = if unseen { vec![goes_on.clone()] } else { Vec::new() };
         let event = MonitorEvent::Terminated { why: "lease end".into(), left };
         self.to_core(who, Queue::MonitorToCore, CoreInput::Monitor(event));
-        if !proof || unseen {
-            return;
+        if proof && !unseen {
+            self.proclaim(who);
         }
+    }
+
+    /// Sends `AllTerminated` to all peers.
+    pub(crate) fn proclaim(&mut self, who: NodeInc) {
         self.tally.proofs += 1;
         for to in self.ids() {
             for network in self.network.ids() {

@@ -135,7 +135,7 @@ fn parse_profile(text: &str) -> Result<Profile, String> {
 
 fn parse_scene(text: &str) -> Result<Scene, String> {
     Scene::named(text).copied().ok_or_else(|| {
-        let names: Vec<&str> = scenes::ALL.iter().map(|scene| scene.name).collect();
+        let names: Vec<&str> = scenes::all().map(|scene| scene.name).collect();
         format!("there is no scene '{text}'; there are: {}", names.join(", "))
     })
 }
@@ -262,7 +262,7 @@ fn campaign_of_mirrors(seeds: Range<u64>, rules: &Rules, minutes: Option<u64>) -
 
 fn play_all(rules: &Rules) -> bool {
     let mut good = true;
-    for scene in scenes::ALL {
+    for scene in scenes::all() {
         let outcome = scene.play(rules, false);
         match outcome.violation {
             None => println!("{:32} holds", scene.name),

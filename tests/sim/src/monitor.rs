@@ -1,17 +1,20 @@
 //! A machine's resource monitor and guard, as far as the protocol can see them: what runs, and what
 //! ends it.
 //!
-//! The guard outlives the service. It ends everything at lease end or when the service is gone,
+//! The guard outlives the service. It holds or ends everything at lease end or when the service is gone,
 //! within the margin, and may then prove it to the peers; after that nothing of this instance runs ever
 //! again. The times are chosen here, the decisions are the core's.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use wolfpack_types::hold::HeldResource;
 use wolfpack_types::monitor::{MonitorCommand, MonitorEvent};
 use wolfpack_types::{Instant, NodeInc, ResourceId};
 
+use crate::clock::Time;
 use crate::draw::Dice;
+use crate::hold::Hold;
 
 /// Where a resource stands.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -28,6 +31,12 @@ pub struct Run {
     pub instance: NodeInc,
     /// The disk that it was started with, and writes to.
     pub disk: Option<String>,
+    /// None: it cannot be held.
+    pub fingerprint: Option<u32>,
+    /// When it was started, in true time.
+    pub began: Time,
+    /// It is held, and the oracle counts it as not running.
+    pub frozen: bool,
     phase: Phase,
     call: u64,
 }
@@ -71,6 +80,7 @@ pub struct Machine {
     /// machine loses its power, or the resource is started here again and finds it.
     pub(crate) strays: Vec<Run>,
     pub guard: Guard,
+    pub hold: Option<Hold>,
     monitor: u32,
     /// Of a thousand online calls, so many fail.
     pub failing: u32,
@@ -95,10 +105,20 @@ impl Machine {
         self.runs.values()
     }
 
-    /// Nothing of an earlier instance runs or is being ended: a new service may attach.
+    pub fn runs_mut(&mut self) -> impl Iterator<Item = &mut Run> {
+        self.runs.values_mut()
+    }
+
+    /// What an heir finds.
+    pub fn held(&self) -> impl Iterator<Item = HeldResource> {
+        self.runs.iter().map(|(&id, run)| HeldResource { id, fingerprint: run.fingerprint })
+    }
+
+    /// Nothing of an earlier instance acts or is being ended: a new service may attach.
     #[must_use]
     pub fn is_clear(&self) -> bool {
-        self.runs.is_empty() && !self.guard.ending
+        let silent = self.hold.as_ref().map_or(self.runs.is_empty(), |hold| hold.complete);
+        silent && !self.guard.ending
     }
 
     /// A service of this instance attaches.
@@ -111,7 +131,7 @@ impl Machine {
     /// A command of the service arrives at the monitor.
     pub fn command(
         &mut self,
-        now: Instant,
+        (now, true_time): (Instant, Time),
         dice: &mut Dice,
         instance: NodeInc,
         command: MonitorCommand,
@@ -126,8 +146,17 @@ impl Machine {
                     return Taken::Now(MonitorEvent::Done { call, resource: resource.id, outcome });
                 }
                 let disk = resource.properties.get("disk").cloned();
-                let run =
-                    Run { group: resource.group, instance, disk, phase: Phase::Starting, call };
+                let run = Run {
+                    group: resource.group,
+                    instance,
+                    disk,
+                    fingerprint: resource.hold,
+                    // A new monitor attaches to what runs.
+                    began: self.runs.get(&resource.id).map_or(true_time, |run| run.began),
+                    frozen: false,
+                    phase: Phase::Starting,
+                    call,
+                };
                 self.runs.insert(resource.id, run);
                 let kind = CallKind::Online { works: !dice.permille(self.failing) };
                 self.later(dice, call, resource.id, kind)
@@ -181,7 +210,7 @@ impl Machine {
             .filter(|(_, run)| run.phase == Phase::Online)
             .map(|(&id, _)| id)
             .collect();
-        if online.is_empty() || self.guard.ended {
+        if online.is_empty() || self.guard.ended || self.hold.is_some() {
             return None;
         }
         let resource = dice.pick(&online);
@@ -198,8 +227,13 @@ impl Machine {
 
     /// Everything is ended. Answers what had been running.
     pub fn end_all(&mut self) -> Vec<Run> {
-        self.guard.ending = false;
-        std::mem::take(&mut self.runs).into_values().collect()
+        (self.guard.ending, self.hold) = (false, None);
+        self.end_all_but(&[])
+    }
+
+    /// Ends some resources. Answers what had been running.
+    pub fn end_all_but(&mut self, keep: &[ResourceId]) -> Vec<Run> {
+        self.runs.extract_if(.., |id, _| !keep.contains(id)).map(|(_, run)| run).collect()
     }
 
     /// What goes on unseen, of a group or at all, ends or is found again.
@@ -211,6 +245,6 @@ impl Machine {
     #[must_use]
     pub fn is_online(&self, group: &str) -> bool {
         let mut of_group = self.runs.values().filter(|run| run.group == group).peekable();
-        of_group.peek().is_some() && of_group.all(|run| run.phase == Phase::Online)
+        of_group.peek().is_some() && of_group.all(|run| run.phase == Phase::Online && !run.frozen)
     }
 }

@@ -108,9 +108,24 @@ pub fn table() -> Vec<Mutant> {
             ),
         ),
     ];
-    let all = mutants.into_iter().chain(OF_MIRRORS);
+    let all = mutants.into_iter().chain(OF_HOLDS).chain(OF_MIRRORS);
     all.map(|(name, without, found)| Mutant { name, without, found }).collect()
 }
+
+const OF_HOLDS: [(&str, Rule, Found); 12] = [
+    ("NoHold", Rule::Hold, Found::Scene("all-networks-away")),
+    ("GateStaysOpen", Rule::HoldIsSilent, Found::Scene("held-and-replaced")),
+    ("HoldIsProof", Rule::HoldProvesNothing, Found::Scene("held-then-thawed")),
+    ("ThawUnleased", Rule::ThawByLease, Found::Scene("held-and-replaced")),
+    ("ForceKeepsHold", Rule::ForceEndsHold, Found::Scene("forced-while-held")),
+    ("NoHeir", Rule::Heir, Found::Scene("only-owner-away")),
+    ("HeirByNode", Rule::Tenure, Found::Scene("there-and-back")),
+    ("NoReprieve", Rule::Reprieve, Found::Scene("witness-back-first")),
+    ("NoPatience", Rule::Patience, Found::Scene("patient-group")),
+    ("PatienceForBound", Rule::PatienceOnTop, Found::Scene("held-and-replaced")),
+    ("NoTimeToJoin", Rule::TimeToJoin, Found::Scene("heard-in-time")),
+    ("NoGrace", Rule::Grace, Found::Scene("late-port")),
+];
 
 const OF_MIRRORS: [(&str, Rule, Found); 8] = [
     ("PromoteUnrecorded", Rule::MirrorRecord, Found::MirrorSeeds(0..500)),

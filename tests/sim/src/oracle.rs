@@ -106,6 +106,7 @@ pub struct Oracle {
     pub let_in: BTreeMap<Ballot, BTreeSet<StoreId>>,
     /// What runs: by group's name, by instance, how many of its resources.
     pub runs: BTreeMap<String, BTreeMap<NodeInc, u32>>,
+    pub tenures: invariants::tenure::Tenures,
     /// Events logged so far.
     pub happened: invariants::cause_chain::Happened,
     /// Machines that stand still, or have gone on and not looked at the time yet.
@@ -493,6 +494,19 @@ impl Oracle {
     /// # Errors
     /// The invariant that it breaks.
     pub fn run_starts(&mut self, who: NodeInc, group: &str) -> Verdict {
+        let needless = self.tenures.start(self.now, who, group);
+        self.run_acts(who, group).and(needless)
+    }
+
+    /// A resource that was started at `began` is thawed.
+    ///
+    /// # Errors
+    /// The invariant that it breaks.
+    pub fn run_thaws(&mut self, who: NodeInc, group: &str, began: Time) -> Verdict {
+        self.run_acts(who, group).and_then(|()| invariants::tenure::thaw(self, who, group, began))
+    }
+
+    fn run_acts(&mut self, who: NodeInc, group: &str) -> Verdict {
         *self.runs.entry(group.to_owned()).or_default().entry(who).or_default() += 1;
         invariants::one_owner::run(self, who, group)
     }

@@ -47,8 +47,8 @@ impl Cluster {
         self.instance_is_over(who);
     }
 
-    fn end_runs(&mut self, runs: Vec<Run>) {
-        for run in runs {
+    pub(crate) fn end_runs(&mut self, runs: impl IntoIterator<Item = Run>) {
+        for run in runs.into_iter().filter(|run| !run.frozen) {
             self.oracle.run_ends(run.instance, &run.group);
         }
     }

@@ -25,6 +25,7 @@ use crate::node::name_of;
 use crate::run::{Outcome, finish};
 
 mod away;
+mod blips;
 mod disks;
 mod evicted;
 mod forged;
@@ -62,7 +63,11 @@ pub struct Scene {
 }
 
 /// All scenes.
-pub const ALL: &[Scene] = &[
+pub fn all() -> impl Iterator<Item = &'static Scene> {
+    ALL.iter().chain(blips::ALL)
+}
+
+const ALL: &[Scene] = &[
     Scene {
         name: "restarted-voter",
         about: Rule::RestartedVoter,
@@ -325,7 +330,7 @@ impl Scene {
     /// The scene of this name.
     #[must_use]
     pub fn named(name: &str) -> Option<&'static Self> {
-        ALL.iter().find(|scene| scene.name == name)
+        all().find(|scene| scene.name == name)
     }
 }
 

@@ -19,7 +19,7 @@ use crate::invariants::{self, Violation};
 use crate::monitor::{CallEnd, Taken};
 use crate::network::Lane;
 use crate::node::{Part, Queue};
-use crate::sight;
+use crate::{hold, sight};
 
 /// A fencing agent takes this long: far less than a lease.
 const AGENT: std::time::Duration = std::time::Duration::from_millis(50);
@@ -308,6 +308,12 @@ impl Cluster {
                 self.agenda.plan(at, Event::ToRegister(who, input));
             }
             CoreOutput::Monitor { command, .. } => self.tell_monitor(who, command),
+            CoreOutput::Hold(command) => {
+                let (now, delays) = (self.now, self.thread_delays);
+                let Some(instance) = self.nodes[who.node.index()].instance_of(who) else { return };
+                let at = instance.through(Queue::CoreToMonitor, now, &mut self.dice, delays);
+                self.agenda.plan(at, Event::Hold(who.node, hold::Step::Command(who, command)));
+            }
             CoreOutput::Reply { id, reply } => self.answered(who, id, &reply),
             CoreOutput::Event(event) => {
                 let verdict = self.oracle.happened.event(&event);
@@ -532,7 +538,7 @@ impl Cluster {
         let node = &mut self.nodes[who.node.index()];
         let local = node.clock.local(now);
         let before = node.machine.runs().count();
-        let taken = node.machine.command(local, &mut self.dice, who, command);
+        let taken = node.machine.command((local, now), &mut self.dice, who, command);
         if let Some(group) = group
             && node.machine.runs().count() > before
         {

@@ -36,7 +36,7 @@ fn the_documented_table_of_mutants_is_the_one_played() {
 
 #[test]
 fn the_rules_hold_in_every_scene() {
-    for scene in scenes::ALL {
+    for scene in scenes::all() {
         assert_eq!(scene.play(&Rules::ALL, false).violation, None, "{}", scene.name);
     }
 }

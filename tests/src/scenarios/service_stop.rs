@@ -1,4 +1,4 @@
-//! SIGSTOP of the service for ten seconds, then SIGCONT: the guard ends the resources at lease end;
+//! SIGSTOP of the service for ten seconds, then SIGCONT: the guard holds the resources at lease end;
 //! the group moves; the woken node finds that it is out, touches nothing, rejoins as a new instance.
 
 use std::time::Duration;
@@ -21,7 +21,7 @@ pub(super) fn run(stage: &mut Stage<'_>) -> Result<()> {
     let pid = stage.lab.node(&owner).signal(Daemon::Service, Signal::SIGSTOP)?;
     stage.strike(&format!("wolfpackd on node {owner}, the owner, is stopped (SIGSTOP)"), at);
     stage.wait_stopped(&owner)?;
-    stage.say(&format!("the guard of node {owner} has ended the resources"));
+    stage.say(&format!("the guard of node {owner} holds the resources"));
     stage.wait_moved(other, at)?;
     wait_for("ten seconds to pass", PATIENCE, || {
         let passed = now_us() - at;

@@ -199,8 +199,7 @@ impl<'a> Stage<'a> {
         Ok(group.context("the group is unknown")?.because)
     }
 
-    /// Waits until no application of the group is left on a node, and the node's address watcher
-    /// no longer gets an answer from it.
+    /// Waits until no application of the group runs on a node: it is dead or held.
     ///
     /// # Errors
     /// Something of it is left.
@@ -277,10 +276,10 @@ impl<'a> Stage<'a> {
     }
 }
 
-/// The processes of the demo application on a node.
+/// The processes of the demo application on a node, except those that are held.
 ///
 /// # Errors
 /// The node has no power.
 pub(super) fn running(node: &Node) -> Result<Vec<i32>> {
-    node.find(&["wolfpack-demo-app"])
+    Ok(node.find(&["wolfpack-demo-app"])?.into_iter().filter(|&pid| !node.holds(pid)).collect())
 }

@@ -53,6 +53,7 @@ pub mod lio;
 pub mod machine;
 pub mod mirror;
 pub mod pace;
+pub mod postgres;
 mod qmp;
 pub mod scenario;
 pub mod snapshot;

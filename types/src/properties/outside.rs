@@ -11,20 +11,30 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use super::split_words;
+use crate::hold;
 use crate::schema::{AGENT_PREFIX, PropertySchema, TypeSchema, ValueKind, common};
 
 /// `true`: another daemon does its work; `false`: no, whatever the type or the command looks like.
 pub const NAME: &str = "runs_outside";
 
-/// The property, which resources of all types have.
-pub const SCHEMA: &[PropertySchema] = &[common(
-    NAME,
-    ValueKind::Boolean,
-    None,
-    "Whether another daemon does its work, as with virtual machines and containers, so that it may \
-     outlive the lease. Its group then leaves a lost node only on proof. For some types this is \
-     known.",
-)];
+/// The properties that resources of all types have, and that only the core reads.
+pub const SCHEMA: &[PropertySchema] = &[
+    common(
+        NAME,
+        ValueKind::Boolean,
+        None,
+        "Whether another daemon does its work, as with virtual machines and containers, so that it \
+         may outlive the lease. Its group then leaves a lost node only on proof. For some types \
+         this is known.",
+    ),
+    common(
+        hold::PROPERTY,
+        ValueKind::Boolean,
+        None,
+        "Whether freezing its processes silences it, so that it is held instead of stopped while \
+         its node has no lease. By default its type decides.",
+    ),
+];
 
 /// What its end can be told by.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -76,8 +86,10 @@ const REMOTE: [&str; 5] = ["--remote", "-r", "--url", "--connection", "-c"];
 #[must_use]
 pub fn without(properties: &BTreeMap<String, String>) -> Cow<'_, BTreeMap<String, String>> {
     let mut properties = Cow::Borrowed(properties);
-    if properties.contains_key(NAME) {
-        properties.to_mut().remove(NAME);
+    for name in [NAME, hold::PROPERTY] {
+        if properties.contains_key(name) {
+            properties.to_mut().remove(name);
+        }
     }
     properties
 }

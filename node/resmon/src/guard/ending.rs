@@ -29,6 +29,7 @@ use super::clearing::Clearing;
 use super::gates::Gates;
 use super::monitors::Monitors;
 use super::network::Network;
+use super::silencer::Silencer;
 use crate::addresses::address_of;
 use crate::cgroup::{Base, Cgroup};
 use crate::ledger::{Entry, Held, Ledger};
@@ -45,6 +46,8 @@ const LATER: Duration = Duration::from_millis(100);
 pub(super) struct Ending {
     /// The instance that ends; none for leftovers found at the start.
     pub(super) instance: Option<NodeInc>,
+    /// The section of an instance that continues afterwards (H5).
+    pub(super) continues: Option<Section>,
     pub(super) why: String,
     pub(super) since: Instant,
     /// By when it should be over; afterwards what is left is said.
@@ -71,6 +74,7 @@ pub(super) struct Ending {
 pub(super) struct Hands<'a> {
     pub(super) monitors: &'a Monitors,
     pub(super) network: &'a Network,
+    pub(super) silencer: &'a Silencer,
     pub(super) cgroups: Option<&'a Base>,
     pub(super) ledger: &'a Ledger,
     /// Nothing descends from the guard (see [`Monitors::reap`]).
@@ -90,8 +94,14 @@ impl Ending {
         if let Some(section) = section {
             section.mark_ended(now);
         }
+        Self::of(section.map(Section::instance), why, now, margin)
+    }
+
+    /// Begins for an instance whose section is marked already, or is not to be.
+    pub(super) fn of(instance: Option<NodeInc>, why: &str, now: Instant, margin: Duration) -> Self {
         Self {
-            instance: section.map(Section::instance),
+            instance,
+            continues: None,
             why: why.into(),
             since: now,
             until: now + margin,
@@ -105,6 +115,12 @@ impl Ending {
             units: Vec::new(),
             dying: BTreeMap::new(),
         }
+    }
+
+    /// Begins an ending of the resources alone.
+    pub(super) fn within(section: Section, why: &str, now: Instant, margin: Duration) -> Self {
+        let instance = Some(section.instance());
+        Self { continues: Some(section), ..Self::of(instance, why, now, margin) }
     }
 
     /// When to make the next step, at the latest.
@@ -163,6 +179,9 @@ impl Ending {
                 left.extend(kill_of_entry(entry, &mut self.dying));
             }
         }
+        if left.is_empty() && !hands.silencer.clear() {
+            left.push("the packet filter of a hold".into());
+        }
         if left.is_empty() {
             self.units = entries.iter().filter_map(unit_of).cloned().collect();
             left.extend(self.clearing.step(now, &entries, hands.ledger, hands.cgroups));
@@ -195,17 +214,17 @@ impl Ending {
 /// SIGKILL to everything of the node that is known, the monitors first: they start things.
 fn kill_all(hands: &Hands<'_>, entries: &[Entry]) {
     hands.monitors.kill();
-    // Services of systemd are no descendants of the guard.
-    for entry in entries.iter().filter(|e| e.of_this_boot()) {
-        if let Held::Program { cgroup: Some(cgroup), .. } = &entry.what {
-            kill(cgroup, &entry.name);
-        }
-    }
     let whole = hands.cgroups.map(Base::whole);
     if let Some(whole) = &whole
-        && let Err(e) = whole.kill()
+        && let Err(e) = whole.kill_frozen()
     {
         tracing::warn!("cgroup.kill failed, so processes are killed one by one: {e}");
+    }
+    // Services of systemd are no descendants of the guard, and a hold may have frozen any of these.
+    for entry in entries.iter().filter(|e| e.of_this_boot()) {
+        if let Some(cgroup) = entry.what.cgroup() {
+            kill(cgroup, &entry.name);
+        }
     }
     let all = tree::snapshot();
     let strays = whole.map(|w| w.processes()).unwrap_or_default();
@@ -230,7 +249,7 @@ fn children() -> Vec<String> {
 }
 
 fn kill(cgroup: &Cgroup, of: &str) {
-    if let Err(e) = cgroup.kill() {
+    if let Err(e) = cgroup.kill_frozen() {
         tracing::warn!(resource = of, "its cgroup could not be killed: {e}");
     }
 }

@@ -1,13 +1,16 @@
 //! The guard (monitor 0): holds the lease in shared memory, and is the parent and subreaper of
-//! everything that runs for an instance of the service. When the lease or the service ends, it
-//! terminates all of that, proves that nothing is left, and notifies the peers (P6, P7). It makes
-//! no other decisions.
+//! everything that runs for an instance of the service. When the lease ends, it holds all of
+//! that (P13). When that is not possible, or the service ends, it terminates everything, proves that
+//! nothing is left, and notifies the peers (P6, P7). It makes no other decisions.
 //!
 //! ```text
-//!             Attach                    lease over, service lost, TerminateAll, SIGTERM
-//!   Idle -----------------> Attached ---------------------------------------------------+
-//!    ^                                                                                  v
-//!    +------------------- nothing left: Terminated, AllTerminated <----------------- Ending
+//!          Attach               hold impossible or too long, service lost, TerminateAll, SIGTERM
+//!   Idle ---------> Attached ------------------------------------------------------------+
+//!    ^         Attach ^   | Bequeath                                                     |
+//!    |                |   v                    hold too long, SIGTERM                    |
+//!    |               Vacant -------------------------------------------------------------+
+//!    |                                                                                   v
+//!    +------------------- nothing left: Terminated, AllTerminated <------------------ Ending
 //! ```
 //!
 //! The guard starts in Ending, to clean up after its predecessor. It runs one poll loop and waits
@@ -19,10 +22,14 @@ mod all_terminated;
 mod clearing;
 mod ending;
 mod gates;
+mod hold;
+mod holding;
 mod monitors;
 mod network;
 mod rule;
 mod service;
+mod silencer;
+mod suspension;
 
 use std::io::{self, ErrorKind};
 use std::os::fd::{AsFd, OwnedFd};
@@ -44,16 +51,19 @@ use wolfpack_os::boottime;
 use wolfpack_resource::rpc::{Listener, RpcError};
 use wolfpack_resource::section::{LeaseReader, Section, SectionError};
 use wolfpack_types::config::Config;
-use wolfpack_types::monitor::GuardEvent;
+use wolfpack_types::hold::HoldEvent;
+use wolfpack_types::monitor::{GuardEvent, MONITORS_MAX};
 use wolfpack_types::{Instant, NodeInc};
 
 use self::all_terminated::Announcer;
 pub use self::clearing::clear;
 use self::ending::{Ending, Hands};
+use self::hold::Hold;
 use self::monitors::{Ended, Monitors};
 use self::network::Network;
 use self::rule::Verdict;
 use self::service::{Caller, Service};
+use self::silencer::Silencer;
 use crate::addresses::{self, Addresses};
 use crate::cgroup::Base;
 use crate::ledger::{Held, Ledger, LedgerError};
@@ -138,12 +148,18 @@ pub fn end(config: &Path) -> Result<(), GuardError> {
 enum State {
     Idle,
     Attached(Section),
+    /// The last instance was excluded, and its hold waits for the next one.
+    Vacant,
     Ending(Ending),
 }
 
 struct Guard {
     node: Node,
     state: State,
+    hold: Option<Hold>,
+    silencer: Silencer,
+    /// Monitors that were asked for while they could not start.
+    deferred: Vec<u32>,
     service: Option<Service>,
     /// Connections that have not attached (yet).
     callers: Vec<Caller>,
@@ -212,6 +228,9 @@ impl Guard {
             act: "start the threads for addresses",
             source,
         })?;
+        let silencer = poke.as_fd().try_clone_to_owned().and_then(Silencer::start);
+        let silencer = silencer
+            .map_err(|source| GuardError::Kernel { act: "start the thread for holds", source })?;
         let now = boottime();
         let watchdog = watchdog(&node.config, socket == ENDING_SOCKET);
         Ok(Self {
@@ -223,6 +242,9 @@ impl Guard {
                 node.config.times.margin,
             )),
             node,
+            hold: None,
+            silencer,
+            deferred: Vec::new(),
             service: None,
             callers: Vec::new(),
             last: None,
@@ -301,7 +323,9 @@ impl Guard {
         let now = boottime();
         // At least so often, so that systemd sees the loop go round.
         let mut at = now + ROUND;
-        if let State::Attached(section) = &self.state {
+        if self.hold.is_some() {
+            at = now + hold::LOOK;
+        } else if let State::Attached(section) = &self.state {
             at = at.min(self.next_renewal);
             if let Verdict::Fine { look } = self.judge(section, now) {
                 at = at.min(look);
@@ -340,22 +364,20 @@ impl Guard {
     fn work(&mut self) -> Result<(), GuardError> {
         self.reap();
         let now = boottime();
+        if self.stopping {
+            self.end("the guard is stopping", now);
+        }
         if let State::Attached(section) = &self.state {
             section.beat(now);
-            let why = if self.stopping {
-                Some("the guard is stopping")
-            } else if self.service.is_none() {
-                Some("the cluster service has died")
-            } else if self.judge(section, now) == Verdict::Over {
-                Some("the lease has expired")
-            } else {
-                None
-            };
-            match why {
-                Some(why) => self.end(why, now),
-                None => self.renew(now),
+            if self.service.is_none() {
+                self.end("the cluster service has died", now);
+            } else if self.hold.is_none() && self.judge(section, now) == Verdict::Over {
+                self.hold_or_end("the lease has expired", now);
+            } else if self.hold.is_none() {
+                self.renew(now);
             }
         }
+        self.step_hold(boottime());
         self.step_ending();
         // Before a service that has waited for the ending is let in: it would be held without it.
         self.try_watchdog()?;
@@ -388,6 +410,9 @@ impl Guard {
         }
         let needed = match &self.state {
             State::Idle => false,
+            // A reset would only cost what a complete hold keeps silent.
+            _ if self.hold.as_ref().is_some_and(|hold| hold.is_complete(&self.silencer)) => false,
+            State::Vacant => true,
             // Fed by the lease that the instance had at its end, until nothing is left.
             State::Ending(_) => true,
             State::Attached(section) => {
@@ -432,12 +457,21 @@ impl Guard {
     }
 
     fn end(&mut self, why: &str, now: Instant) {
-        if let State::Attached(section) = &self.state {
-            tracing::warn!(life = %section.instance(), "all resources are being stopped: {why}");
-            let margin = self.margin();
-            let ending = Ending::begin(Some(section), why, now, margin);
-            self.state = State::Ending(ending);
-        }
+        let margin = self.margin();
+        let ending = match &mut self.state {
+            State::Attached(section) => Ending::begin(Some(section), why, now, margin),
+            State::Vacant => Ending::of(self.last, why, now, margin),
+            State::Ending(ending) => {
+                ending.continues.take().into_iter().for_each(|section| section.mark_ended(now));
+                return;
+            }
+            State::Idle => return,
+        };
+        let life = ending.instance.map(tracing::field::display);
+        tracing::warn!(life, "all resources are being stopped: {why}");
+        self.hold = None;
+        self.deferred.clear();
+        self.state = State::Ending(ending);
     }
 
     fn margin(&self) -> Duration {
@@ -450,21 +484,29 @@ impl Guard {
         let mut hands = Hands {
             monitors: &self.monitors,
             network: &self.network,
+            silencer: &self.silencer,
             cgroups: self.cgroups.as_ref(),
             ledger: &self.ledger,
             childless: self.childless,
             poke: self.poke.as_fd(),
         };
+        ending.continues.iter().for_each(|section| section.beat(now));
         let left = ending.step(now, &mut hands);
         ending.left.clone_from(&left);
         let (instance, why) = (ending.instance, ending.why.clone());
         if left.is_empty() {
             let took = boottime().since(ending.since);
             let unproven = std::mem::take(&mut ending.unproven);
+            let continues = ending.continues.take();
             tracing::info!(took_us = took.as_micros(), "all resources have stopped: {why}");
             self.state = State::Idle;
             self.claims = Arc::new([]);
             self.claims_of = None;
+            match continues {
+                Some(section) if unproven.is_empty() => return self.continue_with(section),
+                Some(section) => section.mark_ended(now),
+                None => {}
+            }
             if !unproven.is_empty() {
                 // The peers are told nothing that may be untrue, and wait for the lease or another proof.
                 let what = unproven.join(", ");
@@ -484,10 +526,19 @@ impl Guard {
                 left = left.join(", "),
                 "not everything could be stopped in time: {why}"
             );
-            if let Some(me) = instance {
+            if let Some(me) = instance.filter(|_| ending.continues.is_none()) {
                 self.tell(&GuardEvent::Terminated { me, why, left });
             }
         }
+    }
+
+    /// Nothing runs any more, and the instance continues.
+    fn continue_with(&mut self, section: Section) {
+        // Dead monitors have left their counts of resources behind. All these numbers are valid.
+        (1..=MONITORS_MAX).for_each(|number| drop(section.clear_area(number)));
+        self.state = State::Attached(section);
+        self.tell(&GuardEvent::Hold(HoldEvent::Ended));
+        self.start_deferred_monitors();
     }
 
     /// Makes the kernel's leases of the addresses as long as the node's own.

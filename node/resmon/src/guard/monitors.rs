@@ -36,6 +36,10 @@ impl Monitors {
         self.running.values().any(|&n| n == number)
     }
 
+    pub(super) fn is_empty(&self) -> bool {
+        self.running.is_empty()
+    }
+
     /// Starts monitor `number` of the section's instance: its process id, and the socket for the
     /// service.
     pub(super) fn start(

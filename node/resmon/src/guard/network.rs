@@ -33,7 +33,7 @@ use crate::addresses::{Addresses, Remaining};
 const AGAIN: Duration = Duration::from_millis(100);
 
 /// Of a thread: all its memory is locked.
-const STACK: usize = 256 * 1024;
+pub(super) const STACK: usize = 256 * 1024;
 
 /// The kernel, as these threads see it.
 pub(super) trait Kernel: Send + 'static {

@@ -11,6 +11,7 @@ use wolfpack_resource::section::{LeaseReader, MONITORS_MAX, Section};
 use wolfpack_types::monitor::{GuardCommand, GuardEvent, MONITOR_PROTOCOL};
 use wolfpack_types::{Instant, NodeInc};
 
+use super::hold::Hold;
 use super::{Guard, State};
 
 /// A connection that says nothing for this long is closed.
@@ -129,7 +130,8 @@ impl Guard {
             let refusal = match &self.state {
                 _ if self.stopping => Some("the guard is being stopped".to_owned()),
                 State::Attached(section) => Some(self.occupied(section)),
-                State::Ending(_) if now < caller.until => {
+                State::Vacant if self.is_ready_for_heir() => self.objection(me),
+                State::Ending(_) | State::Vacant if now < caller.until => {
                     waiting.push(caller);
                     continue;
                 }
@@ -139,6 +141,11 @@ impl Guard {
                     now.since(ending.since).as_millis(),
                     ending.left.join(", ")
                 )),
+                State::Vacant => Some(
+                    "the resources of an earlier service instance are held, but a request to a \
+                     disk has not ended yet"
+                        .to_owned(),
+                ),
                 State::Idle => self.objection(me),
             };
             match refusal {
@@ -180,7 +187,8 @@ impl Guard {
             Ok(lease) => Arc::new(lease),
             Err(e) => return refuse(&caller, &e.to_string()),
         };
-        let attached = GuardEvent::Attached { version: MONITOR_PROTOCOL };
+        let held = self.hold.as_ref().map(Hold::inheritance).unwrap_or_default();
+        let attached = GuardEvent::Attached { version: MONITOR_PROTOCOL, held };
         if let Err(e) = caller.channel.send_fds(&attached, &[section.as_fd()], PATIENCE) {
             tracing::warn!("a service asked to attach, but disconnected: {e}");
             return;
@@ -218,6 +226,8 @@ impl Guard {
         match command {
             GuardCommand::StartMonitor { number } => self.start_monitor(number),
             GuardCommand::TerminateAll { why } => self.end(&why, boottime()),
+            GuardCommand::Hold(command) => self.obey_hold(command),
+            GuardCommand::Bequeath { why } => self.bequeath(&why),
             GuardCommand::ReloadKey => {
                 self.node.reload_key();
                 self.node.reload_peers();
@@ -233,7 +243,19 @@ impl Guard {
         }
     }
 
+    pub(super) fn start_deferred_monitors(&mut self) {
+        for number in std::mem::take(&mut self.deferred) {
+            self.start_monitor(number);
+        }
+    }
+
     fn start_monitor(&mut self, number: u32) {
+        // Starting a process in a frozen cgroup would block the guard.
+        let frozen = self.hold.as_ref().is_some_and(Hold::freezes_monitors);
+        if frozen || matches!(&self.state, State::Ending(ending) if ending.continues.is_some()) {
+            self.deferred.retain(|&other| other != number);
+            return self.deferred.push(number);
+        }
         let State::Attached(section) = &self.state else {
             let why = "all resources of this service instance were stopped: no further monitor is \
                  started"

@@ -219,6 +219,12 @@ impl IpAddress {
     /// know whenever they set an interface up anew. While lease and claim hold, the address is added again
     /// and announced; connections outlive that.
     fn restore(&mut self) -> Result<(), Fault> {
+        // The guard withdraws it for a hold, and puts it back before the thaw.
+        let present = lock(&self.end.addresses).owner().and_then(|o| o.present(&self.address));
+        if present.is_ok_and(|present| present) && self.context.recovering() {
+            self.trouble.removed = false;
+            return Ok(());
+        }
         let now = boottime();
         self.restored.retain(|&then| now.since(then) < RESTORED_WITHIN);
         if self.restored.len() == RESTORED_MAX {

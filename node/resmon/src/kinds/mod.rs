@@ -29,10 +29,11 @@ use wolfpack_types::kinds::{
 use wolfpack_types::monitor::ResourceSpec;
 use wolfpack_types::properties::CLUSTER_SOCKET;
 use wolfpack_types::schema::Origin;
+use wolfpack_types::{Instant, ResourceId};
 
 use crate::agent::Agents;
 use crate::cgroup::Cgroup;
-use crate::ledger::{self, Entry, Held, Ledger};
+use crate::ledger::{self, Entry, Held, Ledger, LedgerError};
 use crate::node::Setup;
 use crate::own::Own;
 use crate::plugin::Plugins;
@@ -87,7 +88,8 @@ impl Context {
     /// # Errors
     /// It cannot be recorded: it must not be started.
     pub(crate) fn record(&self, spec: &ResourceSpec, what: Held) -> Result<(), Fault> {
-        let entry = Entry::new(self.setup.instance, spec.id, &spec.name, what);
+        let mut entry = Entry::new(self.setup.instance, spec.id, &spec.name, what);
+        entry.at_lease_end = entry.what.at_lease_end(spec.hold, false);
         self.ledger.put(&entry).map_err(|e| Fault::of(&e))?;
         self.poke();
         Ok(())
@@ -102,6 +104,37 @@ impl Context {
         let Some(mut entry) = entry.filter(|e| !e.own_processes) else { return Ok(()) };
         entry.own_processes = true;
         self.ledger.put(&entry).map_err(|e| Fault::of(&e))
+    }
+
+    /// Records whether a resource can be held now (see [`Held::at_lease_end`]).
+    ///
+    /// # Errors
+    /// It cannot be recorded.
+    pub(crate) fn record_hold(
+        &self,
+        resource: ResourceId,
+        fingerprint: Option<u32>,
+        steady: bool,
+    ) -> Result<(), LedgerError> {
+        let Some(mut entry) = self.ledger.get(resource)? else { return Ok(()) };
+        let wanted = entry.what.at_lease_end(fingerprint, steady);
+        if std::mem::replace(&mut entry.at_lease_end, wanted) == wanted {
+            return Ok(());
+        }
+        self.ledger.put(&entry)
+    }
+
+    /// Whether a hold has interrupted what began at `since`, or is about to.
+    pub(crate) fn interrupted(&self, since: Instant) -> bool {
+        !self.authority() || self.lease.last_hold().end >= since
+    }
+
+    /// Whether the last hold ended so recently that connections to storage may still be in their
+    /// back-off, which lasts at most as long as the interruption did.
+    pub(crate) fn recovering(&self) -> bool {
+        let (hold, times) = (self.lease.last_hold(), &self.setup.config.times);
+        let back_off = hold.end.since(hold.start) + times.lease + times.register_lease;
+        hold.end > Instant::ZERO && boottime() < hold.end + back_off
     }
 
     /// The resource's cgroup, where there are any.

@@ -91,6 +91,10 @@ impl End {
         *lock(&self.how) = How { action: Some(action), cgroup };
     }
 
+    pub(super) fn has_cgroup(&self) -> bool {
+        lock(&self.how).cgroup.is_some()
+    }
+
     /// Something is about to be started, or was found running.
     pub(super) fn touch(&self) {
         self.touched.store(true, Ordering::SeqCst);

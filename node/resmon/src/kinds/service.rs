@@ -48,13 +48,25 @@ pub(super) struct GenericService {
     reloads: bool,
     /// Of the service that a timer or socket starts.
     started: Option<Cgroup>,
+    /// At the last look its work was in processes, which systemd would not start again.
+    freezable: bool,
 }
 
 impl GenericService {
     fn new(spec: ResourceSpec, properties: ServiceProperties, context: Arc<Context>) -> Self {
         let end = Arc::new(End::new(spec.id));
         let (name, main, started) = (properties.unit, None, None);
-        Self { spec, name, context, end, main, unfit: false, reloads: false, started }
+        Self {
+            spec,
+            name,
+            context,
+            end,
+            main,
+            unfit: false,
+            reloads: false,
+            started,
+            freezable: false,
+        }
     }
 
     /// The service that a timer or socket starts, if the cluster may have it and can end it.
@@ -171,6 +183,7 @@ impl GenericService {
     }
 
     fn watch_main(&mut self, state: &State) {
+        self.freezable = state.main_pid > 0 && state.restart == "no" && self.started.is_none();
         let pid = i32::try_from(state.main_pid).unwrap_or(0);
         // Gone already: the next look says so.
         self.main = (pid > 0).then(|| sys::pidfd_open(pid).ok()).flatten();
@@ -255,6 +268,10 @@ impl ResourceType for GenericService {
 
     fn unfit(&self) -> bool {
         self.unfit
+    }
+
+    fn can_be_held(&self) -> bool {
+        self.freezable && self.end.has_cgroup()
     }
 
     fn looks_alive(&mut self) -> Result<(), Fault> {

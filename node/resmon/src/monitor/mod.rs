@@ -213,7 +213,8 @@ pub fn run(number: u32) -> Result<(), MonitorError> {
     let shared = Arc::new(Shared { context, recorder, pool, reactor, notes });
     let workers = BTreeMap::new();
     let (deadlines, next_look) = (BTreeSet::new(), boottime() + LOOK);
-    Supervisor { number, channel, shared, overtakers, calls, workers, deadlines, next_look }
+    let thawed = shared.context.lease.last_hold().end;
+    Supervisor { number, channel, shared, overtakers, calls, workers, deadlines, next_look, thawed }
         .run(&inbox)
 }
 
@@ -255,6 +256,8 @@ struct Supervisor {
     deadlines: BTreeSet<(Instant, ResourceId)>,
     /// When hanging calls are looked for.
     next_look: Instant,
+    /// The end of the last hold that was allowed for.
+    thawed: Instant,
 }
 
 /// The supervisor's hand on a resource.
@@ -402,6 +405,7 @@ impl Supervisor {
                 self.pass(resource, Job::Control { request, code, input });
             }
             MonitorCommand::Regroup { begun } => self.shared.context.pauses.regroup(begun),
+            MonitorCommand::Thawed => self.allow_for_hold(),
             MonitorCommand::Copy { resource } => self.pass(resource, Job::Copy),
             MonitorCommand::Forget { resource } => {
                 let act = move |_: &mut pool::CallSite<'_>| kinds::forget(&resource);
@@ -561,8 +565,27 @@ impl Supervisor {
         self.deadlines.first().map_or(self.next_look, |(at, _)| self.next_look.min(*at))
     }
 
+    /// After a hold: the time for which this monitor was frozen counts against no call.
+    fn allow_for_hold(&mut self) {
+        let hold = self.shared.context.lease.last_hold();
+        if std::mem::replace(&mut self.thawed, hold.end) == hold.end {
+            return;
+        }
+        let span = hold.end.since(hold.start);
+        self.deadlines = self.deadlines.iter().map(|&(at, id)| (at + span, id)).collect();
+        for hand in self.workers.values_mut() {
+            let calls = hand.open.values_mut().map(|open| &mut open.until);
+            for at in calls.chain(&mut hand.hangs_at).filter(|at| **at != Instant::FAR) {
+                *at += span;
+            }
+        }
+        let context = Arc::clone(&self.shared.context);
+        self.shared.context.pauses.thawed(move || context.recovering());
+    }
+
     fn look_at_deadlines(&mut self) {
         let now = boottime();
+        self.allow_for_hold();
         let mut late = Vec::new();
         while let Some(&(at, resource)) = self.deadlines.first()
             && at <= now
@@ -605,7 +628,7 @@ impl Supervisor {
         for call in self.calls.calls_in_progress().calls {
             let check = matches!(call.entry_point, EntryPoint::LooksAlive | EntryPoint::IsAlive);
             let Some(hand) = self.workers.get_mut(&call.resource) else { continue };
-            let age = now.since(call.since);
+            let age = now.since(call.since.max(self.thawed));
             // A hung check fails first; whoever terminates the resource for it sets its own limit.
             let limit = match call.entry_point {
                 EntryPoint::LooksAlive | EntryPoint::IsAlive => hand.deadlock_timeout * 2,

@@ -79,12 +79,17 @@ pub(super) struct Worker {
     state: State,
     /// Counted in the section as held.
     held: bool,
+    /// The fingerprint that the ledger has while it is online; none if it cannot be held.
+    holdable: Option<u32>,
     /// Jobs that wait for what is pending.
     deferred: VecDeque<Job>,
 }
 
 /// A LooksAlive that fails after so long has hung.
 const HANGS: Duration = Duration::from_secs(20);
+
+/// A check that a hold has interrupted is repeated after this time.
+const CHECK_AGAIN: Duration = Duration::from_millis(200);
 
 /// What the resource is, as far as watching it goes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -127,6 +132,7 @@ impl Worker {
             authority,
             state,
             held,
+            holdable: None,
             deferred,
         }
     }
@@ -152,6 +158,7 @@ impl Worker {
         match job {
             Job::Online { call, mode } => self.begin_online(call, mode, actor, site),
             Job::Offline { call } => {
+                self.record_hold(false);
                 let authority = Arc::clone(&self.authority);
                 let ended = self.call(site, EntryPoint::Offline, |kind| kind.offline(&*authority));
                 match ended.and_then(|()| self.proceed(site, EntryPoint::Offline)) {
@@ -163,6 +170,7 @@ impl Worker {
                 }
             }
             Job::Terminate { call } => {
+                self.record_hold(false);
                 // What was pending is over, and answered first.
                 if let State::Coming { call, .. } | State::Going { call, .. } = self.state {
                     self.state = State::Off;
@@ -218,6 +226,19 @@ impl Worker {
         match renewed {
             Ok(()) => said.into_iter().for_each(|text| self.remark()(false, text)),
             Err(fault) => self.fail(&fault),
+        }
+    }
+
+    /// The fingerprint for the ledger; none if it cannot be held now.
+    fn fingerprint(&self) -> Option<u32> {
+        self.spec.hold.filter(|_| self.kind.as_ref().is_some_and(|kind| kind.can_be_held()))
+    }
+
+    /// Lets the guard know whether it can be held. `steady`: it is neither starting nor stopping.
+    fn record_hold(&mut self, steady: bool) {
+        self.holdable = self.fingerprint();
+        if let Err(e) = self.shared.context.record_hold(self.spec.id, self.holdable, steady) {
+            tracing::warn!(resource = self.spec.name, "cannot record whether it can be held: {e}");
         }
     }
 
@@ -326,6 +347,7 @@ impl Worker {
                 let now = boottime();
                 let policy = self.spec.policy;
                 self.meter = self.new_meter();
+                self.record_hold(true);
                 self.state = State::On {
                     // Resources that came online together are not asked together for ever.
                     looks_at: spread(now, policy.looks_alive_ms, self.spec.id.0.0),
@@ -584,10 +606,14 @@ impl Worker {
             house_at = now;
         }
         self.state = State::On { looks_at, is_at, house_at };
-        if let Err(fault) = health
-            && !self.authority.cancelled()
-        {
-            self.fail(&fault);
+        match health {
+            Ok(()) if self.holdable != self.fingerprint() => self.record_hold(true),
+            Err(_) if self.shared.context.interrupted(now) => {
+                let is_at = boottime() + CHECK_AGAIN;
+                self.state = State::On { looks_at, is_at, house_at };
+            }
+            Err(fault) if !self.authority.cancelled() => self.fail(&fault),
+            Ok(()) | Err(_) => {}
         }
     }
 

@@ -24,6 +24,7 @@ use wolfpack_netdrv::ClusterKey;
 use wolfpack_os::boottime;
 use wolfpack_resource::rpc::Channel;
 use wolfpack_resource::section::LeaseWriter;
+use wolfpack_types::hold::HeldResource;
 use wolfpack_types::monitor::{
     GuardCommand, GuardEvent, MONITOR_PROTOCOL, MonitorCommand, MonitorEvent, OnlineMode,
     ResourceSpec,
@@ -162,7 +163,7 @@ impl Lab {
     }
 
     /// The guard's command line: in the node's network, dying with the thread that starts it.
-    /// `ip netns exec` also gives a /sys of its own, without cgroups.
+    /// `ip netns exec` also gives a /sys of its own, in which an empty directory hides the cgroups.
     pub fn guard_command(&self) -> Command {
         let mut command = Command::new("setpriv");
         command.envs(self.environment.iter().cloned());
@@ -170,7 +171,8 @@ impl Lab {
         if self.cgroups {
             command.arg("nsenter").arg(format!("--net=/run/netns/{}", self.node_ns));
         } else {
-            command.args(["ip", "netns", "exec", &self.node_ns]);
+            let hide = "mount -t tmpfs none /sys/fs/cgroup && exec \"$@\"";
+            command.args(["ip", "netns", "exec", &self.node_ns, "sh", "-c", hide, "sh"]);
         }
         command.args(&self.inside).arg(env!("CARGO_BIN_EXE_wolfpack-resmon"));
         command.arg("--guard").arg("--config").arg(self.path("config"));
@@ -345,6 +347,7 @@ pub fn spec(n: u128, kind: &str, properties: &[(&str, &str)]) -> ResourceSpec {
         properties,
         policy: Policy { looks_alive_ms: 100, is_alive_ms: 500, ..Policy::default() },
         origin: Origin::BuiltIn,
+        hold: None,
     }
 }
 
@@ -361,6 +364,8 @@ pub struct Service {
     pub channel: Channel<GuardCommand, GuardEvent>,
     pub section: OwnedFd,
     pub writer: Arc<LeaseWriter>,
+    /// What the former instance has left frozen.
+    pub held: Vec<HeldResource>,
     heart: Arc<AtomicBool>,
     beating: Option<JoinHandle<()>>,
 }
@@ -372,11 +377,11 @@ pub fn ask_to_attach(lab: &Lab, me: NodeInc) -> Result<Service, String> {
     channel.send(&command, LONG).unwrap();
     let mut answer = channel.recv(Some(LONG)).unwrap().expect("an answer");
     match answer.message {
-        GuardEvent::Attached { .. } => {
+        GuardEvent::Attached { held, .. } => {
             let section = answer.fds.remove(0);
             let writer = Arc::new(LeaseWriter::open(section.as_fd(), me).unwrap());
             let heart = Arc::new(AtomicBool::new(false));
-            Ok(Service { channel, section, writer, heart, beating: None })
+            Ok(Service { channel, section, writer, held, heart, beating: None })
         }
         GuardEvent::Refused { why } => Err(why),
         other => panic!("{other:?}"),
@@ -387,16 +392,20 @@ impl Service {
     /// Attached, with a lease that is renewed until [`Service::stop_lease`].
     pub fn with_lease(lab: &Lab, inc: u64) -> Self {
         let mut service = ask_to_attach(lab, instance(inc)).unwrap();
-        service.writer.publish(boottime() + LEASE);
-        let (writer, heart) = (Arc::clone(&service.writer), Arc::clone(&service.heart));
+        service.begin_lease();
+        service
+    }
+
+    pub fn begin_lease(&mut self) {
+        self.writer.publish(boottime() + LEASE);
+        let (writer, heart) = (Arc::clone(&self.writer), Arc::clone(&self.heart));
         heart.store(true, Ordering::SeqCst);
-        service.beating = Some(std::thread::spawn(move || {
+        self.beating = Some(std::thread::spawn(move || {
             while heart.load(Ordering::SeqCst) {
                 writer.publish(boottime() + LEASE);
                 std::thread::sleep(Duration::from_millis(20));
             }
         }));
-        service
     }
 
     pub fn stop_lease(&mut self) {

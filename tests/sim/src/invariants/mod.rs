@@ -28,6 +28,7 @@ pub mod own_key_only;
 pub mod share_names_only;
 pub mod shared_voter;
 pub mod slot_writer;
+pub mod tenure;
 
 /// A broken invariant.
 #[derive(Clone, PartialEq, Eq, Debug)]

@@ -229,6 +229,7 @@ impl Hands {
             kind: ResourceType::parse("physical-disk").unwrap(),
             properties,
             origin: Origin::BuiltIn,
+            hold: None,
             policy: Policy { looks_alive_ms: 500, is_alive_ms: 2000, ..Policy::default() },
         };
         self.specs.insert(name.into(), resource.clone());

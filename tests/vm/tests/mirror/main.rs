@@ -2,7 +2,6 @@
 //! needs no person. [`wolfpack_vmlab::draw`] has the variables for more faults.
 
 mod faults;
-mod postgres;
 
 use anyhow::{Context, Result, ensure};
 use wolfpack_lab::network::Wire;
@@ -10,18 +9,18 @@ use wolfpack_vmlab::cluster::{GROUP, PATIENCE};
 use wolfpack_vmlab::mirror::{
     Acknowledged, MOUNT, options, power_on, says, set_up, volume_groups, whole,
 };
+use wolfpack_vmlab::postgres::{Postgres, RunAs};
 use wolfpack_vmlab::scenario::on_empty_cluster;
 use wolfpack_vmlab::{Cluster, draw};
 
 use self::faults::{Fault, strike};
-use self::postgres::Postgres;
 
 #[test]
 fn postgresql_on_a_mirrored_ext4_through_faults() -> Result<()> {
     on_empty_cluster("mirror_ext4", options(2), |cluster| {
         volume_groups(cluster)?;
         let heard = set_up(cluster, "--size 128M --on a:vg0,b:vg0")?;
-        let postgres = Postgres::start(cluster, &heard.more(None)?)?;
+        let postgres = Postgres::start(cluster, &heard.more(None)?, RunAs::Application)?;
         postgres.check()?;
         through(cluster, &heard, &[Fault::LineCut, Fault::OwnerLosesPower], &|| {
             println!("{} commits are there", postgres.check()?);

@@ -30,6 +30,7 @@ export const SETTINGS = {
       "Whether it returns to a better preferred owner: prevent, immediate, or hours such as 22-6.",
     ),
     text("failback_limit", "Returns within the failover period, after which it stays."),
+    text("patience_ms", "How long its owner may be silent before it moves, or auto."),
     text("anti_affinity", "Groups that share a class are kept on different nodes.", {
       label: "Anti-affinity classes",
     }),

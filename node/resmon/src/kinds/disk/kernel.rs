@@ -29,18 +29,18 @@ use wolfpack_diskarb::readonly;
 use wolfpack_mirror::hold::Hold;
 use wolfpack_os::DeviceNumber;
 use wolfpack_resource::kind::{Authority, Fault, ResourceType, Terminator};
-use wolfpack_types::ResourceId;
 use wolfpack_types::disks::DiskId;
 use wolfpack_types::kinds::physical_disk::{DiskProperties, Holders};
 use wolfpack_types::monitor::{OnlineMode, ResourceSpec};
 use wolfpack_types::register::Exclusion;
+use wolfpack_types::{Instant, ResourceId};
 
 use super::mirrored::Mirrored;
 use super::volumes::{self, Volumes, Watched};
 use super::{Context, Lost, Meant, ask, lock, publish, take, unpublish};
 use crate::ledger::Held;
 use crate::storage;
-use crate::storage::pause::{Following, Pause, Reason};
+use crate::storage::pause::{Following, Pause, Reason, Resumer};
 
 /// Where the device below the gate comes from.
 pub(super) enum Source {
@@ -75,6 +75,8 @@ struct Online {
     gate: Gate,
     volumes: Vec<Watched>,
     _following: Option<Following>,
+    /// Of a shared disk: opens its gate after a hold.
+    resumer: Option<Arc<Resumer>>,
 }
 
 /// Closes the gate whoever uses it, then releases the disk.
@@ -182,6 +184,9 @@ impl PhysicalDisk {
             lost.check()?;
         }
         if let Source::Mirror(mirrored) = &self.source {
+            if self.context.recovering() {
+                mirrored.excuse();
+            }
             // Applications that wait for a frozen mirror cannot be ended before its gate is closed.
             mirrored.check(|| close_all(self.spec.id))?;
         }
@@ -207,6 +212,15 @@ impl PhysicalDisk {
             }
         }
         Ok(gate)
+    }
+
+    fn resumer(&self) -> Arc<Resumer> {
+        let (context, end) = (Arc::clone(&self.context), Arc::clone(&self.end));
+        let confirm = move || {
+            let disk = lock(&end.disk).as_ref().map(Arc::clone);
+            disk.is_none_or(|disk| disk.confirm()) && context.authority()
+        };
+        self.context.pauses.resume_after_holds(Arc::clone(&self.pause), Box::new(confirm))
     }
 
     fn volumes<'a>(&'a self, gate: &'a Gate) -> Volumes<'a> {
@@ -271,6 +285,8 @@ impl ResourceType for PhysicalDisk {
         authority.remaining()?;
         let gate = if mode == OnlineMode::Restore {
             let raw = gate::number_of(&found.device).map_err(|e| Fault::of(&e))?;
+            // A hold of the former instance has left it suspended (H6).
+            self.pause.apply()?;
             self.adopt(raw)?
         } else {
             let gate = self.open(&found)?;
@@ -283,7 +299,8 @@ impl ResourceType for PhysicalDisk {
         // A mirror that has lost its peer holds its requests by itself (M2), and could not be held then.
         let holds = self.properties.hold_during_regroup && matches!(self.source, Source::Shared(_));
         let following = holds.then(|| self.context.pauses.follow(Arc::clone(&self.pause)));
-        self.online = Some(Online { gate, volumes, _following: following.transpose()? });
+        let resumer = matches!(self.source, Source::Shared(_)).then(|| self.resumer());
+        self.online = Some(Online { gate, volumes, _following: following.transpose()?, resumer });
         self.still_held()?;
         authority.remaining().map(drop)
     }
@@ -315,8 +332,12 @@ impl ResourceType for PhysicalDisk {
         let Some(online) = &self.online else { return Err("the disk is not online".into()) };
         match online.gate.state().map_err(|e| Fault::of(&e))? {
             State::Open(_) => {}
-            // While the cluster regroups.
-            State::Held => return Ok(()),
+            State::Held => {
+                // The guard's suspension waits for the disk, and so may end long after the thaw.
+                let was_held = self.context.lease.last_hold().end > Instant::ZERO;
+                online.resumer.iter().filter(|_| was_held).for_each(|r| drop(r.resume()));
+                return Ok(());
+            }
             State::Closed => return Err("the gate was closed".into()),
         }
         online.volumes.iter().try_for_each(Watched::is_mounted)
@@ -324,6 +345,9 @@ impl ResourceType for PhysicalDisk {
 
     fn is_alive(&mut self) -> Result<(), Fault> {
         self.looks_alive()?;
+        if self.context.recovering() {
+            return Ok(());
+        }
         // Not under the lock: a check may take seconds, and terminate must not wait for it.
         let disk = lock(&self.end.disk).as_ref().map(Arc::clone);
         if let Some(disk) = disk {

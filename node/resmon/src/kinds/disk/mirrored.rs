@@ -37,6 +37,11 @@ impl Mirrored {
         Ok((format!("/dev/drbd{}", hold.minor).into(), hold))
     }
 
+    /// Forgets how long the mirror was frozen: without quorum its agent could not go on.
+    pub(super) fn excuse(&self) {
+        self.frozen_since.set(None);
+    }
+
     /// A primary without its volume works on through the peer, and its group is better there. One that stays frozen has
     /// no agent, or a record that calls it outdated. `lost` is called if requests wait that will never be done.
     pub(super) fn check(&self, lost: impl FnOnce()) -> Result<(), Fault> {

@@ -15,7 +15,7 @@ use std::sync::{Arc, Mutex};
 
 use nix::sys::eventfd::{EfdFlags, EventFd};
 use wolfpack_diskarb::arbiter::{Claim, Holder};
-use wolfpack_diskarb::data::{DataDisk, DataEvent, TakeError, Valve};
+use wolfpack_diskarb::data::{DataDisk, DataEvent, Host, IoError, TakeError, Valve};
 use wolfpack_diskarb::device::{Naming, OpenError, Purpose};
 use wolfpack_resource::kind::{Fault, ResourceType, Terminator};
 use wolfpack_types::ResourceId;
@@ -151,12 +151,14 @@ impl Lost {
 }
 
 /// Asks the disk itself. A command that was refused because the disk is another's by now is a loss,
-/// also when the disk's thread has not said so yet.
+/// also when the disk's thread has not said so yet. How long a disk may be silent is for
+/// that thread to decide.
 fn ask(disk: &DataDisk) -> Result<(), Fault> {
-    disk.check().map_err(|e| match disk.still_held() {
-        true => Fault::of(&e),
-        false => Fault::of(&e).while_doing("the disk is lost"),
-    })
+    match disk.check() {
+        Ok(()) | Err(IoError::Silent) => Ok(()),
+        Err(e) if disk.still_held() => Err(Fault::of(&e)),
+        Err(e) => Err(Fault::of(&e).while_doing("the disk is lost")),
+    }
 }
 
 /// Takes a disk for this node, by its exclusion, and defends it from then on. `disk`: where it is.
@@ -180,8 +182,10 @@ fn take(
     let claim = Claim { cluster, instance, exclusion: meant.exclusion(), holder, times };
     let may = Arc::clone(context);
     let authority = Arc::new(move || may.authority());
+    let thawed = Arc::clone(context);
+    let host = Host { authority, recovering: Box::new(move || thawed.recovering()), valve };
     let on_event = move |DataEvent::Lost { why }| on_loss(why);
-    let taken = DataDisk::claim_known(disk, meant.id(), &naming, claim, authority, valve, on_event);
+    let taken = DataDisk::claim_known(disk, meant.id(), &naming, claim, host, on_event);
     taken.map_err(|e| meant.fault(&e))
 }
 

@@ -1,4 +1,4 @@
-//! The host's PostgreSQL in the machines, on the mirror, and a client outside that counts its commits.
+//! The host's PostgreSQL in the machines, on the group's disk, and a client outside that counts its commits.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -6,11 +6,11 @@ use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
+use crate::Cluster;
+use crate::cluster::{GROUP, PATIENCE, wait_for};
+use crate::mirror::MOUNT;
 use anyhow::{Context, Result, ensure};
 use wolfpack_lab::netns::{Netns, run};
-use wolfpack_vmlab::Cluster;
-use wolfpack_vmlab::cluster::{GROUP, PATIENCE, wait_for};
-use wolfpack_vmlab::mirror::MOUNT;
 
 /// Copies the server with its libraries, and makes a database: under emulation that would take minutes.
 const PACK: &str = r#"
@@ -34,7 +34,17 @@ tar -cf "$to/data.tar" pg
 chmod -R a+rX "$to"
 "#;
 
-pub(crate) struct Postgres {
+/// The resource type that runs the server.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum RunAs {
+    Application,
+    /// The unit does not outlive a power cut.
+    Unit,
+}
+
+/// The server, and its client.
+#[derive(Debug)]
+pub struct Postgres {
     bin: PathBuf,
     ns: Netns,
     commits: Arc<AtomicU32>,
@@ -44,7 +54,10 @@ pub(crate) struct Postgres {
 
 impl Postgres {
     /// Adds server and address to the group, which is online on `owner`.
-    pub(crate) fn start(cluster: &Cluster, owner: &str) -> Result<Self> {
+    ///
+    /// # Errors
+    /// PostgreSQL is not installed, or a command has failed.
+    pub fn start(cluster: &Cluster, owner: &str, run_as: RunAs) -> Result<Self> {
         let versions = std::fs::read_dir("/usr/lib/postgresql").into_iter().flatten().flatten();
         let bin = versions.map(|v| v.path().join("bin")).find(|bin| bin.join("initdb").exists());
         let bin = bin.context("PostgreSQL is missing: install postgresql")?;
@@ -61,15 +74,26 @@ impl Postgres {
             server.display()
         );
         std::fs::write(to.join("start"), start)?;
+        let server = match run_as {
+            RunAs::Application => {
+                "generic-application --set user=nobody --set 'command=/bin/sh /share/pg/start'"
+            }
+            RunAs::Unit => {
+                let unit = b"[Service]\nUser=nobody\nExecStart=/bin/sh /share/pg/start\n";
+                cluster
+                    .nodes()
+                    .try_for_each(|node| node.write("/run/systemd/system/pg.service", unit))?;
+                "generic-service --set unit=pg.service"
+            }
+        };
         for command in [
             format!(
                 "resource create address --group {GROUP} --type ip-address --set network=public \
                  --set address={address}/24"
             ),
             format!(
-                "resource create postgres --group {GROUP} --type generic-application \
-                 --depends-on data --depends-on address --set user=nobody \
-                 --set 'command=/bin/sh /share/pg/start'"
+                "resource create postgres --group {GROUP} --depends-on data --depends-on address \
+                 --type {server}"
             ),
             format!("group online {GROUP}"),
         ] {
@@ -95,7 +119,10 @@ impl Postgres {
     }
 
     /// Waits for another commit, and looks for all that were acknowledged. How many they are.
-    pub(crate) fn check(&self) -> Result<u32> {
+    ///
+    /// # Errors
+    /// It does not commit, or has lost a commit.
+    pub fn check(&self) -> Result<u32> {
         let before = self.commits.load(Ordering::Relaxed);
         let (told, kept) = wait_for("PostgreSQL to commit", || {
             let told = self.commits.load(Ordering::Relaxed);
@@ -107,6 +134,15 @@ impl Postgres {
         })?;
         ensure!(kept == told.to_string(), "{told} commits were acknowledged, {kept} are there");
         Ok(told)
+    }
+
+    /// When the server was started, by its own account.
+    ///
+    /// # Errors
+    /// It does not answer.
+    pub fn started(&self) -> Result<String> {
+        let ask = || psql(&self.ns, &self.bin, "SELECT pg_postmaster_start_time()");
+        wait_for("PostgreSQL to answer", || ask().map_err(|e| format!("{e:#}")))
     }
 }
 

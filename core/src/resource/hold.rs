@@ -1,0 +1,208 @@
+//! The resource manager's side of a hold (P13). The guard freezes and thaws by the lease alone. The
+//! manager rests meanwhile, and decides which groups of a former instance are inherited.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use wolfpack_types::event::{Cause, EventKind, Severity};
+use wolfpack_types::hold::{self, HeldResource, HoldCommand, HoldEvent};
+use wolfpack_types::monitor::{DEFAULT_MONITOR, MonitorCommand};
+use wolfpack_types::objects::{Group, Resource};
+use wolfpack_types::properties::outside;
+use wolfpack_types::{GroupId, Instant, ResourceId, Rule, codec, millis};
+
+use super::local::{Local, Phase};
+use super::{Here, NO_CALL, ResourceManager, ResourceOutput};
+use crate::database::Database;
+
+/// How long an heir with a lease waits for the leader to assign its predecessor's groups. It starts
+/// nothing else meanwhile.
+const ASSIGNMENT: Duration = Duration::from_secs(2);
+
+/// A hold that is under way.
+#[derive(Debug)]
+pub(super) struct Hold {
+    since: Instant,
+    stage: Stage,
+}
+
+#[derive(Debug)]
+enum Stage {
+    /// This instance's own resources are frozen.
+    Own,
+    /// They are being killed (H5).
+    Ending,
+    /// The former instance left these; the decision is due by `until`.
+    Undecided { held: Vec<HeldResource>, until: Option<Instant> },
+    /// The guard kills these, and thaws the others.
+    Decided { dropped: Vec<ResourceId> },
+}
+
+/// Why a resource cannot be held, as a clause.
+pub(crate) fn obstacle(database: &Database, resource: &Resource) -> Option<&'static str> {
+    hold::obstacle(resource.kind.name(), database.schema(resource.kind), &resource.properties)
+}
+
+/// [`ResourceSpec::hold`](wolfpack_types::monitor::ResourceSpec::hold) of a resource.
+pub(super) fn fingerprint(database: &Database, resource: &Resource) -> Option<u32> {
+    let definition = (resource.group, resource.kind, outside::without(&resource.properties));
+    obstacle(database, resource).is_none().then(|| crc32c::crc32c(&codec::encode(&definition)))
+}
+
+impl ResourceManager {
+    /// Since when resources are frozen here.
+    pub(crate) fn held_since(&self) -> Option<Instant> {
+        self.hold.as_ref().map(|hold| hold.since)
+    }
+
+    /// Why what runs here cannot be held, as a clause.
+    pub(crate) fn hold_obstacle(&self, database: &Database) -> Option<String> {
+        let running = self.locals.iter().filter(|(_, local)| !local.phase.is_down());
+        running.filter_map(|(id, _)| database.resources.get(id)).find_map(|resource| {
+            let why = obstacle(database, resource)?;
+            Some(format!("resource '{}' cannot be held: {why}", resource.name))
+        })
+    }
+
+    /// Has everything killed that is held or is about to be (H5).
+    pub(super) fn end_hold(&mut self, now: Instant) {
+        if self.ends_hold() {
+            return;
+        }
+        self.hold = Some(Hold { since: self.held_since().unwrap_or(now), stage: Stage::Ending });
+        self.output.push_back(ResourceOutput::Hold(HoldCommand::End));
+    }
+
+    /// Whether the guard is killing the monitors on purpose.
+    pub(super) fn ends_hold(&self) -> bool {
+        self.hold.as_ref().is_some_and(|hold| matches!(hold.stage, Stage::Ending))
+    }
+
+    pub(super) fn on_hold(&mut self, now: Instant, here: &Here<'_>, event: &HoldEvent) {
+        match event {
+            HoldEvent::Held => {
+                self.hold.get_or_insert(Hold { since: now, stage: Stage::Own });
+            }
+            HoldEvent::Inherited(held) => {
+                let stage = Stage::Undecided { held: held.clone(), until: None };
+                self.hold = Some(Hold { since: now, stage });
+            }
+            // The guard carries out `End` whatever it did before.
+            HoldEvent::Thawed if self.ends_hold() => {}
+            HoldEvent::Thawed => match self.hold.take() {
+                Some(Hold { stage: Stage::Decided { dropped }, .. }) => {
+                    dropped.into_iter().for_each(|id| self.clean_up(now, here, id));
+                }
+                Some(Hold { since, .. }) => self.thawed(now.since(since), here),
+                None => {}
+            },
+            HoldEvent::Ended => {
+                self.hold = None;
+                let running = self.locals.iter().filter(|(_, local)| !local.phase.is_down());
+                for id in running.map(|(&id, _)| id).collect::<Vec<_>>() {
+                    self.set(id, Phase::Offline, "a forced quorum has ended its hold".into());
+                }
+            }
+        }
+    }
+
+    fn thawed(&mut self, span: Duration, here: &Here<'_>) {
+        let mut groups = BTreeSet::new();
+        for local in self.locals.values_mut().filter(|local| !local.phase.is_down()) {
+            groups.insert(local.group);
+            if let Phase::Starting { by, .. }
+            | Phase::Stopping { by, .. }
+            | Phase::Terminating { by, .. } = &mut local.phase
+            {
+                *by += span;
+            }
+        }
+        self.on_view(here);
+        let how = format!("after a hold of {} ms", millis(span));
+        groups.into_iter().for_each(|group| self.continues(here, group, &how));
+    }
+
+    fn continues(&mut self, here: &Here<'_>, group: GroupId, how: &str) {
+        let name = here.database.group_name(group);
+        let text = format!("group '{name}' continues {how}, without a restart");
+        let state = self.groups.get(&group).map_or_else(|| "pending".into(), ToString::to_string);
+        self.event(EventKind::GroupState { group, name, state }, Severity::Info, text);
+    }
+
+    /// Advances a hold. Whether one is under way: monitors are frozen, or may not act yet.
+    pub(super) fn tend_hold(&mut self, now: Instant, here: &Here<'_>) -> bool {
+        let Some(hold) = &mut self.hold else { return false };
+        self.deadline = None;
+        let Stage::Undecided { held, until } = &mut hold.stage else { return true };
+        if !self.authority {
+            *until = None;
+            return true;
+        }
+        let until = *until.get_or_insert(now + ASSIGNMENT);
+        let database = here.database;
+        let group_of = |id| database.groups.get(&database.resources.get(&id)?.group);
+        let me = self.me;
+        let open = |g: &Group| g.owner.is_some_and(|o| o.node == me.node && o != me);
+        if now < until && held.iter().filter_map(|r| group_of(r.id)).any(open) {
+            self.deadline = Some(until);
+            return true;
+        }
+        let held = std::mem::take(held);
+        self.inherit(here, &held);
+        true
+    }
+
+    /// Whether no other node has owned a group since the former instance of this one did (H6).
+    ///
+    /// That instance ran the group, so it was the owner when it was excluded. Between it and this
+    /// instance no other one of the node had a guard. So an assignment to this instance that
+    /// replaced an owner of the same node has replaced that very instance. The node's name alone
+    /// would prove nothing: after a, b, a the frozen caches are stale.
+    fn has_tenure(&self, here: &Here<'_>, group: &Group) -> bool {
+        let direct = group.because == Cause::OwnerRestarted { node: self.me.node };
+        here.database.owns(self.me, group.id) && (direct || !here.rules.holds(Rule::Tenure))
+    }
+
+    fn inherit(&mut self, here: &Here<'_>, held: &[HeldResource]) {
+        let database = here.database;
+        let mut groups: BTreeMap<GroupId, bool> = BTreeMap::new();
+        for (found, resource) in
+            held.iter().filter_map(|r| Some((r, database.resources.get(&r.id)?)))
+        {
+            let same =
+                found.fingerprint.is_some_and(|f| fingerprint(database, resource) == Some(f));
+            let tenure =
+                database.groups.get(&resource.group).is_some_and(|g| self.has_tenure(here, g));
+            *groups.entry(resource.group).or_insert(true) &= same && tenure;
+        }
+        // A deleted resource may have been a disk of any of them.
+        let whole = held.iter().all(|r| database.resources.contains_key(&r.id));
+        groups.retain(|_, kept| *kept && whole);
+        let kept = |id: &ResourceId| {
+            database.resources.get(id).is_some_and(|r| groups.contains_key(&r.group))
+        };
+        let (keep, dropped): (Vec<_>, Vec<_>) = held.iter().map(|r| r.id).partition(kept);
+        for &group in groups.keys() {
+            self.continues(here, group, "under the restarted cluster service");
+        }
+        for &id in &keep {
+            self.set(id, Phase::Lost, "it was held while the cluster service restarted".into());
+        }
+        self.output.push_back(ResourceOutput::Hold(HoldCommand::Inherit { keep }));
+        if let Some(hold) = &mut self.hold {
+            hold.stage = Stage::Decided { dropped };
+        }
+    }
+
+    /// Has a monitor remove what is left of a resource whose processes the guard has killed.
+    fn clean_up(&mut self, now: Instant, here: &Here<'_>, id: ResourceId) {
+        let Some(resource) = here.database.resources.get(&id) else {
+            let command = MonitorCommand::Terminate { call: NO_CALL, resource: id };
+            return self
+                .output
+                .push_back(ResourceOutput::Monitor { monitor: DEFAULT_MONITOR, command });
+        };
+        self.locals.entry(id).or_insert_with(|| Local::new(resource));
+        self.terminate(now, id, false, "it was held here, and cannot continue".into());
+    }
+}

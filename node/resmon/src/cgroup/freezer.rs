@@ -1,0 +1,76 @@
+//! Freezes and thaws control groups, for the hold (P13).
+
+use std::fs::{self, OpenOptions};
+use std::io::{self, ErrorKind, Write};
+use std::os::unix::fs::MetadataExt;
+
+use wolfpack_ipowner::CgroupId;
+
+use super::Cgroup;
+
+impl Cgroup {
+    /// No user code runs in it after this returns. A process in an uninterruptible call finishes
+    /// that call first, as it would after SIGKILL, so there is no need to wait for `frozen 1`.
+    ///
+    /// # Errors
+    /// It does not exist, or the kernel refuses.
+    pub(crate) fn freeze(&self) -> io::Result<()> {
+        self.write_freeze(b"1")
+    }
+
+    /// Lets its processes run. No control group: nothing to do.
+    ///
+    /// # Errors
+    /// The kernel refuses.
+    pub(crate) fn thaw(&self) -> io::Result<()> {
+        match self.write_freeze(b"0") {
+            Err(e) if e.kind() == ErrorKind::NotFound => Ok(()),
+            other => other,
+        }
+    }
+
+    /// Kills its processes without a thaw (H4). The freeze would outlive them and catch whatever
+    /// starts here next, such as a stop action, so it is lifted afterwards.
+    ///
+    /// # Errors
+    /// The kernel refuses; it is still frozen then.
+    pub(crate) fn kill_frozen(&self) -> io::Result<()> {
+        self.kill()?;
+        self.thaw()
+    }
+
+    fn write_freeze(&self, value: &[u8]) -> io::Result<()> {
+        OpenOptions::new().write(true).open(self.path.join("cgroup.freeze"))?.write_all(value)
+    }
+
+    /// Whether it is `other` or below it.
+    pub(crate) fn is_within(&self, other: &Self) -> bool {
+        self.path.starts_with(&other.path)
+    }
+
+    /// The control groups directly below it.
+    ///
+    /// # Errors
+    /// It cannot be read.
+    pub(crate) fn children(&self) -> io::Result<Vec<Self>> {
+        let mut children = Vec::new();
+        for entry in fs::read_dir(&self.path)? {
+            let entry = entry?;
+            if entry.file_type()?.is_dir() {
+                children.push(Self { path: entry.path() });
+            }
+        }
+        Ok(children)
+    }
+
+    /// Its name for the packet filter.
+    ///
+    /// # Errors
+    /// It does not exist.
+    pub(crate) fn id(&self) -> io::Result<CgroupId> {
+        let own = fs::metadata(&self.path)?;
+        let above = self.path.ancestors().skip(1);
+        let level = above.take_while(|dir| dir.metadata().is_ok_and(|m| m.dev() == own.dev()));
+        Ok(CgroupId { level: u32::try_from(level.count()).unwrap_or(u32::MAX), inode: own.ino() })
+    }
+}

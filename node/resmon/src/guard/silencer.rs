@@ -1,0 +1,197 @@
+//! The network side of a hold, on a thread of its own, because each of these calls may wait for a
+//! lock of the kernel: the packet filter for frozen processes, and the withdrawal of addresses.
+//!
+//! The guard only ever wants one state. A new order replaces one that has not begun.
+
+use std::io;
+use std::os::fd::{AsFd, OwnedFd};
+use std::sync::{Arc, Condvar, Mutex, PoisonError};
+use std::thread;
+use std::time::Duration;
+
+use wolfpack_ipowner::{Address, CgroupId, IpError, Silence};
+use wolfpack_os::{boottime, lock};
+use wolfpack_resource::section::LeaseReader;
+
+use super::network::STACK;
+use crate::addresses::Addresses;
+
+/// How often the filter is looked for during a hold: a reload of the firewall may delete it.
+const CHECK: Duration = Duration::from_millis(250);
+
+/// The state that the guard wants.
+#[derive(Clone, Debug)]
+pub(super) enum Order {
+    Silence {
+        cgroups: Vec<CgroupId>,
+        addresses: Vec<Address>,
+    },
+    /// Before a thaw.
+    Restore {
+        keep: Vec<Address>,
+        remove: Vec<Address>,
+        lease: Arc<LeaseReader>,
+    },
+    /// No filter: the frozen processes are dead.
+    Clear,
+}
+
+/// How far the newest order has come.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(super) enum Progress {
+    Begun,
+    /// The filter is in force; the addresses are shut, but not yet withdrawn.
+    Filtered,
+    Done,
+    Failed(String),
+}
+
+/// The guard's side. Nothing here waits for the kernel.
+#[derive(Debug)]
+pub(super) struct Silencer {
+    shared: Arc<Shared>,
+}
+
+#[derive(Debug)]
+struct Shared {
+    newest: Mutex<Newest>,
+    changed: Condvar,
+    /// Wakes the guard.
+    poke: OwnedFd,
+}
+
+#[derive(Clone, Debug)]
+struct Newest {
+    number: u64,
+    order: Order,
+    progress: Progress,
+}
+
+impl Silencer {
+    /// Starts the thread. `Clear` is not its first order: what a former guard has frozen must be
+    /// dead before its filter goes.
+    ///
+    /// # Errors
+    /// No thread.
+    pub(super) fn start(poke: OwnedFd) -> io::Result<Self> {
+        let order = Order::Silence { cgroups: Vec::new(), addresses: Vec::new() };
+        let newest = Mutex::new(Newest { number: 0, order, progress: Progress::Done });
+        let shared = Arc::new(Shared { newest, changed: Condvar::new(), poke });
+        let own = Arc::clone(&shared);
+        thread::Builder::new()
+            .name("silencer".into())
+            .stack_size(STACK)
+            .spawn(move || own.run())?;
+        Ok(Self { shared })
+    }
+
+    pub(super) fn order(&self, order: Order) {
+        let mut newest = lock(&self.shared.newest);
+        *newest = Newest { number: newest.number + 1, order, progress: Progress::Begun };
+        self.shared.changed.notify_all();
+    }
+
+    pub(super) fn progress(&self) -> Progress {
+        lock(&self.shared.newest).progress.clone()
+    }
+
+    /// Has the filter removed unless there is none. Whether that is over: a kernel that refuses has
+    /// no filter either.
+    pub(super) fn clear(&self) -> bool {
+        let newest = lock(&self.shared.newest);
+        let (cleared, begun) =
+            (matches!(newest.order, Order::Clear), newest.progress == Progress::Begun);
+        drop(newest);
+        if !cleared {
+            self.order(Order::Clear);
+        }
+        cleared && !begun
+    }
+}
+
+impl Shared {
+    fn run(&self) {
+        let mut kernel = Kernel::default();
+        let mut done = 0;
+        loop {
+            let newest = self.next(done);
+            let outcome = if newest.number == done {
+                kernel.keep(&newest.order)
+            } else {
+                kernel.carry_out(&newest.order, || self.report(newest.number, Progress::Filtered))
+            };
+            done = newest.number;
+            self.report(done, outcome.map_or_else(Progress::Failed, |()| Progress::Done));
+        }
+    }
+
+    /// A new order, or the present one again when it is due for a check.
+    fn next(&self, done: u64) -> Newest {
+        let newest = lock(&self.newest);
+        let same = |newest: &mut Newest| newest.number == done;
+        if done > 0 && matches!(newest.order, Order::Silence { .. }) {
+            let waited = self.changed.wait_timeout_while(newest, CHECK, same);
+            return waited.unwrap_or_else(PoisonError::into_inner).0.clone();
+        }
+        self.changed.wait_while(newest, same).unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    fn report(&self, number: u64, progress: Progress) {
+        let mut newest = lock(&self.newest);
+        if newest.number == number && !matches!(newest.progress, Progress::Failed(_)) {
+            newest.progress = progress;
+        }
+        // A counter that is full has woken it already.
+        let _ = nix::unistd::write(self.poke.as_fd(), &1_u64.to_ne_bytes());
+    }
+}
+
+#[derive(Default)]
+struct Kernel {
+    filter: Option<Silence>,
+    addresses: Addresses,
+}
+
+impl Kernel {
+    fn filter(&mut self) -> Result<&mut Silence, IpError> {
+        match &mut self.filter {
+            Some(filter) => Ok(filter),
+            empty => Ok(empty.insert(Silence::new()?)),
+        }
+    }
+
+    fn carry_out(&mut self, order: &Order, filtered: impl FnOnce()) -> Result<(), String> {
+        let words = |e: IpError| wolfpack_resource::kind::Fault::of(&e).to_string();
+        match order {
+            Order::Silence { cgroups, addresses } => {
+                self.filter().and_then(|filter| filter.begin(cgroups)).map_err(words)?;
+                filtered();
+                let mut all = addresses.iter();
+                all.try_for_each(|address| self.addresses.owner()?.withdraw(address)).map_err(words)
+            }
+            Order::Restore { keep, remove, lease } => {
+                for address in remove {
+                    self.addresses.remove(address, true).map_err(|fault| fault.to_string())?;
+                }
+                for address in keep {
+                    // Its monitor notices the lack, and only that resource fails.
+                    if let Err(e) =
+                        self.addresses.reinstate(address, &|| lease.remaining(boottime()))
+                    {
+                        tracing::warn!(%address, "cannot be put back after the hold: {e}");
+                    }
+                }
+                self.filter().and_then(Silence::end).map_err(words)
+            }
+            Order::Clear => self.filter().and_then(Silence::end).map_err(words),
+        }
+    }
+
+    /// Writes the filter again if another program has deleted it.
+    fn keep(&mut self, order: &Order) -> Result<(), String> {
+        match self.filter().and_then(Silence::is_in_force) {
+            Ok(true) => Ok(()),
+            Ok(false) | Err(_) => self.carry_out(order, || ()),
+        }
+    }
+}

@@ -1,0 +1,115 @@
+//! Troubles that pass cost an application no restart (P13), on real nodes in network namespaces.
+
+use anyhow::{Result, ensure};
+use nix::sys::signal::Signal;
+use wolfpack_lab::clock::{now_us, wait_for};
+use wolfpack_lab::lab::{Lab, LabOptions, PATIENCE, PORT, cluster_address};
+use wolfpack_lab::netns;
+use wolfpack_lab::network::Wire;
+use wolfpack_lab::scenarios::Stage;
+
+fn run(lab: &Lab, node: &str, line: &str) -> Result<String> {
+    lab.wolfpack(node, &line.split(' ').collect::<Vec<_>>())
+}
+
+fn application(lab: &Lab) -> Result<Vec<i32>> {
+    lab.node("a").find(&["wolfpack-demo-app"])
+}
+
+/// Plays `body` on two nodes, with an address and an application on `a`. It gets that one's pid.
+fn with_group(name: &str, body: impl FnOnce(&mut Lab, i32) -> Result<()>) -> Result<()> {
+    if let Err(e) = netns::requirements() {
+        eprintln!("SKIPPED: {e}");
+        return Ok(());
+    }
+    let mut say = |line: &str| eprintln!("{line}");
+    let mut stage = Stage::new(LabOptions::default(), &mut say)?;
+    stage.make_empty_cluster()?;
+    let lab = &mut stage.lab;
+    run(lab, "a", "group create web --preferred a,b")?;
+    let address = format!("--set network=public --set address={}/24", cluster_address());
+    run(lab, "a", &format!("resource create address --group web --type ip-address {address}"))?;
+    let command = format!("command={} --port {PORT}", lab.binaries.app.display());
+    let create =
+        "resource create site --group web --type generic-application --depends-on address --set";
+    lab.wolfpack("a", &[&create.split(' ').collect::<Vec<_>>()[..], &[&command]].concat())?;
+    run(lab, "a", "group online web --wait")?;
+    lab.wait_answer("a", 0)?;
+    let pid = application(lab)?[0];
+    let played = body(lab, pid).and_then(|()| lab.check_watchers());
+    played.map_err(|e| e.context(stage.keep_logs(name)))
+}
+
+fn fail_all(lab: &Lab, failed: bool) -> Result<()> {
+    let wires = [Wire::Private, Wire::Public, Wire::Storage];
+    wires.into_iter().try_for_each(|wire| lab.switch.fail(wire, failed))
+}
+
+fn is_held(lab: &Lab, pid: i32) -> Result<()> {
+    let held = || lab.node("a").holds(pid).then_some(()).ok_or("it is not frozen".to_owned());
+    wait_for("the application to be held", PATIENCE, held)
+}
+
+fn serves_again(lab: &Lab) -> Result<Vec<i32>> {
+    lab.wait_answer("a", now_us())?;
+    lab.wait_members(&["a", "b"])?;
+    lab.wait_online("a", "web")?;
+    application(lab)
+}
+
+#[test]
+fn a_switch_that_is_away_restarts_nothing() -> Result<()> {
+    with_group("switch-away", |lab, pid| {
+        fail_all(lab, true)?;
+        is_held(lab, pid)?;
+        lab.wait_status("a", "the hold to be reported", |s| s.held_ms)?;
+        let said = String::from_utf8(lab.wolfpack_raw("a", &["status"])?.stdout)?;
+        ensure!(said.contains("has held its groups frozen for"), "{said}");
+        fail_all(lab, false)?;
+        ensure!(serves_again(lab)? == [pid], "the application was restarted");
+        let events = run(lab, "a", "events --group web")?;
+        ensure!(events.contains("without a restart"), "{events}");
+
+        run(lab, "a", "resource set site --hold no")?;
+        let forecast = run(lab, "a", "what-if node-fails a")?;
+        ensure!(forecast.contains("resource 'site' cannot be held"), "{forecast}");
+        fail_all(lab, true)?;
+        wait_for("the application to be killed", PATIENCE, || match application(lab) {
+            Ok(left) if left.is_empty() => Ok(()),
+            other => Err(format!("{other:?}")),
+        })
+    })
+}
+
+#[test]
+fn an_excluded_owner_continues_the_group_that_waited_for_it() -> Result<()> {
+    with_group("heir", |lab, pid| {
+        run(lab, "a", "group set web --patience 5m")?;
+        let before = lab.status("a")?.incarnation;
+        lab.node("a").signal_all(Signal::SIGSTOP)?;
+        lab.wait_members(&["b"])?;
+        let because = |s: &wolfpack_types::api::ClusterStatus| s.groups[0].because.clone();
+        lab.wait_status("b", "the group to wait", |s| because(s).contains("waits").then_some(()))?;
+        lab.node("a").signal_all(Signal::SIGCONT)?;
+        lab.wait_members(&["a", "b"])?;
+        ensure!(serves_again(lab)? == [pid], "the application was restarted");
+        ensure!(lab.status("a")?.incarnation > before, "the node was never excluded");
+        // Its new monitor has really attached to it.
+        run(lab, "a", "group move web --to b --wait")?;
+        ensure!(application(lab)?.is_empty(), "the application has stayed behind");
+        Ok(())
+    })
+}
+
+#[test]
+fn a_forced_quorum_starts_a_held_group_from_the_beginning() -> Result<()> {
+    with_group("forced", |lab, pid| {
+        lab.switch.fail(Wire::Storage, true)?;
+        lab.power_cut("b")?;
+        is_held(lab, pid)?;
+        run(lab, "a", "quorum force --dead b --yes")?;
+        lab.wait_answer("a", now_us())?;
+        ensure!(application(lab)? != [pid], "what was held before the force runs on");
+        Ok(())
+    })
+}
