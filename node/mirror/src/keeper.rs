@@ -270,8 +270,9 @@ impl Keeper {
                 return Step::MarkFailed;
             }
             // This freezes the primary until it has the record. And no new connection: without a volume, no
-            // generations are compared.
-            if device.link == Link::Searching || (device.link != Link::Off && !device.primary) {
+            // generations are compared, and a frozen device goes on with whatever peer it meets.
+            let served = device.primary && !device.frozen && device.peer_disk().is_some();
+            if device.link != Link::Off && !served {
                 return Step::Disconnect;
             }
         }

@@ -122,6 +122,16 @@ fn a_failed_volume_is_marked_first() {
 }
 
 #[test]
+fn a_primary_without_its_volume_stays_connected_only_while_its_peer_serves_it() {
+    let served = Device { disk: Disk::Diskless, link: WITH_PEER, frozen: false, ..FROZEN };
+    let mut bench = Bench::new(Good::Only(peer()), served);
+    assert_eq!([bench.step(), bench.step()], [Step::MarkFailed, Step::Rest]);
+    let link = Link::Up { peer_primary: false, peer_disk: Disk::Diskless };
+    *bench.device() = Device { link, frozen: true, ..served };
+    assert_eq!(bench.step(), Step::Disconnect);
+}
+
+#[test]
 fn a_secondary_without_its_volume_does_not_believe_its_peer() {
     let device = Device { disk: Disk::Diskless, link: WITH_PEER, ..ALONE };
     let mut bench = Bench::new(Good::Only(me()), device);

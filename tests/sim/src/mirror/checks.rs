@@ -30,6 +30,8 @@ enum News {
 struct Account {
     error: News,
     freeze: News,
+    /// A freeze for want of any volume that is up to date.
+    starving: News,
     /// The copy may be behind, and a window has kept that from being noted.
     unnoted: bool,
     /// What was acknowledged in that window.
@@ -51,6 +53,8 @@ pub(super) struct Ledger {
     acknowledged: Writes,
     /// Acknowledged in a window, and missing on a copy that has served since.
     missed: Writes,
+    /// The write that was in flight when a frozen primary met its peer in the second window, both without volumes.
+    stranded: Option<usize>,
     /// The node that has last opened a gate.
     holder: Option<usize>,
     /// The last write of each node, if it was begun while the other was that.
@@ -78,9 +82,13 @@ impl Ledger {
         self.tally.freezes += 1;
     }
 
+    pub(super) const fn starves(&mut self, n: usize) {
+        self.accounts[n].starving = News::Unseen;
+    }
+
     pub(super) fn looks(&mut self, n: usize, diskless: bool, frozen: bool) {
-        let account = &mut self.accounts[n];
-        for (news, visible) in [(&mut account.error, diskless), (&mut account.freeze, frozen)] {
+        let Account { error, freeze, starving, .. } = &mut self.accounts[n];
+        for (news, visible) in [(error, diskless), (freeze, frozen), (starving, frozen)] {
             if visible && *news == News::Unseen {
                 *news = News::Seen;
             }
@@ -89,7 +97,7 @@ impl Ledger {
 
     pub(super) fn has_acted(&mut self, n: usize) {
         let account = &mut self.accounts[n];
-        for news in [&mut account.error, &mut account.freeze] {
+        for news in [&mut account.error, &mut account.freeze, &mut account.starving] {
             if *news == News::Seen {
                 *news = News::Old;
             }
@@ -110,6 +118,15 @@ impl Ledger {
     pub(super) fn meets_frozen(&mut self, n: usize) {
         if self.accounts[n].freeze != News::Old {
             self.accounts[1 - n].unnoted = true;
+            self.tally.freeze_windows += 1;
+        }
+    }
+
+    /// The second window, if the primary's volume has failed too. DRBD acknowledges the write in flight if that volume
+    /// took it, and can begin no generation there: no split brain keeps this one write.
+    pub(super) fn meets_starved(&mut self, n: usize, in_flight: Option<usize>) {
+        if self.accounts[n].starving != News::Old {
+            self.stranded = in_flight;
             self.tally.freeze_windows += 1;
         }
     }
@@ -204,7 +221,11 @@ impl World {
             return;
         }
         let ledger = &mut self.ledger;
-        ledger.acknowledged.add(write);
+        if ledger.stranded == Some(write) {
+            ledger.tally.window_losses += 1;
+        } else {
+            ledger.acknowledged.add(write);
+        }
         for account in &mut ledger.accounts {
             if account.unnoted || account.error != News::Old {
                 account.in_window.add(write);

@@ -124,7 +124,10 @@ impl World {
         if d.connected() && !old.connected() {
             (d.fenced, d.starved, d.generation_due) = (false, false, false);
         }
-        d.starved |= d.has_no_data() && !old.has_no_data();
+        if d.has_no_data() && !old.has_no_data() {
+            d.starved = true;
+            self.ledger.starves(n);
+        }
         let lost = loses_peer_data(old.peer_disk, d.peer_disk) && (d.primary || d.peer_primary);
         let served = d.peer_is_diskless() && d.peer_primary && !old.peer_primary;
         let first = self.nodes[n].volume.generations.bitmap == 0 && d.disk == Disk::UpToDate;

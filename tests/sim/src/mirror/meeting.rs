@@ -78,9 +78,15 @@ impl World {
             return self.end_write_locally(n);
         }
         // It goes on beside a peer without a volume too, whatever that volume has.
-        for n in (0..2).filter(|&n| d[n].fenced && !d[1 - n].disk.is_attached()) {
-            if self.record.good == Good::Only(id(1 - n)) {
+        for n in (0..2).filter(|&n| d[n].frozen && !d[1 - n].disk.is_attached()) {
+            if self.record.good != Good::Only(id(1 - n)) {
+                continue;
+            }
+            if d[n].fenced {
                 self.ledger.meets_frozen(n);
+            }
+            if !d[n].disk.is_attached() {
+                self.ledger.meets_starved(n, self.nodes[n].user.in_flight());
             }
         }
         let session = self.fresh();

@@ -39,6 +39,10 @@ pub const REGRESSIONS: &[(u64, &str)] = &[
     ),
     (1255, "P10.25: a frozen primary met a restarted peer, and began a generation unasked"),
     (1993, "P10.25: a primary that the guard had detached made its peer begin a generation"),
+    (
+        5_014_138,
+        "P10.26: the second window, with both volumes failed: no split brain keeps the write",
+    ),
 ];
 
 /// What has happened, in one run or many.
@@ -58,7 +62,7 @@ pub struct Tally {
     pub disk_windows: u64,
     /// Frozen primaries that met a restarted peer before their keeper could disconnect.
     pub freeze_windows: u64,
-    /// Copies that served without writes which were acknowledged in either window.
+    /// Copies that served without writes which were acknowledged in either window, and writes that no good copy got.
     pub window_losses: u64,
     /// Only good copies that became the target by a connection that was ordered before the record.
     pub surprised: u64,
