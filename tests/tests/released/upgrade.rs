@@ -1,5 +1,6 @@
 //! Rolling upgrades: nodes of a release and today's form one cluster.
 
+use std::path::Path;
 use std::time::Duration;
 
 use wolfpack_lab::binaries::Binaries;
@@ -13,6 +14,25 @@ use wolfpack_types::api::ClusterStatus;
 use wolfpack_types::membership::shown_place;
 
 use crate::{NODES, programs};
+
+/// A cluster that runs a release's programs, and those, which are unpacked into `dir`. None: the test is skipped.
+fn cluster_of<'a>(
+    release: &str,
+    dir: &Path,
+    say: &'a mut dyn FnMut(&str),
+) -> Option<(Stage<'a>, Binaries)> {
+    if let Err(e) = netns::requirements() {
+        eprintln!("SKIPPED: {e}");
+        return None;
+    }
+    let former = programs(release, dir)?;
+    let mut stage = Stage::new(LabOptions::default(), say).unwrap();
+    for node in &mut stage.lab.nodes {
+        node.install(&former);
+    }
+    stage.make_cluster().unwrap();
+    Some((stage, former))
+}
 
 /// A node ends, gets other programs, and comes back; the group goes on meanwhile.
 fn replace(stage: &mut Stage<'_>, node: &str, programs: &Binaries) {
@@ -46,19 +66,9 @@ fn move_witness(lab: &Lab, to: Lun) -> Option<bool> {
 
 #[test]
 fn from_the_first_release() {
-    if let Err(e) = netns::requirements() {
-        eprintln!("SKIPPED: {e}");
-        return;
-    }
-    let dir = tempfile::tempdir().unwrap();
-    let Some(former) = programs(FIRST, dir.path()) else { return };
-    let mut say = |line: &str| eprintln!("{line}");
-    let mut stage = Stage::new(LabOptions::default(), &mut say).unwrap();
+    let (dir, mut say) = (tempfile::tempdir().unwrap(), |line: &str| eprintln!("{line}"));
+    let Some((mut stage, former)) = cluster_of(FIRST, dir.path(), &mut say) else { return };
     let today = stage.lab.binaries.clone();
-    for node in &mut stage.lab.nodes {
-        node.install(&former);
-    }
-    stage.make_cluster().unwrap();
 
     replace(&mut stage, "b", &today);
     assert_eq!(versions(&stage.lab, "b"), (1, None), "one of the former release is here");
@@ -111,19 +121,9 @@ fn fail_over_from(stage: &mut Stage<'_>, node: &str) {
 
 #[test]
 fn from_the_second_release_with_its_witness_machine() {
-    if let Err(e) = netns::requirements() {
-        eprintln!("SKIPPED: {e}");
-        return;
-    }
-    let dir = tempfile::tempdir().unwrap();
-    let Some(former) = programs(SECOND, dir.path()) else { return };
-    let mut say = |line: &str| eprintln!("{line}");
-    let mut stage = Stage::new(LabOptions::default(), &mut say).unwrap();
+    let (dir, mut say) = (tempfile::tempdir().unwrap(), |line: &str| eprintln!("{line}"));
+    let Some((mut stage, former)) = cluster_of(SECOND, dir.path(), &mut say) else { return };
     let today = stage.lab.binaries.clone();
-    for node in &mut stage.lab.nodes {
-        node.install(&former);
-    }
-    stage.make_cluster().unwrap();
     let program = former.service.with_file_name("wolfpack-witness");
     let mut far = FarWitness::start_program(&stage.lab, Duration::ZERO, program).unwrap();
     let invitation = far.invite("demo").unwrap();
