@@ -128,11 +128,13 @@ pub enum Rule {
     MirrorWaits,
     /// At the end of a lease a frozen mirror is resumed only without its disk (P12, M6).
     MirrorDiskless,
+    /// A copy that a person has given up forgets its generations if DRBD refuses it the chosen one (P12, M4).
+    MirrorForgets,
 }
 
 impl Rule {
     /// All of them, for the simulator's table of mutants.
-    pub const EVERY: [Self; 58] = [
+    pub const EVERY: [Self; 59] = [
         Self::Mask,
         Self::MaskBeforePromise,
         Self::Drift,
@@ -191,6 +193,7 @@ impl Rule {
         Self::MirrorKeeps,
         Self::MirrorWaits,
         Self::MirrorDiskless,
+        Self::MirrorForgets,
     ];
 }
 

@@ -52,6 +52,8 @@ pub struct Device {
     pub frozen: bool,
     /// A gate stands on it.
     pub in_use: bool,
+    /// Its volume has a generation. One that has none is overwritten in full by any copy that has.
+    pub has_generation: bool,
     /// It has begun a generation since the copies were last equal.
     pub own_generation: bool,
 }

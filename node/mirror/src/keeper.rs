@@ -5,11 +5,14 @@
 //! on a later observation. No state here outlives the process: a new keeper continues from whatever
 //! it finds.
 
+mod refusals;
+
 use std::time::Duration;
 
 use wolfpack_types::mirror::{Choice, Good, MirrorRecord};
 use wolfpack_types::{Instant, NodeId, Rule, Rules};
 
+use self::refusals::Refusals;
 use crate::device::{Device, Disk, Link};
 
 /// How long a peer that is still primary is given to step down, as it does in a planned move.
@@ -79,6 +82,8 @@ pub enum Step {
     },
     Demote,
     NewGeneration,
+    /// Removes the device, and takes all generations from its volume.
+    Forget,
     /// Declares two new volumes equal.
     SkipSync,
     /// From now on the kernel's helper answers that the peer is outdated: a promotion without the peer succeeds, and
@@ -148,6 +153,7 @@ pub struct Keeper {
     /// A volume that fails again and again is not to cost a resynchronisation each second.
     after_failure: Pace,
     connect: Pace,
+    refusals: Refusals,
 }
 
 impl Keeper {
@@ -165,6 +171,7 @@ impl Keeper {
             attach: Pace::new(1, 16),
             after_failure: Pace::new(5, 600),
             connect: Pace::new(1, 8),
+            refusals: Refusals::NONE,
         }
     }
 
@@ -179,7 +186,12 @@ impl Keeper {
             // Each promotion has a record of its own: what this node has read may be old.
             (self.waiting_since, self.confirmed) = (Some(now), None);
         }
+        if facts.device.is_some_and(|device| self.refusals.look(device.link)) {
+            // An own record from before the refusal may be old.
+            self.confirmed = None;
+        }
         let step = self.decide(now, facts);
+        self.refusals.follow(step);
         match step {
             Step::Record(_) => self.confirmed = None,
             Step::Grant => self.granted_since = Some(now),
@@ -215,6 +227,7 @@ impl Keeper {
         let step = step.or_else(|| self.thaw(now, f, device));
         let step = step.or_else(|| self.keep_record(f, device));
         let step = step.or_else(|| self.promote(now, f, device));
+        let step = step.or_else(|| self.give_way(f, device));
         step.or_else(|| self.link(now, f, device)).unwrap_or(Step::Rest)
     }
 
@@ -426,6 +439,16 @@ impl Keeper {
     /// What this node has read may be old: by now the other copy may have a generation of its own.
     fn new_generation(&self, f: &Facts) -> Step {
         if self.is_confirmed(f) { Step::NewGeneration } else { Self::record(f, f.standing.good) }
+    }
+
+    /// M4: `discard` ends only a split brain. Copies without a common generation are refused whatever was chosen.
+    fn give_way(&self, f: &Facts, device: &Device) -> Option<Step> {
+        let MirrorRecord { good, choice, .. } = f.standing;
+        let given_up = good == Good::Only(self.peer) && choice == Some(Choice::Taken);
+        let refused = self.refusals.persist() && device.link == Link::Off && !device.primary;
+        let due =
+            given_up && refused && device.has_generation && self.rules.holds(Rule::MirrorForgets);
+        due.then(|| if self.is_confirmed(f) { Step::Forget } else { Self::record(f, good) })
     }
 
     /// M3, M4.

@@ -127,7 +127,7 @@ const OF_HOLDS: [(&str, Rule, Found); 12] = [
     ("NoGrace", Rule::Grace, Found::Scene("late-port")),
 ];
 
-const OF_MIRRORS: [(&str, Rule, Found); 8] = [
+const OF_MIRRORS: [(&str, Rule, Found); 9] = [
     ("PromoteUnrecorded", Rule::MirrorRecord, Found::MirrorSeeds(0..500)),
     ("ThawUnrecorded", Rule::MirrorFreeze, Found::MirrorSeeds(0..500)),
     ("LostDiskServes", Rule::MirrorLostDisk, Found::MirrorSeeds(0..500)),
@@ -136,6 +136,11 @@ const OF_MIRRORS: [(&str, Rule, Found); 8] = [
     ("DiscardUnasked", Rule::MirrorKeeps, Found::MirrorSeeds(0..10_000)),
     ("OutdatedServes", Rule::MirrorWaits, Found::MirrorSeeds(0..500)),
     ("ResumeEarly", Rule::MirrorDiskless, Found::MirrorSeeds(0..500)),
+    (
+        "StaysUnrelated",
+        Rule::MirrorForgets,
+        Found::MirrorSeeds(2_407_346_876_437_250..2_407_346_876_437_260),
+    ),
 ];
 
 /// The table, as it stands in `docs/internals/testing.md`.

@@ -103,6 +103,7 @@ mod tests {
             link,
             frozen: false,
             in_use: true,
+            has_generation: true,
             own_generation: true,
         };
         Status { traffic: Traffic::Sending, differing_bytes, ..Status::of(device) }

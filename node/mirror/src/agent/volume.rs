@@ -10,6 +10,7 @@ use nix::fcntl::{AT_FDCWD, OFlag, RenameFlags, posix_fallocate, renameat2};
 use wolfpack_types::mirror::{Origin, Replica, Volume};
 
 use super::tool::{self, run};
+use crate::drbd::NO_GENERATION;
 
 const MIB: u64 = 1 << 20;
 /// Where DRBD's programs note the size of a volume, to find its metadata after it has grown.
@@ -170,6 +171,16 @@ impl Place {
         Ok(device)
     }
 
+    /// M4: gives a volume that is not attached the generations of a new one, and calls all its blocks different. Its
+    /// data, its id and whether it is whole stay as they are.
+    pub(super) fn forget_generations(&self) -> Result<(), String> {
+        // Four generations, then flags, of which the fifth asks for a full resynchronisation. An empty field is kept.
+        let fields = format!("{NO_GENERATION:X}:0:0:0:::::1");
+        let done = self.open().and_then(|on| self.metadata(&on, &["set-gi", &fields])?.succeeded());
+        let closed = self.close();
+        done.and(closed)
+    }
+
     /// Has the loop device of a file go as soon as DRBD does not use it.
     pub(super) fn close(&self) -> Result<(), String> {
         if !matches!(self.copy.volume, Volume::File(_)) {
@@ -216,10 +227,10 @@ impl Place {
     /// M4: keeps what the copy is about to give up, where LVM can. `changing`: bytes that will be overwritten.
     pub(super) fn snapshot(&self, when_s: u64, changing: u64) -> Result<Option<String>, String> {
         let Volume::Lvm { group, pool } = &self.copy.volume else { return Ok(None) };
-        let name = format!("wolfpack-{}-lost-{when_s}", self.name);
+        let name = self.snapshot_name(when_s);
         let path = format!("/dev/{group}/{name}");
         if !Path::new(&path).exists() {
-            let size = format!("{}b", (changing + changing / 4 + 16 * MIB).next_multiple_of(MIB));
+            let size = snapshot_size(changing);
             let sized = match pool {
                 Some(_) => ["--setactivationskip", "n"],
                 None => ["--size", &size],
@@ -231,6 +242,21 @@ impl Place {
         }
         Ok(Some(path))
     }
+
+    /// Gives that snapshot room for the whole volume. The kernel drops one that runs full.
+    pub(super) fn enlarge_snapshot(&self, when_s: u64) -> Result<(), String> {
+        let Volume::Lvm { group, pool: None } = &self.copy.volume else { return Ok(()) };
+        let path = format!("/dev/{group}/{}", self.snapshot_name(when_s));
+        run("lvextend", &["--size", &snapshot_size(self.bytes()?), &path]).map(drop)
+    }
+
+    fn snapshot_name(&self, when_s: u64) -> String {
+        format!("wolfpack-{}-lost-{when_s}", self.name)
+    }
+}
+
+fn snapshot_size(changing: u64) -> String {
+    format!("{}b", (changing + changing / 4 + 16 * MIB).next_multiple_of(MIB))
 }
 
 /// Reserves all room: a file system that runs full later must not fail the copy.

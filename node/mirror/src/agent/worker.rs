@@ -295,6 +295,7 @@ impl Worker {
             Step::Promote { force } => said(drbd.promote(force)),
             Step::Demote => said(drbd.demote()),
             Step::NewGeneration => said(drbd.new_generation(false)),
+            Step::Forget => self.forget(drbd),
             Step::SkipSync => said(drbd.new_generation(true)),
             Step::Grant if status.is_some_and(|status| status.device.frozen) => self.thaw(drbd),
             Step::Grant => said(Mark::Granted.set(minor)),
@@ -357,6 +358,16 @@ impl Worker {
         }
     }
 
+    /// M4. The kernel has no request for this, so the volume is detached meanwhile.
+    fn forget(&mut self, drbd: &Drbd) -> Result<(), String> {
+        if let Err(why) = self.place.enlarge_snapshot(self.mirror.standing.since_s) {
+            self.complain(&format!("the snapshot of what this copy gives up may run full: {why}"));
+        }
+        Mark::Dropped.set(self.minor()).map_err(|e| e.to_string())?;
+        drbd.down(&self.resource).map_err(|e| e.to_string())?;
+        self.place.forget_generations()
+    }
+
     fn answer(&mut self, outcome: Result<(), Refusal>) {
         let answer = match outcome {
             Ok(()) => Answer::Ready { minor: self.minor() },
@@ -408,6 +419,7 @@ impl Worker {
             Step::Promote { .. } => "become primary",
             Step::Demote => "become secondary",
             Step::NewGeneration => "begin a new generation",
+            Step::Forget => "have this copy overwritten in full: DRBD refuses it the chosen one",
             Step::SkipSync => "skip the first synchronisation: both volumes read as zeroes",
             Step::Grant => "allow writes without the other copy",
             Step::Revoke => "ask the database again at the next loss of the other copy",

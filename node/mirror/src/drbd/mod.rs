@@ -29,6 +29,8 @@ const STATE_INFO: u16 = 8;
 const NO_MINOR: u32 = u32::MAX;
 const NO_SUCH_MINOR: i32 = 127;
 const NO_SUCH_RESOURCE: i32 = 158;
+/// What a new volume has in place of a generation.
+pub(crate) const NO_GENERATION: u64 = 4;
 
 #[derive(Clone, Copy, Debug)]
 enum Command {

@@ -1,7 +1,7 @@
 //! Parses a device's status from the kernel's reply. No socket.
 
 use super::message::{find, long, text, word};
-use super::{CONTEXT, DISK_CONF, NET_CONF, STATE_INFO};
+use super::{CONTEXT, DISK_CONF, NET_CONF, NO_GENERATION, STATE_INFO};
 use crate::device::{Device, Disk, Link};
 
 /// Bytes that one bit of DRBD's bitmap stands for.
@@ -69,8 +69,11 @@ impl Status {
                 },
             ),
         };
-        // The second of its generations is the one from which its bitmap counts.
-        let own_generation = find(info, 7).and_then(|all| long(all, 8)).is_some_and(|g| g != 0);
+        // The first of its generations is the present one, with the role in its lowest bit. The second is the one
+        // from which its bitmap counts.
+        let generation = |at| find(info, 7).and_then(|all| long(all, at));
+        let has_generation = generation(0).is_some_and(|g| g & !1 != NO_GENERATION);
+        let own_generation = generation(8).is_some_and(|g| g != 0);
         let device = Device {
             primary: bits(0, 2) == primary,
             disk: disk(bits(9, 4)),
@@ -78,6 +81,7 @@ impl Status {
             // For want of data, or of the peer.
             frozen: bits(21, 2) != 0,
             in_use,
+            has_generation,
             own_generation,
         };
         let addresses = find(context, 3).zip(find(context, 4));

@@ -9,6 +9,7 @@ const ALONE: Device = Device {
     link: Link::Searching,
     frozen: false,
     in_use: false,
+    has_generation: true,
     own_generation: false,
 };
 const FROZEN: Device =
@@ -27,6 +28,7 @@ fn peer() -> NodeId {
 struct Bench {
     keeper: Keeper,
     facts: Facts,
+    now: Instant,
 }
 
 impl Bench {
@@ -41,7 +43,7 @@ impl Bench {
             zeroes: false,
             wall_s: 0,
         };
-        Self { keeper: Keeper::new(me(), peer(), true, Rules::ALL), facts }
+        Self { keeper: Keeper::new(me(), peer(), true, Rules::ALL), facts, now: Instant(1) }
     }
 
     fn device(&mut self) -> &mut Device {
@@ -49,7 +51,7 @@ impl Bench {
     }
 
     fn step(&mut self) -> Step {
-        let step = self.keeper.next(Instant(1), &self.facts);
+        let step = self.keeper.next(self.now, &self.facts);
         match step {
             Step::Record(standing) => {
                 self.facts.standing = standing;
@@ -62,6 +64,18 @@ impl Bench {
             _ => {}
         }
         step
+    }
+
+    /// The keeper orders a search, and then sees the device in these states, and standing alone.
+    #[track_caller]
+    fn searches(&mut self, seen: &[Link]) {
+        self.now = self.now + Duration::from_secs(10);
+        assert!(matches!(self.step(), Step::Connect { .. }));
+        for &link in seen {
+            self.device().link = link;
+            assert_eq!(self.step(), Step::Rest);
+        }
+        self.device().link = Link::Off;
     }
 
     #[track_caller]
@@ -153,9 +167,40 @@ fn changes_are_given_up_only_after_the_choice_is_taken() {
     for (choice, discard) in
         [(None, false), (Some(Choice::Made), false), (Some(Choice::Taken), true)]
     {
-        let mut bench = Bench::new(Good::Only(peer()), Device { link: Link::Off, ..ALONE });
-        bench.facts.standing.choice = choice;
-        assert_eq!(bench.step(), Step::Connect { discard });
+        assert_eq!(given_up(choice).step(), Step::Connect { discard });
+    }
+}
+
+fn given_up(choice: Option<Choice>) -> Bench {
+    let mut bench = Bench::new(Good::Only(peer()), Device { link: Link::Off, ..ALONE });
+    bench.facts.standing.choice = choice;
+    bench
+}
+
+#[test]
+fn a_copy_that_is_refused_the_chosen_one_forgets_its_generations_on_a_record_of_its_own() {
+    let mut bench = given_up(Some(Choice::Taken));
+    bench.keeper.recorded(&bench.facts.standing);
+    (0..2).for_each(|_| bench.searches(&[Link::Searching]));
+    bench.records(Good::Only(peer()));
+    assert_eq!(bench.facts.standing.choice, Some(Choice::Taken));
+    assert_eq!(bench.step(), Step::Forget);
+
+    // Further refusals have another reason.
+    bench.device().has_generation = false;
+    (0..4).for_each(|_| bench.searches(&[Link::Searching]));
+}
+
+#[test]
+fn generations_stay_without_a_taken_choice_and_without_refusals() {
+    for (choice, seen) in [
+        (None, &[Link::Searching][..]),
+        (Some(Choice::Made), &[Link::Searching]),
+        (Some(Choice::Taken), &[]),
+        (Some(Choice::Taken), &[Link::Searching, WITH_PEER]),
+    ] {
+        let mut bench = given_up(choice);
+        (0..4).for_each(|_| bench.searches(seen));
     }
 }
 

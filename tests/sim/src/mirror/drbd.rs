@@ -4,7 +4,7 @@
 
 use wolfpack_mirror::device::{Device, Disk, Link};
 
-use super::volume::JUST_CREATED;
+use super::volume::{Generations, JUST_CREATED};
 use super::world::{Local, NAMES, World};
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -103,6 +103,7 @@ impl World {
             },
             frozen: d.frozen,
             in_use: node.user.has_gate(),
+            has_generation: d.disk.is_attached() && node.volume.generations.current != JUST_CREATED,
             own_generation: d.disk.is_attached() && node.volume.generations.bitmap != 0,
         })
     }
@@ -317,6 +318,15 @@ impl World {
             self.nodes[n].volume.generations.retire_bitmap();
             self.begin_generation(n);
             self.tell_state(n);
+        }
+    }
+
+    /// `down`, and `drbdmeta set-gi`.
+    pub(super) fn forget(&mut self, n: usize) {
+        self.down(n);
+        let node = &mut self.nodes[n];
+        if !node.drbd.exists && !node.volume.broken {
+            node.volume.generations = Generations::NONE;
         }
     }
 

@@ -122,6 +122,10 @@ impl World {
                 node.driver.dropped = true;
                 self.down(n);
             }
+            Step::Forget => {
+                node.driver.dropped = true;
+                self.forget(n);
+            }
             Step::Connect { discard } => {
                 self.ledger.connects(n, node.driver.read);
                 self.connect(n, discard);

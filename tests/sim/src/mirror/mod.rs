@@ -43,6 +43,10 @@ pub const REGRESSIONS: &[(u64, &str)] = &[
         5_014_138,
         "P10.26: the second window, with both volumes failed: no split brain keeps the write",
     ),
+    (
+        2_407_346_876_437_252,
+        "P10.28: the forced promotion of a chosen copy left it unrelated to the other",
+    ),
 ];
 
 /// What has happened, in one run or many.

@@ -70,6 +70,8 @@ pub(super) enum Kinship {
 }
 
 impl Generations {
+    pub(super) const NONE: Self = Self { current: JUST_CREATED, bitmap: 0, history: [0; 2] };
+
     /// `drbd_uuid_new_current`: a former bitmap generation is forgotten.
     pub(super) const fn begin(&mut self, generation: u64) {
         (self.bitmap, self.current) = (self.current, generation);
@@ -132,7 +134,7 @@ impl Volume {
     pub(super) fn new() -> Self {
         Self {
             data: Writes::default(),
-            generations: Generations { current: JUST_CREATED, bitmap: 0, history: [0; 2] },
+            generations: Generations::NONE,
             whole: false,
             outdated: false,
             peer_outdated: false,
