@@ -450,10 +450,11 @@ pub(crate) fn state_of(
     group: &Group,
     states: impl IntoIterator<Item = ResourceState>,
 ) -> GroupState {
-    match derive_state(states) {
-        state if group.failed.is_none() => state,
-        GroupState::Online | GroupState::PartialOnline => GroupState::PartialOnline,
-        GroupState::Offline | GroupState::Pending | GroupState::Failed => GroupState::Failed,
+    let mut states = states.into_iter();
+    match &group.failed {
+        None => derive_state(states),
+        Some(_) if states.any(|state| state == ResourceState::Online) => GroupState::PartialOnline,
+        Some(_) => GroupState::Failed,
     }
 }
 

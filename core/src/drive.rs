@@ -329,8 +329,7 @@ impl Core {
             match change {
                 Change::NodeChanged(node) => self.node_changed(now, *node),
                 Change::ResourceChanged(id) => {
-                    let state = self.database.resources.get(id).map(|r| r.state);
-                    self.since.note(now, *id, state);
+                    self.since.note(now, *id, self.database.resources.get(id));
                     if self.database.runs_outside(*id) {
                         self.tell_proofs(now);
                     }

@@ -7,6 +7,7 @@
 //! [`placement`] chooses the node, [`failback`] decides when a group returns, and [`room`] decides
 //! which groups give way to others.
 
+mod again;
 mod failback;
 #[cfg(test)]
 mod figures;
@@ -29,6 +30,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use wolfpack_types::event::{Cause, Proof};
+use wolfpack_types::monitor::Obstacle;
 use wolfpack_types::objects::{Group, Wanted};
 use wolfpack_types::policy::{Choice, Decision, Rejection};
 use wolfpack_types::update::Update;
@@ -37,6 +39,7 @@ use wolfpack_types::{GroupId, Instant, NodeId, NodeInc, Rule, Rules, VersionRang
 use crate::database::{Database, failover_period_ms};
 use crate::fencing::FENCE_AGAIN;
 
+pub(crate) use again::to_returned;
 pub(crate) use failback::{LocalTime, Returned};
 pub(crate) use lead::{Failover, tell_ownership};
 pub(crate) use patience::Silences;
@@ -368,25 +371,58 @@ pub(crate) enum AfterFailure {
 }
 
 /// What is wrong with a resource that is not restarted on its node.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Trouble<'a> {
     pub(crate) resource: &'a str,
     /// It was online since its group came there.
     pub(crate) ran: bool,
     /// It cannot run there at all: something is missing on that node.
     pub(crate) unfit: bool,
+    /// Its surroundings keep it from starting.
+    pub(crate) blocked: Option<Obstacle>,
+    /// Its group has stayed failed there for a pause, and the attempt after that has failed too.
+    pub(crate) retried: bool,
 }
 
 impl Trouble<'_> {
+    /// The resource is not to blame: the node does not have what it needs.
+    fn is_outside(&self, nodes: &Nodes<'_>, group: &Group, at: NodeId) -> bool {
+        self.blocked.is_some() || nodes.misses(group, at).is_some()
+    }
+
     /// Whether leaving the node is a failover. It is none where a group was sent to a node that cannot run
     /// it, by whomever, and goes on.
-    fn counts(&self, group: &Group) -> bool {
-        self.ran || !self.unfit && matches!(group.because, Cause::ResourceFailed { .. })
+    fn counts(&self, nodes: &Nodes<'_>, group: &Group, at: NodeId) -> bool {
+        let sent_on = !self.unfit && matches!(group.because, Cause::ResourceFailed { .. });
+        (self.ran || sent_on) && !self.is_outside(nodes, group, at)
+    }
+
+    /// Records in a decision that the resource could not run on the node that it leaves, if so.
+    fn note(
+        &self,
+        database: &Database,
+        nodes: &Nodes<'_>,
+        group: &Group,
+        from: NodeId,
+        decision: &mut Decision,
+    ) {
+        let unable = !self.ran || self.unfit || self.is_outside(nodes, group, from);
+        let here = decision.rejected.iter_mut().find(|(node, _)| *node == from);
+        if let Some((_, why)) = here.filter(|_| unable && knows_unfit(database)) {
+            let counts = self.counts(nodes, group, from);
+            *why = Rejection::Unfit { resource: self.resource.to_owned(), counts };
+        }
     }
 }
 
+/// Releases of the first version count every move, and cannot read why else one was made.
+fn knows_unfit(database: &Database) -> bool {
+    database.functional_level() >= VersionRange::SECOND
+}
+
 /// Decides it, by the failover threshold (where none is set: the number of the other nodes, at least
-/// one) and by who can take the group.
+/// one) and by who can take the group. Beyond its threshold a group moves only after a pause, and with
+/// a threshold of zero never.
 pub(crate) fn after_failure(
     database: &Database,
     nodes: &Nodes<'_>,
@@ -396,36 +432,39 @@ pub(crate) fn after_failure(
     wall_ms: u64,
     random: u64,
 ) -> AfterFailure {
-    // Releases of the first version count every move, and cannot read why else one was made.
-    let known = database.functional_level() >= VersionRange::SECOND;
-    let counts = !known || trouble.counts(group);
+    if trouble.blocked == Some(Obstacle::Everywhere) {
+        return AfterFailure::Stay("it would fail on every other node too".into());
+    }
+    let known = knows_unfit(database);
+    let counts = !known || trouble.counts(nodes, group, from);
     let others = database.active_nodes().count().saturating_sub(1).max(1);
     let threshold = group.policy.failover_threshold.map_or(others, |n| n as usize);
     let period = failover_period_ms(group);
     let recent = |at: &&u64| wall_ms.abs_diff(**at) < period;
     let moves = group.failovers_wall_ms.iter().filter(recent).count();
-    if moves >= threshold && (counts || threshold == 0) {
+    if moves >= threshold && (counts && !trouble.retried || threshold == 0) {
         let times = if moves == 1 { "once".into() } else { format!("{moves} times") };
         return AfterFailure::Stay(format!(
             "the group has failed over {times} within {} hours, and its threshold is {threshold}",
             group.policy.failover_period_hours
         ));
     }
-    let tried = known && !trouble.ran;
-    let need = if tried { Need::Unfit { from } } else { Need::Failure { from } };
-    match nodes.choose(group, need, random) {
+    let need = if known && !trouble.ran { Need::Unfit { from } } else { Need::Failure { from } };
+    let rejected = match nodes.choose(group, need, random) {
         Ok((to, mut decision)) if to != from => {
-            let here = decision.rejected.iter_mut().find(|(node, _)| *node == from);
-            if let Some((_, why)) = here.filter(|_| tried || known && trouble.unfit) {
-                *why = Rejection::Unfit { resource: trouble.resource.to_owned(), counts };
-            }
-            AfterFailure::Move(to, decision)
+            // What a node lacks may be old news, so a first failover tries it all the same.
+            let hopeless = trouble.retried || trouble.is_outside(nodes, group, from);
+            let Some(lacks) = nodes.misses(group, to).filter(|_| hopeless) else {
+                trouble.note(database, nodes, group, from, &mut decision);
+                return AfterFailure::Move(to, decision);
+            };
+            let why = |(node, why)| (node, nodes.hinders(group, node).unwrap_or(why));
+            decision.rejected.into_iter().map(why).chain([(to, lacks)]).collect()
         }
-        Ok((_, Decision { rejected, .. })) | Err(rejected) => {
-            let why = reasons(database, &rejected, from);
-            AfterFailure::Stay(format!("no other node can take the group ({why})"))
-        }
-    }
+        Ok((_, Decision { rejected, .. })) | Err(rejected) => rejected,
+    };
+    let why = reasons(database, &rejected, from);
+    AfterFailure::Stay(format!("no other node can take the group ({why})"))
 }
 
 /// Why no node but its own takes a group, in words.

@@ -27,6 +27,7 @@ mod load;
 mod local;
 mod monitors;
 mod reconcile;
+mod retry;
 mod sole;
 #[cfg(test)]
 mod tests;
@@ -177,8 +178,8 @@ pub(crate) struct ResourceManager {
     /// Every resource of the groups that I own, and what still runs of others.
     locals: BTreeMap<ResourceId, Local>,
     offers: BTreeMap<GroupId, Offer>,
-    /// When failed groups are tried again.
-    retries: BTreeMap<GroupId, Instant>,
+    /// Of the groups that have failed here and have not run steadily since.
+    retries: BTreeMap<GroupId, retry::Retries>,
     /// Of the groups that I own and that have mirrored disks.
     copies: BTreeMap<GroupId, copies::Copies>,
     /// States of groups as told last.
@@ -320,10 +321,6 @@ impl ResourceManager {
                 && database.groups.get(group).is_some_and(|g| g.owned_since == offer.since)
         });
         self.groups.retain(|group, _| database.owns(me, *group));
-        self.retries.retain(|group, _| {
-            database.owns(me, *group)
-                && database.groups.get(group).is_some_and(|g| g.failed.is_some())
-        });
     }
 
     fn on_change(&mut self, now: Instant, here: &Here<'_>, change: &Change) {
@@ -340,19 +337,7 @@ impl ResourceManager {
                     local.told = None;
                 }
             }
-            Change::Retry(id) => {
-                let properties = here.database.resources.get(id).map(|r| &r.properties);
-                if let Some(local) = self.locals.get_mut(id) {
-                    local.trial = local.phase.is_down()
-                        && runs(self.groups.get(&local.group))
-                        && local.worked.as_ref() != properties;
-                    local.forgive();
-                    local.asked = local.phase != Phase::Online;
-                    if matches!(local.phase, Phase::Failed { .. }) {
-                        local.phase = Phase::Failed { restart_at: Some(now) };
-                    }
-                }
-            }
+            Change::Retry(id) => self.on_retry(now, here, *id),
             Change::FailRequested(id) => {
                 let why = "an administrator requested it";
                 match self.locals.get(id).filter(|l| l.phase == Phase::Online) {
@@ -397,12 +382,15 @@ impl ResourceManager {
                 self.on_done(now, here, *call, *resource, outcome);
             }
             MonitorEvent::Unfit { call, resource, why } => {
-                let starting = |l: &Local| {
-                    matches!(l.phase, Phase::Starting { .. }) && l.phase.call() == Some(*call)
-                };
-                if let Some(local) = self.locals.get_mut(resource).filter(|l| starting(l)) {
+                if let Some(local) = self.locals.get_mut(resource).filter(|l| l.starts_by(*call)) {
                     local.unfit = true;
+                    self.unblock(*resource);
                     self.give_up(now, here, *resource, format!("it cannot run here: {why}"));
+                }
+            }
+            MonitorEvent::Blocked { call, resource, by, why } => {
+                if self.locals.get(resource).is_some_and(|l| l.starts_by(*call)) {
+                    self.on_blocked(now, here, *resource, *by, why);
                 }
             }
             MonitorEvent::Failed { resource, why } => {
@@ -444,12 +432,16 @@ impl ResourceManager {
     ) {
         // Answers to calls that were overtaken are no news.
         let awaited = |l: &&Local| call != NO_CALL && l.phase.call() == Some(call);
+        if self.locals.get(&id).is_some_and(|l| l.starts_by(call)) {
+            self.unblock(id);
+        }
         let Some(local) = self.locals.get(&id).filter(awaited) else { return };
         match (local.phase.clone(), outcome) {
             (Phase::Starting { .. }, Ok(())) => {
                 self.set(id, Phase::Online, String::new());
                 if let Some(local) = self.locals.get_mut(&id) {
                     (local.trial, local.worked) = (false, Some(local.given.clone()));
+                    local.online_at = Some(now);
                 }
                 // They may have changed while it started.
                 self.renew(here, id);
@@ -511,12 +503,14 @@ impl ResourceManager {
             return self.fail_for_now(id, why);
         }
         if local.restart_action != RestartAction::Failover || dispensable || local.trial {
-            return self.rest(id, why);
+            return self.rest(now, here, id, why);
         }
         local.exhausted = true;
         local.escalate_at = now;
         let (name, node) = (&local.name, here.database.node_name(self.me.node));
-        let text = if local.has_no_restarts_left() {
+        let text = if local.blocked.is_some() {
+            format!("resource '{name}' waits for its surroundings on node '{node}': {why}")
+        } else if local.has_no_restarts_left() {
             format!("resource '{name}' failed beyond its restart threshold on node '{node}'")
         } else {
             format!(
@@ -543,6 +537,9 @@ impl ResourceManager {
     fn set(&mut self, id: ResourceId, phase: Phase, why: String) {
         let Some(local) = self.locals.get_mut(&id) else { return };
         let before = local.state();
+        // A blocked resource is started every second: only the first failure and the end are said.
+        let quiet =
+            local.is_probing() && phase == Phase::Broken && (local.exhausted || local.resting);
         if phase != Phase::Online {
             local.ignored = None;
             local.load = None;
@@ -553,7 +550,7 @@ impl ResourceManager {
         local.phase = phase;
         local.why = why;
         let state = local.state();
-        if state == before {
+        if state == before || quiet || local.is_probing() {
             return;
         }
         let mut text = format!("resource '{}' is {state}", local.name);

@@ -31,6 +31,7 @@ use wolfpack_types::{
 };
 
 use crate::database::Database;
+use crate::failover::{Nodes, reasons};
 use crate::fencing::waits_for_proof;
 use crate::resource::words;
 pub(crate) use since::Since;
@@ -249,9 +250,14 @@ fn groups_of<'a>(
     for resource in database.resources.values() {
         members.entry(resource.group).or_default().push(resource);
     }
+    // Only what bars a node is asked, and that depends on no clock.
+    let (up, nobody) = (facts.members(), BTreeSet::new());
+    let nodes = Nodes::new(database, &up, &nobody, 0);
     let mut list: Vec<_> = groups
         .into_iter()
-        .map(|g| group(facts, database, g, members.get(&g.id).map_or(&[][..], Vec::as_slice)))
+        .map(|g| {
+            group(facts, database, &nodes, g, members.get(&g.id).map_or(&[][..], Vec::as_slice))
+        })
         .collect();
     list.sort_by(|a, b| a.name.cmp(&b.name));
     list
@@ -260,6 +266,7 @@ fn groups_of<'a>(
 fn group(
     facts: &Facts<'_>,
     database: &Database,
+    nodes: &Nodes<'_>,
     group: &Group,
     members: &[&Resource],
 ) -> GroupStatus {
@@ -279,7 +286,7 @@ fn group(
         owner: group.owner.map(|o| facts.name(o.node)),
         moving_to: group.moving.as_ref().map(|m| facts.name(m.to)),
         preferred: group.policy.preferred.iter().map(|&n| facts.name(n)).collect(),
-        because: because(facts, database, group),
+        because: because(facts, database, nodes, group),
         decision: DecisionStatus::new(&group.decision, |n| facts.name(n)),
         policy: facts.policy(group.policy.maintenance, || database.group_properties(group)),
         protection: if disks { Protection::Reserved } else { Protection::Lease },
@@ -290,12 +297,31 @@ fn group(
             .and_then(|owner| database.would_wait(group.id, owner))
             .map(|r| r.name.clone()),
         failed: group.failed.clone(),
+        retries_in_ms: next_attempt(facts, members).filter(|_| known && group.failed.is_some()),
         as_wanted: known && group.wanted == Wanted::Online && database.is_as_wanted(group),
     }
 }
 
-fn because(facts: &Facts<'_>, database: &Database, group: &Group) -> String {
-    if let Some(why) = &group.failed {
+/// When the next of these resources is started; zero while a start is under way.
+fn next_attempt(facts: &Facts<'_>, members: &[&Resource]) -> Option<u64> {
+    let next = |r: &&Resource| match r.state {
+        ResourceState::OnlinePending => Some(Duration::ZERO),
+        _ => facts.since.restarts_in(facts.now, r),
+    };
+    members.iter().filter_map(next).min().map(millis)
+}
+
+/// Why no member can take a group whose owner is lost, if none can.
+fn stranded(nodes: &Nodes<'_>, database: &Database, group: &Group, from: NodeId) -> Option<String> {
+    let bar = |node: &Node| Some((node.id, nodes.bars(group, node.id)?));
+    let barred: Option<Vec<_>> = database.active_nodes().map(bar).collect();
+    Some(reasons(database, &barred?, from))
+}
+
+fn because(facts: &Facts<'_>, database: &Database, nodes: &Nodes<'_>, group: &Group) -> String {
+    // What failed on an owner that is lost is no longer why the group is down.
+    let lost = facts.view.is_some() && group.owner.is_some_and(|owner| !facts.in_view(owner));
+    if let Some(why) = group.failed.as_ref().filter(|_| !lost) {
         return why.clone();
     }
     if let Some(why) = mirrors::waits(facts, database, group) {
@@ -305,6 +331,13 @@ fn because(facts: &Facts<'_>, database: &Database, group: &Group) -> String {
         return "no node has been available to own it yet".into();
     };
     let name = facts.name(owner.node);
+    let stranded = lost.then(|| stranded(nodes, database, group, owner.node)).flatten();
+    if let Some(why) = stranded {
+        return match facts.marks.get(&owner.node).is_some_and(|node| node.evicted) {
+            true => format!("node '{name}' is evicted, and no other node can take it ({why})"),
+            false => format!("it waits for node '{name}': no other node can take it ({why})"),
+        };
+    }
     if group.released {
         return format!("node '{name}' has released it; the next owner is being chosen");
     }
@@ -402,13 +435,15 @@ fn resource(facts: &Facts<'_>, database: &Database, resource: &Resource) -> Reso
         }
         None => (ResourceState::Offline, "its group has no owner yet".into()),
     };
-    let (reason, restarts) = words::split(&why);
+    let (reason, _) = words::split(&why);
     let since = facts.since.of(resource.id, state).map(|since| facts.now - since);
     ResourceStatus {
         since_ms: since.map(millis),
-        restarts_in_ms: restarts
+        restarts_in_ms: facts
+            .since
+            .restarts_in(facts.now, resource)
             .filter(|_| state == ResourceState::Failed)
-            .map(|after| millis(after.saturating_sub(since.unwrap_or_default()))),
+            .map(millis),
         not_ended: state == ResourceState::Failed && words::is_not_ended(&why),
         name: resource.name.clone(),
         id: resource.id.to_string(),

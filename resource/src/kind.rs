@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use wolfpack_types::Instant;
-use wolfpack_types::monitor::{OnlineMode, ResourceSpec};
+use wolfpack_types::monitor::{Obstacle, OnlineMode, ResourceSpec};
 
 /// Why an entry point failed: one plain sentence that says what and where, and what to do.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
@@ -104,6 +104,12 @@ pub trait ResourceType: Send {
     /// silencing it. The core has judged the type and the properties before.
     fn can_be_held(&self) -> bool {
         true
+    }
+
+    /// Asked after `online` has failed: whether only its surroundings kept it from starting. It is then
+    /// started again every second, so such an attempt must disturb nobody.
+    fn obstacle(&self) -> Option<Obstacle> {
+        None
     }
 
     /// Asked when it has come online: who else could change the program that it runs, in words.

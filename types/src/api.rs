@@ -622,10 +622,12 @@ pub struct GroupStatus {
     /// its work, and neither a watchdog nor a fencing agent would prove that it has ended.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unproven: Option<String>,
-    /// Why it has failed for good: it is neither restarted nor moved by itself. What can run without what has
-    /// failed does.
+    /// Why it stays failed until its next attempt. What can run without what has failed does.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub failed: Option<String>,
+    /// It stays failed, and when it is tried again at the latest; none: not by itself.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub retries_in_ms: Option<u64>,
 }
 
 /// P7: computed and shown.

@@ -168,6 +168,23 @@ pub enum MonitorEvent {
         request: u64,
         outcome: Result<String, String>,
     },
+    /// The online of this call fails because of the resource's surroundings, and may succeed at any
+    /// later time. Its `Done` follows.
+    Blocked {
+        call: u64,
+        resource: ResourceId,
+        by: Obstacle,
+        why: String,
+    },
+}
+
+/// Where something outside a resource keeps it from starting.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub enum Obstacle {
+    /// On this node, and perhaps on others: its disk is absent.
+    Here,
+    /// On every node alike: another machine has its address.
+    Everywhere,
 }
 
 /// Which entry point of which resource was being called.

@@ -392,7 +392,7 @@ pub struct Policy {
     pub restart_period_ms: u32,
     pub restart_delay_ms: u32,
     pub restart_action: RestartAction,
-    /// After this a resource that stayed failed is tried again; 0: never.
+    /// The longest pause before a resource that stayed failed is tried again; 0: never.
     pub retry_period_ms: u32,
 }
 

@@ -81,6 +81,8 @@ pub enum Rule {
     GiveOnce,
     /// No resource is started with what another one still uses (P7).
     StartOnce,
+    /// A group stays failed only for as long as its reason lasts (invariant 31).
+    Reconsider,
     /// A slot of a sealed witness counts only if a node has sealed it (P4).
     Seal,
     /// A witness over the network that may have forgotten something is not used (P4).
@@ -134,7 +136,7 @@ pub enum Rule {
 
 impl Rule {
     /// All of them, for the simulator's table of mutants.
-    pub const EVERY: [Self; 59] = [
+    pub const EVERY: [Self; 60] = [
         Self::Mask,
         Self::MaskBeforePromise,
         Self::Drift,
@@ -170,6 +172,7 @@ impl Rule {
         Self::ProvenEnd,
         Self::GiveOnce,
         Self::StartOnce,
+        Self::Reconsider,
         Self::Seal,
         Self::WitnessMemory,
         Self::WitnessDoubt,

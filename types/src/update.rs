@@ -91,7 +91,7 @@ pub enum Update {
         resource: ResourceId,
         why: String,
     },
-    /// The retry period of a failed group is over: its owner tries again. Of one ownership, too.
+    /// The pause of a failed group is over, or its reason: its owner tries again. Of one ownership, too.
     RetryGroup {
         group: GroupId,
         since: Seq,

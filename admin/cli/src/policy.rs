@@ -48,7 +48,7 @@ pub(crate) struct GroupSet {
     /// 0 to 3000: higher ones are placed first; 0: not started automatically after a failure
     #[arg(long, value_name = "NUMBER")]
     priority: Option<String>,
-    /// Moves because of failures within the period before it stays failed; auto: nodes - 1
+    /// Moves because of failures within the period before it pauses; auto: nodes - 1
     #[arg(long, value_name = "NUMBER|auto")]
     failover_threshold: Option<String>,
     /// The period of the failover threshold
@@ -110,7 +110,7 @@ pub(crate) struct ResourceSet {
     /// Pause before a restart
     #[arg(long, value_name = "MS")]
     restart_delay_ms: Option<String>,
-    /// When a finally failed resource is tried again
+    /// Longest pause before a resource that stays failed is tried again
     #[arg(long, value_name = "MS|never")]
     retry_period_ms: Option<String>,
     /// Period of quick health checks (applies from the next start)

@@ -162,6 +162,9 @@ fn group_details(groups: &[GroupStatus]) -> String {
             wolfpack_types::api::Protection::Lease => "it has no disk, and is protected by leases",
         };
         out.push_str(&format!("{}: {}; {protection}\n", clean(&g.name), clean(&g.because)));
+        if g.failed.is_some() {
+            out.push_str(&format!("  {}\n", wolfpack_insight::problems::next_attempt(g)));
+        }
         out.push_str(&policy::lines(&g.policy));
     }
     out

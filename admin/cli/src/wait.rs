@@ -177,6 +177,7 @@ mod tests {
                 policy: BTreeMap::new(),
                 unproven: None,
                 failed: None,
+                retries_in_ms: None,
                 protection: Protection::Lease,
                 decision: Default::default(),
                 failovers_wall_ms: Vec::new(),

@@ -130,6 +130,7 @@ fn group(state: GroupState) -> Reply {
         policy: Default::default(),
         unproven: None,
         failed: None,
+        retries_in_ms: None,
         protection: Protection::Lease,
         decision: Default::default(),
         failovers_wall_ms: Vec::new(),

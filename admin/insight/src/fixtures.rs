@@ -46,6 +46,7 @@ pub(crate) fn group(state: GroupState) -> GroupStatus {
         policy: BTreeMap::new(),
         unproven: None,
         failed: None,
+        retries_in_ms: None,
         protection: Protection::Reserved,
         decision: Default::default(),
         failovers_wall_ms: Vec::new(),

@@ -165,13 +165,26 @@ fn remedy(g: &GroupStatus, resources: &[ResourceStatus]) -> Option<String> {
             stuck.name
         ));
     }
-    let alone =
-        !all.is_empty() && all.iter().all(|r| r.restarts_in_ms.is_some_and(|ms| ms < SOON_MS));
+    let alone = g.failed.is_none()
+        && !all.is_empty()
+        && all.iter().all(|r| r.restarts_in_ms.is_some_and(|ms| ms < SOON_MS));
     let first = all.first().filter(|_| g.state == GroupState::PartialOnline);
     let back =
         first.map_or_else(String::new, |r| format!(", or 'wolfpack resource delete {}'", r.name));
     (!alone)
         .then(|| format!("correct the cause, then run 'wolfpack group online {}'{back}", g.name))
+}
+
+/// When a group that stays failed is tried again.
+#[must_use]
+pub fn next_attempt(g: &GroupStatus) -> String {
+    match g.retries_in_ms {
+        Some(ms) if ms >= 1000 => {
+            format!("the next attempt is in {}", clock::span(ms.saturating_mul(1000)))
+        }
+        Some(_) => "it is being tried again".into(),
+        None => "no further attempt is planned".into(),
+    }
 }
 
 fn group(g: &GroupStatus, resources: &[ResourceStatus]) -> Option<Problem> {
@@ -189,7 +202,8 @@ fn group(g: &GroupStatus, resources: &[ResourceStatus]) -> Option<Problem> {
         GroupState::Failed => {
             // Where it has not failed for good, `because` says why it is on its node.
             let known = match (&g.failed, failed()) {
-                (Some(why), _) => format!(": {why}"),
+                (Some(_), _) if g.retries_in_ms.is_none() => format!(": {}", g.because),
+                (Some(why), _) => format!(": {why}; {}", next_attempt(g)),
                 (None, said) if said.is_empty() => format!(": {}", g.because),
                 (None, said) => said,
             };
@@ -206,6 +220,10 @@ fn group(g: &GroupStatus, resources: &[ResourceStatus]) -> Option<Problem> {
             let reasons = failed();
             let reasons = match g.state {
                 GroupState::Offline if reasons.is_empty() => format!(": {}", g.because),
+                // What has failed is being started again.
+                _ if reasons.is_empty() && g.failed.is_some() => {
+                    format!(": {}; {}", g.because, next_attempt(g))
+                }
                 _ => reasons,
             };
             let what =

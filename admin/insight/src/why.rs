@@ -336,10 +336,13 @@ fn group_notes(g: &GroupStatus, s: &ClusterStatus, now_us: u64) -> Vec<String> {
             "An administrator took it offline: 'wolfpack group online {name}' starts it."
         ));
     }
-    if g.state == GroupState::Failed {
+    if g.failed.is_some() || g.state == GroupState::Failed {
         notes.push(format!(
-            "If the failed resource has a retry period, the cluster tries again when it is over. \
-             'wolfpack group online {}' tries now.",
+            "{}'wolfpack group online {}' tries now.",
+            g.failed.as_ref().map_or_else(String::new, |_| format!(
+                "It stays failed; {}. ",
+                crate::problems::next_attempt(g)
+            )),
             g.name
         ));
     }
@@ -374,7 +377,7 @@ fn moves(g: &GroupStatus, s: &ClusterStatus, now_us: u64) -> Option<String> {
     let active = s.nodes.iter().filter(|n| n.state != NodeState::Evicted).count();
     let threshold = threshold.unwrap_or_else(|| active.saturating_sub(1).max(1));
     Some(format!(
-        "Failures moved it {} within {hours} h; the limit before it stays failed is {threshold}. \
+        "Failures moved it {} within {hours} h; the limit before it pauses is {threshold}. \
          The oldest one stops counting at {}.",
         times(counted.len()),
         clock::at(first.saturating_mul(1000), now_us)

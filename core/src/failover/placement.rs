@@ -212,7 +212,7 @@ impl<'a> Nodes<'a> {
         Some(Rejection::NoDisk { disk: disk.clone() })
     }
 
-    fn unequipped(&self, group: &Group, node: NodeId) -> Option<Rejection> {
+    pub(super) fn unequipped(&self, group: &Group, node: NodeId) -> Option<Rejection> {
         self.lacking.get(&(node, group.id)).map(|&what| Rejection::Lacks { what: what.into() })
     }
 
@@ -237,7 +237,7 @@ impl<'a> Nodes<'a> {
         Some(Rejection::NotPossible { resource: resource.name.clone() })
     }
 
-    fn quarantined(&self, node: NodeId) -> Option<Rejection> {
+    pub(super) fn quarantined(&self, node: NodeId) -> Option<Rejection> {
         let node = self.database.nodes.get(&node)?;
         node.losses.are_too_many(self.wall_ms).then_some(Rejection::Quarantined)
     }

@@ -293,15 +293,24 @@ impl World {
                 self.db.apply_volatile(&update);
                 Ok(())
             }
-            ["fail", resource] => {
-                self.resource_fails(Trouble { resource, ran: true, unfit: false })
-            }
-            ["no-start", resource] => {
-                self.resource_fails(Trouble { resource, ran: false, unfit: false })
-            }
-            ["unfit", resource] => {
-                self.resource_fails(Trouble { resource, ran: false, unfit: true })
-            }
+            ["fail", resource] => self.resource_fails(Trouble {
+                resource,
+                ran: true,
+                unfit: false,
+                ..Trouble::default()
+            }),
+            ["no-start", resource] => self.resource_fails(Trouble {
+                resource,
+                ran: false,
+                unfit: false,
+                ..Trouble::default()
+            }),
+            ["unfit", resource] => self.resource_fails(Trouble {
+                resource,
+                ran: false,
+                unfit: true,
+                ..Trouble::default()
+            }),
             _ => panic!("not understood: {words:?}"),
         };
         if let Err(why) = asked {

@@ -278,7 +278,7 @@ fn a_failed_resource_moves_its_group_up_to_the_threshold() {
     let next = |db: &Database, up: &[u8], wall| {
         let (up, nobody) = (set(up), BTreeSet::new());
         let nodes = Nodes::new(db, &up, &nobody, 0);
-        let trouble = Trouble { resource: "app", ran: true, unfit: false };
+        let trouble = Trouble { resource: "app", ran: true, unfit: false, ..Trouble::default() };
         match after_failure(db, &nodes, &db.groups[&gid(1)], node(2), trouble, wall, 1) {
             AfterFailure::Move(to, _) => Ok(to),
             AfterFailure::Stay(why) => Err(why),

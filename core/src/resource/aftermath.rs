@@ -1,19 +1,15 @@
-//! Failure handling where the group does not simply move: maintenance, resources that stay failed
-//! until their retry period ends, and group retries.
+//! Failure handling where the group does not simply move: maintenance, resources that cannot be
+//! ended, and resources that stay failed while their group runs.
 
 use wolfpack_types::event::Severity;
 use wolfpack_types::monitor::MonitorCommand;
-use wolfpack_types::objects::Wanted;
 use wolfpack_types::properties::checkpoints;
 use wolfpack_types::schema::TypeSchema;
 use wolfpack_types::tree::{TreeChange, TreeChangeKind};
-use wolfpack_types::update::Update;
 use wolfpack_types::{Instant, ResourceId};
 
 use super::local::{Local, Phase, Stuck};
-use super::{
-    Here, NO_CALL, REPEAT, ResourceManager, ResourceOutput, SAY_AGAIN, TERMINATE_AGAIN, spec,
-};
+use super::{Here, NO_CALL, ResourceManager, SAY_AGAIN, TERMINATE_AGAIN, spec};
 use crate::failover::{AfterFailure, after_failure};
 
 /// An administrator wants the checkpoints of a resource to be copied now.
@@ -149,10 +145,11 @@ impl ResourceManager {
 
     /// It stays failed, and the group stays here without it: by its restart action, or because
     /// others do its work.
-    pub(super) fn rest(&mut self, id: ResourceId, why: String) {
+    pub(super) fn rest(&mut self, now: Instant, here: &Here<'_>, id: ResourceId, why: String) {
         let Some(local) = self.locals.get_mut(&id) else { return };
         local.resting = true;
-        let then = match local.retry_period {
+        local.rest = local.next_rest(now, here);
+        let then = match local.restarts_after() {
             Some(period) => format!("the next attempt is in {} s", period.as_secs()),
             None => "there is no further automatic attempt".into(),
         };
@@ -176,25 +173,5 @@ impl ResourceManager {
             .filter(|r| r.any_of.iter().any(|set| set.contains(&id)))
             .peekable();
         dependents.peek().is_some() && dependents.all(|r| !self.needs(here, r.id, id))
-    }
-
-    /// Tries groups that stayed failed again, once in the retry period of what has failed.
-    pub(super) fn retry(&mut self, now: Instant, here: &Here<'_>) {
-        for group in here.database.groups.values() {
-            let tried = group.failed.is_some() && group.wanted == Wanted::Online;
-            let mine = group.owner == Some(self.me) && !here.database.in_maintenance(group);
-            if !mine || !tried || self.leaving {
-                continue;
-            }
-            let own = here.database.resources_in(group.id).filter_map(|r| self.locals.get(&r.id));
-            let failed = own.filter(|l| l.exhausted);
-            let Some(period) = failed.filter_map(|l| l.retry_period).max() else { continue };
-            let at = self.retries.entry(group.id).or_insert(now + period);
-            if now >= *at && self.authority {
-                *at = now + REPEAT;
-                let retry = Update::RetryGroup { group: group.id, since: group.owned_since };
-                self.output.push_back(ResourceOutput::Propose(retry));
-            }
-        }
     }
 }

@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use wolfpack_types::event::Cause;
 use wolfpack_types::objects::{Group, Wanted};
 use wolfpack_types::update::Update;
-use wolfpack_types::{GroupId, Instant, NodeSet};
+use wolfpack_types::{GroupId, Instant};
 
 use super::{Here, REPEAT, ResourceManager, ResourceOutput};
 use crate::database::copy_bar;
@@ -19,8 +19,6 @@ use crate::failover::{Need, random_for};
 /// What is remembered of an owned group that has mirrors.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Copies {
-    /// The nodes that had good copies of all of them.
-    good: NodeSet,
     /// Nothing of it is started here.
     pub(super) held: bool,
     /// When a move may be proposed (again).
@@ -39,16 +37,7 @@ impl ResourceManager {
             self.locals.values().filter(|l| !l.phase.is_down()).map(|l| l.group).collect();
         let mine = database.groups.values().filter(|g| g.owner == Some(me));
         for group in mine.filter(|g| database.mirrors_in(g.id).next().is_some()) {
-            let mut good = NodeSet::EMPTY;
-            for &node in database.nodes.keys() {
-                if database.copy_bars(group.id, node).is_none() {
-                    good.insert(node);
-                }
-            }
             let before = before.get(&group.id);
-            if group.failed.is_some() && before.is_some_and(|b| !good.without(b.good).is_empty()) {
-                self.retries.insert(group.id, now);
-            }
             let wanted = database.resources_in(group.id).filter(|r| r.wanted == Wanted::Online);
             let mut mirrors = wanted.filter_map(|r| database.mirror_of(r));
             let barred = mirrors
@@ -61,7 +50,7 @@ impl ResourceManager {
             {
                 again = now + REPEAT;
             }
-            self.copies.insert(group.id, Copies { good, held: barred.is_some(), again });
+            self.copies.insert(group.id, Copies { held: barred.is_some(), again });
         }
     }
 

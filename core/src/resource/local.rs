@@ -10,6 +10,7 @@ use wolfpack_types::policy::RestartAction;
 use wolfpack_types::{GroupId, Instant};
 
 use super::load::Load;
+use super::retry::Blocked;
 use super::words;
 use crate::failover::Trouble;
 
@@ -134,6 +135,19 @@ pub(super) struct Local {
     pub(super) worked: Option<BTreeMap<String, String>>,
     /// Failed, and by its restart action neither restarted at once nor a reason to move the group.
     pub(super) resting: bool,
+    /// For how long it rests this time.
+    pub(super) rest: Option<Duration>,
+    /// How often it has rested since it last ran steadily.
+    pub(super) rests: u32,
+    /// This node lacked something for its group at the last look during a rest.
+    pub(super) lacked: bool,
+    /// When its last start succeeded.
+    pub(super) online_at: Option<Instant>,
+    pub(super) blocked: Option<Blocked>,
+    /// Its group stays failed: the pause before the next attempt, and its end.
+    pub(super) attempt: Option<(Duration, Instant)>,
+    /// It was started again after such a pause, and has not run steadily since.
+    pub(super) retried: bool,
     /// An administrator works on it, or on its group.
     pub(super) maintenance: bool,
     /// It was started by command: in maintenance nothing else starts it.
@@ -177,6 +191,13 @@ impl Local {
             trial: false,
             worked: None,
             resting: false,
+            rest: None,
+            rests: 0,
+            lacked: false,
+            online_at: None,
+            blocked: None,
+            attempt: None,
+            retried: false,
             maintenance: false,
             asked: true,
             given: BTreeMap::new(),
@@ -207,11 +228,17 @@ impl Local {
         self.maintenance = resource.placing.maintenance || group_in_maintenance;
     }
 
+    /// This call is its start, and awaited.
+    pub(super) fn starts_by(&self, call: u64) -> bool {
+        matches!(self.phase, Phase::Starting { .. }) && self.phase.call() == Some(call)
+    }
+
     /// After how long it is restarted here once nothing of it runs; none: not by itself.
     pub(super) fn restarts_after(&self) -> Option<Duration> {
         match () {
+            () if let Some(blocked) = self.blocked => Some(blocked.pause),
             () if self.exhausted => None,
-            () if self.resting => self.retry_period,
+            () if self.resting => self.rest,
             () => Some(self.restart_delay),
         }
     }
@@ -221,20 +248,37 @@ impl Local {
         if self.stuck.is_some() { ResourceState::Failed } else { self.phase.state() }
     }
 
-    /// The reason of its state as the others are told it.
+    /// The reason of its state, with the whole pause before its next start.
     pub(super) fn says(&self) -> Cow<'_, str> {
-        if let Some(stuck) = &self.stuck {
-            return Cow::Owned(words::not_ended(&stuck.why));
-        }
-        let restarts = match self.phase {
+        self.says_with(self.pause())
+    }
+
+    /// The same as the others are told it: with what is left of the pause.
+    pub(super) fn says_at(&self, now: Instant) -> Cow<'_, str> {
+        let end = match self.phase {
+            Phase::Failed { restart_at: Some(at) } => Some(at),
+            _ => self.attempt.filter(|_| self.blocked.is_none()).map(|(_, end)| end),
+        };
+        self.says_with(self.pause().map(|whole| end.map_or(whole, |end| end.since(now))))
+    }
+
+    fn pause(&self) -> Option<Duration> {
+        let attempt = self.attempt.map(|(pause, _)| pause);
+        match self.phase {
+            _ if self.maintenance => None,
             Phase::Broken
             | Phase::Terminating { failed: true, .. }
-            | Phase::Failed { restart_at: Some(_) } => self.restarts_after(),
+            | Phase::Failed { restart_at: Some(_) } => self.restarts_after().or(attempt),
+            Phase::Failed { restart_at: None } => attempt,
             _ => None,
-        };
-        match restarts.filter(|_| !self.maintenance) {
-            Some(after) => Cow::Owned(words::restarted(&self.why, after)),
-            None => words::shorten(&self.why),
+        }
+    }
+
+    fn says_with(&self, pause: Option<Duration>) -> Cow<'_, str> {
+        match (&self.stuck, pause) {
+            (Some(stuck), _) => Cow::Owned(words::not_ended(&stuck.why)),
+            (None, Some(pause)) => Cow::Owned(words::restarted(&self.why, pause)),
+            (None, None) => words::shorten(&self.why),
         }
     }
 
@@ -248,7 +292,13 @@ impl Local {
 
     /// What the failover manager must know of it when it is not restarted here.
     pub(super) fn trouble(&self) -> Trouble<'_> {
-        Trouble { resource: &self.name, ran: self.worked.is_some(), unfit: self.unfit }
+        Trouble {
+            resource: &self.name,
+            ran: self.worked.is_some(),
+            unfit: self.unfit,
+            blocked: self.blocked.map(|blocked| blocked.by),
+            retried: self.retried,
+        }
     }
 
     pub(super) fn has_no_restarts_left(&self) -> bool {
@@ -263,7 +313,7 @@ impl Local {
         self.blamed.len()
     }
 
-    /// An administrator starts it anew.
+    /// Its restarts begin anew.
     pub(super) fn forgive(&mut self) {
         self.failures.clear();
         self.exhausted = false;

@@ -29,6 +29,7 @@ impl ResourceManager {
         for (id, phase, why) in late {
             match phase {
                 Phase::Starting { .. } => {
+                    self.unblock(id);
                     self.fail(now, here, id, "it did not come online in time".into());
                 }
                 Phase::Stopping { .. } => {
@@ -54,9 +55,9 @@ impl ResourceManager {
         self.settle(here, &desired);
         self.end(now, here, &desired);
         self.mind_copies(now, here);
+        self.retry(now, here);
         self.start(now, here, &desired);
         self.escalate(now, here);
-        self.retry(now, here);
         self.offer(now, here);
         self.tell_groups(here);
         self.tell(now, here);
@@ -94,6 +95,7 @@ impl ResourceManager {
             if let Some(local) = self.locals.get_mut(id) {
                 if forget {
                     local.forgive();
+                    local.blocked = None;
                 }
                 local.probe |= unwanted;
             }
@@ -207,7 +209,10 @@ impl ResourceManager {
             }
             let mode = match local.phase {
                 // What ran before goes on whatever became of the others.
-                Phase::Offline if !waiting.contains(&local.group) && !local.exhausted => {
+                Phase::Offline
+                    if !waiting.contains(&local.group)
+                        && (!local.exhausted || local.blocked.is_some()) =>
+                {
                     OnlineMode::Start { probe: local.probe }
                 }
                 Phase::Failed { restart_at: Some(at) } if now >= at => {
@@ -226,6 +231,7 @@ impl ResourceManager {
             }
             let by = now + local.pending_timeout + BACKSTOP;
             let down = local.phase.is_down();
+            let why = local.why_again();
             if down && self.is_taken(now, here, id) {
                 continue;
             }
@@ -245,12 +251,12 @@ impl ResourceManager {
                 leaves.clone_from(&resource);
             }
             self.command(id, MonitorCommand::Online { call, resource, mode });
-            self.set(id, Phase::Starting { call, by }, String::new());
+            self.set(id, Phase::Starting { call, by }, why);
             if let Some(local) = self.locals.get_mut(&id) {
                 local.given = given.unwrap_or_default();
                 local.probe = true;
                 local.asked = false;
-                local.resting = false;
+                local.resting &= local.blocked.is_some();
                 local.unfit = false;
             }
         }
@@ -361,7 +367,9 @@ impl ResourceManager {
     fn tell_groups(&mut self, here: &Here<'_>) {
         let mut states: BTreeMap<_, Vec<ResourceState>> = BTreeMap::new();
         for local in self.locals.values() {
-            states.entry(local.group).or_default().push(local.state());
+            // The starts of a blocked resource are no news.
+            let state = if local.is_probing() { ResourceState::Failed } else { local.state() };
+            states.entry(local.group).or_default().push(state);
         }
         for (id, states) in states {
             let Some(group) = here.database.groups.get(&id) else { continue };
@@ -402,8 +410,9 @@ impl ResourceManager {
             if !due {
                 continue;
             }
-            let why = why.into_owned();
-            local.told = Some(ReportedState { state, why: why.clone(), at: now });
+            let told = ReportedState { state, why: why.into_owned(), at: now };
+            let why = local.says_at(now).into_owned();
+            local.told = Some(told);
             self.output.push_back(ResourceOutput::Propose(Update::ResourceState {
                 resource: id,
                 by: self.me,
@@ -437,7 +446,7 @@ impl ResourceManager {
         }
         if self.authority {
             times.extend(self.offers.values().map(|o| o.again));
-            times.extend(self.retries.values());
+            times.extend(self.retries.values().filter_map(super::retry::Retries::deadline));
             times.extend(self.copies.values().map(|copies| copies.again));
         }
         // What is past waits for something else than time, and that comes as an input.

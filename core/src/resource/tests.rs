@@ -21,6 +21,7 @@ mod many;
 mod online;
 mod policies;
 mod random;
+mod retries;
 mod twice;
 
 /// One node, its monitor and its locker.

@@ -24,6 +24,10 @@ pub(super) fn not_ended(why: &str) -> String {
     format!("{NOT_ENDED}{}", shorten(why))
 }
 
+pub(super) fn again(why: &str) -> String {
+    format!("the start before this one failed: {why}")
+}
+
 pub(super) fn restarted(why: &str, after: Duration) -> String {
     let ms = after.as_millis();
     let after =

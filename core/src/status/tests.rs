@@ -230,7 +230,8 @@ fn a_group_whose_owner_is_lost_is_not_shown_as_running() {
     let failed = failure(&db, 1, "broke");
     apply(&mut db, failed);
     let group = &groups(&s.facts(), &db, Some("web")).unwrap()[0];
-    assert_eq!((group.state, group.because.as_str()), (GroupState::Failed, "broke"));
+    assert_eq!((group.state, group.failed.as_deref()), (GroupState::Failed, Some("broke")));
+    assert!(group.because.starts_with("node 'n2' is lost"), "{}", group.because);
 }
 
 #[test]
@@ -391,4 +392,34 @@ fn a_supposed_loss_moves_the_groups_as_a_real_one_would_and_changes_nothing() {
     let last = super::forecast(&alone.facts(), &db, &what, 2500).unwrap();
     assert!(!last.quorum_holds && last.stranded.contains_key("web"), "{last:?}");
     assert_eq!(db, before);
+}
+
+#[test]
+fn a_group_that_only_its_lost_owner_can_run_waits_for_that_node() {
+    let mut db = web(3);
+    assign(&mut db, 1, instance(3, 1), Cause::Created);
+    let scene = Scene::new(3, &[1, 2], 0, false);
+    let because = |db: &Database| groups(&scene.facts(), db, None).unwrap().remove(0).because;
+    assert!(because(&db).contains("the next owner is chosen"), "{}", because(&db));
+    db.resources.get_mut(&rid(3)).unwrap().placing.possible_owners = [node(3)].into();
+    assert!(because(&db).starts_with("it waits for node 'n3': no other"), "{}", because(&db));
+}
+
+#[test]
+fn the_next_attempt_counts_down_from_when_the_owner_told_it() {
+    let mut db = web(2);
+    assign(&mut db, 1, instance(2, 1), Cause::Created);
+    let failed = failure(&db, 3, "broke");
+    apply(&mut db, failed);
+    let mut scene = Scene::new(2, &[1, 2], 0, false);
+    // The resource failed long before its group was known to stay.
+    for (ago, why) in [(9, "broke"), (3, "broke; it is restarted after 20 s")] {
+        let (state, by) = (ResourceState::Failed, instance(2, 1));
+        db.apply_volatile(&Update::ResourceState { resource: rid(3), by, state, why: why.into() });
+        scene.since.note(NOW.before(Duration::from_secs(ago)), rid(3), db.resources.get(&rid(3)));
+    }
+    let status = cluster(&scene.facts(), &db);
+    assert_eq!(status.groups[0].retries_in_ms, Some(17_000));
+    let app = status.resources.iter().find(|r| r.name == "app").unwrap();
+    assert_eq!((app.restarts_in_ms, app.since_ms), (Some(17_000), Some(9_000)));
 }

@@ -7,7 +7,9 @@ use std::time::Duration;
 use lab::{LEASE, Lab, Monitor, Service, eventually, spec};
 use wolfpack_os::boottime;
 use wolfpack_types::Times;
-use wolfpack_types::monitor::{GuardEvent, MonitorCommand, MonitorEvent, OnlineMode, ResourceSpec};
+use wolfpack_types::monitor::{
+    GuardEvent, MonitorCommand, MonitorEvent, Obstacle, OnlineMode, ResourceSpec,
+};
 
 const IP: &str = "10.77.0.9";
 
@@ -170,6 +172,8 @@ fn an_address_in_use_is_not_taken() {
     let mac = lab.in_peer(&["cat", "/sys/class/net/v1/address"]).trim().to_lowercase();
     let begun = boottime();
     let call = monitor.begin_online(&address, OnlineMode::Start { probe: true });
+    let event = monitor.event();
+    assert!(matches!(event, MonitorEvent::Blocked { by: Obstacle::Everywhere, .. }), "{event:?}");
     let err = monitor.outcome(call).unwrap_err();
     assert!(err.to_lowercase().contains(&mac), "{mac} in {err}");
     assert!(boottime().since(begun) >= Times::STANDARD.lease, "the former owner is given its time");

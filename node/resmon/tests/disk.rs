@@ -10,7 +10,7 @@ use lab::{Lab, Service, eventually, runs, spec};
 use wolfpack_diskarb::data::{DataDisk, TakeError};
 use wolfpack_diskarb::device::{Naming, Purpose};
 use wolfpack_diskarb::nbd_client::NbdClient;
-use wolfpack_types::monitor::{MonitorEvent, OnlineMode, ResourceSpec};
+use wolfpack_types::monitor::{MonitorEvent, Obstacle, OnlineMode, ResourceSpec};
 use wolfpack_types::{ClusterId, Guid, NodeId, Times};
 
 const TARGET: &str = "iqn.2026-11.test:d";
@@ -177,4 +177,18 @@ fn a_stranger_that_defends_its_disk_keeps_it() {
     assert!(stranger.still_held());
     // A former owner whose lease is over has no say. (This one still defends, and may win once or twice.)
     eventually("the disk is taken", || monitor.online(&disk).is_ok());
+}
+
+#[test]
+fn an_absent_array_is_no_failure_of_the_disk() {
+    if !lab::can_run() {
+        return;
+    }
+    let lab = Lab::new();
+    let service = Service::with_lease(&lab, 1);
+    let monitor = service.start_monitor(1);
+    let call = monitor.begin_online(&disk(), OnlineMode::Start { probe: true });
+    let event = monitor.event();
+    assert!(matches!(event, MonitorEvent::Blocked { by: Obstacle::Here, .. }), "{event:?}");
+    monitor.outcome(call).unwrap_err();
 }

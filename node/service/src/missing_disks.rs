@@ -6,10 +6,14 @@
 //! less often, by logging in and reading its identity; no command touches its medium or its
 //! reservation.
 //!
+//! A failed group goes to a node as soon as that has its disk again. So a disk that a start has
+//! not found is recorded at once, and missing disks are checked every second while a group is failed.
+//!
 //! This is an ordinary client of the core on its own thread.
 
 use std::collections::BTreeSet;
 use std::io;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::Duration;
 
@@ -24,10 +28,20 @@ use crate::api::ApiCall;
 use crate::known_disks::{ask, read};
 use crate::post::Post;
 
-/// Between two looks.
-const LOOK: Duration = Duration::from_secs(20);
-/// Disks in userspace are looked at each time after so many looks: arrays write every login down.
-const SELDOM: usize = 3;
+const STEP: Duration = Duration::from_secs(1);
+/// Steps between two looks.
+const LOOK: usize = 20;
+/// The same for disks in userspace: arrays write every login down.
+const SELDOM: usize = 60;
+/// The same while starts keep missing a disk.
+const SUSPECTING: usize = 5;
+
+static SUSPECTED: AtomicBool = AtomicBool::new(false);
+
+/// A start has not found its disk.
+pub(crate) fn suspect() {
+    SUSPECTED.store(true, Ordering::Relaxed);
+}
 
 /// Starts the thread; it ends with the instance of the service.
 ///
@@ -35,31 +49,46 @@ const SELDOM: usize = 3;
 /// There can be no thread.
 pub(crate) fn start(cluster: ClusterId, me: NodeId, calls: Post<ApiCall>) -> io::Result<()> {
     let naming = Naming { cluster, node: me, purpose: Purpose::Look };
-    let work = move || {
+    let work = move || -> Option<()> {
         // Those in userspace that were missing at the last look.
         let mut unreached = BTreeSet::new();
+        let (mut misses, mut trusted_until) = (false, 0);
         // Disks come late when a machine starts: the first look is not at once.
-        for look in 0_usize.. {
-            thread::sleep(LOOK);
-            let disks = match read(&calls) {
-                Some(Some(disks)) => disks,
-                // The core cannot say now.
-                Some(None) => continue,
-                None => return,
-            };
-            if look.is_multiple_of(SELDOM) {
+        for step in 1_usize.. {
+            thread::sleep(STEP);
+            let suspected = step >= trusted_until && SUSPECTED.swap(false, Ordering::Relaxed);
+            let awaited = misses && has_failed_group(&calls)?;
+            if !suspected && !awaited && !step.is_multiple_of(LOOK) {
+                continue;
+            }
+            // None: the core cannot say now.
+            let Some(disks) = read(&calls)? else { continue };
+            if suspected {
+                trusted_until = step + SUSPECTING;
+            }
+            let all = suspected || step % SELDOM == LOOK;
+            if all || awaited {
                 let far = disks.iter().filter(|disk| matches!(disk.spec, DiskSpec::Iscsi(_)));
+                let asked = far.filter(|d| all || unreached.contains(&d.name));
                 unreached =
-                    far.filter(|d| is_unreached(d, &naming)).map(|d| &d.name).cloned().collect();
+                    asked.filter(|d| is_unreached(d, &naming)).map(|d| d.name.clone()).collect();
             }
             let missing = disks.iter().filter(|d| is_missing(d) || unreached.contains(&d.name));
-            if keep(&calls, me, MISSING_VALUE, missing.map(|d| d.name.clone()).collect()).is_none()
-            {
-                return;
-            }
+            let missing: Vec<String> = missing.map(|d| d.name.clone()).collect();
+            misses = !missing.is_empty();
+            keep(&calls, me, MISSING_VALUE, missing)?;
         }
+        None
     };
     thread::Builder::new().name("missing-disks".into()).spawn(work).map(drop)
+}
+
+/// None: the service ends.
+fn has_failed_group(calls: &Post<ApiCall>) -> Option<bool> {
+    let reply = ask(calls, Request::GroupStatus { group: None })?;
+    Some(
+        matches!(reply, Some(Reply::Groups { groups }) if groups.iter().any(|g| g.failed.is_some())),
+    )
 }
 
 /// Twice: a target that is busy for some seconds is no reason to keep groups away.

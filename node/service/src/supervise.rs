@@ -11,7 +11,7 @@ use wolfpack_os::boottime;
 use wolfpack_resource::rpc::RpcError;
 use wolfpack_types::hold::HoldEvent;
 use wolfpack_types::monitor::{
-    DEFAULT_MONITOR, GuardEvent, MONITOR_PROTOCOL, MonitorCommand, MonitorEvent,
+    DEFAULT_MONITOR, GuardEvent, MONITOR_PROTOCOL, MonitorCommand, MonitorEvent, Obstacle,
 };
 use wolfpack_types::{Instant, NodeInc};
 
@@ -301,6 +301,10 @@ fn on_monitor(effects: &Effects, number: u32, event: MonitorEvent) -> Option<Inp
         }
         // These two are this service's own words.
         MonitorEvent::Crashed { .. } | MonitorEvent::Restarted { .. } => None,
+        event @ MonitorEvent::Blocked { by: Obstacle::Here, .. } => {
+            crate::missing_disks::suspect();
+            Some(Input::Monitor(event))
+        }
         event => Some(Input::Monitor(event)),
     }
 }

@@ -25,9 +25,10 @@ fn errors_come_before_warnings_and_each_says_what_to_do() {
     s.nodes[1] = node(2, "b", NodeState::Down);
     s.groups[0].state = GroupState::Failed;
     s.groups[0].failed = Some("resource 'ip' failed\nbeyond".into());
+    s.groups[0].retries_in_ms = Some(20_000);
     s.resources[0] = resource(ResourceState::Failed, "address in use");
     let expected = [
-        "Error group 'web' has failed: resource 'ip' failed beyond",
+        "Error group 'web' has failed: resource 'ip' failed beyond; the next attempt is in 20 s",
         "Warning node 'a' is regrouping with the others, stage cleanup 1 (promise)",
         "Warning network 'public' from 'a' to 'a' is broken",
         "Warning node 'b' is down",

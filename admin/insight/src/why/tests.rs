@@ -17,7 +17,7 @@ fn failures_that_count_say_when_they_stop_to() {
     s.groups[0].state = GroupState::Failed;
     let story = Story::new(power_cut());
     let notes = scene(&story, Some(&s)).group("web").notes;
-    let said = "Failures moved it once within 6 h; the limit before it stays failed is 1. The oldest one \
+    let said = "Failures moved it once within 6 h; the limit before it pauses is 1. The oldest one \
          stops counting at 2026-11-21 00:23:20Z.";
     assert!(notes.iter().any(|n| n == said), "{notes:?}");
     assert!(notes.iter().any(|n| n.contains("wolfpack group online web")), "{notes:?}");

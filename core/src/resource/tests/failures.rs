@@ -82,7 +82,7 @@ fn a_failure_moves_nothing_while_somebody_works_on_a_resource_beside_it() {
         assert!(out.iter().all(|o| !o.starts_with("move")), "the group stays: {out:?}");
     }
     rig.done(3, Ok(()));
-    assert!(rig.pass(10_000).iter().all(|o| !o.starts_with("move")));
+    assert!(rig.pass(4_000).iter().all(|o| !o.starts_with("move")));
     rig.db.resources.get_mut(&rid(1)).unwrap().placing.maintenance = false;
     assert_eq!(rig.pass(2000)[0], "move web to 2");
 }
@@ -226,7 +226,7 @@ fn a_new_resource_that_cannot_run_disturbs_nothing() {
     assert_eq!(rig.update(want(Wanted::Online))[0], "probe+online extra");
     assert_eq!(unfit(&mut rig, 4), ["terminate extra", "tell extra failed"]);
     rig.done(4, Ok(()));
-    assert!(rig.pass(10_000).is_empty());
+    assert_eq!(rig.pass(10_000)[0], "probe+online extra", "and again after a pause");
 }
 
 #[test]

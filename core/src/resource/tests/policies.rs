@@ -14,7 +14,7 @@ use crate::resource::ResourceInput;
 
 impl Rig {
     /// Another policy for a resource while it runs.
-    fn policy(&mut self, id: u128, change: impl FnOnce(&mut Resource)) -> Vec<String> {
+    pub(super) fn policy(&mut self, id: u128, change: impl FnOnce(&mut Resource)) -> Vec<String> {
         change(self.db.resources.get_mut(&rid(id)).unwrap());
         self.feed(ResourceInput::Database(&[Change::ResourceChanged(rid(id))]))
     }
@@ -52,25 +52,14 @@ fn with_restarts_only_the_group_never_moves() {
     assert_eq!(rig.failed(3), ["terminate app", "tell app failed"], "no move");
     rig.done(3, Ok(()));
     rig.apply_proposals();
-    assert_eq!(rig.pass(60_000), [""; 0]);
     assert_eq!(rig.db.resources[&rid(1)].state, ResourceState::Online, "the rest goes on");
-}
-
-#[test]
-fn a_failed_group_is_tried_again_after_the_retry_period() {
-    let mut rig = Rig::online();
-    rig.up = [node(1)].into();
-    rig.policy(3, |r| r.policy.restart_threshold = 0);
-    assert_eq!(rig.failed(3), ["terminate app", "fail web", "tell app failed"]);
-    rig.done(3, Ok(()));
-    rig.apply_proposals();
-    rig.apply_proposals();
-    assert!(rig.db.groups[&gid(1)].failed.is_some());
-    assert_eq!(rig.pass(3_599_999), [""; 0]);
-    assert_eq!(rig.pass(1), ["retry web"]);
-    let out = rig.apply_proposals();
-    assert_eq!(out[0], "probe+online app");
-    assert!(rig.db.groups[&gid(1)].failed.is_none());
+    for pause in [5_000, 10_000, 20_000] {
+        assert_eq!(rig.pass(pause - 1), [""; 0]);
+        assert_eq!(rig.pass(1)[0], "probe+online app");
+        assert_eq!(rig.done(3, Err("it broke")), ["terminate app", "tell app failed"]);
+        rig.done(3, Ok(()));
+        rig.apply_proposals();
+    }
 }
 
 #[test]

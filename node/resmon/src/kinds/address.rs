@@ -13,7 +13,7 @@ use wolfpack_os::boottime;
 use wolfpack_resource::kind::{Authority, Fault, ResourceType, Terminator};
 use wolfpack_types::Instant;
 use wolfpack_types::kinds::ip_address;
-use wolfpack_types::monitor::{OnlineMode, ResourceSpec};
+use wolfpack_types::monitor::{Obstacle, OnlineMode, ResourceSpec};
 
 use super::{Context, lock};
 use crate::addresses::{self, Addresses};
@@ -61,6 +61,8 @@ struct Trouble {
     removed: bool,
     link_down: bool,
     disputed: Option<Fault>,
+    /// Another machine has answered the last probe.
+    in_use: bool,
 }
 
 /// Removes the address.
@@ -138,7 +140,7 @@ impl IpAddress {
     /// Whoever uses the address may be its former owner, whose lease ends soon: asked again for a
     /// lease's length, and only then given up. Nothing is announced meanwhile, so there is no
     /// ping-pong.
-    fn probe(&self, authority: &dyn Authority) -> Result<(), Fault> {
+    fn probe(&mut self, authority: &dyn Authority) -> Result<(), Fault> {
         let until = boottime() + self.context.setup.config.times.lease;
         loop {
             authority.remaining()?;
@@ -146,10 +148,11 @@ impl IpAddress {
             match outcome.map_err(|e| Fault::of(&e))? {
                 ProbeOutcome::Free => return Ok(()),
                 ProbeOutcome::InUse { mac } if boottime() >= until => {
+                    self.trouble.in_use = true;
                     return Err(Fault::of(&IpError::InUse { ip: self.address.ip(), mac }));
                 }
                 ProbeOutcome::InUse { mac } => {
-                    tracing::warn!(address = %self.address, %mac, "in use; asking again");
+                    tracing::debug!(address = %self.address, %mac, "in use; asking again");
                     authority.wait(PROBE_AGAIN)?;
                 }
             }
@@ -272,6 +275,7 @@ impl IpAddress {
 
 impl ResourceType for IpAddress {
     fn online(&mut self, mode: OnlineMode, authority: &dyn Authority) -> Result<(), Fault> {
+        self.trouble.in_use = false;
         authority.remaining()?;
         self.find_home()?;
         if mode == (OnlineMode::Start { probe: true }) {
@@ -305,6 +309,10 @@ impl ResourceType for IpAddress {
         let present = lock(&self.end.addresses).owner().and_then(|o| o.present(&self.address));
         self.trouble.removed = !present.map_err(|e| Fault::of(&e))?;
         self.looks_alive()
+    }
+
+    fn obstacle(&self) -> Option<Obstacle> {
+        self.trouble.in_use.then_some(Obstacle::Everywhere)
     }
 
     fn terminator(&self) -> Arc<dyn Terminator> {

@@ -35,7 +35,7 @@ use wolfpack_resource::kind::Fault;
 use wolfpack_resource::rpc::{Channel, RpcError};
 use wolfpack_resource::section::{CallReader, CallRecorder, InProgress, LeaseReader, SectionError};
 use wolfpack_types::monitor::{
-    Blame, EntryPoint, MONITOR_PROTOCOL, MonitorCommand, MonitorEvent, ResourceSpec,
+    Blame, EntryPoint, MONITOR_PROTOCOL, MonitorCommand, MonitorEvent, Obstacle, ResourceSpec,
 };
 use wolfpack_types::properties::CommonProperties;
 use wolfpack_types::{Instant, ResourceId, millis};
@@ -125,10 +125,11 @@ enum Note {
         resource: ResourceId,
         outcome: Result<(), String>,
     },
-    /// An online that failed, and would here again.
+    /// An online that failed, and would here again: for good, or while an obstacle lasts.
     Unfit {
         call: u64,
         resource: ResourceId,
+        by: Option<Obstacle>,
         why: String,
     },
     Failed {
@@ -313,7 +314,7 @@ impl Supervisor {
                 }
                 Ok(Note::Lost(e)) => return Err(MonitorError::Nonsense(e)),
                 Ok(Note::Done { call, resource, outcome }) => self.done(call, resource, outcome),
-                Ok(Note::Unfit { call, resource, why }) => self.unfit(call, resource, why),
+                Ok(Note::Unfit { call, resource, by, why }) => self.unfit(call, resource, by, why),
                 Ok(Note::Failed { resource, why }) => {
                     self.tell(&MonitorEvent::Failed { resource, why: brief(why) });
                 }
@@ -551,11 +552,15 @@ impl Supervisor {
     }
 
     /// An online that need not be tried again here. Said before its end, which it explains.
-    fn unfit(&mut self, call: u64, resource: ResourceId, why: String) {
+    fn unfit(&mut self, call: u64, resource: ResourceId, by: Option<Obstacle>, why: String) {
         let hand = self.workers.get(&resource);
         let in_time = hand.and_then(|h| h.open.get(&call)).map(|o| o.lateness == Lateness::InTime);
         if in_time == Some(true) {
-            self.tell(&MonitorEvent::Unfit { call, resource, why: brief(why.clone()) });
+            let why = brief(why.clone());
+            self.tell(&match by {
+                Some(by) => MonitorEvent::Blocked { call, resource, by, why },
+                None => MonitorEvent::Unfit { call, resource, why },
+            });
         }
         self.done(call, resource, Err(why));
     }

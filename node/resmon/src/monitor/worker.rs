@@ -342,6 +342,7 @@ impl Worker {
 
     fn end_online(&mut self, call: u64, outcome: Result<(), Fault>, site: &mut CallSite<'_>) {
         let unfit = outcome.is_err() && self.kind.as_ref().is_some_and(|kind| kind.unfit());
+        let by = self.kind.as_ref().and_then(|kind| kind.obstacle());
         let outcome = match outcome {
             Ok(()) => {
                 let now = boottime();
@@ -360,10 +361,10 @@ impl Worker {
                 // Before it is ended: then what the kernel knows of it is gone.
                 let why = self.shared.context.explain(&self.spec, &fault);
                 let undone = self.terminate(site).and_then(|()| self.let_go(site));
-                if undone.is_ok() && unfit {
+                if undone.is_ok() && (unfit || by.is_some()) {
                     let resource = self.spec.id;
                     // The supervisor is gone only when the process ends.
-                    let _ = self.shared.notes.send(Note::Unfit { call, resource, why });
+                    let _ = self.shared.notes.send(Note::Unfit { call, resource, by, why });
                     return;
                 }
                 Err(and_not_undone(why, undone))

@@ -22,7 +22,7 @@ export const SETTINGS = {
     ),
     text(
       "failover_threshold",
-      "Moves because of failures within the period, before it stays failed. auto: one for each other node.",
+      "Moves because of failures within the period, before it pauses between moves. auto: one for each other node.",
     ),
     text("failover_period_hours", "The time after which a failure no longer counts."),
     text(
@@ -51,7 +51,7 @@ export const SETTINGS = {
     text("restart_threshold", "Restarts within the period; the next failure is final."),
     text("restart_period_ms", "The period in which restarts are counted."),
     text("restart_delay_ms", "The pause before a restart."),
-    text("retry_period_ms", "When it is tried again after its last failure, or never."),
+    text("retry_period_ms", "The longest pause before it is tried again after its last failure, or never."),
     text("looks_alive_ms", "The period of quick health checks."),
     text("is_alive_ms", "The period of thorough health checks."),
     text("pending_timeout_ms", "The time that it has to come online or go offline."),

@@ -24,14 +24,14 @@ use std::sync::{Arc, Mutex};
 use wolfpack_diskarb::arbiter::Flow;
 use wolfpack_diskarb::data::{DataDisk, Valve};
 use wolfpack_diskarb::gate::{self, Gate, State};
-use wolfpack_diskarb::locate::locate;
+use wolfpack_diskarb::locate::{LocateError, locate};
 use wolfpack_diskarb::readonly;
 use wolfpack_mirror::hold::Hold;
 use wolfpack_os::DeviceNumber;
 use wolfpack_resource::kind::{Authority, Fault, ResourceType, Terminator};
 use wolfpack_types::disks::DiskId;
 use wolfpack_types::kinds::physical_disk::{DiskProperties, Holders};
-use wolfpack_types::monitor::{OnlineMode, ResourceSpec};
+use wolfpack_types::monitor::{Obstacle, OnlineMode, ResourceSpec};
 use wolfpack_types::register::Exclusion;
 use wolfpack_types::{Instant, ResourceId};
 
@@ -151,7 +151,11 @@ impl PhysicalDisk {
                 Ok(Taken { device, id: None, _hold: Some(hold) })
             }
             Source::Shared(meant) => {
-                let found = locate(&meant.spec, meant.id()).map_err(|e| Fault::of(&e))?;
+                let found = locate(&meant.spec, meant.id());
+                let absent =
+                    matches!(found, Err(LocateError::NotFound { .. } | LocateError::Device(_)));
+                meant.absent.set(absent);
+                let found = found.map_err(|e| Fault::of(&e))?;
                 note(&found.device)?;
                 authority.remaining()?;
                 let lost = Lost::new()?;
@@ -325,6 +329,13 @@ impl ResourceType for PhysicalDisk {
 
     fn unfit(&self) -> bool {
         matches!(&self.source, Source::Mirror(mirrored) if mirrored.refused)
+    }
+
+    fn obstacle(&self) -> Option<Obstacle> {
+        match &self.source {
+            Source::Shared(meant) => meant.obstacle(),
+            Source::Mirror(_) => None,
+        }
     }
 
     fn looks_alive(&mut self) -> Result<(), Fault> {

@@ -10,6 +10,7 @@ mod mirrored;
 mod userspace;
 mod volumes;
 
+use std::cell::Cell;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 
@@ -21,7 +22,7 @@ use wolfpack_resource::kind::{Fault, ResourceType, Terminator};
 use wolfpack_types::ResourceId;
 use wolfpack_types::disks::{DiskId, DiskSpec};
 use wolfpack_types::kinds::physical_disk::{self, DiskRef, Holders, Resolved};
-use wolfpack_types::monitor::{OnlineMode, ResourceSpec};
+use wolfpack_types::monitor::{Obstacle, OnlineMode, ResourceSpec};
 use wolfpack_types::register::Exclusion;
 
 use self::kernel::Source;
@@ -41,12 +42,10 @@ pub(super) fn open(
         DiskRef::Mirrored(name) => {
             Source::Mirror(Mirrored::new(name.clone(), properties.read_timeout))
         }
-        DiskRef::Direct(spec) => {
-            Source::Shared(Meant { spec: spec.clone(), known: None, name: None })
-        }
+        DiskRef::Direct(spec) => Source::Shared(Meant::new(spec.clone(), None, None)),
         DiskRef::Named { name, found: Some(found) } => {
             let (spec, known) = (found.spec.clone(), Some(found.clone()));
-            Source::Shared(Meant { spec, known, name: Some(name.clone()) })
+            Source::Shared(Meant::new(spec, known, Some(name.clone())))
         }
         DiskRef::Named { name, found: None } => {
             return Err(Fault(format!(
@@ -75,9 +74,19 @@ struct Meant {
     known: Option<Resolved>,
     /// Its name there.
     name: Option<String>,
+    /// At the last attempt to take it, it was not there or did not answer.
+    absent: Cell<bool>,
 }
 
 impl Meant {
+    const fn new(spec: DiskSpec, known: Option<Resolved>, name: Option<String>) -> Self {
+        Self { spec, known, name, absent: Cell::new(false) }
+    }
+
+    fn obstacle(&self) -> Option<Obstacle> {
+        self.absent.get().then_some(Obstacle::Here)
+    }
+
     /// How others are kept out: as was proven when the disk was added. A disk that the cluster does
     /// not know is reserved, which those that cannot be refuse.
     fn exclusion(&self) -> Exclusion {
@@ -186,7 +195,14 @@ fn take(
     let host = Host { authority, recovering: Box::new(move || thawed.recovering()), valve };
     let on_event = move |DataEvent::Lost { why }| on_loss(why);
     let taken = DataDisk::claim_known(disk, meant.id(), &naming, claim, host, on_event);
+    meant.absent.set(taken.as_ref().is_err_and(is_absence));
     taken.map_err(|e| meant.fault(&e))
+}
+
+/// A disk that another initiator defends is not absent: every attempt would challenge its holder.
+const fn is_absence(e: &TakeError) -> bool {
+    use OpenError::{Command, Login, NoUnit, Unreachable};
+    matches!(e, TakeError::Open(Unreachable { .. } | Login { .. } | NoUnit { .. } | Command { .. }))
 }
 
 #[cfg(test)]

@@ -13,7 +13,7 @@ use std::sync::{Arc, Mutex};
 use wolfpack_diskarb::data::{DataDisk, Valve};
 use wolfpack_diskarb::export::Export;
 use wolfpack_resource::kind::{Authority, Fault, ResourceType, Terminator};
-use wolfpack_types::monitor::{OnlineMode, ResourceSpec};
+use wolfpack_types::monitor::{Obstacle, OnlineMode, ResourceSpec};
 
 use super::{Context, Lost, Meant, ask, lock, publish, take, unpublish};
 use crate::ledger::Held;
@@ -100,6 +100,10 @@ impl ResourceType for PhysicalDisk {
 
     fn offline(&mut self, _authority: &dyn Authority) -> Result<(), Fault> {
         self.end.terminate()
+    }
+
+    fn obstacle(&self) -> Option<Obstacle> {
+        self.meant.obstacle()
     }
 
     fn looks_alive(&mut self) -> Result<(), Fault> {
