@@ -25,6 +25,7 @@ mod forget;
 pub(crate) mod hold;
 mod load;
 mod local;
+mod maintenance;
 mod monitors;
 mod reconcile;
 mod retry;
@@ -250,7 +251,7 @@ impl ResourceManager {
         if self.tend_hold(now, here) {
             return;
         }
-        self.end_maintenance(now, here);
+        self.check_ignored(now, here);
         self.expire(now, here);
         self.reconcile(now, here);
         self.check_invariants();
@@ -341,7 +342,7 @@ impl ResourceManager {
             Change::FailRequested(id) => {
                 let why = "an administrator requested it";
                 match self.locals.get(id).filter(|l| l.phase == Phase::Online) {
-                    Some(l) if l.maintenance => self.ignore(*id, why),
+                    Some(l) if l.maintenance => self.ignore(now, *id, why),
                     Some(_) => self.fail(now, here, *id, why.into()),
                     None => {}
                 }
@@ -395,7 +396,7 @@ impl ResourceManager {
             }
             MonitorEvent::Failed { resource, why } => {
                 match self.locals.get(resource).filter(|l| matches!(l.phase, Phase::Online)) {
-                    Some(l) if l.maintenance => self.ignore(*resource, why),
+                    Some(l) if l.maintenance => self.ignore(now, *resource, why),
                     Some(_) => self.fail(now, here, *resource, why.clone()),
                     None => {}
                 }
@@ -430,6 +431,9 @@ impl ResourceManager {
         id: ResourceId,
         outcome: &Result<(), String>,
     ) {
+        if self.locals.get(&id).and_then(|l| l.ignored).is_some_and(|i| i.awaits(call)) {
+            return self.on_checked(now, here, id, outcome);
+        }
         // Answers to calls that were overtaken are no news.
         let awaited = |l: &&Local| call != NO_CALL && l.phase.call() == Some(call);
         if self.locals.get(&id).is_some_and(|l| l.starts_by(call)) {

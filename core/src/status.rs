@@ -275,7 +275,7 @@ fn group(
         // Of a group whose owner is not here nobody can say that it runs.
         None if !known => GroupState::Offline,
         Some(_) if !known => GroupState::Failed,
-        _ => crate::database::state_of(group, members.iter().map(|r| r.state)),
+        _ => crate::database::state_of(group, members.iter().map(|r| words::shown(r))),
     };
     let disks = members.iter().any(|r| database.has_disk(r) && database.mirror_of(r).is_none());
     GroupStatus {
@@ -298,7 +298,10 @@ fn group(
             .map(|r| r.name.clone()),
         failed: group.failed.clone(),
         retries_in_ms: next_attempt(facts, members).filter(|_| known && group.failed.is_some()),
-        as_wanted: known && group.wanted == Wanted::Online && database.is_as_wanted(group),
+        as_wanted: known
+            && group.wanted == Wanted::Online
+            && database.is_as_wanted(group)
+            && members.iter().all(|r| words::shown(r) == r.state),
     }
 }
 
@@ -425,7 +428,7 @@ fn resource(facts: &Facts<'_>, database: &Database, resource: &Resource) -> Reso
     let group = database.groups.get(&resource.group);
     let owner = group.and_then(|g| g.owner);
     let (state, why) = match owner {
-        Some(owner) if facts.in_view(owner) => (resource.state, resource.state_why.clone()),
+        Some(owner) if facts.in_view(owner) => (words::shown(resource), resource.state_why.clone()),
         Some(_) if facts.view.is_none() => (
             ResourceState::Offline,
             "unknown: this node is not a member of the cluster at present".into(),

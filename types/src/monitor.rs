@@ -102,6 +102,11 @@ pub enum MonitorCommand {
     },
     /// To all monitors: a hold is over. It only wakes them; the section says the rest.
     Thawed,
+    /// Check it thoroughly now, even if it has failed. If it passes, it is online and watched again.
+    Check {
+        call: u64,
+        resource: ResourceId,
+    },
 }
 
 /// A monitor to the service.

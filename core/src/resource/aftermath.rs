@@ -1,5 +1,5 @@
-//! Failure handling where the group does not simply move: maintenance, resources that cannot be
-//! ended, and resources that stay failed while their group runs.
+//! Failure handling where the group does not simply move: resources that cannot be ended, and
+//! resources that stay failed while their group runs.
 
 use wolfpack_types::event::Severity;
 use wolfpack_types::monitor::MonitorCommand;
@@ -30,21 +30,6 @@ impl ResourceManager {
         let node = self.me.node;
         let then = after_failure(here.database, &nodes, group, node, trouble, here.wall_ms, 0);
         matches!(then, AfterFailure::Move(..))
-    }
-
-    /// During maintenance failures are said, and nothing follows until it ends.
-    pub(super) fn ignore(&mut self, id: ResourceId, why: &str) {
-        let Some(local) = self.locals.get_mut(&id) else { return };
-        if local.ignored.replace(why.to_owned()).is_some() {
-            return;
-        }
-        local.why = format!("failed during maintenance: {why}");
-        let text = format!(
-            "resource '{}' failed ({why}); it is in maintenance, so the cluster does not react \
-             until that ends",
-            local.name
-        );
-        self.state_event(id, Severity::Warning, text);
     }
 
     /// What its monitor has to say of a resource.
@@ -128,19 +113,6 @@ impl ResourceManager {
         );
         self.set(id, Phase::Broken, why);
         self.state_event(id, Severity::Warning, text);
-    }
-
-    /// What failed during maintenance is restarted when that ends.
-    pub(super) fn end_maintenance(&mut self, now: Instant, here: &Here<'_>) {
-        let over = |l: &Local| !l.maintenance && l.ignored.is_some();
-        let over: Vec<_> = self.locals.iter().filter(|(_, l)| over(l)).map(|(&id, _)| id).collect();
-        for id in over {
-            let Some(local) = self.locals.get_mut(&id) else { continue };
-            let why = local.ignored.take().unwrap_or_default();
-            if matches!(local.phase, Phase::Online) {
-                self.fail(now, here, id, why);
-            }
-        }
     }
 
     /// It stays failed, and the group stays here without it: by its restart action, or because

@@ -10,6 +10,7 @@ use wolfpack_types::policy::RestartAction;
 use wolfpack_types::{GroupId, Instant};
 
 use super::load::Load;
+use super::maintenance::Ignored;
 use super::retry::Blocked;
 use super::words;
 use crate::failover::Trouble;
@@ -155,7 +156,7 @@ pub(super) struct Local {
     /// The properties that its monitor has.
     pub(super) given: BTreeMap<String, String>,
     /// A failure during maintenance, of which nothing has followed yet.
-    pub(super) ignored: Option<String>,
+    pub(super) ignored: Option<Ignored>,
     /// As it was set.
     pub(super) weight: u32,
     /// None: it reports none, or none yet since the others may have missed it.

@@ -427,6 +427,7 @@ impl ResourceManager {
         for (id, local) in &self.locals {
             if !self.monitors_down.contains(&local.monitor) {
                 times.extend(deadline_of(&local.phase));
+                times.extend(local.ignored.and_then(super::maintenance::Ignored::deadline));
             }
             if let Phase::Failed { restart_at: Some(at) } = local.phase {
                 times.push(at);

@@ -134,6 +134,12 @@ impl Rig {
             ResourceOutput::Monitor { command: MonitorCommand::Change { resource }, .. } => {
                 Some(format!("change {}", resource.name))
             }
+            ResourceOutput::Monitor {
+                command: MonitorCommand::Check { call, resource }, ..
+            } => {
+                self.calls.insert(resource, call);
+                Some(format!("check {}", self.name(resource)))
+            }
             ResourceOutput::Monitor { command: MonitorCommand::Copy { resource }, .. } => {
                 Some(format!("copy {}", self.name(resource)))
             }

@@ -1,11 +1,15 @@
 //! Fixed phrases in the reason of a resource's state: that the resource could not be terminated,
-//! and the delay before its restart. The message between nodes has no other field for them, so the
-//! owner encodes them in the reason and the status code parses them back.
+//! that it has failed during maintenance, and the delay before its restart. The message between
+//! nodes has no other field for them, so the owner encodes them in the reason and the status code
+//! parses them back.
 
 use std::borrow::Cow;
 use std::time::Duration;
 
+use wolfpack_types::objects::{Resource, ResourceState};
+
 const NOT_ENDED: &str = "it cannot be ended: ";
+const IGNORED: &str = "failed during maintenance: ";
 const RESTART: &str = "; it is restarted after ";
 
 /// The longest reason that is passed on, in bytes; the database takes not much more.
@@ -22,6 +26,19 @@ pub(super) fn shorten(why: &str) -> Cow<'_, str> {
 
 pub(super) fn not_ended(why: &str) -> String {
     format!("{NOT_ENDED}{}", shorten(why))
+}
+
+pub(super) fn ignored(why: &str) -> String {
+    format!("{IGNORED}{why}")
+}
+
+/// The state to show. Between nodes, what has failed during maintenance stays online: it still has
+/// its disk or address, which no other resource may take.
+pub(crate) fn shown(resource: &Resource) -> ResourceState {
+    match resource.state {
+        ResourceState::Online if resource.state_why.starts_with(IGNORED) => ResourceState::Failed,
+        state => state,
+    }
 }
 
 pub(super) fn again(why: &str) -> String {

@@ -23,17 +23,18 @@ struct Seen {
 impl Since {
     /// A resource may be in another state, or be gone.
     pub(crate) fn note(&mut self, now: Instant, id: ResourceId, resource: Option<&Resource>) {
-        let Some(Resource { state, state_why, .. }) = resource else {
+        let Some(resource) = resource else {
             self.0.remove(&id);
             return;
         };
-        let known = self.0.get(&id).filter(|known| known.state == *state);
-        let restart = words::split(state_why).1.map(|after| {
+        let state = words::shown(resource);
+        let known = self.0.get(&id).filter(|known| known.state == state);
+        let restart = words::split(&resource.state_why).1.map(|after| {
             let told = known.and_then(|known| known.restart);
             told.filter(|(before, _)| *before == after).unwrap_or((after, now))
         });
         let since = known.map_or(now, |known| known.since);
-        self.0.insert(id, Seen { state: *state, since, restart });
+        self.0.insert(id, Seen { state, since, restart });
     }
 
     pub(super) fn of(&self, id: ResourceId, state: ResourceState) -> Option<Instant> {

@@ -555,6 +555,7 @@ impl Rig {
             | MonitorCommand::Announce { .. }
             | MonitorCommand::Change { .. }
             | MonitorCommand::Copy { .. }
+            | MonitorCommand::Check { .. }
             | MonitorCommand::Control { .. }
             | MonitorCommand::Regroup { .. }
             | MonitorCommand::Forget { .. } => return,

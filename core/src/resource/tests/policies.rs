@@ -10,7 +10,7 @@ use wolfpack_types::update::Update;
 use super::{Rig, me, want};
 use crate::database::Change;
 use crate::database::tests::{apply, assign, gid, group, node, resource, rid, web};
-use crate::resource::ResourceInput;
+use crate::resource::{ResourceInput, words};
 
 impl Rig {
     /// Another policy for a resource while it runs.
@@ -68,11 +68,38 @@ fn during_maintenance_nothing_follows_from_a_failure() {
     rig.policy(3, |r| r.placing.maintenance = true);
     assert_eq!(rig.failed(3), ["tell app online"], "the reason is new");
     assert_eq!(rig.failed(3), [""; 0]);
+    rig.apply_proposals();
+    assert_eq!(words::shown(&rig.db.resources[&rid(3)]), ResourceState::Failed);
+    assert_eq!(rig.pass(5_000), ["check app"]);
     assert_eq!(rig.pass(3_600_000), [""; 0]);
-    let out = rig.policy(3, |r| r.placing.maintenance = false);
+    let early = rig.calls[&rid(3)];
+    assert_eq!(rig.policy(3, |r| r.placing.maintenance = false), ["check app"]);
+    let old = MonitorEvent::Done { call: early, resource: rid(3), outcome: Err("old".into()) };
+    assert_eq!(rig.feed(ResourceInput::Monitor(&old)), [""; 0]);
+    let out = rig.done(3, Err("it is still broken"));
     assert_eq!(out, ["terminate app", "tell app failed"], "now it is restarted");
     rig.done(3, Ok(()));
     assert_eq!(rig.pass(500)[0], "probe+online app");
+}
+
+#[test]
+fn what_was_repaired_during_maintenance_goes_on() {
+    for noticed in [true, false] {
+        let mut rig = Rig::online();
+        rig.policy(1, |r| r.placing.maintenance = true);
+        rig.failed(1);
+        rig.apply_proposals();
+        let out = match noticed {
+            true => rig.pass(5_000),
+            false => rig.policy(1, |r| r.placing.maintenance = false),
+        };
+        assert_eq!(out, ["check disk"]);
+        assert_eq!(rig.done(1, Ok(())), ["tell disk online"]);
+        rig.apply_proposals();
+        assert_eq!(rig.policy(1, |r| r.placing.maintenance = false), [""; 0]);
+        assert_eq!(words::shown(&rig.db.resources[&rid(1)]), ResourceState::Online);
+        assert_eq!(rig.manager.next_deadline(), None);
+    }
 }
 
 #[test]

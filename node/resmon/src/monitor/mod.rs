@@ -407,6 +407,7 @@ impl Supervisor {
             }
             MonitorCommand::Regroup { begun } => self.shared.context.pauses.regroup(begun),
             MonitorCommand::Thawed => self.allow_for_hold(),
+            MonitorCommand::Check { call, resource } => self.pass(resource, Job::Check { call }),
             MonitorCommand::Copy { resource } => self.pass(resource, Job::Copy),
             MonitorCommand::Forget { resource } => {
                 let act = move |_: &mut pool::CallSite<'_>| kinds::forget(&resource);

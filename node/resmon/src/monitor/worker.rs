@@ -51,6 +51,9 @@ pub(super) enum Job {
         call: u64,
     },
     Announce,
+    Check {
+        call: u64,
+    },
     Control {
         request: u64,
         code: u32,
@@ -192,11 +195,27 @@ impl Worker {
                     }
                 }
             }
+            Job::Check { call } => self.check(call, site),
             Job::Control { request, code, input } => self.control(request, code, &input, site),
             Job::Copy => self.keeper.iter().for_each(CheckpointWatcher::copy),
             Job::Renew(spec) => self.renew(&spec, site),
             Job::Change(spec) => self.change(*spec, site),
         }
+    }
+
+    /// Somebody may have repaired by hand what has failed.
+    fn check(&mut self, call: u64, site: &mut CallSite<'_>) {
+        if !matches!(self.state, State::On { .. } | State::Failed) {
+            return self.done(call, Err("it is not online".into()));
+        }
+        let health = self.call(site, EntryPoint::IsAlive, |kind| kind.is_alive());
+        let now = boottime();
+        let is_at = after(now, self.spec.policy.is_alive_ms);
+        self.state = match health {
+            Ok(()) => State::On { looks_at: now, is_at, house_at: now },
+            Err(_) => State::Failed,
+        };
+        self.done(call, health.map_err(|f| Fault(self.shared.context.explain(&self.spec, &f))));
     }
 
     fn control(&mut self, request: u64, code: u32, input: &str, site: &mut CallSite<'_>) {
