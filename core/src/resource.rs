@@ -551,6 +551,9 @@ impl ResourceManager {
         if !matches!(phase, Phase::Terminating { .. }) {
             local.stuck = None;
         }
+        if matches!(local.phase, Phase::Starting { .. }) {
+            local.start_failed = phase == Phase::Broken;
+        }
         local.phase = phase;
         local.why = why;
         let state = local.state();

@@ -107,6 +107,11 @@ pub enum MonitorCommand {
         call: u64,
         resource: ResourceId,
     },
+    /// Its pending timeout is longer now, also for the call under way.
+    Extend {
+        resource: ResourceId,
+        pending_timeout_ms: u32,
+    },
 }
 
 /// A monitor to the service.

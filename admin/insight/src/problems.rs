@@ -235,14 +235,16 @@ fn group(g: &GroupStatus, resources: &[ResourceStatus]) -> Option<Problem> {
     }
 }
 
-/// A start or an end that takes longer than usual.
+/// A start or an end that takes longer than usual, or a start that follows a trouble.
 fn pending(g: &GroupStatus, resources: &[ResourceStatus]) -> Option<String> {
     let pending = |r: &&ResourceStatus| {
         matches!(r.state, ResourceState::OnlinePending | ResourceState::OfflinePending)
     };
     let mine = resources.iter().filter(|r| r.group == g.name).filter(pending);
-    let (ms, r) = mine.filter_map(|r| Some((r.since_ms?, r))).max_by_key(|(ms, _)| *ms)?;
-    (ms >= PENDING_MS).then(|| {
+    let again = |r: &ResourceStatus| r.state == ResourceState::OnlinePending && !r.why.is_empty();
+    let timed = mine.filter_map(|r| Some((r.since_ms?, r)));
+    let noted = timed.filter(|(ms, r)| *ms >= PENDING_MS || again(r));
+    noted.max_by_key(|(ms, _)| *ms).map(|(ms, r)| {
         let on = g.owner.as_deref().unwrap_or("no node");
         let doing =
             if r.state == ResourceState::OnlinePending { "come online" } else { "go offline" };

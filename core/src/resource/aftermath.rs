@@ -9,7 +9,7 @@ use wolfpack_types::tree::{TreeChange, TreeChangeKind};
 use wolfpack_types::{Instant, ResourceId};
 
 use super::local::{Local, Phase, Stuck};
-use super::{Here, NO_CALL, ResourceManager, SAY_AGAIN, TERMINATE_AGAIN, spec};
+use super::{Here, NO_CALL, ResourceManager, ResourceOutput, SAY_AGAIN, TERMINATE_AGAIN, spec};
 use crate::failover::{AfterFailure, after_failure};
 
 /// An administrator wants the checkpoints of a resource to be copied now.
@@ -55,6 +55,24 @@ impl ResourceManager {
         local.worked = Some(resource.properties.clone());
         if let Some(resource) = spec(here.database, id, |_| false) {
             self.command(id, MonitorCommand::Change { resource });
+        }
+    }
+
+    /// A pending timeout that was raised applies to the start or stop under way, and to the next stop.
+    pub(super) fn extend(&mut self) {
+        let longer = |l: &Local| l.pending_timeout > l.granted && !l.phase.is_down();
+        for (&resource, local) in self.locals.iter_mut().filter(|(_, l)| longer(l)) {
+            match &mut local.phase {
+                Phase::Starting { by, .. } | Phase::Stopping { by, .. } => {
+                    *by += local.pending_timeout.saturating_sub(local.granted);
+                }
+                Phase::Online => {}
+                _ => continue,
+            }
+            local.granted = local.pending_timeout;
+            let pending_timeout_ms = u32::try_from(local.granted.as_millis()).unwrap_or(u32::MAX);
+            let command = MonitorCommand::Extend { resource, pending_timeout_ms };
+            self.output.push_back(ResourceOutput::Monitor { monitor: local.monitor, command });
         }
     }
 

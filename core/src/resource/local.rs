@@ -124,6 +124,10 @@ pub(super) struct Local {
     pub(super) restart_period: Duration,
     pub(super) restart_delay: Duration,
     pub(super) pending_timeout: Duration,
+    /// The pending timeout that its monitor has.
+    pub(super) granted: Duration,
+    /// Its last start has failed, or was ended for taking too long.
+    pub(super) start_failed: bool,
     pub(super) restart_action: RestartAction,
     /// None: what has failed for good is not tried again.
     pub(super) retry_period: Option<Duration>,
@@ -186,6 +190,8 @@ impl Local {
             restart_period: Duration::ZERO,
             restart_delay: Duration::ZERO,
             pending_timeout: Duration::ZERO,
+            granted: Duration::ZERO,
+            start_failed: false,
             restart_action: RestartAction::default(),
             retry_period: None,
             stuck: None,

@@ -19,6 +19,7 @@ use crate::failover::{AfterFailure, after_failure, random_for};
 impl ResourceManager {
     /// Calls whose time is over. While the monitor is down nobody can answer, or be asked.
     pub(super) fn expire(&mut self, now: Instant, here: &Here<'_>) {
+        self.extend();
         let late: Vec<_> = self
             .locals
             .iter()
@@ -254,6 +255,7 @@ impl ResourceManager {
             self.set(id, Phase::Starting { call, by }, why);
             if let Some(local) = self.locals.get_mut(&id) {
                 local.given = given.unwrap_or_default();
+                local.granted = local.pending_timeout;
                 local.probe = true;
                 local.asked = false;
                 local.resting &= local.blocked.is_some();

@@ -126,7 +126,7 @@ impl Local {
 
     /// The reason that stays with it during its next start: that of a start that has failed.
     pub(super) fn why_again(&self) -> String {
-        let failed = matches!(self.phase, Phase::Failed { .. }) && self.blocked.is_some();
+        let failed = matches!(self.phase, Phase::Failed { .. }) && self.start_failed;
         if failed { words::again(&self.why) } else { String::new() }
     }
 

@@ -140,6 +140,9 @@ impl Rig {
                 self.calls.insert(resource, call);
                 Some(format!("check {}", self.name(resource)))
             }
+            ResourceOutput::Monitor {
+                command: MonitorCommand::Extend { resource, .. }, ..
+            } => Some(format!("extend {}", self.name(resource))),
             ResourceOutput::Monitor { command: MonitorCommand::Copy { resource }, .. } => {
                 Some(format!("copy {}", self.name(resource)))
             }

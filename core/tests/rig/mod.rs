@@ -556,6 +556,7 @@ impl Rig {
             | MonitorCommand::Change { .. }
             | MonitorCommand::Copy { .. }
             | MonitorCommand::Check { .. }
+            | MonitorCommand::Extend { .. }
             | MonitorCommand::Control { .. }
             | MonitorCommand::Regroup { .. }
             | MonitorCommand::Forget { .. } => return,

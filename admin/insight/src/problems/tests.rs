@@ -116,3 +116,15 @@ fn an_update_that_waits_and_a_watchdog_that_does_not_work() {
     ];
     assert_eq!(told(&s), expected);
 }
+
+#[test]
+fn a_start_that_follows_a_failed_one_is_a_warning_at_once() {
+    let mut s = status();
+    s.groups[0].state = GroupState::Pending;
+    s.resources[0] = resource(ResourceState::OnlinePending, "");
+    s.resources[0].since_ms = Some(2_000);
+    assert_eq!(told(&s), [""; 0]);
+    s.resources[0].why = "the start before this one failed: too slow".into();
+    let said = told(&s).concat();
+    assert!(said.starts_with("Warning") && said.ends_with("failed: too slow)"), "{said}");
+}

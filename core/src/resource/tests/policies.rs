@@ -235,3 +235,20 @@ fn a_reported_load_is_smoothed_and_bounded() {
     rig.apply_proposals();
     assert_eq!(rig.db.resources[&rid(3)].load(), 40, "what does not run reports nothing");
 }
+
+#[test]
+fn a_longer_pending_timeout_applies_to_the_start_under_way() {
+    let (mut rig, _) = Rig::with_web(Cause::Administrator);
+    rig.done(2, Ok(()));
+    rig.apply_proposals();
+    rig.pass(100_000);
+    assert_eq!(rig.policy(1, |r| r.policy.pending_timeout_ms = 600_000), ["extend disk"]);
+    assert_eq!(rig.pass(504_999), [""; 0]);
+    assert_eq!(rig.pass(1)[0], "terminate disk");
+    rig.done(1, Ok(()));
+    rig.pass(500);
+    rig.apply_proposals();
+    let disk = &rig.db.resources[&rid(1)];
+    let why = "the start before this one failed: it did not come online in time";
+    assert_eq!((disk.state, &*disk.state_why), (ResourceState::OnlinePending, why));
+}

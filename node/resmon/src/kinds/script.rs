@@ -16,6 +16,8 @@ use crate::ledger::Held;
 
 /// A check that takes longer is a failed one for the monitor; before that, the script is ended.
 const CHECK_MAX: Duration = Duration::from_secs(29);
+/// The monitor ends `online` and `offline` at the pending timeout, which may grow while they run.
+const UNLIMITED: Duration = Duration::from_hours(24);
 
 /// Opens a resource.
 ///
@@ -55,10 +57,10 @@ impl GenericScript {
         Action { program: p.script.clone(), arguments, environment, timeout, inside: true }
     }
 
-    /// Within the pending timeout, which the monitor keeps; zero means no limit.
+    /// For `terminate`, which the guard may run when there is no monitor; zero means no limit.
     fn patience(&self) -> Duration {
         let ms = self.spec.policy.pending_timeout_ms;
-        if ms == 0 { Duration::from_secs(86_400) } else { Duration::from_millis(ms.into()) }
+        if ms == 0 { UNLIMITED } else { Duration::from_millis(ms.into()) }
     }
 
     fn act(
@@ -123,7 +125,7 @@ impl ResourceType for GenericScript {
             self.end.terminate()?;
             self.end.touch();
         }
-        self.act("online", self.patience(), &|| authority.remaining().map(drop))?;
+        self.act("online", UNLIMITED, &|| authority.remaining().map(drop))?;
         self.end.look(&self.context, &self.spec);
         authority.remaining().map(drop)
     }
@@ -133,7 +135,7 @@ impl ResourceType for GenericScript {
             true => Err("the call was terminated".into()),
             false => Ok(()),
         };
-        self.act("offline", self.patience(), &go_on)?;
+        self.act("offline", UNLIMITED, &go_on)?;
         self.end.ended()
     }
 

@@ -16,6 +16,7 @@
 mod actor;
 mod authority;
 mod evidence;
+mod extend;
 mod pool;
 mod reactor;
 mod resource_socket;
@@ -408,6 +409,9 @@ impl Supervisor {
             MonitorCommand::Regroup { begun } => self.shared.context.pauses.regroup(begun),
             MonitorCommand::Thawed => self.allow_for_hold(),
             MonitorCommand::Check { call, resource } => self.pass(resource, Job::Check { call }),
+            MonitorCommand::Extend { resource, pending_timeout_ms: ms } => {
+                self.extend(resource, ms)
+            }
             MonitorCommand::Copy { resource } => self.pass(resource, Job::Copy),
             MonitorCommand::Forget { resource } => {
                 let act = move |_: &mut pool::CallSite<'_>| kinds::forget(&resource);
