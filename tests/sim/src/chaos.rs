@@ -263,7 +263,7 @@ impl Cluster {
         self.after(wait, Event::PathBack(id));
     }
 
-    fn fail_resource(&mut self, id: NodeId) {
+    pub(crate) fn fail_resource(&mut self, id: NodeId) {
         let Some(who) = self.node(id).machine.guard.instance else { return };
         let node = &mut self.nodes[id.index()];
         let Some((event, run)) = node.machine.fail_one(&mut self.dice) else { return };

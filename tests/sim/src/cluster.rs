@@ -24,6 +24,7 @@ use crate::oracle::Oracle;
 use crate::points::CrashPoint;
 use crate::replay::Recordings;
 use crate::story::Story;
+use crate::surroundings::Surroundings;
 
 /// More than 64 nodes need for the longest run: a run must end, whatever the cluster does.
 const EVENTS_MAX: u64 = 60_000_000;
@@ -157,6 +158,7 @@ pub struct Cluster {
     /// The witness of the creation, whether it is counted or not, and those that came after it.
     pub witnesses: Vec<Device>,
     pub data_disks: DataDisks,
+    pub surroundings: Surroundings,
     pub oracle: Oracle,
     pub story: Story,
     pub tally: Tally,
@@ -201,6 +203,7 @@ impl Cluster {
             admin: Admin::new(&params),
             witnesses: vec![device],
             data_disks: DataDisks::new(),
+            surroundings: Surroundings::default(),
             dice,
             now: 0,
             agenda: Agenda::default(),
@@ -368,6 +371,7 @@ impl Cluster {
             Event::DiskRecovers => self.witnesses.iter_mut().for_each(|d| d.slow_by = 1),
             Event::ForgeryEnds { witness } => self.end_forgery(witness),
             Event::DataDisk { who, group } => self.data_disk_taken(who, &group),
+            Event::LookAtDisk(node) => self.look_at_disk(node),
             Event::WallClock(node) => self.set_wall_clock(node),
             Event::FenceEnds { asker, node } => self.fence_ends(asker, node),
             Event::Fault => self.fault(),

@@ -20,6 +20,8 @@ use crate::network::Lane;
 /// Something that will happen.
 #[derive(Debug)]
 pub enum Event {
+    /// A node checks a disk that it has missed.
+    LookAtDisk(NodeId),
     /// A deadline of one of the machines of an instance.
     Wake(NodeInc),
     ToCore(NodeInc, Box<CoreInput>),
@@ -176,6 +178,7 @@ impl Event {
             Self::GuardEnds { who, .. } => (15, who.inc.0),
             Self::Start(node) => (16, u64::from(node.get())),
             Self::Resume(node) => (17, u64::from(node.get())),
+            Self::LookAtDisk(node) => (40, u64::from(node.get())),
             Self::PathBack(node) => (18, u64::from(node.get())),
             Self::AlarmOver { who, .. } => (19, who.inc.0),
             Self::Fault => (20, 0),

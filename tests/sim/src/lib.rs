@@ -46,6 +46,7 @@ pub mod scenes;
 pub mod sight;
 pub mod store;
 pub mod story;
+pub mod surroundings;
 pub mod tales;
 pub mod tell;
 mod wiring;

@@ -62,6 +62,7 @@ pub fn table() -> Vec<Mutant> {
         ("NoProof", Rule::ProvenEnd, Found::Scene("container")),
         ("GiveTwice", Rule::GiveOnce, Found::Scene("same-disk")),
         ("StartTwice", Rule::StartOnce, Found::Scene("former-disk")),
+        ("StaysFailed", Rule::Reconsider, Found::Scene("absent-array")),
         ("NoSeal", Rule::Seal, Found::Scene("forged-slot")),
         ("WitnessForgets", Rule::WitnessMemory, Found::Scene("witness-set-back")),
         ("NoDoubt", Rule::WitnessDoubt, Found::Scene("witness-doubted")),

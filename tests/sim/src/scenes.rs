@@ -30,6 +30,7 @@ mod disks;
 mod evicted;
 mod forged;
 mod lost;
+mod troubles;
 mod votes;
 
 /// From where a scene goes on.
@@ -249,6 +250,42 @@ const ALL: &[Scene] = &[
         play: disks::former,
     },
     Scene {
+        name: "absent-array",
+        about: Rule::Reconsider,
+        nodes: 3,
+        quorum: QuorumType::Majority,
+        exclusion: Exclusion::None,
+        start: Start::Settled,
+        play: troubles::absent_array,
+    },
+    Scene {
+        name: "stranger-on-the-address",
+        about: Rule::Reconsider,
+        nodes: 2,
+        quorum: QuorumType::NodeAndDisk,
+        exclusion: Exclusion::None,
+        start: Start::Settled,
+        play: troubles::stranger,
+    },
+    Scene {
+        name: "returning-node",
+        about: Rule::Reconsider,
+        nodes: 3,
+        quorum: QuorumType::Majority,
+        exclusion: Exclusion::None,
+        start: Start::Settled,
+        play: troubles::returning_node,
+    },
+    Scene {
+        name: "many-troubles",
+        about: Rule::Reconsider,
+        nodes: 3,
+        quorum: QuorumType::Majority,
+        exclusion: Exclusion::None,
+        start: Start::Settled,
+        play: troubles::one_after_another,
+    },
+    Scene {
         name: "witness-set-back",
         about: Rule::WitnessMemory,
         nodes: 2,
@@ -286,6 +323,7 @@ impl Scene {
             Rule::FenceSucceeded => params.fencing = Some(false),
             Rule::ProvenEnd => params.outside = Some(Outside::Unseen),
             Rule::GiveOnce | Rule::StartOnce => (params.disks, params.groups) = (true, 2),
+            Rule::Reconsider => params.disks = true,
             Rule::WitnessMemory => params.away = true,
             Rule::WitnessDoubt => {
                 params.away = true;

@@ -528,6 +528,9 @@ impl Cluster {
     // ---- monitor
 
     pub(crate) fn monitor_takes(&mut self, who: NodeInc, command: MonitorCommand) {
+        if self.refuses_start(who, &command) {
+            return;
+        }
         let now = self.now;
         let (group, disk) = match &command {
             MonitorCommand::Online { resource, .. } => {

@@ -53,6 +53,16 @@ fn who_heeds_the_evicted_is_found() {
 }
 
 #[test]
+fn a_group_that_stays_failed_beyond_its_reason_is_found_in_each_trouble() {
+    let rules = Rules::without([Rule::Reconsider]);
+    for scene in ["stranger-on-the-address", "returning-node", "many-troubles"] {
+        let outcome = scenes::Scene::named(scene).unwrap().play(&rules, false);
+        let found = outcome.violation.expect("the group waits for its retry period");
+        assert!(found.invariant.starts_with("P10.31"), "{scene}: {found}");
+    }
+}
+
+#[test]
 fn what_is_foretold_comes_about() {
     for (nodes, quorum, groups) in [
         (2, QuorumType::NodeAndDisk, 1),

@@ -25,6 +25,7 @@ pub mod one_owner;
 pub mod one_value;
 pub mod one_view;
 pub mod own_key_only;
+pub mod serves_again;
 pub mod share_names_only;
 pub mod shared_voter;
 pub mod slot_writer;
