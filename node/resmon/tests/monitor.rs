@@ -4,6 +4,7 @@ mod lab;
 
 use std::fs;
 use std::os::fd::AsFd;
+use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::time::Duration;
 
@@ -12,7 +13,7 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use wolfpack_resource::section::CallReader;
 use wolfpack_types::monitor::{
-    Blame, EntryPoint, GuardEvent, MonitorCommand, MonitorEvent, OnlineMode,
+    Blame, EntryPoint, GuardEvent, MonitorCommand, MonitorEvent, OnlineMode, ResourceSpec,
 };
 use wolfpack_types::objects::Policy;
 
@@ -227,6 +228,43 @@ fn a_call_beyond_its_pending_timeout_is_ended() {
     let pid = lab.pid_in("pid");
     monitor.offline(&app).unwrap();
     assert!(!runs(pid));
+}
+
+fn script(lab: &Lab, text: &str) -> ResourceSpec {
+    let path = lab.path("script");
+    fs::write(&path, format!("#!/bin/sh\ncd $(dirname $0)\n{text}\n")).unwrap();
+    fs::set_permissions(&path, fs::Permissions::from_mode(0o755)).unwrap();
+    spec(1, "generic-script", &[("script", path.to_str().unwrap())])
+}
+
+#[test]
+fn a_longer_pending_timeout_saves_the_start_under_way() {
+    let Some((lab, _service, monitor)) = setup() else { return };
+    let mut slow = script(&lab, "[ $1 != online ] || sleep 3");
+    slow.policy.pending_timeout_ms = 2_000;
+    let call = monitor.begin_online(&slow, OnlineMode::Start { probe: false });
+    monitor.send(&MonitorCommand::Extend { resource: slow.id, pending_timeout_ms: 600_000 });
+    monitor.outcome(call).unwrap();
+}
+
+#[test]
+fn what_has_failed_and_passes_a_check_is_watched_again() {
+    let Some((lab, _service, monitor)) = setup() else { return };
+    let mut app = script(&lab, "[ ! -e broken ]");
+    app.policy.looks_alive_ms = 100;
+    monitor.online(&app).unwrap();
+    let check = || {
+        let call = monitor.call();
+        monitor.send(&MonitorCommand::Check { call, resource: app.id });
+        monitor.outcome(call)
+    };
+    for _ in 0..2 {
+        fs::write(lab.path("broken"), "").unwrap();
+        failure(&monitor);
+        check().unwrap_err();
+        fs::remove_file(lab.path("broken")).unwrap();
+        check().unwrap();
+    }
 }
 
 #[test]
