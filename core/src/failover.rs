@@ -39,7 +39,7 @@ use wolfpack_types::{GroupId, Instant, NodeId, NodeInc, Rule, Rules, VersionRang
 use crate::database::{Database, failover_period_ms};
 use crate::fencing::FENCE_AGAIN;
 
-pub(crate) use again::to_returned;
+pub(crate) use again::{to_returned, unable_then};
 pub(crate) use failback::{LocalTime, Returned};
 pub(crate) use lead::{Failover, tell_ownership};
 pub(crate) use patience::Silences;

@@ -25,6 +25,18 @@ impl Nodes<'_> {
     }
 }
 
+/// The nodes that could not take the group when it came to its owner.
+pub(crate) fn unable_then(group: &Group) -> impl Iterator<Item = NodeId> {
+    use Rejection::{BadCopy, Down, Lacks, Leaving, Maintenance, NoDisk, Paused};
+    let passes = |why: &Rejection| {
+        matches!(
+            why,
+            Down | Leaving | Paused | Maintenance | NoDisk { .. } | Lacks { .. } | BadCopy { .. }
+        )
+    };
+    group.decision.rejected.iter().filter(move |(_, why)| passes(why)).map(|(node, _)| *node)
+}
+
 /// The node for a failed group among those that are `back`, whatever was counted or tried before.
 /// None: no move would help, or none is wanted.
 pub(crate) fn to_returned(
@@ -36,7 +48,8 @@ pub(crate) fn to_returned(
     back: &BTreeSet<NodeId>,
     random: u64,
 ) -> Option<(NodeId, Decision)> {
-    if group.policy.failover_threshold == Some(0) || trouble.blocked == Some(Obstacle::Everywhere) {
+    let everywhere = trouble.blocked == Some(Obstacle::Everywhere);
+    if back.is_empty() || everywhere || group.policy.failover_threshold == Some(0) {
         return None;
     }
     // Placement leaves out the nodes that were tried, so all others are called tried for this choice.

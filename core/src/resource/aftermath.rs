@@ -10,7 +10,7 @@ use wolfpack_types::{Instant, ResourceId};
 
 use super::local::{Local, Phase, Stuck};
 use super::{Here, NO_CALL, ResourceManager, ResourceOutput, SAY_AGAIN, TERMINATE_AGAIN, spec};
-use crate::failover::{AfterFailure, after_failure};
+use crate::failover::AfterFailure;
 
 /// An administrator wants the checkpoints of a resource to be copied now.
 pub(crate) fn asks_for_a_copy(change: &TreeChange) -> bool {
@@ -26,10 +26,7 @@ impl ResourceManager {
         if here.database.is_worked_on(group) {
             return false;
         }
-        let (nodes, trouble) = (here.nodes(), failed.trouble());
-        let node = self.me.node;
-        let then = after_failure(here.database, &nodes, group, node, trouble, here.wall_ms, 0);
-        matches!(then, AfterFailure::Move(..))
+        matches!(self.verdict(here, &here.nodes(), group, failed, 0), AfterFailure::Move(..))
     }
 
     /// What its monitor has to say of a resource.

@@ -14,7 +14,7 @@ use super::local::{Local, Phase, ReportedState};
 use super::words::shorten;
 use super::{BACKSTOP, Here, NO_CALL, Offer, REPEAT, ResourceManager, ResourceOutput, spec};
 use crate::database::state_of;
-use crate::failover::{AfterFailure, after_failure, random_for};
+use crate::failover::{AfterFailure, random_for};
 
 impl ResourceManager {
     /// Calls whose time is over. While the monitor is down nobody can answer, or be asked.
@@ -297,7 +297,10 @@ impl ResourceManager {
         let groups: BTreeSet<_> = self.locals.values().filter(failed).map(|l| l.group).collect();
         let stay = groups.into_iter().filter(|&group| self.has_strays(here.database, group));
         let stay: BTreeSet<_> = stay.collect();
-        for (&id, local) in self.locals.iter_mut().filter(|(_, l)| failed(&&**l)) {
+        let ids: Vec<_> =
+            self.locals.iter().filter(|(_, l)| failed(l)).map(|(&id, _)| id).collect();
+        for id in ids {
+            let Some(local) = self.locals.get_mut(&id) else { continue };
             let Some(group) = here.database.groups.get(&local.group) else { continue };
             let settled = group.owner != Some(self.me) || !group_runs(group) || self.leaving;
             if settled || now < local.escalate_at {
@@ -309,13 +312,12 @@ impl ResourceManager {
                 continue;
             }
             let random = random_for(self.random.next(), group.id);
-            let node = self.me.node;
             let nodes = nodes.get_or_insert_with(|| here.nodes());
-            let trouble = local.trouble();
+            let Some(local) = self.locals.get(&id) else { continue };
             let verdict = if stay.contains(&group.id) {
                 AfterFailure::Stay("it may still run here from before the service restarted".into())
             } else {
-                after_failure(here.database, nodes, group, node, trouble, here.wall_ms, random)
+                self.verdict(here, nodes, group, local, random)
             };
             let update = match verdict {
                 AfterFailure::Move(to, decision) => Update::MoveGroup {
@@ -383,7 +385,7 @@ impl ResourceManager {
                 continue;
             }
             let name = group.name.clone();
-            let (severity, text) = match &group.failed {
+            let (severity, text) = match group.failed.as_ref().filter(|_| group.moving.is_none()) {
                 Some(why) => (Severity::Error, format!("group '{name}' has failed: {why}")),
                 None => (Severity::Info, format!("group '{name}' is {state}")),
             };

@@ -18,7 +18,7 @@ use wolfpack_types::{GroupId, Instant, NodeId, ResourceId, Rule};
 
 use super::local::{Local, Phase};
 use super::{Here, REPEAT, ResourceManager, ResourceOutput, look_after, runs, words};
-use crate::failover::{Nodes, random_for, to_returned};
+use crate::failover::{AfterFailure, Nodes, after_failure, random_for, to_returned, unable_then};
 
 /// The first pause after a failure of the application.
 const FIRST: Duration = Duration::from_secs(5);
@@ -45,6 +45,8 @@ pub(super) struct Retries {
     waits: u32,
     /// Since when it runs, on any node.
     runs_since: Option<Instant>,
+    /// Nodes that could not take it at some time since it last ran.
+    unable: BTreeSet<NodeId>,
     /// While it stays down here.
     down: Option<Down>,
 }
@@ -65,6 +67,11 @@ type Against = BTreeMap<NodeId, Option<Discriminant<Rejection>>>;
 fn against(here: &Here<'_>, nodes: &Nodes<'_>, group: &Group) -> Against {
     let of = |&node: &NodeId| (node, nodes.hinders(group, node).as_ref().map(discriminant));
     here.database.nodes.keys().map(of).collect()
+}
+
+/// For a failed group, a node that is avoided is better than none.
+fn takes(against: Option<Discriminant<Rejection>>) -> bool {
+    against.is_none_or(|why| why == discriminant(&Rejection::Quarantined))
 }
 
 fn doubled(first: Duration, times: u32, limit: Duration) -> Duration {
@@ -98,6 +105,7 @@ impl Retries {
         self.runs_since = runs.then(|| self.runs_since.unwrap_or(now));
         if runs {
             self.waits = 0;
+            self.unable.clear();
         }
         stable
     }
@@ -207,6 +215,32 @@ impl ResourceManager {
         local.start_anew(now);
     }
 
+    /// What becomes of a group if this resource of it is not restarted. A node may have returned
+    /// while the group was being moved or restarted, and so had not failed yet: that node is its
+    /// best chance.
+    pub(super) fn verdict(
+        &self,
+        here: &Here<'_>,
+        nodes: &Nodes<'_>,
+        group: &Group,
+        failed: &Local,
+        random: u64,
+    ) -> AfterFailure {
+        let (database, from, trouble) = (here.database, self.me.node, failed.trouble());
+        let usual = after_failure(database, nodes, group, from, trouble, here.wall_ms, random);
+        let sent_on = !trouble.ran && matches!(group.because, Cause::ResourceFailed { .. });
+        let in_need = sent_on || trouble.retried || matches!(usual, AfterFailure::Stay(_));
+        if !in_need || failed.retry_period.is_none() || !here.rules.holds(Rule::Reconsider) {
+            return usual;
+        }
+        let seen = self.retries.get(&group.id).into_iter().flat_map(|r| r.unable.iter().copied());
+        let able = |&node: &NodeId| takes(nodes.hinders(group, node).as_ref().map(discriminant));
+        let back: BTreeSet<_> =
+            unable_then(group).chain(seen).filter(|node| *node != from).filter(able).collect();
+        let moved = to_returned(database, nodes, group, from, trouble, &back, random);
+        moved.map_or(usual, |(to, decision)| AfterFailure::Move(to, decision))
+    }
+
     /// Cuts the pause of resting resources short when they were changed, or when this node has
     /// got what it lacked for their group.
     fn wake(&mut self, now: Instant, here: &Here<'_>) {
@@ -262,8 +296,11 @@ impl ResourceManager {
 
     /// Forgets the failures of groups that have run steadily, are wanted offline, or are deleted.
     fn forget_failures(&mut self, now: Instant, here: &Here<'_>) {
-        let (database, locals) = (here.database, &mut self.locals);
+        let (me, database, locals) = (self.me, here.database, &mut self.locals);
         self.retries.retain(|id, retries| {
+            if !database.owns(me, *id) {
+                retries.unable.clear();
+            }
             let group = database.groups.get(id).filter(|g| g.wanted == Wanted::Online);
             let kept = group.is_some_and(|g| !retries.is_over(now, database.is_as_wanted(g)));
             for resource in database.resources_in(*id).filter(|_| !kept) {
@@ -290,6 +327,7 @@ impl ResourceManager {
         let changed = tried.iter().any(|(id, local)| local.is_changed(here, *id));
 
         let retries = self.retries.entry(group.id).or_default();
+        retries.unable.extend(now_against.iter().filter(|(_, why)| !takes(**why)).map(|(n, _)| *n));
         // The nodes are noted before the decision to stay is committed, so that no return is missed.
         let new = || Down { against: now_against.clone(), pause: None, proposed: None };
         let mut down = retries.down.take().unwrap_or_else(new);
@@ -315,10 +353,7 @@ impl ResourceManager {
             down.against.get(node).is_none_or(|was| was != *now && was.is_some())
         };
         let ended: Vec<_> = now_against.iter().filter(ended).collect();
-        // A node that is avoided is better than none.
-        let avoided = discriminant(&Rejection::Quarantined);
-        let takes = ended.iter().filter(|(_, now)| now.is_none_or(|why| why == avoided));
-        let back = takes.map(|(node, _)| **node);
+        let back = ended.iter().filter(|(_, now)| takes(**now)).map(|(node, _)| **node);
         let back: BTreeSet<NodeId> = back.filter(|_| at_once).collect();
         let news = at_once && (changed || !ended.is_empty());
         let due = failed.is_empty() || down.pause.is_some_and(|(_, end)| news || now >= end);
@@ -353,8 +388,7 @@ impl ResourceManager {
             return;
         }
         let (database, from) = (here.database, self.me.node);
-        let free = !back.is_empty()
-            && !back.contains(&from)
+        let free = !back.contains(&from)
             && !database.is_worked_on(group)
             && !self.has_strays(database, group.id);
         let first = failed.first().and_then(|id| self.locals.get(id)).filter(|_| free);

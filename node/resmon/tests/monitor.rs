@@ -82,7 +82,12 @@ fn what_cannot_start_says_why() {
         monitor.online(&spec(3, kind, &[("command", "/bin/sleep 9"), ("directory", "/none")]));
     assert!(err.unwrap_err().contains("No such file"));
     let disk = spec(4, "physical-disk", &[("disk", "iscsi://127.0.0.1:1/iqn.x:y/1")]);
-    let err = monitor.online(&disk).unwrap_err();
+    let call = monitor.begin_online(&disk, OnlineMode::Start { probe: false });
+    // A build without iSCSI cannot tell that the array is absent.
+    if cfg!(feature = "iscsi") {
+        assert!(matches!(monitor.event(), MonitorEvent::Blocked { .. }));
+    }
+    let err = monitor.outcome(call).unwrap_err();
     assert!(!err.is_empty(), "{err}");
     // Nothing half-made is left.
     assert_eq!(fs::read_dir(lab.run_dir().join("ledger")).unwrap().count(), 0);
@@ -342,8 +347,7 @@ fn a_sandbox_is_what_it_says() {
                   ls /tmp | wc -l > tmp; id -u > uid; grep NoNewPrivs /proc/self/status > nnp; \
                   echo $$ > pid; exec sleep 1000";
     let mut app = lab.application(1, script);
-    fs::set_permissions(lab.dir.path(), std::os::unix::fs::PermissionsExt::from_mode(0o777))
-        .unwrap();
+    fs::set_permissions(lab.dir.path(), PermissionsExt::from_mode(0o777)).unwrap();
     for (name, value) in [
         ("user", "nobody"),
         ("no_new_privileges", "true"),

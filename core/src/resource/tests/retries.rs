@@ -6,7 +6,7 @@ use wolfpack_types::disks::readiness_key;
 use wolfpack_types::equipment::LACKING_VALUE;
 use wolfpack_types::monitor::{MonitorEvent, Obstacle};
 use wolfpack_types::objects::{Group, ResourceState, Wanted};
-use wolfpack_types::policy::RestartAction;
+use wolfpack_types::policy::{Rejection, RestartAction};
 use wolfpack_types::tree::{Transaction, TreeOp, TreeValue};
 use wolfpack_types::update::Update;
 
@@ -149,6 +149,14 @@ fn a_return_before_the_failure_is_committed_is_not_missed() {
     rig.up.insert(node(2));
     rig.feed(ResourceInput::View);
     assert!(rig.apply_proposals().contains(&"move web to 2".into()));
+}
+
+#[test]
+fn a_node_that_has_returned_since_the_group_came_is_tried_beyond_the_threshold() {
+    let mut rig = Rig::fragile();
+    rig.web().failovers_wall_ms = vec![1_000];
+    rig.web().decision.rejected = vec![(node(2), Rejection::Down)];
+    assert_eq!(rig.failed(3)[1], "move web to 2");
 }
 
 #[test]
