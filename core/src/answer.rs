@@ -110,6 +110,7 @@ impl Core {
         let reach = m.peers.iter().map(|(&n, p)| (n, p.reach)).collect();
         let accepted = m.record.accepted.as_ref();
         let without_witness = self.members_without_witness();
+        let new_at_witness = self.newcomers.waiting(now, &self.config.times);
         let facts = Facts {
             brief: matches!(request, Request::ClusterSummary),
             me: self.config.me,
@@ -136,6 +137,7 @@ impl Core {
             witness_ok: self.witness_answers(now),
             witness_slow: self.witness_is_slow(),
             without_witness: &without_witness,
+            new_at_witness: &new_at_witness,
             dynamic: self.database.cluster.as_ref().is_some_and(|c| c.quorum.dynamic),
             since: &self.since,
             marks: &self.database.nodes,

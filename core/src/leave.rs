@@ -1,5 +1,8 @@
 //! Clean leave (P7): the node hands over every group, announces that nothing runs, and exits. No
-//! failure detection time applies.
+//! failure detection time applies. It stays as a voter while the [`rest`] still needs time to go on
+//! without it.
+
+mod rest;
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -8,10 +11,12 @@ use wolfpack_types::event::{EventKind, Severity};
 use wolfpack_types::objects::{Resource, ResourceState};
 use wolfpack_types::peer::PeerMessage;
 use wolfpack_types::update::Update;
-use wolfpack_types::{Instant, NodeId, NodeInc, View};
+use wolfpack_types::{Instant, NodeId, NodeInc, Rule, View};
 
 use crate::resource::ResourceInput;
 use crate::{Core, ExitReason};
+pub(crate) use rest::Newcomers;
+use rest::Rest;
 
 /// Who cannot hand its groups over within this leaves all the same, with everything ended. What still
 /// ends in order has its pending timeout on top.
@@ -33,6 +38,8 @@ pub(crate) struct Leave {
     together: BTreeSet<NodeInc>,
     /// This service is told to stop: it goes, needed or not.
     stops: bool,
+    /// Since when it has stayed only for the quorum of the others.
+    stays_since: Option<Instant>,
 }
 
 impl Leave {
@@ -46,6 +53,7 @@ impl Leave {
             starts_over: false,
             together,
             stops: true,
+            stays_since: None,
         }
     }
 }
@@ -124,6 +132,9 @@ impl Core {
     }
 
     pub(crate) fn leave_tick(&mut self, now: Instant) {
+        let (view, cut_off) = (self.membership.installed.as_ref(), self.members_without_witness());
+        let witness = self.witness_spec().cloned();
+        self.newcomers.note(now, view, witness.as_ref(), &cut_off);
         let Some(all) = self.leave.as_ref().map(|leave| leave.all) else {
             return self.leave_if_spare(now);
         };
@@ -148,7 +159,7 @@ impl Core {
             // Who went before the others have ended their resources would take its vote from their lease.
             self.manager.idle() && (running == 0 || !self.told_authority)
         };
-        if !done && !late {
+        if !done && !late || !all && self.stays_for_rest(now) {
             if again {
                 self.leave_again();
             }
@@ -172,6 +183,39 @@ impl Core {
             () if all => ExitReason::ShutDown,
             () => ExitReason::Left,
         });
+    }
+
+    /// Whether this node stays a little longer, because the others would lose the quorum now and will
+    /// not later. The wait is bounded, so that a stop never hangs.
+    fn stays_for_rest(&mut self, now: Instant) -> bool {
+        let (m, me) = (&self.membership, self.config.me.node);
+        let asked = self.told_authority && self.config.rules.holds(Rule::RestGoesOn);
+        let Some(view) = m.installed.as_ref().filter(|_| asked) else { return false };
+        let mut running = self.alive();
+        running.retain(|n| *n != me && !m.leaving.contains(n) && !self.database.is_evicted(*n));
+        let is_member =
+            |n: &NodeId| m.peers.get(n).is_some_and(|p| view.has(NodeInc::new(*n, p.inc)));
+        let installed =
+            |n: &NodeId| m.peers.get(n).is_some_and(|p| p.standing.installed == view.ballot);
+        let members: BTreeSet<NodeId> = running.iter().copied().filter(is_member).collect();
+        let waiting = self.newcomers.waiting(now, &self.config.times);
+        let rest = Rest {
+            reach_witness: self.witness_answers(now)
+                && !running.is_subset(&self.members_without_witness()),
+            wait_for_witness: !members.is_disjoint(&waiting),
+            settled: m.settled() && members.iter().all(installed),
+            running,
+            members,
+        };
+        let needed = rest.needs_time(&self.database, view);
+        let Some(leave) = self.leave.as_mut().filter(|_| needed) else { return false };
+        let first = leave.stays_since.is_none();
+        let since = *leave.stays_since.get_or_insert(now);
+        if first {
+            let text = "this node leaves as soon as the others have a quorum without it".to_owned();
+            self.event(Severity::Info, EventKind::ServiceStopping { me: self.config.me }, text);
+        }
+        now - since < PATIENCE + Newcomers::wait(&self.config.times)
     }
 
     /// How many resources still run, here or on `all` members, and how long the slowest of them may take to

@@ -66,7 +66,7 @@ use context::{Clock, Outbox};
 use durable::Durable;
 use events::Events;
 use failover::Failover;
-use leave::Leave;
+use leave::{Leave, Newcomers};
 use log::Log;
 use membership::Membership;
 use membership::witness::Witness;
@@ -107,6 +107,7 @@ pub struct Core {
     /// The resource manager was told that it may run groups.
     told_authority: bool,
     leave: Option<Leave>,
+    newcomers: Newcomers,
     exiting: bool,
     next_tick: Instant,
     decisions: Decisions,
@@ -143,6 +144,7 @@ impl Core {
             watchdog: None,
             told_authority: false,
             leave: None,
+            newcomers: Newcomers::default(),
             exiting: false,
             next_tick: now,
             decisions: Decisions::default(),

@@ -76,6 +76,8 @@ pub(crate) struct Facts<'a> {
     pub(crate) witness_slow: bool,
     /// Members, and this node, that do not reach it.
     pub(crate) without_witness: &'a BTreeSet<NodeId>,
+    /// Members that it does not serve yet.
+    pub(crate) new_at_witness: &'a BTreeSet<NodeId>,
     pub(crate) dynamic: bool,
     /// Since when resources are in their states.
     pub(crate) since: &'a Since,
@@ -110,9 +112,12 @@ impl Facts<'_> {
         self.view.filter(|_| self.lease_end > self.now)
     }
 
-    /// Whether the witness would count for these nodes: one of them must reach it.
+    /// Whether the witness would count for these nodes: one of them must reach it, and it must serve all.
     fn reach_witness(&self, nodes: impl IntoIterator<Item = NodeId>) -> bool {
-        self.witness_ok && nodes.into_iter().any(|n| !self.without_witness.contains(&n))
+        let nodes: BTreeSet<NodeId> = nodes.into_iter().collect();
+        self.witness_ok
+            && !nodes.is_subset(self.without_witness)
+            && nodes.is_disjoint(self.new_at_witness)
     }
 
     fn in_view(&self, who: NodeInc) -> bool {

@@ -132,11 +132,13 @@ pub enum Rule {
     MirrorDiskless,
     /// A copy that a person has given up forgets its generations if DRBD refuses it the chosen one (P12, M4).
     MirrorForgets,
+    /// A node leaves cleanly only when the rest can go on without it (P7).
+    RestGoesOn,
 }
 
 impl Rule {
     /// All of them, for the simulator's table of mutants.
-    pub const EVERY: [Self; 60] = [
+    pub const EVERY: [Self; 61] = [
         Self::Mask,
         Self::MaskBeforePromise,
         Self::Drift,
@@ -197,6 +199,7 @@ impl Rule {
         Self::MirrorWaits,
         Self::MirrorDiskless,
         Self::MirrorForgets,
+        Self::RestGoesOn,
     ];
 }
 

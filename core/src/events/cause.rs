@@ -323,8 +323,8 @@ impl Causes {
         match kind {
             EventKind::ServiceStarted { .. } => self.started = Some(id),
             EventKind::ServiceStopping { .. } => {
-                self.leave = Some(id);
-                self.ambient = Some(id);
+                // A later one only reports how the leave goes on.
+                self.ambient = Some(*self.leave.get_or_insert(id));
             }
             EventKind::AdministratorAsked { request, error: None, .. } => {
                 self.ambient = Some(id);

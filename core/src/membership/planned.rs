@@ -5,6 +5,7 @@
 //! A view has one witness, so replacing it takes two steps. In the intermediate view no witness has
 //! a vote, and only members have votes (docs/internals/protocol.md).
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use wolfpack_types::membership::{QuorumType, WitnessKind, WitnessSpec};
@@ -32,18 +33,26 @@ pub(crate) enum Health {
 /// The table that the database asks for, given the members of the view.
 ///
 /// A node that has never been a member has no vote yet, so the cluster does not wait for a machine
-/// that was never there.
-pub(crate) fn target(database: &Database, view: &View, health: Health) -> Option<Table> {
+/// that was never there. With dynamic votes, members that are `leaving` hand theirs to those that
+/// stay.
+pub(crate) fn target(
+    database: &Database,
+    view: &View,
+    leaving: &BTreeSet<NodeId>,
+    health: Health,
+) -> Option<Table> {
     let config = &database.cluster.as_ref()?.quorum;
     let counts_nodes = !matches!(config.kind, QuorumType::Disk | QuorumType::Local);
     let dynamic = config.dynamic && counts_nodes;
+    let stays = |n: NodeId| view.has_node(n) && !leaving.contains(&n);
+    let heirs = database.active_nodes().any(|n| stays(n.id) && config.weight(n.id) > 0);
     let mut votes = VoteTable::default();
     for node in database.active_nodes() {
         let member = view.has_node(node.id);
         if !member && !view.votes.nodes.contains_key(&node.id) {
             continue;
         }
-        let present = member || !dynamic;
+        let present = !dynamic || if heirs { stays(node.id) } else { member };
         votes.nodes.insert(node.id, if present { config.weight(node.id) } else { 0 });
     }
     let usable = match health {
@@ -131,7 +140,7 @@ impl Core {
         if now < m.next_table || !self.past_outside(now, view) {
             return None;
         }
-        let target = self.kept(target(&self.database, view, self.witness_health(now))?);
+        let target = self.kept(self.target(now, view)?);
         let introduces = view.votes.witness == 0 && introduces(view, &target);
         let table = step(view, target)?;
         let voted = view.votes.witness > 0;
@@ -155,10 +164,14 @@ impl Core {
 
     /// Whether the witness is in the view only so that it can get a vote in the next one.
     pub(crate) fn introduces_witness(&self, now: Instant, view: &View) -> bool {
-        let target = target(&self.database, view, self.witness_health(now));
+        let target = self.target(now, view);
         view.witness_in
             && view.votes.witness == 0
             && target.is_some_and(|t| t.votes.witness > 0 && view.same_witness(t.witness.as_ref()))
+    }
+
+    fn target(&self, now: Instant, view: &View) -> Option<Table> {
+        target(&self.database, view, &self.membership.leaving, self.witness_health(now))
     }
 
     /// Lets evicted nodes keep their votes if the simulator has disabled [`Rule::Eviction`].
@@ -206,7 +219,7 @@ impl Core {
 
 #[cfg(test)]
 mod tests {
-    use std::collections::{BTreeMap, BTreeSet};
+    use std::collections::BTreeMap;
 
     use super::*;
     use crate::database::tests::cluster;
@@ -252,6 +265,23 @@ mod tests {
             witness: (witness > 0).then(|| spec(1)),
             forces: Vec::new(),
         }
+    }
+
+    fn target(database: &Database, view: &View, health: Health) -> Option<Table> {
+        super::target(database, view, &BTreeSet::new(), health)
+    }
+
+    #[test]
+    fn a_leaving_member_hands_its_dynamic_vote_over_unless_all_leave() {
+        let db = database(3, QuorumType::Majority, true);
+        let v = view(&[1, 2], &[(1, 1), (2, 0), (3, 0)], 0);
+        let with = |leaving: &[u8]| {
+            let leaving = leaving.iter().map(|&i| n(i)).collect();
+            votes(&super::target(&db, &v, &leaving, Health::Good).unwrap()).0
+        };
+        assert_eq!(with(&[1]), [0, 1, 0]);
+        assert_eq!(with(&[2]), [1, 0, 0]);
+        assert_eq!(with(&[1, 2]), [1, 0, 0]);
     }
 
     fn votes(table: &Table) -> (Vec<u8>, u8) {

@@ -133,6 +133,19 @@ pub(super) fn unready(facts: &Facts<'_>) -> Option<String> {
     Some(format!("{noun} {cut} {verb} not reach the witness{then}."))
 }
 
+/// Who cannot use the witness's vote yet.
+pub(super) fn new_at_witness(facts: &Facts<'_>) -> Option<String> {
+    let names: Vec<String> =
+        facts.new_at_witness.iter().map(|&n| name(facts, Voter::Node(n))).collect();
+    (!names.is_empty()).then(|| {
+        format!(
+            "The witness does not count for {} yet: a node gets its vote register_lease_ms after it \
+             has connected.",
+            names.join(" and ")
+        )
+    })
+}
+
 fn present(facts: &Facts<'_>, table: &VoteTable, lines: &mut Vec<String>) {
     let members = facts.members();
     let have = table.sum(members.iter().copied(), facts.witness_ok);
@@ -144,6 +157,7 @@ fn present(facts: &Facts<'_>, table: &VoteTable, lines: &mut Vec<String>) {
     };
     lines.push(format!("Present: {}{witness}, with {have} votes.", names.join(", ")));
     lines.extend(unready(facts));
+    lines.extend(new_at_witness(facts));
     let voters = voters(facts, table);
     for &voter in &voters {
         let holds = stands(facts, table, &[voter]);

@@ -53,7 +53,8 @@ pub(crate) fn forecast(
 fn node_fails(facts: &Facts<'_>, database: &Database, node: NodeId, wait_ms: u64) -> Forecast {
     let name = |n: NodeId| facts.name(n);
     let quorum_holds = !super::explain::critical(facts).contains(&name(node));
-    let unready = super::explain::unready(facts).filter(|_| !quorum_holds).into_iter().collect();
+    let unready = [super::explain::unready(facts), super::explain::new_at_witness(facts)];
+    let unready = unready.into_iter().flatten().filter(|_| !quorum_holds).collect();
     let mut forecast = Forecast { quorum_holds, unready, wait_ms, ..Forecast::default() };
     // Where it is no member, nothing runs there.
     let Some(mut view) = facts.view.filter(|v| v.has_node(node)).cloned() else { return forecast };

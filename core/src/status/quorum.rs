@@ -34,7 +34,8 @@ pub(crate) fn status(facts: &Facts<'_>) -> QuorumStatus {
 
 /// Whether the vote of the witness is there: it is mostly asked for only when nodes fail.
 fn witness_counts(facts: &Facts<'_>) -> bool {
-    let answers = facts.witness.is_some() && facts.witness_ok;
+    let serves = !facts.members().is_subset(facts.new_at_witness);
+    let answers = facts.witness.is_some() && facts.witness_ok && serves;
     facts.living_view().is_some_and(|view| view.witness_in || answers && view.votes.witness > 0)
 }
 
@@ -72,8 +73,10 @@ fn explain(facts: &Facts<'_>, members: &BTreeSet<NodeId>) -> String {
         text += "The witness does not answer. ";
     }
     text += &losses(facts, members);
-    if let Some(unready) = super::explain::unready(facts) {
-        text += &format!(" {unready}");
+    for sentence in
+        super::explain::unready(facts).into_iter().chain(super::explain::new_at_witness(facts))
+    {
+        text += &format!(" {sentence}");
     }
     text
 }

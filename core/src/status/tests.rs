@@ -33,6 +33,7 @@ struct Scene {
     marks: BTreeMap<NodeId, wolfpack_types::objects::Node>,
     since: super::Since,
     without_witness: BTreeSet<NodeId>,
+    new_at_witness: BTreeSet<NodeId>,
 }
 
 impl Scene {
@@ -63,6 +64,7 @@ impl Scene {
             marks: BTreeMap::new(),
             since: super::Since::default(),
             without_witness: BTreeSet::new(),
+            new_at_witness: BTreeSet::new(),
         }
     }
 
@@ -93,6 +95,7 @@ impl Scene {
             witness_ok: self.votes.witness > 0,
             witness_slow: false,
             without_witness: &self.without_witness,
+            new_at_witness: &self.new_at_witness,
             dynamic: false,
             since: &self.since,
             marks: &self.marks,
@@ -117,6 +120,18 @@ fn running(owner: u8) -> Database {
         });
     }
     db
+}
+
+#[test]
+fn the_witness_counts_only_for_nodes_that_it_serves_already() {
+    let mut s = Scene::new(2, &[1, 2], 1, false);
+    let with = |s: &Scene| quorum(&Facts { witness: Some("box"), witness_ok: true, ..s.facts() });
+    assert_eq!((with(&s).have, with(&s).critical), (3, vec![]));
+    s.new_at_witness.insert(node(2));
+    assert_eq!((with(&s).have, with(&s).critical), (3, vec!["n1".to_owned()]));
+    assert!(with(&s).explanation.contains("does not count for 'n2' yet"));
+    s.new_at_witness.insert(node(1));
+    assert_eq!((with(&s).have, with(&s).critical.len()), (2, 2));
 }
 
 #[test]

@@ -29,6 +29,7 @@ mod blips;
 mod disks;
 mod evicted;
 mod forged;
+mod leaving;
 mod lost;
 mod troubles;
 mod votes;
@@ -304,6 +305,24 @@ const ALL: &[Scene] = &[
         play: away::doubted,
     },
     Scene {
+        name: "rolling-restart",
+        about: Rule::RestGoesOn,
+        nodes: 2,
+        quorum: QuorumType::NodeAndDisk,
+        exclusion: Exclusion::None,
+        start: Start::Settled,
+        play: leaving::rolling_restart,
+    },
+    Scene {
+        name: "last-voter",
+        about: Rule::RestGoesOn,
+        nodes: 3,
+        quorum: QuorumType::Majority,
+        exclusion: Exclusion::None,
+        start: Start::Settled,
+        play: leaving::last_voter,
+    },
+    Scene {
         name: "forged-slot",
         about: Rule::Seal,
         nodes: 2,
@@ -325,6 +344,7 @@ impl Scene {
             Rule::GiveOnce | Rule::StartOnce => (params.disks, params.groups) = (true, 2),
             Rule::Reconsider => params.disks = true,
             Rule::WitnessMemory => params.away = true,
+            Rule::RestGoesOn => params.away = self.quorum.has_witness(),
             Rule::WitnessDoubt => {
                 params.away = true;
                 params.times = Times { register_lease: ms(12_000), ..params.times };

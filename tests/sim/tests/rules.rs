@@ -63,6 +63,13 @@ fn a_group_that_stays_failed_beyond_its_reason_is_found_in_each_trouble() {
 }
 
 #[test]
+fn a_last_voter_that_leaves_at_once_is_found() {
+    let scene = scenes::Scene::named("last-voter").unwrap();
+    let found = scene.play(&Rules::without([Rule::RestGoesOn]), false).violation;
+    assert!(found.is_some_and(|found| found.what.contains("the others go on")));
+}
+
+#[test]
 fn what_is_foretold_comes_about() {
     for (nodes, quorum, groups) in [
         (2, QuorumType::NodeAndDisk, 1),
