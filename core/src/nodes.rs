@@ -183,15 +183,6 @@ impl Core {
                         self.name(*node)
                     )));
                 }
-                if self.quorum_type() == QuorumType::Majority
-                    && self.database.active_nodes().count() == 3
-                {
-                    return Err(Refusal::Invalid(
-                        "two nodes without a witness cannot survive the loss of either; configure \
-                         a witness first ('wolfpack quorum set')"
-                            .into(),
-                    ));
-                }
                 Ok(())
             }
             Update::SetQuorum(config) => {

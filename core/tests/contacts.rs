@@ -13,7 +13,7 @@ use wolfpack_types::membership::QuorumType;
 use wolfpack_types::objects::Contact;
 use wolfpack_types::peer::PeerMessage;
 use wolfpack_types::security::PublicKey;
-use wolfpack_types::{Guid, Incarnation, NodeInc, Seq};
+use wolfpack_types::{Guid, Incarnation, NodeInc, Seq, VersionRange};
 
 const LONG: Duration = Duration::from_secs(60);
 
@@ -66,6 +66,45 @@ fn a_second_node_joins_and_the_first_runs_on() {
     rig.until(LONG, "the second goes on", |r| members(r, 2) == 1);
     rig.start(1);
     rig.until(LONG, "both again", |r| members(r, 1) == 2 && members(r, 2) == 2);
+}
+
+#[test]
+fn three_nodes_without_a_witness_are_built_one_by_one() {
+    let mut rig = cluster(1, QuorumType::Majority);
+    for id in [2, 3] {
+        admit(&mut rig, id);
+        rig.join(id);
+        rig.until(LONG, "it votes", |r| votes(r, id) == (usize::from(id), 0));
+    }
+    rig.power_cut(1);
+    rig.until(LONG, "the two that joined go on", |r| members(r, 3) == 2);
+}
+
+#[test]
+fn a_second_node_without_a_witness_waits_for_the_level_at_which_all_apply_that() {
+    let mut rig = Rig::with(1, QuorumType::Majority);
+    rig.releases.insert(n(1), VersionRange { min: VersionRange::FIRST, max: VersionRange::SECOND });
+    rig.start(1);
+    rig.run(Duration::from_millis(500));
+    assert!(matches!(rig.create(1), Reply::Done { .. }));
+    let Reply::Error(e) = rig.ask(1, admission(2, "node2", 2)) else { panic!("let in") };
+    assert!(e.what.contains("cluster upgrade"), "{}", e.what);
+}
+
+#[test]
+fn a_dead_node_of_three_is_replaced() {
+    let mut rig = cluster(3, QuorumType::Majority);
+    rig.power_cut(3);
+    rig.until(LONG, "it is out", |r| members(r, 1) == 2);
+    let evicted = rig.ask(1, Request::NodeEvict { node: "node3".into() });
+    assert!(matches!(evicted, Reply::Done { .. }), "{evicted:?}");
+    rig.until(LONG, "its vote is gone", |r| votes(r, 1) == (2, 0));
+    admit(&mut rig, 3);
+    rig.wipe(3);
+    rig.start(3);
+    rig.until(LONG, "the new machine votes", |r| votes(r, 3) == (3, 0));
+    rig.power_cut(1);
+    rig.until(LONG, "and its vote counts", |r| members(r, 3) == 2);
 }
 
 #[test]

@@ -638,6 +638,11 @@ const CHOICES_OF_TWO: &str = "two nodes without a witness cannot survive the los
     'node-and-disk' or 'disk' with [witness] disk = ..., 'node-and-share' with [witness] share = \
     \"/directory/on/a/file/share\", or a third node";
 
+/// Whether `node join` wrote this file. It creates no cluster, and its node may be the second of three.
+fn has_joined(file: &File) -> bool {
+    file.peer.iter().any(|peer| peer.name == file.node && peer.public_key.is_some())
+}
+
 fn witness(file: &File, nodes: usize) -> Result<Option<Witness>, ConfigError> {
     let kind = file.quorum;
     if kind == QuorumType::Local && nodes != 1 {
@@ -652,7 +657,7 @@ fn witness(file: &File, nodes: usize) -> Result<Option<Witness>, ConfigError> {
         (Some(_), None) => {
             Err(bad("witness", format!("quorum type '{kind}' has no witness; remove [witness]")))
         }
-        (None, None) if nodes == 2 => Err(bad("quorum", CHOICES_OF_TWO)),
+        (None, None) if nodes == 2 && !has_joined(file) => Err(bad("quorum", CHOICES_OF_TWO)),
         (None, None) => Ok(None),
         (None, Some(WitnessKind::Disk)) => {
             Err(bad("witness", format!("quorum type '{kind}' needs a [witness] with disk = ...")))

@@ -247,7 +247,9 @@ fn quorum(q: &QuorumLine, screen: Screen) -> String {
     let (rest, tint) = if !q.holds {
         ("LOST".to_owned(), Tint::Bad)
     } else if q.critical.is_empty() {
-        ("any one of nodes and witness may fail".to_owned(), Tint::Good)
+        let witness = q.kind.is_some_and(|kind| kind.has_witness());
+        let voters = if witness { "one of nodes and witness" } else { "one node" };
+        (format!("any {voters} may fail"), Tint::Good)
     } else {
         let critical: Vec<String> = q.critical.iter().map(|v| voter(v)).collect();
         (format!("lost with the loss of {}", critical.join(" or ")), Tint::Warn)

@@ -30,7 +30,7 @@ On a machine without a configuration, this is the first of three commands:
   wolfpack cluster create NAME --witness DISK     on the first machine
   wolfpack node token                             on the first machine: prints a token for one machine
   wolfpack node join TOKEN                        on the second machine
-A cluster without a witness has one node. Before a second one joins, add a witness: 'wolfpack quorum set'.";
+Two nodes need a witness. For three or more without one, run 'wolfpack quorum set --type majority' before the token.";
 
 /// For the witness to be prepared, the first view, and a slow machine.
 const PATIENCE: Duration = Duration::from_secs(120);
@@ -112,8 +112,9 @@ pub(crate) fn create(
         }
         None => {
             "next: add a witness with 'wolfpack quorum set --type node-and-disk --witness PLACE' (a \
-             small shared disk, or the line of 'wolfpack-witness invite' on a third machine), run \
-             'wolfpack node token' here, then 'wolfpack node join TOKEN' on the second machine"
+             small shared disk, or the line of 'wolfpack-witness invite' on a third machine), or for \
+             three nodes and more run 'wolfpack quorum set --type majority'; then run \
+             'wolfpack node token' here, and 'wolfpack node join TOKEN' on the second machine"
         }
     };
     let text = format!("cluster '{name}' is running, with node '{}'\n{next}", status.node);

@@ -3,14 +3,28 @@
 
 use std::collections::BTreeMap;
 
-use wolfpack_types::api::ClusterStatus;
+use wolfpack_types::api::{ClusterStatus, NodeState};
+use wolfpack_types::membership::QuorumType;
 
 use crate::problems::{Problem, present};
 
 /// What is wrong now, the gravest first, and then what is not ready.
 #[must_use]
 pub fn problems(s: &ClusterStatus) -> Vec<Problem> {
-    present(s).into_iter().chain(unready(s)).collect()
+    present(s).into_iter().chain(pair(s)).chain(unready(s)).collect()
+}
+
+/// Two nodes without a witness, which are permitted on the way to three.
+#[must_use]
+pub fn pair(s: &ClusterStatus) -> Option<Problem> {
+    let nodes = s.nodes.iter().filter(|n| n.state != NodeState::Evicted).count();
+    (s.quorum.has_quorum && s.quorum.kind == Some(QuorumType::Majority) && nodes == 2).then(|| {
+        Problem::warning(
+            "two nodes without a witness: the loss of one can stop all groups",
+            "add a third node ('wolfpack node token'), or a witness ('wolfpack quorum set --type \
+             node-and-disk --witness PLACE')",
+        )
+    })
 }
 
 /// Nodes that could not do what the next failure would ask of them.
@@ -74,6 +88,20 @@ fn witness(s: &ClusterStatus) -> Option<Problem> {
 mod tests {
     use super::*;
     use crate::fixtures::status;
+
+    #[test]
+    fn two_nodes_without_a_witness_are_a_warning_and_an_evicted_third_does_not_help() {
+        let warned =
+            |s: &ClusterStatus| problems(s).iter().any(|p| p.what.contains("without a witness"));
+        let mut s = status();
+        assert!(!warned(&s));
+        s.quorum.kind = Some(QuorumType::Majority);
+        assert!(warned(&s));
+        s.nodes.push(crate::fixtures::node(3, "c", NodeState::Evicted));
+        assert!(warned(&s));
+        s.nodes[2].state = NodeState::Up;
+        assert!(!warned(&s));
+    }
 
     #[test]
     fn who_does_not_reach_the_witness_is_named_with_what_follows() {

@@ -5,9 +5,9 @@ use wolfpack_types::membership::{QuorumConfig, QuorumType, WITNESS_NODES_MAX};
 use wolfpack_types::objects::{Contact, Group, Node};
 use wolfpack_types::policy::Losses;
 use wolfpack_types::update::{Refusal, Update};
-use wolfpack_types::{NodeId, VoteTable};
+use wolfpack_types::{NodeId, VersionRange, VoteTable};
 
-use super::check::invalid;
+use super::check::{UPGRADE_FIRST, invalid};
 use super::{Change, Database, Key};
 
 /// Votes of one node at most: what differs more is a mistake.
@@ -136,11 +136,17 @@ impl Database {
         }
         let Some(cluster) = &self.cluster else { return Err(invalid("there is no cluster yet")) };
         let (kind, nodes) = (cluster.quorum.kind, self.active_nodes().count());
-        if kind == QuorumType::Local || kind == QuorumType::Majority && nodes == 1 {
+        if kind == QuorumType::Local {
             return Err(invalid(
                 "two nodes without a witness cannot survive the loss of either; configure a \
-                 witness first: 'wolfpack quorum set --type node-and-disk --witness DISK'",
+                 witness first: 'wolfpack quorum set --type node-and-disk --witness DISK', or for \
+                 three nodes and more: 'wolfpack quorum set --type majority'",
             ));
+        }
+        // Nodes below this level refuse to apply such an admission.
+        let permits_two = self.functional_level() >= VersionRange::THIRD;
+        if kind == QuorumType::Majority && nodes == 1 && !permits_two {
+            return Err(invalid(format!("a second node without a witness {UPGRADE_FIRST}")));
         }
         room_at_witness(kind, std::iter::once(new))
     }
@@ -197,10 +203,12 @@ impl Database {
                  others first"
             )));
         }
-        if kind == QuorumType::Majority && nodes == 2 {
+        // Two nodes are a stage on the way to three, but no reason to give a witness up.
+        let stays = self.cluster.as_ref().is_some_and(|c| c.quorum.kind == kind);
+        if kind == QuorumType::Majority && nodes == 2 && !stays {
             return Err(invalid(
                 "two nodes without a witness cannot survive the loss of either; use \
-                 'node-and-disk', 'node-and-share' or 'disk' with a witness, or a third node",
+                 'node-and-disk', 'node-and-share' or 'disk' with a witness, or add a third node first",
             ));
         }
         crate::update::room::check_witness(self, config)?;

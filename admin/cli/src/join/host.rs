@@ -93,7 +93,8 @@ pub(crate) fn token(
         let what = "two nodes without a witness cannot survive the loss of either";
         let advice = "configure a witness first: 'wolfpack quorum set --type node-and-disk --witness PLACE'. PLACE is \
              a small shared disk, or the line of 'wolfpack-witness invite' on a third machine (or use --type \
-             node-and-share --witness share:/DIRECTORY)";
+             node-and-share --witness share:/DIRECTORY). Three nodes or more need none: 'wolfpack quorum set --type \
+             majority'";
         return Err(refuse(what, advice));
     }
     let places = Places::default();

@@ -289,11 +289,8 @@ fn cluster(status: &ClusterStatus, found: &mut Vec<Finding>) {
         }
     }
     let quorum = &status.quorum;
-    if quorum.witness.is_none() && status.nodes.len() == 2 {
-        found.push(CLUSTER.bad(
-            "two nodes without a witness cannot survive the loss of either",
-            "'wolfpack quorum set --type node-and-disk --witness DISK'",
-        ));
+    if let Some(pair) = crate::readiness::pair(status) {
+        found.push(CLUSTER.bad(pair.what, pair.advice));
     }
     found.push(CLUSTER.good(format!("quorum: {}", quorum.explanation)));
 }
