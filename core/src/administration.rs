@@ -6,6 +6,7 @@
 //! explains what to do.
 
 mod membership;
+mod moves;
 mod noted;
 mod policies;
 #[cfg(test)]
@@ -29,7 +30,6 @@ use wolfpack_types::values;
 use wolfpack_types::{GroupId, Guid, NodeId, ResourceId, Seq, VersionRange};
 
 use crate::database::Database;
-use crate::failover::{Need, Nodes, random_for, reasons};
 use crate::level::changes_level;
 use crate::resource::words;
 pub(crate) use noted::with_notes;
@@ -91,7 +91,9 @@ pub(crate) fn translate(
         Request::GroupOffline { group } => database
             .group_by_name(group)
             .map(|g| Update::SetGroupWanted { group: g.id, wanted: Wanted::Offline }),
-        Request::GroupMove { group, to } => move_group(database, up, group, to.as_deref(), entropy),
+        Request::GroupMove { group, to, force } => {
+            moves::move_group(database, up, group, (to.as_deref(), *force), entropy)
+        }
         Request::ResourceCreate { .. } => create_resource(database, request, entropy),
         Request::ResourceDelete { resource, force } => {
             database.resource_by_name(resource).and_then(|r| delete_resource(database, r, *force))
@@ -347,48 +349,6 @@ fn one_or_batch(mut parts: Vec<Update>) -> Update {
             Update::Batch(parts)
         }
     }
-}
-
-fn move_group(
-    database: &Database,
-    up: &BTreeSet<NodeId>,
-    name: &str,
-    to: Option<&str>,
-    entropy: u128,
-) -> Result<Update, Refusal> {
-    let group = database.group_by_name(name)?;
-    let owner = group
-        .owner
-        .ok_or_else(|| Refusal::Busy(format!("group '{name}' has no owner yet; try again")))?;
-    let nobody = BTreeSet::new();
-    // No clock here: that a node was lost often is no reason against an administrator's request.
-    let nodes = Nodes::new(database, up, &nobody, u64::MAX);
-    let (to, decision) = match to {
-        Some(to) => {
-            let node = database.node_by_name(to)?.id;
-            if let Some(why) = nodes.bars(group, node) {
-                let why = why.in_words();
-                return Err(Refusal::Invalid(format!(
-                    "node '{to}' cannot take group '{name}': {why}"
-                )));
-            }
-            (node, Decision::default())
-        }
-        None => {
-            #[expect(clippy::cast_possible_truncation, reason = "any 64 bits of entropy will do")]
-            let random = random_for(entropy as u64, group.id);
-            let need = Need::Best { home: None, not: Some(owner.node) };
-            match nodes.choose(group, need, random) {
-                Ok(chosen) if chosen.0 != owner.node => chosen,
-                Ok((_, Decision { rejected, .. })) | Err(rejected) => {
-                    let why = reasons(database, &rejected, owner.node);
-                    let text = format!("no other node can take group '{name}' ({why})");
-                    return Err(Refusal::Invalid(text));
-                }
-            }
-        }
-    };
-    Ok(Update::MoveGroup { group: group.id, to, cause: Cause::Administrator, decision })
 }
 
 fn create_resource(

@@ -63,7 +63,7 @@ fn disk(name: &str) -> Request {
 }
 
 fn moved(to: &str) -> Request {
-    Request::GroupMove { group: "shop".into(), to: Some(to.into()) }
+    Request::GroupMove { group: "shop".into(), to: Some(to.into()), force: false }
 }
 
 /// The copies are on nodes 2 and 3. The group was made on node 1, and has found node 2 by itself.

@@ -464,7 +464,7 @@ fn a_paused_node_gets_no_group_and_a_drained_one_keeps_none() {
     done(&mut rig, 1, Request::NodePause { node: first.clone(), drain: true });
     rig.run(Duration::from_secs(2));
     assert_ne!(owner(&mut rig), first, "drained");
-    let back = Request::GroupMove { group: "a".into(), to: Some(first.clone()) };
+    let back = Request::GroupMove { group: "a".into(), to: Some(first.clone()), force: false };
     let why = refused(&mut rig, 1, back.clone());
     assert!(why.contains("is paused") || why.contains("is down"), "{why}");
     done(&mut rig, 1, Request::NodeResume { node: first });
@@ -621,7 +621,7 @@ fn the_database_never_outgrows_the_witness_disk_and_fails_over_when_it_is_full()
     rig.until(LONG, "node 2 and the witness go on", |r| members(r, 2) == 1);
     rig.start(1);
     rig.until(LONG, "together again", |r| members(r, 1) == 2 && members(r, 2) == 2);
-    done(&mut rig, 1, Request::GroupMove { group: "g0".into(), to: None });
+    done(&mut rig, 1, Request::GroupMove { group: "g0".into(), to: None, force: false });
     // Room is made by deleting.
     let op = TreeOp::DeleteKey { key: "data".into(), subkeys: true };
     let transaction = Transaction { preconditions: Vec::new(), ops: vec![op] };

@@ -114,7 +114,7 @@ fn a_proven_death_needs_no_wait() {
 fn an_administrator_moves_a_group_at_once() {
     let mut rig = with_group();
     let start = rig.now;
-    let to = Request::GroupMove { group: "web".into(), to: Some("node3".into()) };
+    let to = Request::GroupMove { group: "web".into(), to: Some("node3".into()), force: false };
     assert!(matches!(rig.ask(1, to), Reply::Done { .. }));
     rig.until(LONG, "moved", |r| runners(r) == [3]);
     assert!(rig.now - start < Duration::from_millis(60), "{:?}", rig.now - start);
@@ -277,7 +277,7 @@ fn the_story_of_a_power_cut_begins_with_silence() {
 #[test]
 fn the_story_of_a_move_begins_with_the_administrator_on_another_node() {
     let mut rig = with_group();
-    let to = Request::GroupMove { group: "web".into(), to: Some("node3".into()) };
+    let to = Request::GroupMove { group: "web".into(), to: Some("node3".into()), force: false };
     assert!(matches!(rig.ask(1, to), Reply::Done { .. }));
     rig.until(LONG, "moved", |r| runners(r) == [3]);
     rig.run(Duration::from_millis(50));
@@ -347,7 +347,7 @@ fn a_node_that_was_away_learns_what_happened_and_states_are_said_once() {
     ids.dedup();
     assert_eq!(ids.len(), learned.len(), "an event came twice");
     // What happens later goes out by itself, in a batch.
-    let asked = Request::GroupMove { group: "web".into(), to: Some("node2".into()) };
+    let asked = Request::GroupMove { group: "web".into(), to: Some("node2".into()), force: false };
     assert!(matches!(rig.ask(3, asked), Reply::Done { .. }));
     let id = rig.history.iter().rev().find(|e| is_kind("administrator-asked", 3)(e)).unwrap().id;
     rig.run(Duration::from_secs(21));

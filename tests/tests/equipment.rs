@@ -75,6 +75,8 @@ fn a_node_that_lacks_something_is_named_and_passed_over() -> Result<()> {
     lab.wait_status("c", "what node b lacks", |s| (s.unready == [lacks]).then_some(()))?;
     says(lab, "status", lacks)?;
     says(lab, "--json what-if node-fails a", "it does not have plug-in 'beat.so'")?;
+    let refused = run(lab, "group move web --to b").err().map(|e| format!("{e:#}"));
+    ensure!(refused.as_ref().is_some_and(|e| e.contains("--force")), "{refused:?}");
     lab.power_cut("a")?;
     let rejected = lab.wait_status("c", "the group on c", |s| {
         let group = &s.groups[0];

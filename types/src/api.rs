@@ -92,6 +92,9 @@ pub enum Request {
         group: String,
         /// None: the best other node.
         to: Option<String>,
+        /// Also to a node that is known to lack something of the group.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        force: bool,
     },
     ResourceStatus {
         resource: Option<String>,

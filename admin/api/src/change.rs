@@ -270,7 +270,11 @@ pub(crate) fn move_group(context: &Context, call: &Call) -> Answered {
     let Move { to } = call.body()?;
     let goal = Goal::Group(call.name(0), Target::Moved { to: to.clone(), from: None });
     towards(context, call, goal, || {
-        group(context, call, Request::GroupMove { group: call.name(0), to })
+        group(
+            context,
+            call,
+            Request::GroupMove { group: call.name(0), to, force: call.flag("force") },
+        )
     })
 }
 

@@ -127,7 +127,14 @@ pub(crate) static ROUTES: &[Route] = &[
     post("/v1/groups/{group}/rename", change::rename_group),
     begin("/v1/groups/{group}/online", change::group_online),
     begin("/v1/groups/{group}/offline", change::group_offline),
-    begin("/v1/groups/{group}/move", change::move_group),
+    Route {
+        query: &[
+            DRY_RUN,
+            WAIT,
+            ("force", "true: also to a node that lacks something of the group"),
+        ],
+        ..begin("/v1/groups/{group}/move", change::move_group)
+    },
     Route { query: &[GROUP], ..get("/v1/resources", read::resources) },
     post("/v1/resources", change::create_resource),
     get("/v1/resources/{resource}", read::resource),

@@ -211,6 +211,9 @@ pub(crate) enum Group {
         /// The new owner; default: the best other node
         #[arg(long, value_name = "NODE")]
         to: Option<String>,
+        /// Also to a node that is known to lack a disk, program or plug-in of the group
+        #[arg(long)]
+        force: bool,
         #[command(flatten)]
         wait: Wait,
     },

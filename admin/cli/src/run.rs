@@ -135,8 +135,8 @@ fn group(session: &Session, output: &mut Output, command: &Group) -> Result<(), 
             let goal = Goal::Group(name.clone(), Target::Offline);
             change_and_wait(session, output, &request, wait.limit(), &goal)
         }
-        Group::Move { name, to, wait } => {
-            let request = Request::GroupMove { group: name.clone(), to: to.clone() };
+        Group::Move { name, to, force, wait } => {
+            let request = Request::GroupMove { group: name.clone(), to: to.clone(), force: *force };
             let goal = Goal::Group(name.clone(), Target::Moved { to: to.clone(), from: None });
             change_and_wait(session, output, &request, wait.limit(), &goal)
         }

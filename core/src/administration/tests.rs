@@ -140,7 +140,11 @@ fn what_has_failed_is_deleted_by_one_command() {
 #[test]
 fn a_group_moves_to_the_best_node_or_the_named_one() {
     let mut db = web(3);
-    let go = |to: Option<&str>| Request::GroupMove { group: "web".into(), to: to.map(Into::into) };
+    let go = |to: Option<&str>| Request::GroupMove {
+        group: "web".into(),
+        to: to.map(Into::into),
+        force: false,
+    };
     let moved = |to| (gid(1), node(to));
     let update = |db: &Database, request: &Request| match update(db, request) {
         Update::MoveGroup { group, to, cause: Cause::Administrator, .. } => (group, to),

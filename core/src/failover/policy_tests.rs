@@ -275,10 +275,19 @@ impl World {
                 self.pass(seconds.parse().expect("seconds"));
                 Ok(())
             }
-            ["move", group] => self.ask(&Request::GroupMove { group: group.into(), to: None }),
-            ["move", group, to] => {
-                self.ask(&Request::GroupMove { group: group.into(), to: Some(to.into()) })
+            ["move", group] => {
+                self.ask(&Request::GroupMove { group: group.into(), to: None, force: false })
             }
+            ["move", group, to, "--force"] => self.ask(&Request::GroupMove {
+                group: group.into(),
+                to: Some(to.into()),
+                force: true,
+            }),
+            ["move", group, to] => self.ask(&Request::GroupMove {
+                group: group.into(),
+                to: Some(to.into()),
+                force: false,
+            }),
             ["set", name, ref properties @ ..] => self.set(name, properties),
             ["online", group] => self.ask(&Request::GroupOnline { group: group.into() }),
             ["offline", group] => self.ask(&Request::GroupOffline { group: group.into() }),

@@ -136,7 +136,8 @@ fn group_moves(
     group: &str,
     to: Option<&str>,
 ) -> Result<Forecast, Refusal> {
-    let request = Request::GroupMove { group: group.into(), to: to.map(Into::into) };
+    // Forced, so that the forecast can name what the node lacks.
+    let request = Request::GroupMove { group: group.into(), to: to.map(Into::into), force: true };
     let up = facts.members().into_iter().collect();
     let group = database.group_by_name(group)?;
     let update = crate::administration::translate(database, &up, &request, 0);

@@ -26,7 +26,7 @@ fn a_trial_is_judged_like_the_real_request_and_changes_nothing() {
     for request in [
         set("priority", "7"),
         Request::GroupOffline { group: "web".into() },
-        Request::GroupMove { group: "web".into(), to: None },
+        Request::GroupMove { group: "web".into(), to: None, force: false },
         Request::NodePause { node: "node3".into(), drain: true },
         Request::ClusterShutdown,
     ] {
@@ -37,7 +37,7 @@ fn a_trial_is_judged_like_the_real_request_and_changes_nothing() {
         set("priority", "high"),
         Request::GroupCreate { group: "web".into(), preferred: Vec::new() },
         Request::GroupDelete { group: "web".into() },
-        Request::GroupMove { group: "web".into(), to: Some("node9".into()) },
+        Request::GroupMove { group: "web".into(), to: Some("node9".into()), force: false },
         Request::ClusterUpgrade,
         Request::NodeEvict { node: "node3".into() },
         Request::QuorumForce { dead: vec!["node3".into()] },

@@ -274,7 +274,7 @@ impl Cluster {
         let request = match self.dice.range(0, 9) {
             0..=3 => {
                 let to = self.dice.permille(500).then(|| name_of(self.dice.pick(&ids)));
-                Request::GroupMove { group, to }
+                Request::GroupMove { group, to, force: false }
             }
             4 => Request::GroupOffline { group },
             5..=7 => Request::GroupOnline { group },

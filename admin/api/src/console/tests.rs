@@ -67,7 +67,7 @@ impl World {
                 lines: vec!["Any one of three may fail.".into()],
             }),
             Request::WhatIf(supposed) => Reply::Forecast(forecast(supposed)),
-            Request::GroupMove { group, to } => {
+            Request::GroupMove { group, to, .. } => {
                 let to = to.clone().unwrap_or_else(|| "b".to_owned());
                 s.groups
                     .iter_mut()

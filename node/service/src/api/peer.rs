@@ -179,7 +179,7 @@ mod tests {
     }
 
     fn move_web() -> Call {
-        Request::GroupMove { group: "web".into(), to: None }.into()
+        Request::GroupMove { group: "web".into(), to: None, force: false }.into()
     }
 
     #[test]
