@@ -18,6 +18,8 @@ use wolfpack_types::{ClusterId, codec};
 
 use crate::database::Database;
 
+pub use crate::database::newer_nodes::evict_newer;
+
 /// Format of the file.
 pub const VERSION: u16 = 2;
 /// No database is this large; a larger file is not read.

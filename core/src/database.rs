@@ -19,6 +19,7 @@ mod key;
 mod large_tests;
 mod lookup;
 mod mirrors;
+pub(crate) mod newer_nodes;
 mod object_log;
 pub(crate) mod properties;
 #[cfg(test)]

@@ -14,12 +14,14 @@ use std::collections::BTreeSet;
 use wolfpack_types::backup::Backup;
 use wolfpack_types::heartbeat::{Reach, Standing};
 use wolfpack_types::mirror::Good;
+use wolfpack_types::objects::Node;
 use wolfpack_types::store::Snapshot;
 use wolfpack_types::update::Refusal;
 use wolfpack_types::{Ballot, Instant, NodeId, Seq, VersionRange};
 
 use crate::Core;
 use crate::database::Database;
+use crate::database::newer_nodes::nodes_in;
 
 /// Positions left out: more updates than a lost member can be ahead.
 const GAP: u64 = 1_000_000_000;
@@ -98,6 +100,18 @@ impl Core {
                     ));
                 }
                 _ => {}
+            }
+        }
+        let then = nodes_in(&backup.snapshot);
+        let key = |node: &Node| node.contact.as_ref().map(|contact| contact.public_key);
+        for node in self.database.active_nodes().filter(|node| view.has_node(node.id)) {
+            if !then.iter().any(|old| old.id == node.id && (foreign || key(old) == key(node))) {
+                let name = &node.name;
+                return Err(format!(
+                    "node '{name}' has joined since the backup, so the restored cluster would not \
+                     know it. Use a newer backup; or run 'wolfpack node evict {name}', restore on \
+                     another node with '--dead {name}', and add the node again"
+                ));
             }
         }
         // The backup's record of which copy is good is old. It does no harm where both copies are good (P12).

@@ -7,10 +7,10 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use rig::{Rig, n};
-use wolfpack_core::Input;
+use wolfpack_core::{ExitReason, Input};
 use wolfpack_types::api::{Reply, Request};
 use wolfpack_types::membership::QuorumType;
-use wolfpack_types::objects::Contact;
+use wolfpack_types::objects::{Contact, Node};
 use wolfpack_types::peer::PeerMessage;
 use wolfpack_types::security::PublicKey;
 use wolfpack_types::{Guid, Incarnation, NodeInc, Seq, VersionRange};
@@ -105,6 +105,35 @@ fn a_dead_node_of_three_is_replaced() {
     rig.until(LONG, "the new machine votes", |r| votes(r, 3) == (3, 0));
     rig.power_cut(1);
     rig.until(LONG, "and its vote counts", |r| members(r, 3) == 2);
+}
+
+#[test]
+fn a_node_that_joined_after_a_backup_is_no_member_of_the_restored_cluster() {
+    let mut rig = cluster(3, QuorumType::Majority);
+    rig.input(n(1), Input::Backup { id: 900 });
+    let mut backup = Box::new(rig.backup.take().expect("a backup"));
+    admit(&mut rig, 4);
+    rig.join(4);
+    rig.until(LONG, "the new one is in", |r| members(r, 1) == 4);
+    let (dead, foreign) = ([].into(), false);
+    rig.input(n(1), Input::StopForRestore { id: 901, backup: backup.clone(), dead, foreign });
+    let Some(Reply::Error(e)) = rig.reply_to(901) else { panic!("the cluster stops") };
+    assert!(e.what.contains("node evict node4"), "{}", e.what);
+
+    // After the loss of all nodes, nobody can be asked to evict it first.
+    (1..=4).for_each(|i| rig.power_cut(i));
+    rig.start(1);
+    rig.run(Duration::from_secs(2));
+    let known = (1..=4).map(|i| Node::new(n(i), format!("node{i}"))).collect();
+    wolfpack_core::backup::evict_newer(&mut backup.snapshot, known);
+    let dead = [n(2), n(3), n(4)].into();
+    rig.input(n(1), Input::Restore { id: 902, backup, dead, foreign });
+    rig.until(LONG, "it is restored", |r| members(r, 1) == 1);
+    (2..=4).for_each(|i| rig.start(i));
+    rig.until(LONG * 2, "the newer node stops", |r| {
+        r.nodes[&n(4)].exit == Some(ExitReason::Evicted)
+    });
+    rig.until(LONG * 2, "the others are back", |r| members(r, 1) == 3 && votes(r, 1) == (3, 0));
 }
 
 #[test]

@@ -24,7 +24,8 @@ const RESTORE_PATIENCE: Duration = Duration::from_secs(60);
 /// What follows from a restore.
 const RESTORE_RISK: &str = "\
 This restarts the cluster on this node with the database of the backup. Later changes are lost on all
-nodes: groups, resources, settings and nodes are as they were at the time of the backup.
+nodes: groups, resources, settings and nodes are as they were at the time of the backup. Nodes that have
+joined since are evicted.
 The data on the groups' disks is not changed. Groups that should be online start here immediately. The
 other nodes get the restored database when they start.
 With --stop-cluster, all groups go offline first, and all running nodes restart.

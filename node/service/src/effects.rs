@@ -339,11 +339,10 @@ impl Effects {
             Request::DiskScan => self.scan_disks(id),
             Request::Backup { file } => self.backup(id, &file),
             Request::Restore { file, dead, foreign } => {
-                self.restore(id, &file, &dead, move |backup, dead| Input::Restore {
-                    id,
-                    backup,
-                    dead,
-                    foreign,
+                let known = self.config.known_nodes();
+                self.restore(id, &file, &dead, move |mut backup, dead| {
+                    wolfpack_core::backup::evict_newer(&mut backup.snapshot, known);
+                    Input::Restore { id, backup, dead, foreign }
                 })
             }
             Request::StopForRestore { file, dead, foreign } => {

@@ -13,9 +13,9 @@ use std::fmt::Write;
 use std::path::{Path, PathBuf};
 
 use super::{Config, ConfigError, File, FilePeer, NodeConfig, valid_name};
-use crate::objects::Node;
+use crate::objects::{Contact, Node};
 use crate::security::PublicKey;
-use crate::{NodeId, Seq};
+use crate::{Guid, NodeId, Seq};
 
 /// By the name of the network, as written.
 type Addresses = BTreeMap<String, String>;
@@ -101,6 +101,23 @@ impl Config {
     pub fn joined_since(&self, node: NodeId) -> Option<Seq> {
         let named = self.named.get(&node).and_then(|named| named.since);
         self.joins.get(&node).map(|join| join.since).max(named)
+    }
+
+    /// All known nodes as a database would have them. Their numbers stand in for the identities of
+    /// their machines, which no file has.
+    #[must_use]
+    pub fn known_nodes(&self) -> Vec<Node> {
+        let contact = |node: &NodeConfig| {
+            let on = |n: &super::Network| Some((n.name.clone(), *node.addresses.get(&n.id)?));
+            Some(Contact {
+                addresses: self.networks.iter().filter_map(on).collect(),
+                public_key: node.public_key?,
+                machine: Guid(node.id.get().into()),
+                since: self.joined_since(node.id).unwrap_or_default(),
+            })
+        };
+        let node = |n: &NodeConfig| Node { contact: contact(n), ..Node::new(n.id, n.name.clone()) };
+        self.nodes.values().map(node).collect()
     }
 
     /// The file for these nodes, of which [`Self::news_of`] was asked.
@@ -207,8 +224,6 @@ fn merge(file: &mut File, joined: Vec<JoinedPeer>, joins: &BTreeMap<NodeId, Join
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::Guid;
-    use crate::objects::Contact;
 
     const ALONE: &str = r#"
         node = "a"
@@ -267,6 +282,7 @@ mod tests {
         let config = Config::parse_with(ALONE, &text).unwrap();
         let b = &config.nodes[&id(2)];
         assert_eq!((b.name.as_str(), b.public_key), ("b", Some(PublicKey([2; 32]))));
+        assert_eq!(config.known_nodes().last(), Some(&node(2, "b", "10.0.0.2")));
         assert_eq!(Config::parse_with(ALONE, "").unwrap(), Config::parse(ALONE).unwrap());
         let broken = Config::parse_with(ALONE, "[[peer]\n").unwrap_err().to_string();
         assert!(broken.contains("joined.toml"), "{broken}");
