@@ -55,6 +55,10 @@ pub(crate) struct JoinOptions {
     /// Name of this node; default: the host name
     #[arg(long, value_name = "NAME")]
     name: Option<String>,
+    /// This machine's interface or address on a network of the cluster; may be repeated; default:
+    /// the one in the subnet of another node
+    #[arg(long = "network", value_name = "NAME=INTERFACE")]
+    networks: Vec<String>,
     /// Leave the present cluster, if this machine is its only node and it has no groups
     #[arg(long)]
     leave: bool,

@@ -37,34 +37,73 @@ fn refuse(what: String, advice: impl Into<String>) -> Failure {
     Failure::new(Exit::Invalid, what, advice)
 }
 
-/// Finds the guest's place on each of the cluster's networks.
+/// Finds the guest's place on each of the cluster's networks: the one that was named for it, or else
+/// one in the subnet of a node. Across a router nothing is guessed.
 fn places(host: &Host<'_>, guest: &Application) -> Result<BTreeMap<String, Interface>, Failure> {
+    let networks = &host.config.networks;
+    if let Some(name) = guest.chosen.keys().find(|name| networks.iter().all(|n| n.name != **name)) {
+        let names: Vec<&str> = networks.iter().map(|n| n.name.as_str()).collect();
+        let what = format!("the cluster has no network '{}'", name.escape_debug());
+        return Err(refuse(what, format!("its networks are {}", names.join(", "))));
+    }
     let own = host.config.nodes.get(&host.config.me);
     let mut found = BTreeMap::new();
-    for network in &host.config.networks {
-        let Some(&address) = own.and_then(|own| own.addresses.get(&network.id)) else { continue };
-        let link = host.interfaces.iter().find(|i| i.address == address);
-        let usual = if address.is_ipv4() { 24 } else { 64 };
-        let prefix = link.map_or(usual, |i| i.prefix);
-        let link = Interface { name: network.interface.clone(), address, prefix };
-        match guest.interfaces.iter().find(|i| link.reaches(i.address) && i.address != address) {
-            Some(place) => drop(found.insert(network.name.clone(), place.clone())),
-            None if network.role == Role::Client => {}
-            None => {
-                let addresses = guest.interfaces.iter().map(|i| i.address.to_string());
-                let addresses = addresses.collect::<Vec<_>>().join(", ");
-                return Err(refuse(
-                    format!(
-                        "machine '{}' has no address on the cluster's network '{}' \
-                         ({address}/{prefix}); its addresses are {addresses}",
-                        guest.name, network.name
-                    ),
-                    "configure one, then join again with the same token",
-                ));
+    for network in networks {
+        let own = own.and_then(|own| own.addresses.get(&network.id)).copied();
+        let chosen = guest.chosen.get(&network.name);
+        let mut usable = guest.interfaces.iter().filter(|i| {
+            own.is_none_or(|own| i.address != own && i.address.is_ipv4() == own.is_ipv4())
+        });
+        let place = match (chosen, own) {
+            (Some(chosen), _) => {
+                usable.find(|i| i.name == *chosen || chosen.parse::<IpAddr>() == Ok(i.address))
             }
+            (None, None) => continue,
+            (None, Some(own)) => {
+                let link = link(host, own);
+                let all =
+                    || host.config.nodes.values().filter_map(|n| n.addresses.get(&network.id));
+                let beside_another = |i: &&Interface| all().any(|&at| i.reaches(at));
+                usable
+                    .clone()
+                    .find(|i| link.reaches(i.address))
+                    .or_else(|| usable.find(beside_another))
+            }
+        };
+        match place {
+            Some(place) => drop(found.insert(network.name.clone(), place.clone())),
+            None if chosen.is_none() && network.role == Role::Client => {}
+            None => return Err(no_place(guest, &network.name, own.map(|own| link(host, own)))),
         }
     }
     Ok(found)
+}
+
+/// The host's address with its subnet.
+fn link(host: &Host<'_>, address: IpAddr) -> Interface {
+    let usual =
+        Interface { name: String::new(), address, prefix: if address.is_ipv4() { 24 } else { 64 } };
+    host.interfaces.iter().find(|i| i.address == address).cloned().unwrap_or(usual)
+}
+
+fn no_place(guest: &Application, network: &str, link: Option<Interface>) -> Failure {
+    let all = guest.interfaces.iter().map(|i| format!("{} on {}", i.address, i.name));
+    let all = all.collect::<Vec<_>>().join(", ");
+    let at = guest.chosen.get(network).map(|at| format!(" at '{}'", at.escape_debug()));
+    let link = link.map(|link| format!(" ({}/{})", link.address, link.prefix));
+    refuse(
+        format!(
+            "machine '{}' has no address{} for the cluster's network '{network}'{}; its addresses \
+             are {all}",
+            guest.name,
+            at.unwrap_or_default(),
+            link.unwrap_or_default()
+        ),
+        format!(
+            "configure one, or, if a router is between the nodes, name the interface with \
+             '--network {network}=INTERFACE'; then join again with the same token"
+        ),
+    )
 }
 
 /// An evicted node keeps its addresses, as it may be added again: the members would not start with another
@@ -250,6 +289,7 @@ mod tests {
             name: "b".into(),
             machine: Guid(5),
             interfaces: vec![interface("enp1s0", "192.168.0.2"), interface("enp2s0", address)],
+            chosen: BTreeMap::new(),
         }
     }
 
@@ -263,6 +303,10 @@ mod tests {
 
     /// Node 3, if there is one, is evicted.
     fn made_with(text: &str, joined: &str, address: &str, id: u8) -> Result<Made, Failure> {
+        made_for(text, joined, &guest(address), id)
+    }
+
+    fn made_for(text: &str, joined: &str, guest: &Application, id: u8) -> Result<Made, Failure> {
         let config = Config::parse_with(text, joined).unwrap();
         let evicted = BTreeSet::from([NodeId::new(3).unwrap()]);
         let quorum = QuorumStatus {
@@ -289,7 +333,7 @@ mod tests {
             quorum: &quorum,
             evicted: &evicted,
         };
-        make(&host, &guest(address), NodeId::new(id).unwrap(), PublicKey([2; 32]))
+        make(&host, guest, NodeId::new(id).unwrap(), PublicKey([2; 32]))
     }
 
     #[test]
@@ -314,6 +358,28 @@ mod tests {
             let e = made(address).unwrap_err();
             assert!(e.what.contains("'lan'") && e.what.contains("192.168.0.2"), "{}", e.what);
         }
+    }
+
+    #[test]
+    fn a_machine_behind_a_router_names_its_interface_and_the_next_one_there_need_not() {
+        let with = |network: &str, place: &str| {
+            let chosen = BTreeMap::from([(network.to_owned(), place.to_owned())]);
+            made_for(HOST, "", &Application { chosen, ..guest("10.0.9.2") }, 2)
+        };
+        assert!(made("10.0.9.2").unwrap_err().advice.contains("--network lan=INTERFACE"));
+        for place in ["enp2s0", "10.0.9.2"] {
+            let made = with("lan", place).unwrap();
+            assert_eq!(made.addresses["lan"].to_string(), "10.0.9.2");
+            assert_eq!(Config::parse(&made.text).unwrap().networks[0].interface, "enp2s0");
+        }
+        assert!(with("lan", "eth5").unwrap_err().what.contains("'eth5'"));
+        assert!(with("wan", "enp2s0").unwrap_err().advice.contains("lan, clients"));
+        let joined = format!(
+            "[[peer]]\nid = 4\nname = \"d\"\naddresses = {{ lan = \"10.0.9.4\" }}\npublic_key = \"{}\"\n",
+            PublicKey([4; 32])
+        );
+        let made = made_with(HOST, &joined, "10.0.9.2", 2).unwrap();
+        assert_eq!(made.addresses["lan"].to_string(), "10.0.9.2");
     }
 
     #[test]

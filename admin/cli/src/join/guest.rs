@@ -1,6 +1,7 @@
 //! The joining machine's side: finds a member through the token, is admitted, writes the files it
 //! receives, starts its units, and waits until it is a member.
 
+use std::collections::BTreeMap;
 use std::io::{self, BufRead, IsTerminal, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::thread;
@@ -43,6 +44,7 @@ pub(crate) fn join(
     };
     let token = Token::parse(&text)
         .map_err(|why| Failure::new(Exit::Usage, format!("the token {why}"), ANOTHER))?;
+    let chosen = chosen(&options.networks)?;
     as_root("add this machine to a cluster")?;
     let places = Places::default();
     if let Err(e) = places.must_be_new() {
@@ -56,6 +58,7 @@ pub(crate) fn join(
         name: options.name.clone().unwrap_or_else(machine::host_name),
         machine: machine::identity()?,
         interfaces: machine::interfaces()?,
+        chosen,
     };
     let key = own_key(&places)?;
     places.try_to_write()?;
@@ -96,6 +99,21 @@ pub(crate) fn join(
     let node = &status.node;
     let shown = json!({ "reply": "joined", "cluster": cluster, "node": node, "members": members });
     output.local(&shown, &text)
+}
+
+/// The values of `--network`.
+fn chosen(given: &[String]) -> Result<BTreeMap<String, String>, Failure> {
+    let one = |text: &String| {
+        let (network, place) = text.split_once('=').ok_or_else(|| {
+            let what =
+                format!("'--network {text}' does not say which network is on which interface");
+            let advice =
+                "write NAME=INTERFACE; 'wolfpack network status' on a member lists the names";
+            Failure::new(Exit::Usage, what, advice)
+        })?;
+        Ok((network.to_owned(), place.to_owned()))
+    };
+    given.iter().map(one).collect()
 }
 
 /// Gives up the cluster that this machine is alone in, if nothing is lost by that and it is wanted: who has

@@ -430,6 +430,7 @@ mod tests {
             name: "b".into(),
             machine: Guid(5),
             interfaces: Vec::new(),
+            chosen: [].into(),
         };
         say(&mut guest, &mut channel, &application).unwrap();
         let answer = hear::<Answer>(&mut guest, &mut channel).unwrap().unwrap();

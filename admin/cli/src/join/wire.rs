@@ -1,6 +1,7 @@
 //! The join messages and their framing over TCP: first the token's name and the greetings in clear
 //! text, then encrypted, length-prefixed messages.
 
+use std::collections::BTreeMap;
 use std::io::{self, Read, Write};
 use std::net::TcpStream;
 use std::time::{Duration, Instant};
@@ -44,6 +45,9 @@ pub(super) struct Application {
     pub(super) name: String,
     pub(super) machine: Guid,
     pub(super) interfaces: Vec<Interface>,
+    /// By network: the interface or address that the administrator has named.
+    #[serde(default)]
+    pub(super) chosen: BTreeMap<String, String>,
 }
 
 /// What the host answers.
