@@ -115,6 +115,7 @@ impl Core {
             brief: matches!(request, Request::ClusterSummary),
             me: self.config.me,
             now,
+            wall_ms: self.wall_ms(now),
             cluster: self.config.cluster,
             state: self.service_state(),
             waiting_for: waiting.as_deref(),

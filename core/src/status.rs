@@ -43,6 +43,7 @@ pub(crate) struct Facts<'a> {
     pub(crate) brief: bool,
     pub(crate) me: NodeInc,
     pub(crate) now: Instant,
+    pub(crate) wall_ms: u64,
     pub(crate) cluster: ClusterId,
     pub(crate) state: ServiceState,
     /// In words, when the node is no member.
@@ -188,6 +189,7 @@ fn node(facts: &Facts<'_>, id: NodeId) -> NodeStatus {
     let contact = facts.marks.get(&id).and_then(|node| node.contact.as_ref());
     NodeStatus {
         machine: contact.map(|contact| contact.machine),
+        avoided_ms: facts.marks.get(&id).and_then(|node| node.losses.avoided_ms(facts.wall_ms)),
         policy: facts.marks.get(&id).map(Database::node_properties).unwrap_or_default(),
         id: id.get(),
         name: facts.name(id),

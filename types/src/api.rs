@@ -581,6 +581,9 @@ pub struct NodeStatus {
     #[serde(default)]
     pub machine: Option<Guid>,
     pub paths: Vec<PathStatus>,
+    /// It was lost too often, and is avoided as an owner of groups for so much longer.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub avoided_ms: Option<u64>,
     /// Its properties, as 'node set' takes them.
     #[serde(default)]
     pub policy: BTreeMap<String, String>,

@@ -196,6 +196,13 @@ impl Losses {
             && last.saturating_sub(*first) < LOSSES_WITHIN_MS
             && wall_ms.abs_diff(*last) < QUARANTINE_MS
     }
+
+    /// For how many more milliseconds the node is avoided, if it is.
+    #[must_use]
+    pub fn avoided_ms(&self, wall_ms: u64) -> Option<u64> {
+        let (_, last) = self.0.last().filter(|_| self.are_too_many(wall_ms))?;
+        Some(last.saturating_add(QUARANTINE_MS).saturating_sub(wall_ms))
+    }
 }
 
 /// Properties of a node.

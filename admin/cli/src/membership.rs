@@ -80,7 +80,7 @@ pub(crate) enum Node {
     },
     /// Change properties of a node
     Set(NodeSet),
-    /// End a pause
+    /// End a pause, or the avoidance of a node that was lost repeatedly
     Resume { name: String },
     /// Remove a node from the cluster; its groups move first
     Evict { name: String },

@@ -25,6 +25,7 @@ pub(crate) fn node(id: u8, name: &str, state: NodeState) -> NodeStatus {
         reach: Some(if state == NodeState::Up { Reach::Up } else { Reach::Unreachable }),
         incarnation: Some(3),
         machine: None,
+        avoided_ms: None,
         policy: BTreeMap::new(),
         paths: vec![
             PathStatus { network: "private".into(), up: state == NodeState::Up },

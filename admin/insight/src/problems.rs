@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 use wolfpack_types::api::{
-    ClusterStatus, GroupStatus, NodeState, ResourceStatus, ServiceState, WaitingFor,
+    ClusterStatus, GroupStatus, NodeState, NodeStatus, ResourceStatus, ServiceState, WaitingFor,
 };
 use wolfpack_types::event::Severity;
 use wolfpack_types::monitor::WatchdogState;
@@ -331,6 +331,7 @@ fn nodes(s: &ClusterStatus) -> Vec<Problem> {
             NodeState::Evicted => continue,
             NodeState::Up | NodeState::Joining => {}
         }
+        out.extend(avoided(n));
         for path in n.paths.iter().filter(|p| !p.up) {
             let what =
                 format!("network '{}' from '{}' to '{name}' is broken", path.network, s.node);
@@ -340,6 +341,19 @@ fn nodes(s: &ClusterStatus) -> Vec<Problem> {
         }
     }
     out
+}
+
+/// A node that gets groups only if no other node can take them.
+pub(crate) fn avoided(n: &NodeStatus) -> Option<Problem> {
+    let (name, left) = (&n.name, clock::span(n.avoided_ms?.saturating_mul(1000)));
+    let what = format!(
+        "node '{name}' was lost 3 times within an hour, and is avoided for another {left}: no \
+         group fails back to it, and a failover prefers other nodes"
+    );
+    Some(Problem::warning(
+        what,
+        format!("if the cause is fixed, 'wolfpack node resume {name}' ends it"),
+    ))
 }
 
 fn updates(s: &ClusterStatus) -> Vec<Problem> {

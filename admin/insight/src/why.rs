@@ -256,6 +256,9 @@ impl<'a> Scene<'a> {
         let since = state.map_or_else(String::new, |e| format!(", {}", self.ago(e)));
         let mut answer =
             Answer { what: format!("Node '{name}' is {is}{since}."), ..Answer::default() };
+        let avoided =
+            node.filter(|n| n.state != NodeState::Evicted).and_then(crate::problems::avoided);
+        answer.notes.extend(avoided.map(|p| format!("The {}; {}.", p.what, p.advice)));
         let Some(state) = state else { return answer };
         answer.parts.push(self.steps("Reported by other nodes:", state.id));
         if is == "down" {

@@ -73,6 +73,7 @@ impl Scene {
             brief: false,
             me: instance(1, 1),
             now: NOW,
+            wall_ms: 0,
             cluster: ClusterId(Guid(7)),
             state: ServiceState::Member,
             waiting_for: None,
@@ -120,6 +121,16 @@ fn running(owner: u8) -> Database {
         });
     }
     db
+}
+
+#[test]
+fn a_node_that_was_lost_too_often_is_shown_as_avoided_until_that_ends() {
+    let mut s = Scene::new(2, &[1, 2], 1, false);
+    let mut flaky = wolfpack_types::objects::Node::new(node(2), "n2".into());
+    (1..=3).for_each(|i| flaky.losses.note(Incarnation(i), i * 1000));
+    s.marks.insert(node(2), flaky);
+    let at = |wall_ms| nodes(&Facts { wall_ms, ..s.facts() })[1].avoided_ms;
+    assert_eq!((at(3000), at(7_202_000), at(7_203_000)), (Some(7_200_000), Some(1000), None));
 }
 
 #[test]

@@ -17,6 +17,15 @@ fn a_healthy_cluster_has_none() {
 }
 
 #[test]
+fn an_avoided_node_is_a_warning_with_its_end_and_its_remedy() {
+    let mut s = status();
+    s.nodes[1].avoided_ms = Some(5_400_000);
+    let [problem] = &present(&s)[..] else { panic!("{:?}", told(&s)) };
+    assert!(problem.what.contains("'b'") && problem.what.contains("another 90 min"), "{problem:?}");
+    assert!(problem.advice.contains("'wolfpack node resume b'"), "{problem:?}");
+}
+
+#[test]
 fn errors_come_before_warnings_and_each_says_what_to_do() {
     let mut s = status();
     s.state = ServiceState::Regrouping;
