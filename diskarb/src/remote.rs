@@ -17,12 +17,10 @@ use crate::device::{
     CONNECT_TIMEOUT, Capacity, Device, Identity, Late, Naming, OpenError, ScsiDevice,
 };
 use crate::files::worker::ILLEGAL;
-use crate::sense::words;
+use crate::sense::{WITNESS_FULL, words};
 
 pub use wolfpack_witness::keep_in;
 
-/// What a full disk says (SBC-3, section 4.7.3).
-const NO_SPACE: DiskOutcome = DiskOutcome::Sense { key: 7, asc: 0x27, ascq: 7 };
 /// LOGICAL BLOCK ADDRESS OUT OF RANGE.
 const OUTSIDE: DiskOutcome = DiskOutcome::Sense { key: 5, asc: 0x21, ascq: 0 };
 
@@ -98,7 +96,7 @@ fn outcome(answer: Answer) -> DiskOutcome {
     match answer {
         Answer::Done { data, .. } => DiskOutcome::Good(data),
         Answer::Outside => OUTSIDE,
-        Answer::NoSpace => NO_SPACE,
+        Answer::NoSpace => WITNESS_FULL,
         Answer::Failed(why) | Answer::Refused(why) => DiskOutcome::Transport(why),
         Answer::Opened { .. } => DiskOutcome::Transport("its answer is not understood".into()),
     }

@@ -2,6 +2,10 @@
 
 use wolfpack_types::disk::DiskOutcome;
 
+/// What a witness on another machine answers if its disk is full: DATA PROTECT, with a code from the
+/// vendors' range, because it is no array.
+pub(crate) const WITNESS_FULL: DiskOutcome = DiskOutcome::Sense { key: 7, asc: 0xff, ascq: 0xff };
+
 /// Sense key, additional code and qualifier.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(crate) struct Sense {
@@ -51,6 +55,7 @@ pub(crate) fn words(outcome: &DiskOutcome) -> String {
             format!("UNIT ATTENTION {asc:02x}/{ascq:02x} (reset, or reservation lost)")
         }
         DiskOutcome::Aborted => "aborted".to_owned(),
+        full if *full == WITNESS_FULL => wolfpack_witness::DISK_FULL.to_owned(),
         // DATA PROTECT; thinly provisioned disks have a qualifier of their own (SBC-3 section 4.7.3).
         DiskOutcome::Sense { key: 7, asc: 0x27, ascq: 7 } => {
             "the array has no space left for it (sense 7/27/07)".to_owned()

@@ -27,8 +27,9 @@ use wolfpack_os::boottime;
 use wolfpack_types::ClusterId;
 use wolfpack_types::disk::{DiskOp, DiskOutcome};
 use wolfpack_types::disks::DiskId;
-use wolfpack_types::membership::shown_place;
+use wolfpack_types::membership::{is_remote_witness, shown_place};
 use wolfpack_types::register::{Exclusion, RegisterCommand, RegisterEvent, RegisterFailure};
+use wolfpack_witness::wire::says_full;
 
 use crate::device::{
     CONNECT_TIMEOUT, Device, Late, NEXUS_QUARANTINE, Naming, OpenError, Purpose, SHARE_QUARANTINE,
@@ -48,6 +49,9 @@ const LATE_SLICE: Duration = Duration::from_millis(10);
 /// before it is needed, and the target's own pings (NOP-In), which only a served session answers,
 /// are answered.
 const KEEP_ALIVE: Duration = Duration::from_millis(500);
+/// A witness on another machine is asked so often even between commands: the answer says whether its
+/// disk is full.
+const ROOM_CHECK: Duration = Duration::from_secs(5);
 /// Longest wait without looking at anything.
 const IDLE: Duration = Duration::from_secs(3600);
 
@@ -60,6 +64,8 @@ pub enum RegisterNotice {
     DiskLost { disk: String, why: String },
     /// There is one again (or for the first time).
     DiskBack { disk: String },
+    /// The disk of a witness on another machine lacks room for a takeover, or has it again.
+    Room { full: bool },
 }
 
 /// A witness to open.
@@ -254,6 +260,10 @@ struct Driver {
     used: OsInstant,
     /// There is a session, and the unit cannot be read over it; it was said.
     unready: bool,
+    /// When the last keep-alive ended.
+    tested: OsInstant,
+    /// What was said last of the witness machine's disk.
+    full: bool,
 }
 
 impl Driver {
@@ -275,6 +285,8 @@ impl Driver {
             undead: None,
             used: OsInstant::now(),
             unready: false,
+            tested: OsInstant::now(),
+            full: false,
         }
     }
 
@@ -306,6 +318,9 @@ impl Driver {
                     Ok(Order::Keys(keys)) => self.register.handle(boottime(), Input::Keys(keys)),
                     Ok(Order::Open(place)) => {
                         self.let_go();
+                        if self.full {
+                            self.tell(RegisterNotice::Room { full: false });
+                        }
                         if let Path::Stalled { device, .. } = self.path
                             && !device.ends_with_session()
                         {
@@ -349,11 +364,17 @@ impl Driver {
             Path::None { again } => left(again),
             Path::Quarantine { until, .. } => left(until),
             Path::Stalled { .. } => Duration::ZERO,
-            Path::Open(_) => left(&(self.used + KEEP_ALIVE)),
+            Path::Open(_) => left(&self.next_test()),
             Path::Opening { late, .. } if self.lost.is_none() => left(late),
             Path::Opening { .. } => IDLE,
         };
         register.min(path)
+    }
+
+    /// When the next keep-alive is due.
+    fn next_test(&self) -> OsInstant {
+        let idle = self.used + KEEP_ALIVE;
+        if is_remote_witness(&self.disk) { idle.min(self.tested + ROOM_CHECK) } else { idle }
     }
 
     /// Carries out what the register wants.
@@ -446,10 +467,12 @@ impl Driver {
                 self.back(if doubt { Input::ReopenedInDoubt } else { Input::Reopened });
                 Path::Open(device)
             }
-            Path::Open(mut device) if self.used + KEEP_ALIVE <= OsInstant::now() => {
+            Path::Open(mut device) if self.next_test() <= OsInstant::now() => {
                 let outcome = device.execute(&DiskOp::Test, self.command_timeout);
                 let path = self.after(device, None, &DiskOp::Test, &outcome);
+                self.tested = self.used;
                 self.note_readiness(&path, &outcome);
+                self.note_room(&outcome);
                 path
             }
             Path::Stalled { mut device, id, give_up } => match device.late(LATE_SLICE) {
@@ -499,6 +522,17 @@ impl Driver {
             true => RegisterNotice::DiskLost { disk, why: words(outcome) },
             false => RegisterNotice::DiskBack { disk },
         });
+    }
+
+    /// Says when the answer to a keep-alive begins or ceases to warn of a full disk.
+    fn note_room(&mut self, outcome: &DiskOutcome) {
+        if let DiskOutcome::Good(content) = outcome
+            && is_remote_witness(&self.disk)
+            && says_full(content) != self.full
+        {
+            self.full = !self.full;
+            self.tell(RegisterNotice::Room { full: self.full });
+        }
     }
 
     /// Opens the disk beside this thread, so that commands are answered meanwhile.

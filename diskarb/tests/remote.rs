@@ -2,9 +2,11 @@
 
 use std::collections::BTreeSet;
 use std::path::Path;
+use std::process::Command;
 use std::time::Duration;
 
 use crossbeam_channel::{Receiver, unbounded};
+use nix::sched::{CloneFlags, unshare};
 use wolfpack_diskarb::device::{Naming, Purpose, open};
 use wolfpack_diskarb::format::{Claim, NewSeal, Overwrite, PrepareError, Prepared, prepare_place};
 use wolfpack_diskarb::register::RegisterConfig;
@@ -87,6 +89,7 @@ impl Voter {
                     RegisterNotice::DiskLost { disk, .. } | RegisterNotice::DiskBack { disk } => {
                         assert!(!disk.contains("secret") && disk.len() < 60, "{disk}");
                     }
+                    RegisterNotice::Room { .. } => {}
                 }
             };
             match event {
@@ -94,6 +97,15 @@ impl Voter {
                     std::thread::sleep(Duration::from_millis(10));
                 }
                 event => return event,
+            }
+        }
+    }
+
+    /// Waits for the first notice of which `take` makes something.
+    fn hear<T>(&self, take: impl Fn(RegisterNotice) -> Option<T>) -> T {
+        loop {
+            if let Some(taken) = take(self.notices.recv_timeout(PATIENCE).unwrap()) {
+                return taken;
             }
         }
     }
@@ -152,6 +164,67 @@ fn two_nodes_vote_at_a_witness_on_another_machine_which_restarts() {
         RegisterEvent::Renewed { excluded, .. } => assert_eq!(excluded, BTreeSet::from([la])),
         other => panic!("{other:?}"),
     }
+}
+
+/// Runs a shell command in a directory; whether it succeeded.
+fn sh(directory: &Path, command: &str) -> bool {
+    Command::new("sh").args(["-c", command]).current_dir(directory).status().unwrap().success()
+}
+
+#[test]
+fn a_full_disk_costs_no_takeover_or_both_sides_warn() {
+    let dir = tempfile::tempdir().unwrap();
+    // This thread and those that it starts get mounts of their own.
+    let mount = "mount --make-rprivate / && mount -t tmpfs -o size=110m tmpfs \"$PWD\"";
+    let fill = "! cat /dev/zero >other 2>/dev/null";
+    let path = dir.path().to_owned();
+    let test = move || {
+        if unshare(CloneFlags::CLONE_NEWNS).is_err() || !sh(&path, mount) {
+            return eprintln!("SKIPPED: mounting a small disk needs root");
+        }
+        let server = serve(&path, 0);
+        let secret = server.invite("shop", 100, Vec::new()).unwrap();
+        let port = server.address().port();
+        let line = Line { host: "127.0.0.1".into(), port, secret }.to_text();
+        prepare_place(&line, &naming(Purpose::Admin), &claim(), Overwrite::No, 0).unwrap();
+        let promise = |id, by: NodeInc| {
+            let ballot = Ballot::new(Force::default(), by.node.get().into(), by.node);
+            RegisterCommand::Promise { id, ballot, members: members(&[by]) }
+        };
+        assert!(sh(&path, fill));
+        let a = Voter::start(&line, instance(1));
+        a.thread.command(promise(1, instance(1)));
+        let answer = |notice| match notice {
+            RegisterNotice::Event(event) => Some(event),
+            _ => None,
+        };
+        let promised = a.hear(answer);
+        assert!(matches!(promised, RegisterEvent::Promised { .. }), "{promised:?}");
+        assert!(!server.status().contains("WARNING"), "{}", server.status());
+
+        // The file is sparse, as a release has made it, and the disk fills before the upgrade.
+        drop(server);
+        assert!(sh(&path, "fallocate --dig-holes shop.witness") && sh(&path, fill));
+        let server = serve(&path, port);
+        let room = |notice| match notice {
+            RegisterNotice::Room { full } => Some(full),
+            _ => None,
+        };
+        assert!(a.hear(room));
+        assert!(server.status().contains("WARNING: the disk of the witness machine is full"));
+        let b = Voter::start(&line, instance(2));
+        b.thread.command(promise(1, instance(2)));
+        let refused = format!("{:?}", b.hear(answer));
+        assert!(refused.contains("the disk of the witness machine is full"), "{refused}");
+
+        assert!(sh(&path, "rm other"));
+        assert!(!a.hear(room));
+        assert!(sh(&path, fill));
+        b.thread.command(promise(2, instance(2)));
+        let promised = b.hear(answer);
+        assert!(matches!(promised, RegisterEvent::Promised { .. }), "{promised:?}");
+    };
+    std::thread::spawn(test).join().unwrap();
 }
 
 #[test]

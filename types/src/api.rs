@@ -692,6 +692,9 @@ pub struct QuorumStatus {
     /// It is on another machine, and answers so late that a node which takes over would end its own groups first.
     #[serde(default)]
     pub witness_slow: bool,
+    /// It is on another machine, whose disk lacks room for what a takeover writes.
+    #[serde(default)]
+    pub witness_full: bool,
     /// Members whose own way to the witness is broken.
     #[serde(default)]
     pub without_witness: Vec<String>,

@@ -13,7 +13,7 @@ use crate::link::Link;
 use crate::seen::{self, Key};
 use crate::sockets::connect;
 use crate::wire::{Answer, Open, Request, Span};
-use crate::{BLOCK, incoming};
+use crate::{BLOCK, DISK_FULL, incoming};
 
 /// For so long what a write brought along answers the read that follows it.
 const AHEAD: Duration = Duration::from_millis(100);
@@ -126,7 +126,7 @@ impl Session {
                 Ok(Self { link, key, blocks, blank, wrote: false, ahead: None, bringing: None })
             }
             Some(Answer::Refused(why) | Answer::Failed(why)) => Err(Failure::Refused(why)),
-            Some(Answer::NoSpace) => Err(Failure::Refused("its disk is full".into())),
+            Some(Answer::NoSpace) => Err(Failure::Refused(DISK_FULL.into())),
             _ => Err(Failure::Unreachable("its answer is not understood".into())),
         }
     }

@@ -21,6 +21,7 @@ pub mod memory;
 mod register;
 mod registers;
 mod report;
+mod room;
 mod seen;
 pub mod server;
 mod sockets;
@@ -34,6 +35,8 @@ pub use seen::keep_in;
 pub const BLOCK: usize = 4096;
 /// Longest transfer of one request.
 pub const TRANSFER_MAX: usize = 256 << 10;
+/// What both sides say of a disk without room for the register.
+pub const DISK_FULL: &str = "the disk of the witness machine is full";
 /// The port where nothing else is configured.
 pub const PORT: u16 = 3345;
 // Nodes listen on both where the witness connects to them.

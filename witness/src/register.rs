@@ -11,9 +11,10 @@ use wolfpack_netdrv::join::{TokenName, TokenSecret, token_name};
 use wolfpack_os::lock;
 use wolfpack_types::NodeId;
 
+use crate::DISK_FULL;
 use crate::memory::{Availability, Loss};
 use crate::store::{Store, Trouble};
-use crate::wire::{Answer, Open, Request};
+use crate::wire::{Answer, Open, Request, test_result};
 
 /// Sessions at once: more than the sixteen nodes that a witness has room for need.
 const SESSIONS_MAX: usize = 64;
@@ -52,6 +53,8 @@ struct Inner {
     sessions: BTreeMap<(NodeId, u8), u64>,
     work: Work,
     removed: bool,
+    /// The disk lacked room at the last check.
+    full: bool,
 }
 
 /// One register.
@@ -78,6 +81,8 @@ pub(crate) struct Report {
     pub(crate) nodes: Vec<NodeId>,
     pub(crate) size: u64,
     pub(crate) used: u64,
+    /// Bytes that the disk lacks for its size.
+    pub(crate) lacking: u64,
     pub(crate) work: Work,
 }
 
@@ -91,9 +96,15 @@ pub(crate) fn random() -> u64 {
 fn in_words(trouble: Trouble) -> String {
     match trouble {
         Trouble::Failed(why) => why,
-        Trouble::NoSpace => "the disk is full".to_owned(),
+        Trouble::NoSpace => DISK_FULL.to_owned(),
         Trouble::Outside => "there are no such blocks".to_owned(),
     }
+}
+
+/// What it means that the disk lacks so many bytes, and what to do.
+pub(crate) fn lack_in_words(lacking: u64) -> String {
+    let mib = lacking.div_ceil(1 << 20);
+    format!("{DISK_FULL}, so the next failover may fail: free {mib} MiB")
 }
 
 fn answer_of(trouble: Trouble) -> Answer {
@@ -108,8 +119,9 @@ impl Register {
     pub(crate) fn new(name: String, store: Store) -> Self {
         let secret = store.secret.clone();
         let (sessions, work) = (BTreeMap::new(), Work::default());
-        let inner = Mutex::new(Inner { store, sessions, work, removed: false });
-        Self { name, token: token_name(&secret), secret, inner }
+        let mut inner = Inner { store, sessions, work, removed: false, full: false };
+        inner.keep_room(&name);
+        Self { name, token: token_name(&secret), secret, inner: Mutex::new(inner) }
     }
 
     fn lock(&self) -> MutexGuard<'_, Inner> {
@@ -189,7 +201,9 @@ impl Register {
         }
         let result = match request {
             Request::Open(_) => return None,
-            Request::Test => inner.store.check().map(|()| Vec::new()),
+            Request::Test => {
+                inner.store.check().map(|()| test_result(inner.keep_room(&self.name) > 0))
+            }
             Request::Read(span) => {
                 inner.work.reads += 1;
                 inner.store.read(span)
@@ -259,7 +273,8 @@ impl Register {
     }
 
     pub(crate) fn report(&self) -> Report {
-        let inner = self.lock();
+        let mut inner = self.lock();
+        let lacking = inner.keep_room(&self.name);
         let mut nodes: Vec<NodeId> = inner.sessions.keys().map(|(node, _)| *node).collect();
         nodes.dedup();
         let trouble = match inner.store.check() {
@@ -273,12 +288,24 @@ impl Register {
             nodes,
             size: inner.store.blocks * crate::BLOCK as u64,
             used: inner.store.used(),
+            lacking,
             work: inner.work,
         }
     }
 }
 
 impl Inner {
+    /// As [`Store::keep_room`]; a change is logged.
+    fn keep_room(&mut self, name: &str) -> u64 {
+        let lacking = self.store.keep_room();
+        match (std::mem::replace(&mut self.full, lacking > 0), self.full) {
+            (false, true) => tracing::warn!("{name}: {}", lack_in_words(lacking)),
+            (true, false) => tracing::info!("{name}: the disk has room for it again"),
+            _ => {}
+        }
+        lacking
+    }
+
     fn write(&mut self, open: &Open, first: u64, data: &[u8]) -> Result<(), Trouble> {
         let begun = Instant::now();
         let store = &mut self.store;

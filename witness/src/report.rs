@@ -2,7 +2,7 @@
 
 use std::fmt::Write;
 
-use crate::register::Report;
+use crate::register::{Report, lack_in_words};
 use crate::registers::Registers;
 
 fn line(report: &Report) -> String {
@@ -17,7 +17,7 @@ fn line(report: &Report) -> String {
     let last = report.work.last.map_or_else(String::new, |last| {
         format!(", last write {} s ago", last.elapsed().as_secs())
     });
-    format!("{state}{last}, {} of {} MiB", report.used >> 20, report.size >> 20)
+    format!("{state}{last}, {} MiB", report.size >> 20)
 }
 
 /// What `wolfpack-witness status` shows.
@@ -26,6 +26,9 @@ pub(crate) fn status(registers: &Registers) -> String {
     let mut text = String::new();
     for report in &reports {
         let _ = writeln!(text, "{}: {}", report.name, line(report));
+        if report.lacking > 0 {
+            let _ = writeln!(text, "{}: WARNING: {}", report.name, lack_in_words(report.lacking));
+        }
     }
     for (name, why) in damaged {
         let _ = writeln!(text, "{name}: NOT USED: {why}");
@@ -55,6 +58,9 @@ pub(crate) fn metrics(registers: &Registers, connections: usize) -> String {
     family("wolfpack_witness_used_bytes", "gauge", "Bytes on the disk.", &used);
     let size = |r: &Report| float(r.size);
     family("wolfpack_witness_size_bytes", "gauge", "Most bytes that it may have.", &size);
+    let lacking = |r: &Report| float(r.lacking);
+    let help = "Bytes that the disk lacks for its size.";
+    family("wolfpack_witness_lacking_bytes", "gauge", help, &lacking);
     let reads = |r: &Report| float(r.work.reads);
     family("wolfpack_witness_reads_total", "counter", "Reads.", &reads);
     let writes = |r: &Report| float(r.work.writes);

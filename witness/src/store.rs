@@ -3,7 +3,7 @@
 //! ```text
 //!  | head | copy | head | copy | block 0 | block 1 | ...
 //! ```
-//! Each part has 4096 bytes. The file is sparse: unwritten blocks take no space.
+//! Each part has 4096 bytes. All blocks are allocated beforehand (`Room`).
 //!
 //! **A block is written atomically**, as the register machine requires for its slots, although a
 //! power cut can tear a write in progress. A single block is first written to the copy that follows
@@ -23,8 +23,9 @@ use wolfpack_types::{ClusterId, Guid};
 use zeroize::Zeroizing;
 
 use crate::memory::{BYTES_MAX, Loss, Memory};
+use crate::room::Room;
 use crate::wire::Span;
-use crate::{BLOCK, TRANSFER_MAX};
+use crate::{BLOCK, DISK_FULL, TRANSFER_MAX};
 
 const MAGIC: [u8; 8] = *b"WPWITN01";
 /// Heads and copies.
@@ -53,6 +54,7 @@ pub(crate) struct Store {
     pub(crate) calls: Vec<String>,
     /// A write could not be made durable: what is in the kernel's cache may be another state than the disk's.
     broken: Option<String>,
+    room: Room,
 }
 
 impl fmt::Debug for Store {
@@ -113,10 +115,10 @@ impl Store {
         let file = options.open(&new)?;
         file.set_len((FIRST_BLOCK + blocks) * BLOCK as u64)?;
         let (home, memory) = (home(&file)?, Memory::new(term));
-        let (sequence, cluster, broken) = (0, None, None);
+        let (sequence, cluster, broken, room) = (0, None, None, Room::default());
         let mut store =
-            Self { file, home, sequence, secret, cluster, blocks, memory, calls, broken };
-        // These blocks have their room from the beginning.
+            Self { file, home, sequence, secret, cluster, blocks, memory, calls, broken, room };
+        // Also where the file system cannot allocate, these blocks have their room.
         store.file.write_all_at(&[0; 4 * BLOCK], 0)?;
         store.put_head(Written::default())?;
         store.file.sync_all()?;
@@ -147,7 +149,13 @@ impl Store {
         if home != known {
             memory.lose(Loss::Copied);
         }
-        Ok(Self { file, home, sequence, secret, cluster, blocks, memory, calls, broken: None })
+        let (broken, room) = (None, Room::default());
+        Ok(Self { file, home, sequence, secret, cluster, blocks, memory, calls, broken, room })
+    }
+
+    /// Allocates its blocks, and returns how many bytes the disk lacks for that.
+    pub(crate) fn keep_room(&mut self) -> u64 {
+        self.room.keep(&self.file)
     }
 
     /// Bytes that it takes on the disk.
@@ -198,7 +206,12 @@ impl Store {
     }
 
     fn breaks(&mut self, e: &io::Error) -> Trouble {
-        let why = format!("a write did not reach the disk ({e}): restart the witness");
+        let why = match e.kind() {
+            ErrorKind::StorageFull | ErrorKind::QuotaExceeded => {
+                format!("{DISK_FULL}: free some space there, and restart the witness")
+            }
+            _ => format!("a write did not reach the disk ({e}): restart the witness"),
+        };
         self.broken = Some(why.clone());
         Trouble::Failed(why)
     }

@@ -15,6 +15,8 @@
 //!
 //! *Content* is sparse: its length (4), a bitmap that marks each 512-byte chunk that is not all
 //! zeros, then those chunks. Most of a register is zeros, and the link may be slow.
+//!
+//! The content that answers a test is empty, unless it warns of a full disk ([`says_full`]).
 
 use wolfpack_types::{ClusterId, Guid, NodeId};
 
@@ -22,6 +24,8 @@ use crate::{BLOCK, Mark, TRANSFER_MAX};
 
 /// Bytes that are left out together.
 const GRAIN: usize = 512;
+/// In the first byte of what answers a test: the disk lacks room.
+const FULL: u8 = 1;
 /// Longest text.
 const TEXT_BYTES_MAX: usize = 1024;
 /// Longest message.
@@ -76,6 +80,21 @@ pub enum Answer {
     Outside,
     NoSpace,
     Failed(String),
+}
+
+/// The content that answers a test. Nodes that do not know the warning ignore it.
+pub(crate) fn test_result(full: bool) -> Vec<u8> {
+    let mut content = vec![0; if full { GRAIN } else { 0 }];
+    if let Some(flags) = content.first_mut() {
+        *flags = FULL;
+    }
+    content
+}
+
+/// Whether the answer to a test says that the disk lacks room for the register.
+#[must_use]
+pub fn says_full(content: &[u8]) -> bool {
+    content.first().is_some_and(|flags| flags & FULL != 0)
 }
 
 /// Reads from the front.

@@ -86,6 +86,7 @@ pub(crate) fn quorum(has_quorum: bool) -> QuorumStatus {
         has_quorum,
         witness_fails: false,
         witness_slow: false,
+        witness_full: false,
         without_witness: Vec::new(),
         witness_sealed: None,
         critical: Vec::new(),

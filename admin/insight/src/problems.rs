@@ -297,6 +297,12 @@ fn resource(r: &ResourceStatus, groups: &[GroupStatus]) -> Option<Problem> {
 
 fn witness(s: &ClusterStatus) -> Option<Problem> {
     let place = s.quorum.witness.as_deref()?;
+    if s.quorum.witness_full {
+        let what = "the disk of the witness machine is full: the next failover may fail";
+        let advice =
+            format!("free some space for {place}; 'wolfpack-witness status' there says how much");
+        return Some(Problem::warning(what, advice));
+    }
     if s.quorum.witness_fails {
         let advice = "check the connection to the disk or share; 'wolfpack quorum explain' shows what may still \
              fail";

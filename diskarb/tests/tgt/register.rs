@@ -106,6 +106,7 @@ impl Node {
             RegisterNotice::Event(event) => return Some(event),
             RegisterNotice::DiskLost { .. } => self.lost += 1,
             RegisterNotice::DiskBack { .. } => self.back += 1,
+            RegisterNotice::Room { .. } => panic!("an array says nothing of its room"),
         }
         None
     }

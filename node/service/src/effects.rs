@@ -166,7 +166,10 @@ impl Effects {
             Output::Register(command) => self.witness.command(command),
             Output::OpenWitness(witness) => self.witness.open(witness),
             Output::Monitor { monitor, command } => self.command_monitor(monitor, command),
-            Output::Reply { id, reply } => self.reply(id, reply),
+            Output::Reply { id, mut reply } => {
+                self.witness.complete(&mut reply);
+                self.reply(id, reply);
+            }
             Output::Event(event) => self.journal.record(*event),
             Output::Replicated(events) => self.journal.record_others(events),
             Output::Objects(changes) => self.journal.record_objects(&changes),

@@ -359,6 +359,10 @@ impl Service {
     fn on_register(&mut self, notice: RegisterNotice) -> Option<Input> {
         match notice {
             RegisterNotice::Event(event) => Some(Input::Register(event)),
+            RegisterNotice::Room { full } => {
+                self.effects.witness.note_room(full);
+                None
+            }
             RegisterNotice::DiskLost { disk, why } => {
                 let text = format!("the witness disk {disk} is not reachable: {why}");
                 let kind = EventKind::DiskLost { disk };

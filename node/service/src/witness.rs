@@ -13,7 +13,7 @@ use wolfpack_diskarb::register::RegisterConfig;
 use wolfpack_diskarb::remote::round_trip;
 use wolfpack_diskarb::thread::{RegisterNotice, RegisterThread, WitnessPlace};
 use wolfpack_netdrv::ClusterKey;
-use wolfpack_types::api::{ErrorKind, ErrorReply};
+use wolfpack_types::api::{ErrorKind, ErrorReply, Reply};
 use wolfpack_types::config::{Config, Witness};
 use wolfpack_types::membership::{
     WitnessKind, WitnessSpec, is_newer_witness, is_remote_witness, shown_place,
@@ -44,6 +44,8 @@ pub(crate) struct OpenWitness {
     cluster: ClusterId,
     me: NodeInc,
     times: Times,
+    /// The disk of its machine lacks room for a takeover.
+    full: bool,
 }
 
 impl OpenWitness {
@@ -65,6 +67,7 @@ impl OpenWitness {
             cluster,
             me,
             times: config.times,
+            full: false,
         };
         witness.open(known.unwrap_or_else(|| {
             // The file of a node that joined later names a witness on another machine without its secret, which
@@ -174,6 +177,28 @@ impl OpenWitness {
         if let Err(e) = begun {
             tracing::warn!("cannot start a thread to update the former witness: {e}");
         }
+    }
+
+    /// The witness has said whether the disk of its machine is full.
+    pub(crate) fn note_room(&mut self, full: bool) {
+        self.full = full;
+        if full {
+            tracing::warn!(
+                "the disk of the witness machine is full, so the next failover may fail: free some \
+                 space there"
+            );
+        }
+    }
+
+    /// Adds that to a status. No decision depends on it, so the core does not know it.
+    pub(crate) fn complete(&self, reply: &mut Reply) {
+        let quorum = match reply {
+            Reply::Cluster(status) => &mut status.quorum,
+            Reply::Quorum(quorum) => quorum,
+            Reply::Explanation(explanation) => &mut explanation.quorum,
+            _ => return,
+        };
+        quorum.witness_full = self.full;
     }
 
     /// Which witness is open.

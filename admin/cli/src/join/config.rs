@@ -320,6 +320,7 @@ mod tests {
             has_quorum: true,
             witness_fails: false,
             witness_slow: false,
+            witness_full: false,
             without_witness: Vec::new(),
             witness_sealed: None,
             explanation: String::new(),

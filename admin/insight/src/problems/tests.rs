@@ -48,6 +48,14 @@ fn errors_come_before_warnings_and_each_says_what_to_do() {
 }
 
 #[test]
+fn a_full_disk_of_the_witness_machine_is_a_warning() {
+    let mut s = status();
+    s.quorum.witness_full = true;
+    let said = "Warning the disk of the witness machine is full: the next failover may fail";
+    assert_eq!(told(&s), [said]);
+}
+
+#[test]
 fn without_quorum_that_is_what_matters() {
     let mut s = status();
     s.state = ServiceState::Waiting;
