@@ -4,7 +4,6 @@
 
 use std::collections::BTreeSet;
 use std::io::{self, ErrorKind};
-use std::net::TcpStream;
 use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::Duration;
@@ -12,17 +11,19 @@ use std::time::Duration;
 use wolfpack_netdrv::join::TokenName;
 use wolfpack_os::lock;
 
+use crate::dial::dial;
 use crate::incoming::announce;
 use crate::link::passes;
 use crate::register::Register;
 use crate::server::{STACK_BYTES, Shared};
-use crate::sockets::{connect, stay_alive};
+use crate::sockets::{WAITING_SILENCE, end_after};
 
 /// First pause between two attempts to reach a node; doubled up to the longest.
 const FIRST_PAUSE: Duration = Duration::from_millis(250);
-const LONGEST_PAUSE: Duration = Duration::from_secs(10);
+/// A node that is back may need the witness at once.
+const LONGEST_PAUSE: Duration = Duration::from_secs(1);
 /// For a node to take the connection.
-const CONNECTING: Duration = Duration::from_secs(10);
+const CONNECTING: Duration = Duration::from_secs(5);
 /// Before the next connection: nodes need few of them.
 const REST: Duration = Duration::from_millis(20);
 /// How soon a thread notices that it is not needed any more.
@@ -103,8 +104,8 @@ impl Shared {
         let (host, port) = address.rsplit_once(':').unwrap_or((address, ""));
         let host = host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(host);
         let port = port.parse().map_err(|_| io::Error::other("it has no port"))?;
-        let stream: TcpStream = connect(host, port, None, CONNECTING)?;
-        stay_alive(&stream)?;
+        let (stream, _) = dial((host, port), None, CONNECTING, |stream, _| Ok(stream))?;
+        end_after(&stream, WAITING_SILENCE)?;
         announce(&stream, register.token, CONNECTING)?;
         stream.set_read_timeout(Some(SLICE))?;
         while wanted() {

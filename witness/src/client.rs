@@ -2,16 +2,15 @@
 //! may arrive late.
 
 use std::io;
-use std::net::TcpStream;
 use std::time::{Duration, Instant};
 
 use wolfpack_netdrv::join::token_name;
 use wolfpack_types::{ClusterId, NodeId};
 
+use crate::dial::dial;
 use crate::line::Line;
 use crate::link::Link;
 use crate::seen::{self, Key};
-use crate::sockets::connect;
 use crate::wire::{Answer, Open, Request, Span};
 use crate::{BLOCK, DISK_FULL, incoming};
 
@@ -64,13 +63,15 @@ pub struct Session {
     bringing: Option<Span>,
 }
 
-/// Connects to the witness.
-fn reach(line: &Line, key: Key, patience: Duration) -> io::Result<TcpStream> {
-    let last = seen::with(key, |seen| seen.address);
-    let stream = connect(&line.host, line.port, last, patience)?;
-    let address = stream.peer_addr()?.ip();
-    seen::with(key, |seen| seen.address = Some(address));
-    Ok(stream)
+/// Connects to the witness, and agrees on keys with it. Only the connection that wins opens a session.
+fn reach(line: &Line, key: Key, patience: Duration) -> io::Result<Option<Link>> {
+    let (last, secret) = (seen::with(key, |seen| seen.address), line.secret.clone());
+    let greet = move |stream, left| Link::call(stream, &secret, left);
+    let (link, address) = dial((&line.host, line.port), last, patience, greet)?;
+    if link.is_some() {
+        seen::with(key, |seen| seen.address = Some(address));
+    }
+    Ok(link)
 }
 
 /// Agrees on keys with the witness over a connection that it has made.
@@ -101,8 +102,7 @@ impl Session {
         let key = (token_name(&line.secret), node);
         let link = match line.calls() {
             true => receive_call(line, key, patience / 2),
-            false => reach(line, key, patience)
-                .and_then(|stream| Link::call(stream, &line.secret, left())),
+            false => reach(line, key, patience),
         };
         let mut link = link.map_err(lost)?.ok_or_else(|| {
             Failure::Refused(

@@ -13,7 +13,7 @@ use wolfpack_netdrv::join::TokenName;
 use wolfpack_os::lock;
 
 use crate::link::write_all;
-use crate::sockets::{listen_everywhere, stay_alive};
+use crate::sockets::{SESSION_SILENCE, WAITING_SILENCE, end_after, listen_everywhere};
 
 /// First bytes of a witness that connects; behind them the name of its line.
 const MAGIC: [u8; 8] = *b"WPWITC\0\x01";
@@ -64,6 +64,10 @@ fn listen(port: u16) -> io::Result<Arc<Port>> {
 }
 
 fn heard(stream: &TcpStream) -> Word {
+    // The greeting of a connection that the kernel has ended can still be read.
+    if stream.peer_addr().is_err() {
+        return Word::Nonsense;
+    }
     let mut hello = [0; HELLO];
     match stream.peek(&mut hello) {
         Ok(HELLO) if hello[..8] == MAGIC => {
@@ -82,7 +86,8 @@ fn heard(stream: &TcpStream) -> Word {
 
 impl Port {
     fn keep(&self, stream: TcpStream) {
-        if stream.set_nonblocking(true).and_then(|()| stay_alive(&stream)).is_err() {
+        if stream.set_nonblocking(true).and_then(|()| end_after(&stream, WAITING_SILENCE)).is_err()
+        {
             return;
         }
         let mut waiting = lock(&self.waiting);
@@ -127,6 +132,7 @@ pub(crate) fn accept(port: u16, token: TokenName, patience: Duration) -> io::Res
     })?;
     stream.set_nonblocking(false)?;
     stream.set_nodelay(true)?;
+    end_after(&stream, SESSION_SILENCE)?;
     // They have arrived.
     stream.read_exact(&mut [0; HELLO])?;
     Ok(stream)

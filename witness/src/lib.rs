@@ -14,6 +14,7 @@
 mod caller;
 pub mod client;
 pub mod control;
+mod dial;
 mod incoming;
 pub mod line;
 mod link;

@@ -18,7 +18,7 @@ use crate::caller::Callers;
 use crate::control;
 use crate::link::Link;
 use crate::registers::{Registers, check_calls};
-use crate::sockets::listen_everywhere;
+use crate::sockets::{SESSION_SILENCE, end_after, listen_everywhere};
 use crate::wire::Request;
 
 /// Connections at once. A cluster of two nodes has three or four, of sixteen about twenty.
@@ -245,6 +245,7 @@ impl Shared {
             return Err(io::Error::other("too many others have not said who they are"));
         }
         stream.set_nodelay(true)?;
+        end_after(&stream, SESSION_SILENCE)?;
         let serial = self.serial.fetch_add(1, Ordering::Relaxed);
         {
             let mut connections = self.lock();

@@ -6,6 +6,7 @@ use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use socket2::{SockFilter, SockRef};
 use wolfpack_types::{ClusterId, Guid, NodeId};
 use wolfpack_witness::client::{Caller, Failure, Said, Session};
 use wolfpack_witness::line::{CALLS, Line};
@@ -153,6 +154,21 @@ fn a_witness_that_connects_to_the_nodes_is_as_good() {
     let _server = start(dir.path());
     assert_eq!(read(&mut open(&line, 1).unwrap(), 3), 5);
     drop(stranger);
+}
+
+#[test]
+fn a_witness_calls_again_when_its_connection_falls_silent() {
+    let dir = tempfile::tempdir().unwrap();
+    let server = start(dir.path());
+    let node = TcpListener::bind("127.0.0.1:0").unwrap();
+    // It limits `accept`. The kernel's usual keepalive would not end the connection in this time.
+    SockRef::from(&node).set_read_timeout(Some(PATIENCE / 2)).unwrap();
+    server.invite("shop", 100, vec![node.local_addr().unwrap().to_string()]).unwrap();
+    let (mut first, _) = node.accept().unwrap();
+    first.read_exact(&mut [0; 16]).unwrap();
+    // As behind a router that has forgotten the connection: BPF_RET 0 drops all its packets.
+    SockRef::from(&first).attach_filter(&[SockFilter::new(0x06, 0, 0, 0)]).unwrap();
+    node.accept().expect("a second call");
 }
 
 #[test]
