@@ -251,8 +251,11 @@ impl Stream {
         // Acknowledgements alone go back on the way that the pieces came: it works in this moment.
         let came = self.newest.map(|(.., network)| network);
         let path = came.filter(|_| !data).or_else(|| self.routes.best(now))?;
+        if data && self.lanes.iter().any(|lane| lane.sender.keeps_losing()) {
+            self.routes.narrow(now, path);
+        }
         let begin = out.len();
-        let room = self.routes.limit(path) - OVERHEAD_BYTES;
+        let room = self.routes.limit(now, path) - OVERHEAD_BYTES;
         let echo = self.newest.filter(|_| ack).map(|(mark, came, _)| {
             let waited = u32::try_from(now.since(came).as_micros()).unwrap_or(u32::MAX);
             Mark { stamp: mark.stamp.wrapping_add(waited), ..mark }

@@ -17,6 +17,8 @@ const OVERTAKEN: u64 = 3;
 const RESEND_BURST: usize = 4;
 /// No piece is cut smaller, but at the end of what there is: heads cost too.
 const PIECE_MIN: usize = 32;
+/// A piece that was sent so often without arriving may be too long for its path (RFC 8899, MAX_PROBES).
+const TRIES_LONG: u8 = 3;
 
 /// A message, until all of it is acknowledged.
 #[derive(Debug)]
@@ -46,6 +48,8 @@ struct Flight {
     state: State,
     /// When it was sent again last.
     resent: Option<Instant>,
+    /// How often it was sent.
+    tries: u8,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -142,11 +146,19 @@ impl Sender {
         }
     }
 
-    fn write_lost(&mut self, out: &mut Vec<u8>, room: usize, how: Sending) -> bool {
+    /// Whether the piece that is sent again next has been lost several times.
+    pub(super) fn keeps_losing(&self) -> bool {
+        self.lost > 0 && self.first_lost().is_some_and(|at| self.flights[at].tries >= TRIES_LONG)
+    }
+
+    fn first_lost(&self) -> Option<usize> {
         let from = self.flights.partition_point(|flight| flight.start < self.lost_from);
         let mut later = self.flights.range(from..);
-        let Some(at) = later.position(|flight| flight.state == State::Lost) else { return false };
-        let at = from + at;
+        later.position(|flight| flight.state == State::Lost).map(|at| from + at)
+    }
+
+    fn write_lost(&mut self, out: &mut Vec<u8>, room: usize, how: Sending) -> bool {
+        let Some(at) = self.first_lost() else { return false };
         let flight = &mut self.flights[at];
         let cut = flight.start + room as u64;
         if cut < flight.end {
@@ -162,6 +174,7 @@ impl Sender {
         let flight = &mut self.flights[at];
         (flight.serial, flight.path, flight.state) = (how.serial, how.path, State::UnderWay);
         flight.resent = Some(how.now);
+        flight.tries = flight.tries.saturating_add(1);
         let (start, end) = (flight.start, flight.end);
         self.lost -= 1;
         self.lost_from = end;
@@ -187,6 +200,7 @@ impl Sender {
             path,
             state: State::UnderWay,
             resent: None,
+            tries: 1,
         });
         self.fresh = end;
         self.copy(out, start, end);

@@ -43,6 +43,8 @@ struct Net {
     longest: usize,
     /// Messages given to the core only now and then.
     hold: bool,
+    /// Longer datagrams vanish on all networks.
+    passes: usize,
 }
 
 impl Net {
@@ -55,6 +57,7 @@ impl Net {
             datagrams: BTreeMap::new(),
             longest: 0,
             hold: false,
+            passes: usize::MAX,
         }
     }
 
@@ -70,7 +73,7 @@ impl Net {
         }
         *self.datagrams.entry(network).or_default() += u64::from(pieces);
         self.longest = self.longest.max(body.len());
-        if self.air.dead == Some(network) {
+        if self.air.dead == Some(network) || body.len() + OVERHEAD_BYTES > self.passes {
             return;
         }
         let copies =
@@ -142,10 +145,11 @@ proptest! {
             (any::<bool>(), prop_oneof![0..4000usize, Just(100_000)]), 1..10),
         limits in [DATAGRAM_BYTES_MIN..1500, DATAGRAM_BYTES_MIN..1500],
         hold in any::<bool>(),
+        passes in route::NARROW_BYTES..1500,
         seed in any::<u64>(),
     ) {
         let mut net = Net::new(Air { loss, doubled, delay_max, dead }, seed);
-        net.hold = hold;
+        (net.hold, net.passes) = (hold, passes);
         let mut sides = [stream(), stream()];
         for side in &mut sides {
             side.set_limit(A, limits[0]);
@@ -248,6 +252,22 @@ proptest! {
             let between = [HEAD_BYTES, body.len() - PIECE_BYTES - piece.len()].contains(&cut);
             prop_assert_eq!(read.is_ok(), between, "cut at {}", cut);
         }
+    }
+}
+
+#[test]
+fn paths_that_drop_long_datagrams_get_short_ones_for_a_while() {
+    for networks in [&[(A, 0)][..], &[(A, 0), (B, 1)]] {
+        let mut net = Net::new(CLEAN, 1);
+        net.passes = 1280 - 48;
+        let mut sides = [(); 2].map(|()| Stream::new(networks.iter().copied().collect()));
+        let sent = [message(0, 3000), message(1, 10), message(2, 1 << 20)];
+        sent.iter().for_each(|bytes| sides[0].send(Class::Control, bytes.clone()));
+        let received = run(&mut sides, &mut net, Duration::from_secs(1));
+        assert!(received[1] == sent, "{} of 3 arrived", received[1].len());
+        sides[0].send(Class::Control, message(3, 3000));
+        let later = START + route::NARROW + Duration::from_secs(1);
+        assert_eq!(emit(&mut sides[0], later).unwrap().1.len(), BODY_BYTES_MAX);
     }
 }
 
