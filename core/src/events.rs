@@ -6,6 +6,7 @@
 //! `cause` determines the cause of each event; `replicate` sends events to the other nodes.
 
 pub(crate) mod cause;
+mod joining;
 mod mirrors;
 mod replicate;
 mod witness;
@@ -41,6 +42,7 @@ pub(crate) struct Events {
     pub(crate) witness: WitnessReports,
     /// States of the nodes as told last.
     nodes: BTreeMap<NodeId, NodeState>,
+    pub(crate) joining: joining::Joining,
     /// Something happened that may change them.
     look: bool,
 }
@@ -58,6 +60,7 @@ impl Events {
             sync: Replicator::new(me, config.nodes.keys().copied(), &config.events.recent, now),
             witness,
             nodes: BTreeMap::new(),
+            joining: joining::Joining::default(),
             look: false,
         }
     }
@@ -177,6 +180,7 @@ impl Core {
         }
         let states = self.node_states();
         for (node, state) in states {
+            self.events.joining.note(self.events.now, node, state);
             let was = self.events.nodes.insert(node, state);
             // At the start nobody has been heard: that is no news.
             if was == Some(state) || (was.is_none() && state == NodeState::Down) {

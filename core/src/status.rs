@@ -147,6 +147,7 @@ pub(crate) fn cluster(facts: &Facts<'_>, database: &Database) -> ClusterStatus {
         protocol: facts.protocol,
         next_protocol: None,
         stuck: Vec::new(),
+        joining: Vec::new(),
         refused: BTreeMap::new(),
         watchdog: None,
         held_ms: None,

@@ -474,6 +474,9 @@ pub struct ClusterStatus {
     /// Nodes that updates wait for, as the locker sees it (empty elsewhere).
     #[serde(default)]
     pub stuck: Vec<StuckNode>,
+    /// Nodes that are heard, and are not members yet.
+    #[serde(default)]
+    pub joining: Vec<JoiningNode>,
     /// Messages of other nodes that this instance did not act upon, by reason. A few of those that are
     /// late belong to every regroup.
     #[serde(default)]
@@ -534,6 +537,15 @@ pub struct StuckNode {
     pub since_ms: u64,
     /// The update.
     pub seq: u64,
+}
+
+/// A node that is heard, and is not a member yet.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct JoiningNode {
+    pub node: String,
+    pub since_ms: u64,
+    /// In words.
+    pub waiting_for: String,
 }
 
 /// Identity and name of an object.

@@ -142,6 +142,7 @@ pub(crate) fn status() -> ClusterStatus {
         protocol: 1,
         next_protocol: None,
         stuck: Vec::new(),
+        joining: Vec::new(),
         refused: BTreeMap::new(),
         watchdog: None,
         held_ms: None,

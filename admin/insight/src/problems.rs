@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 use wolfpack_types::api::{
-    ClusterStatus, GroupStatus, NodeState, NodeStatus, ResourceStatus, ServiceState, WaitingFor,
+    ClusterStatus, GroupStatus, JoiningNode, NodeState, NodeStatus, ResourceStatus, ServiceState, WaitingFor,
 };
 use wolfpack_types::event::Severity;
 use wolfpack_types::monitor::WatchdogState;
@@ -19,6 +19,8 @@ const REASONS_MAX: usize = 3;
 const SOON_MS: u64 = 300_000;
 /// What is pending for longer is said: most applications start and stop in less.
 const PENDING_MS: u64 = 60_000;
+/// A node that has been joining for longer is reported: joining usually takes less than a second.
+const JOINING_MS: u64 = 10_000;
 
 /// Something that an administrator should look at.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -64,6 +66,7 @@ pub fn present(s: &ClusterStatus) -> Vec<Problem> {
         out.extend(s.groups.iter().filter_map(unproven));
         out.extend(s.resources.iter().filter_map(|r| resource(r, &s.groups)));
         out.extend(nodes(s));
+        out.extend(s.joining.iter().filter(|j| j.since_ms >= JOINING_MS).map(joining));
         out.extend(witness(s));
     }
     out.extend(updates(s));
@@ -360,6 +363,18 @@ pub(crate) fn avoided(n: &NodeStatus) -> Option<Problem> {
         what,
         format!("if the cause is fixed, 'wolfpack node resume {name}' ends it"),
     ))
+}
+
+fn joining(j: &JoiningNode) -> Problem {
+    let (name, span) = (&j.node, clock::span(j.since_ms.saturating_mul(1000)));
+    let what = format!(
+        "node '{name}' has been joining for {span} and cannot take over: it waits for {}",
+        j.waiting_for
+    );
+    let advice = format!(
+        "'wolfpack validate' finds networks that drop long packets; see also 'wolfpack status' on {name}"
+    );
+    Problem::warning(what, advice)
 }
 
 fn updates(s: &ClusterStatus) -> Vec<Problem> {

@@ -56,6 +56,18 @@ fn a_full_disk_of_the_witness_machine_is_a_warning() {
 }
 
 #[test]
+fn joining_is_a_warning_when_it_lasts() {
+    let mut s = status();
+    let waiting_for = "a copy of the database".into();
+    s.joining = vec![JoiningNode { node: "b".into(), since_ms: 900, waiting_for }];
+    assert!(told(&s).is_empty());
+    s.joining[0].since_ms = 12_000;
+    let said = told(&s).concat();
+    assert!(said.starts_with("Warning node 'b' has been joining for 12"), "{said}");
+    assert!(said.ends_with("it waits for a copy of the database"), "{said}");
+}
+
+#[test]
 fn without_quorum_that_is_what_matters() {
     let mut s = status();
     s.state = ServiceState::Waiting;

@@ -1,0 +1,56 @@
+//! Paths that lose packets without a sign, with a real cluster.
+
+use anyhow::{Result, ensure};
+use wolfpack_lab::clock::wait_for;
+use wolfpack_lab::lab::{Lab, LabOptions, PATIENCE};
+use wolfpack_lab::netns;
+use wolfpack_lab::scenarios::Stage;
+
+/// From now on the switch drops the longer datagrams between nodes, as a tunnel may.
+fn drop_above(lab: &Lab, bytes: u32) -> Result<()> {
+    lab.switch.heal()?;
+    let rule = format!("add rule bridge faults forward udp dport 3343 ip length gt {bytes} drop");
+    lab.switch.netns().nft(&rule)
+}
+
+#[test]
+fn an_mtu_black_hole_removes_no_node_and_a_node_that_cannot_join_is_reported() -> Result<()> {
+    if let Err(e) = netns::requirements() {
+        eprintln!("SKIPPED: {e}");
+        return Ok(());
+    }
+    let mut say = |line: &str| eprintln!("{line}");
+    let mut stage = Stage::new(LabOptions::default(), &mut say)?;
+    stage.make_empty_cluster()?;
+    let lab = &stage.lab;
+    lab.wolfpack("a", &["group", "create", "web"])?;
+    let before = lab.status("a")?.view.map(|view| view.leader).unwrap_or_default();
+    let (leader, other) = (before.as_str(), lab.other(&before).name());
+    let incarnation = lab.status(other)?.incarnation;
+    let create = |name: &str| {
+        let command = format!("command=/bin/echo {}", "x".repeat(3000));
+        let kind = ["--group", "web", "--type", "generic-application"];
+        lab.wolfpack(
+            leader,
+            &[&["resource", "create", name, "--set", &command], &kind[..]].concat(),
+        )
+    };
+    drop_above(lab, 1280)?;
+    create("one")?;
+    let status = lab.status(other)?;
+    ensure!(status.incarnation == incarnation && status.resources.len() == 1, "{status:?}");
+
+    // No datagram is short enough for this one.
+    drop_above(lab, 700)?;
+    create("two")?;
+    let warning = format!("node '{other}' has been joining for");
+    wait_for("a warning", PATIENCE, || {
+        let said = lab.wolfpack_raw(leader, &["status"]).map_err(|e| e.to_string())?;
+        let said = String::from_utf8_lossy(&said.stdout).into_owned();
+        if said.contains(&warning) { Ok(()) } else { Err(said) }
+    })?;
+    lab.switch.heal()?;
+    lab.wait_members(&["a", "b"])?;
+    ensure!(lab.status(leader)?.joining.is_empty(), "it is still said to be joining");
+    Ok(())
+}
