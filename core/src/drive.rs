@@ -183,7 +183,7 @@ impl Core {
                 self.networks.judged(&mut context!(self, now), from, ballot, verdicts);
             }
             // The service keeps them for itself.
-            PeerMessage::Proof(_) | PeerMessage::Key(_) => {}
+            PeerMessage::Proof(_) | PeerMessage::Key(_) | PeerMessage::Connections(_) => {}
             PeerMessage::Contacts(nodes) => self.on_contacts(now, from.node, nodes),
             PeerMessage::Evicted { you } => self.on_evicted(now, from, you),
             PeerMessage::EventBatch(_) | PeerMessage::EventFetch { .. } => {

@@ -4,7 +4,8 @@
 //! the address on its interface, a lease element in the filter that the kernel itself expires, and
 //! an announcement that updates the neighbours' caches. [`IpOwner`] provides them through netlink
 //! and AF_PACKET. [`announce::Schedule`] (pure) decides when to announce again, and [`Watch`]
-//! reports later events for the address from the kernel and the network.
+//! reports later events for the address from the kernel and the network. [`connections()`] and
+//! [`tickle()`] let the service reset the connections of a former owner.
 //!
 //! This crate has no notion of groups, views or who should own an address: the resource monitors
 //! and the guard drive it. All calls are blocking and short (a probe takes a quarter of a second).
@@ -14,6 +15,7 @@ mod address;
 pub mod announce;
 mod arp;
 mod channel;
+mod connections;
 mod error;
 mod filter;
 mod frame;
@@ -26,13 +28,16 @@ mod route;
 mod secondaries;
 mod silence;
 mod sys;
+mod tickle;
 mod watch;
 
 pub use address::{Address, AddressError};
 pub use arp::Mac;
+pub use connections::connections;
 pub use error::IpError;
 pub use filter::{LEASE_MAX, LEASE_MIN, Renewal};
 pub use owner::{Claim, IpOwner};
 pub use probe::ProbeOutcome;
 pub use silence::{CgroupId, Silence};
+pub use tickle::tickle;
 pub use watch::{Watch, WatchEvent};

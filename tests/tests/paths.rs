@@ -1,9 +1,14 @@
-//! Paths that lose packets without a sign, with a real cluster.
+//! Paths and connections that fail without a sign, with a real cluster.
+
+use std::io::{ErrorKind, Read};
+use std::net::{IpAddr, Ipv6Addr, TcpListener, TcpStream};
+use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use wolfpack_lab::clock::wait_for;
 use wolfpack_lab::lab::{Lab, LabOptions, PATIENCE};
 use wolfpack_lab::netns;
+use wolfpack_lab::network::Wire;
 use wolfpack_lab::scenarios::Stage;
 
 /// From now on the switch drops the longer datagrams between nodes, as a tunnel may.
@@ -52,5 +57,41 @@ fn an_mtu_black_hole_removes_no_node_and_a_node_that_cannot_join_is_reported() -
     lab.switch.heal()?;
     lab.wait_members(&["a", "b"])?;
     ensure!(lab.status(leader)?.joining.is_empty(), "it is still said to be joining");
+    Ok(())
+}
+
+#[test]
+fn clients_that_wait_on_a_dead_owner_get_a_reset() -> Result<()> {
+    if let Err(e) = netns::requirements() {
+        eprintln!("SKIPPED: {e}");
+        return Ok(());
+    }
+    let mut say = |line: &str| eprintln!("{line}");
+    let mut stage = Stage::new(LabOptions::default(), &mut say)?;
+    stage.make_empty_cluster()?;
+    let run = |line: &str| stage.lab.wolfpack("a", &line.split(' ').collect::<Vec<_>>());
+    run("group create web --preferred a,b")?;
+    let addresses: [IpAddr; 2] =
+        [Wire::Public.address(60).into(), Wire::Public.address_v6(60).into()];
+    for (ip, prefix) in addresses.into_iter().zip([24, 64]) {
+        let create = format!("resource create ip{prefix} --group web --type ip-address");
+        run(&format!("{create} --set network=public --set address={ip}/{prefix}"))?;
+    }
+    run("group online web --wait")?;
+    // One socket for both families, as many servers have. Its backlog holds the connections.
+    let listen = || TcpListener::bind((Ipv6Addr::UNSPECIFIED, 7000));
+    let _server =
+        stage.lab.node("a").netns()?.thread("server", listen)?.join().expect("it ends")??;
+    let connect = move || addresses.map(|ip| TcpStream::connect((ip, 7000)));
+    let clients = stage.lab.client_ns.thread("client", connect)?.join().expect("it ends")?;
+    // The owner reports its connections once a second, and nothing shows that it has.
+    stage.let_pass(Duration::from_secs(6));
+    stage.lab.power_cut("a")?;
+    for (client, ip) in clients.into_iter().zip(addresses) {
+        let mut client = client?;
+        client.set_read_timeout(Some(PATIENCE))?;
+        let ended = client.read(&mut [0]).map_err(|e| e.kind());
+        ensure!(ended == Err(ErrorKind::ConnectionReset), "the client of {ip}: {ended:?}");
+    }
     Ok(())
 }

@@ -14,6 +14,7 @@ mod cause;
 pub mod checkpoints;
 pub mod codec;
 pub mod config;
+pub mod connections;
 pub mod copies;
 pub mod disk;
 pub mod disks;

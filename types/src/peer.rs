@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use crate::connections::ConnectionList;
 use crate::event::EventBatch;
 use crate::networks::NetworkVerdict;
 use crate::objects::Node;
@@ -146,6 +147,8 @@ pub enum PeerMessage {
     Contacts(Vec<Node>),
     /// Two services change the cluster key; no core sees it. From the second version of the protocol on.
     Key(Box<KeyMessage>),
+    /// The connections of an address, between two services; no core sees it. From the third version on.
+    Connections(Box<ConnectionList>),
 }
 
 /// A database on its way to a node that is in no view. One message is under way: each is answered
@@ -207,7 +210,9 @@ impl PeerMessage {
         match self {
             // A copy is compared with nothing but itself, and with a log that only it moves. Events
             // carry their numbers, and those that are known are passed over.
-            Self::Copy(_) | Self::EventBatch(_) | Self::Proof(_) => Class::Bulk,
+            Self::Copy(_) | Self::EventBatch(_) | Self::Proof(_) | Self::Connections(_) => {
+                Class::Bulk
+            }
             _ => Class::Control,
         }
     }

@@ -21,6 +21,7 @@ use wolfpack_types::{ClusterId, Instant, NetworkId, NodeInc, Rules, VersionRange
 
 use crate::api::{Accounts, Api, Limits};
 use crate::args::Args;
+use crate::connections::Connections;
 use crate::contacts::Contacts;
 use crate::effects::{Effects, Parts};
 use crate::error::StartError;
@@ -186,6 +187,7 @@ fn start(
     let agents = Looker::start(&config, errands_tx.clone()).map_err(thread)?;
     let socket = config.run_dir.join("api.sock");
     let contacts = Contacts::start(&stored.config, errands_tx.clone()).map_err(thread)?;
+    let connections = Connections::start(errands_tx.clone()).map_err(thread)?;
     known_disks::start(stored.config.with_file_name("disks"), calls_tx.clone()).map_err(thread)?;
     missing_disks::start(cluster, me.node, calls_tx.clone()).map_err(thread)?;
     missing_equipment::start(config.clone(), changed, calls_tx.clone()).map_err(thread)?;
@@ -220,6 +222,7 @@ fn start(
         monitor,
         journal,
         jobs: errands_tx,
+        connections,
         contacts,
         agents,
         in_cluster,

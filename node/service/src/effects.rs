@@ -18,6 +18,7 @@ use wolfpack_types::verbs::Server;
 use wolfpack_types::{ClusterId, NodeId, VersionRange, codec};
 
 use crate::api::ApiCall;
+use crate::connections::Connections;
 use crate::contacts::Contacts;
 use crate::driver_status::driver_status;
 use crate::fence::Looker;
@@ -66,6 +67,7 @@ pub(crate) struct Effects {
     pub(crate) jobs: Post<Done>,
     /// Nodes that joined later.
     pub(crate) contacts: Contacts,
+    pub(crate) connections: Connections,
     _agents: Option<Looker>,
     /// What follows from carrying out, for the core.
     pub(crate) backlog: VecDeque<Input>,
@@ -109,6 +111,7 @@ pub(crate) struct Parts {
     pub(crate) journal: Journal,
     pub(crate) jobs: Post<Done>,
     pub(crate) contacts: Contacts,
+    pub(crate) connections: Connections,
     pub(crate) agents: Option<Looker>,
     pub(crate) in_cluster: bool,
 }
@@ -137,6 +140,7 @@ impl Effects {
             journal: parts.journal,
             jobs: parts.jobs,
             contacts: parts.contacts,
+            connections: parts.connections,
             _agents: parts.agents,
             backlog: VecDeque::new(),
             last_request: 0,
@@ -217,6 +221,7 @@ impl Effects {
     }
 
     fn command_monitor(&mut self, number: u32, command: MonitorCommand) {
+        self.connections.lists.on_command(&command);
         if let Some(monitor) = self.monitors.get(&number) {
             monitor.send(command);
         } else if number != DEFAULT_MONITOR {
@@ -277,6 +282,10 @@ impl Effects {
             }
             Ok(PeerMessage::Key(message)) => {
                 self.keys.tell(News::Heard { from: from.node, message: *message });
+                None
+            }
+            Ok(PeerMessage::Connections(list)) => {
+                self.connections.lists.heard(wolfpack_os::boottime(), from.node, *list);
                 None
             }
             Ok(message) => Some(Input::Peer { from, message }),

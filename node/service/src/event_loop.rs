@@ -210,6 +210,9 @@ impl Service {
 
     fn hand(&mut self, now: Instant, input: Input) -> Option<ExitReason> {
         self.recorder.input(now, Some(&input));
+        if let Input::Monitor(event) = &input {
+            self.effects.connections.on_monitor(now, event);
+        }
         self.core.handle(now, input);
         self.drain()
     }
@@ -249,6 +252,7 @@ impl Service {
             systemd::still_stopping();
         }
         self.effects.forget_the_gone();
+        self.effects.tend_connections(now, &self.core);
         if let Some(reason) = self.supervision.guard_silent(&self.effects, now) {
             return Some(reason);
         }
@@ -313,6 +317,7 @@ impl Service {
             DriverEvent::Dead { who, proof } => Some(Input::Dead { who, proof }),
             DriverEvent::Session(who) => {
                 tracing::info!("session with node {who}");
+                self.effects.connections.lists.tell_again(who.node);
                 None
             }
             DriverEvent::Dropped { network, reason, count } => {

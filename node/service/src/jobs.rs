@@ -53,6 +53,8 @@ pub(crate) enum Done {
     Read { id: u64, input: Result<Box<Input>, ErrorReply> },
     /// The cluster key file is read, or refused; for a request or for a signal.
     Key { id: Option<u64>, key: Result<ClusterKey, ErrorReply> },
+    /// The connections of the addresses that are online here.
+    Connections(crate::connections::Listed),
     /// Of a change of the cluster key on all nodes.
     Keys(News),
     /// The agents of a node have ended.
@@ -301,6 +303,10 @@ impl Effects {
             Done::Proved { id, result, kept } => self.proved(id, result, kept),
             Done::Tell { to, message } => {
                 self.tell_proof(to, message);
+                None
+            }
+            Done::Connections(listed) => {
+                self.connections_listed(listed);
                 None
             }
             Done::Helped(key) => {

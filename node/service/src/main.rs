@@ -22,6 +22,7 @@
 
 mod api;
 mod args;
+mod connections;
 mod contacts;
 mod drive;
 mod driver_status;

@@ -1,0 +1,98 @@
+//! Lists the TCP connections of addresses, by the kernel's socket monitoring (sock_diag(7)).
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+
+use netlink_packet_core::{NLM_F_DUMP, NLM_F_REQUEST};
+use netlink_sys::protocols::NETLINK_SOCK_DIAG;
+use wolfpack_types::connections::{CONNECTIONS_MAX, Connection};
+
+use crate::IpError;
+use crate::channel::{Channel, Ends};
+use crate::frame::Writer;
+
+const WHAT: &str = "listing TCP connections";
+const SOCK_DIAG_BY_FAMILY: u16 = 20;
+const AF_INET: u8 = 2;
+const AF_INET6: u8 = 10;
+const TCP: u8 = 6;
+/// The states in which the other end may still wait for data, or for a FIN that was lost:
+/// ESTABLISHED, FIN_WAIT1, CLOSE_WAIT and LAST_ACK.
+const STATES: u32 = 1 << 1 | 1 << 4 | 1 << 8 | 1 << 9;
+
+/// The connections of each of `addresses` with other machines, sorted; at most [`CONNECTIONS_MAX`]
+/// in all.
+///
+/// # Errors
+/// The kernel has no socket monitoring, or does not answer.
+pub fn connections(
+    addresses: &BTreeSet<IpAddr>,
+) -> Result<BTreeMap<IpAddr, Vec<Connection>>, IpError> {
+    let mut channel = Channel::open(NETLINK_SOCK_DIAG, WHAT)?;
+    let mut found: BTreeMap<IpAddr, Vec<Connection>> =
+        addresses.iter().map(|&address| (address, Vec::new())).collect();
+    let mut room = CONNECTIONS_MAX;
+    // IPv6 sockets serve IPv4 clients too.
+    for family in [AF_INET, AF_INET6] {
+        let answer = channel.ask(
+            Ends::Dump,
+            |seq| request(family, seq),
+            |frame| {
+                if let Some((address, connection)) = parse(frame.body())
+                    && room > 0
+                    && !addresses.contains(&connection.client)
+                    && let Some(list) = found.get_mut(&address)
+                {
+                    list.push(connection);
+                    room -= 1;
+                }
+            },
+        );
+        answer?.map_err(|e| IpError::kernel(WHAT, e))?;
+    }
+    found.values_mut().for_each(|list| list.sort_unstable());
+    Ok(found)
+}
+
+/// A `struct inet_diag_req_v2` for all sockets of a family.
+fn request(family: u8, seq: u32) -> Vec<u8> {
+    let mut writer = Writer::default();
+    writer.message(SOCK_DIAG_BY_FAMILY, NLM_F_REQUEST | NLM_F_DUMP, seq, |body| {
+        body.raw(&[family, TCP, 0, 0]);
+        body.raw(&STATES.to_ne_bytes());
+        body.raw(&[0; 48]);
+    });
+    writer.into_bytes()
+}
+
+/// The local address and the connection of a `struct inet_diag_msg`.
+fn parse(body: &[u8]) -> Option<(IpAddr, Connection)> {
+    let port = |at: usize| body.get(at..)?.first_chunk().map(|b| u16::from_be_bytes(*b));
+    let ip = |at: usize| match *body.first()? {
+        AF_INET => body.get(at..)?.first_chunk::<4>().map(|b| IpAddr::from(*b)),
+        AF_INET6 => body.get(at..)?.first_chunk::<16>().map(|b| IpAddr::from(*b).to_canonical()),
+        _ => None,
+    };
+    Some((ip(8)?, Connection { client: ip(24)?, client_port: port(6)?, port: port(4)? }))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::{Ipv4Addr, TcpListener, TcpStream};
+
+    use super::*;
+
+    #[test]
+    fn connections_of_the_address_are_listed_and_no_others() {
+        let address = IpAddr::from([127, 57, 50, 1]);
+        let listeners = [address, Ipv4Addr::LOCALHOST.into()].map(|ip| TcpListener::bind((ip, 0)));
+        let listeners = listeners.map(Result::unwrap);
+        let clients = listeners.each_ref().map(|l| TcpStream::connect(l.local_addr().unwrap()));
+        let (_served, client) = listeners[0].accept().unwrap();
+        let port = listeners[0].local_addr().unwrap().port();
+        let expected = Connection { client: client.ip(), client_port: client.port(), port };
+        let found = connections(&BTreeSet::from([address])).unwrap();
+        assert_eq!(found, BTreeMap::from([(address, vec![expected])]));
+        drop(clients);
+    }
+}

@@ -1,0 +1,195 @@
+//! Keeps the lists of connections: which addresses are online here, which member has which list,
+//! and what is to be tickled when. Pure.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+use std::time::Duration;
+
+use wolfpack_types::connections::{CONNECTIONS_MAX, Connection, ConnectionList};
+use wolfpack_types::monitor::{MonitorCommand, MonitorEvent, ResourceSpec};
+use wolfpack_types::sole::Sole;
+use wolfpack_types::{Instant, NodeId, ResourceId, kinds};
+
+use super::Listed;
+
+/// The pauses between the rounds of tickles. A segment may be lost, or a router may not know the
+/// new owner yet.
+const PAUSES: [Duration; 3] =
+    [Duration::from_secs(1), Duration::from_secs(2), Duration::from_secs(6)];
+/// Another node's list is forgotten after this, such as when its address was deleted.
+const KEPT: Duration = Duration::from_secs(900);
+/// Unchanged lists are sent again so often, so that they are kept.
+const REFRESH: Duration = Duration::from_secs(300);
+
+/// An address that is online here, or is being started.
+#[derive(Debug)]
+struct Own {
+    address: IpAddr,
+    /// The call that starts it; none once it is online.
+    starting: Option<u64>,
+    /// None until it has had a connection: an idle address causes no message.
+    listed: Option<Vec<Connection>>,
+    /// The members that have this list.
+    told: BTreeSet<NodeId>,
+    former: Option<Former>,
+}
+
+/// The connections of former owners, while they are tickled.
+#[derive(Debug)]
+struct Former {
+    connections: Vec<Connection>,
+    next: Instant,
+    rounds: usize,
+}
+
+/// The lists of this node and of the others.
+#[derive(Debug, Default)]
+pub(crate) struct Lists {
+    own: BTreeMap<ResourceId, Own>,
+    /// By sender, so that a late list of a former owner does not replace the present owner's.
+    theirs: BTreeMap<(NodeId, IpAddr), (Instant, Vec<Connection>)>,
+    members: BTreeSet<NodeId>,
+    refreshed: Instant,
+}
+
+impl Lists {
+    /// The core gives a monitor this command.
+    pub(crate) fn on_command(&mut self, command: &MonitorCommand) {
+        match command {
+            MonitorCommand::Online { call, resource, .. } => {
+                if let Some(address) = address_of(resource) {
+                    let (starting, told) = (Some(*call), BTreeSet::new());
+                    let own = Own { address, starting, listed: None, told, former: None };
+                    self.own.insert(resource.id, own);
+                }
+            }
+            // The members keep the last list: what is still open when the address goes is dead.
+            MonitorCommand::Offline { resource, .. }
+            | MonitorCommand::Terminate { resource, .. } => drop(self.own.remove(resource)),
+            _ => {}
+        }
+    }
+
+    pub(super) fn on_monitor(&mut self, now: Instant, event: &MonitorEvent) {
+        match event {
+            MonitorEvent::Done { call, resource, outcome } => {
+                let started = |own: &&mut Own| own.starting == Some(*call);
+                let Some(own) = self.own.get_mut(resource).filter(started) else { return };
+                if outcome.is_err() {
+                    self.own.remove(resource);
+                    return;
+                }
+                own.starting = None;
+                let mut connections = Vec::new();
+                self.theirs.retain(|&(_, address), (_, list)| {
+                    if address == own.address {
+                        connections.append(list);
+                    }
+                    address != own.address
+                });
+                if !connections.is_empty() {
+                    let (count, address) = (connections.len(), own.address);
+                    tracing::info!(
+                        "resetting {count} connections to the former owner of {address}"
+                    );
+                    own.former = Some(Former { connections, next: now, rounds: 0 });
+                }
+            }
+            MonitorEvent::Terminated { .. } => self.own.clear(),
+            _ => {}
+        }
+    }
+
+    /// Another node has sent a list.
+    pub(crate) fn heard(&mut self, now: Instant, from: NodeId, list: ConnectionList) {
+        let ConnectionList { address, mut connections } = list;
+        self.theirs.remove(&(from, address));
+        if self.is_online(address) {
+            return;
+        }
+        connections.retain(|connection| connection.client.is_ipv4() == address.is_ipv4());
+        // Twice a node's limit, because lists of addresses that it has given up are kept for a while.
+        let of_sender = self.theirs.iter().filter(|((node, _), _)| *node == from);
+        let held: usize = of_sender.map(|(_, (_, list))| list.len()).sum();
+        connections.truncate((2 * CONNECTIONS_MAX).saturating_sub(held));
+        connections.shrink_to_fit();
+        if !connections.is_empty() {
+            self.theirs.insert((from, address), (now, connections));
+        }
+    }
+
+    /// A session with a node begins: it may be a new instance, or have missed a list.
+    pub(crate) fn tell_again(&mut self, node: NodeId) {
+        for own in self.own.values_mut() {
+            own.told.remove(&node);
+        }
+    }
+
+    /// Time passes; these are the other members now.
+    pub(super) fn tick(&mut self, now: Instant, members: BTreeSet<NodeId>) {
+        self.theirs.retain(|_, (heard, _)| now.since(*heard) < KEPT);
+        if now.since(self.refreshed) >= REFRESH {
+            self.refreshed = now;
+            self.own.values_mut().for_each(|own| own.told.clear());
+        }
+        self.members = members;
+    }
+
+    /// The addresses whose connections another member may need.
+    pub(super) fn watched(&self) -> BTreeSet<IpAddr> {
+        let online = self.own.values().filter(|own| own.starting.is_none());
+        online.filter(|_| !self.members.is_empty()).map(|own| own.address).collect()
+    }
+
+    fn is_online(&self, address: IpAddr) -> bool {
+        self.own.values().any(|own| own.address == address && own.starting.is_none())
+    }
+
+    /// Takes the present connections, and returns the lists that the `idle` members lack.
+    pub(super) fn listed(
+        &mut self,
+        mut listed: Listed,
+        idle: impl Fn(NodeId) -> bool,
+    ) -> Vec<(NodeId, ConnectionList)> {
+        let ready: Vec<NodeId> = self.members.iter().copied().filter(|&node| idle(node)).collect();
+        let mut out = Vec::new();
+        for own in self.own.values_mut() {
+            let Some(now) = listed.remove(&own.address) else { continue };
+            if own.listed.as_deref().unwrap_or_default() != now {
+                own.listed = Some(now);
+                own.told.clear();
+            }
+            let Some(connections) = &own.listed else { continue };
+            for &node in ready.iter().filter(|&&node| own.told.insert(node)) {
+                let connections = connections.clone();
+                out.push((node, ConnectionList { address: own.address, connections }));
+            }
+        }
+        out
+    }
+
+    /// The connections that are to be tickled now.
+    pub(super) fn due(&mut self, now: Instant) -> Vec<(IpAddr, Vec<Connection>)> {
+        let mut out = Vec::new();
+        for own in self.own.values_mut() {
+            let Some(former) = own.former.take_if(|former| former.next <= now) else { continue };
+            out.push((own.address, former.connections.clone()));
+            let rounds = former.rounds + 1;
+            let pause = PAUSES.get(former.rounds);
+            own.former = pause.map(|&pause| Former { next: now + pause, rounds, ..former });
+        }
+        out
+    }
+}
+
+/// The address that a resource of a built-in type puts on this machine.
+fn address_of(resource: &ResourceSpec) -> Option<IpAddr> {
+    let schema = kinds::built_in(resource.kind.name()).filter(|s| s.traits.address.is_some())?;
+    Sole::of(schema, &resource.properties).into_iter().find_map(|sole| match sole {
+        Sole::Address(address) => Some(address),
+        _ => None,
+    })
+}
+
+#[cfg(test)]
+mod tests;

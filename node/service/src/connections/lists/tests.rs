@@ -1,0 +1,98 @@
+//! Tests of who is sent which list, and of what is tickled when.
+
+use wolfpack_types::Guid;
+use wolfpack_types::monitor::OnlineMode;
+use wolfpack_types::objects::{Policy, ResourceType};
+use wolfpack_types::schema::Origin;
+
+use super::*;
+
+const ADDRESS: IpAddr = IpAddr::V4(std::net::Ipv4Addr::new(10, 0, 0, 5));
+const RESOURCE: ResourceId = ResourceId(Guid(1));
+
+fn at(seconds: u64) -> Instant {
+    Instant::ZERO + Duration::from_secs(seconds)
+}
+
+fn node(number: u8) -> NodeId {
+    NodeId::new(number).unwrap()
+}
+
+fn list(count: usize) -> ConnectionList {
+    let connection =
+        |client_port| Connection { client: [10, 0, 0, 9].into(), client_port, port: 80 };
+    ConnectionList {
+        address: ADDRESS,
+        connections: (0..=u16::MAX).take(count).map(connection).collect(),
+    }
+}
+
+/// Starts the address, and returns how many connections are tickled then.
+fn start(lists: &mut Lists, now: Instant, outcome: Result<(), String>) -> usize {
+    let properties = [("address", "10.0.0.5/24"), ("network", "public")];
+    let resource = ResourceSpec {
+        id: RESOURCE,
+        name: "r".into(),
+        group: "g".into(),
+        kind: ResourceType::parse("ip-address").unwrap(),
+        properties: properties.map(|(name, value)| (name.into(), value.into())).into(),
+        policy: Policy::default(),
+        origin: Origin::BuiltIn,
+    };
+    lists.on_command(&MonitorCommand::Online { call: 7, resource, mode: OnlineMode::Restore });
+    assert!(lists.due(now).is_empty(), "it is not online yet");
+    lists.on_monitor(now, &MonitorEvent::Done { call: 7, resource: RESOURCE, outcome });
+    lists.due(now).iter().map(|(_, connections)| connections.len()).sum()
+}
+
+#[test]
+fn a_list_goes_to_each_member_once_and_an_idle_address_causes_none() {
+    let mut lists = Lists::default();
+    start(&mut lists, at(0), Ok(()));
+    assert!(lists.watched().is_empty(), "nobody could take over");
+    lists.tick(at(1), [node(2), node(3)].into());
+    assert_eq!(lists.watched(), [ADDRESS].into());
+    let told = |lists: &mut Lists, count, busy: u8| -> Vec<u8> {
+        let listed = [(ADDRESS, list(count).connections)].into();
+        let sent = lists.listed(listed, |node| node.get() != busy);
+        assert!(sent.iter().all(|(_, sent)| *sent == list(count)));
+        sent.iter().map(|(node, _)| node.get()).collect()
+    };
+    assert!(told(&mut lists, 0, 0).is_empty());
+    assert_eq!(told(&mut lists, 2, 3), [2]);
+    assert_eq!(told(&mut lists, 2, 0), [3]);
+    assert!(told(&mut lists, 2, 0).is_empty());
+    lists.tell_again(node(2));
+    assert_eq!(told(&mut lists, 2, 0), [2]);
+    lists.tick(at(1) + REFRESH, [node(2), node(3)].into());
+    assert_eq!(told(&mut lists, 2, 0), [2, 3]);
+    assert_eq!(told(&mut lists, 0, 0), [2, 3]);
+    lists.on_command(&MonitorCommand::Offline { call: 8, resource: RESOURCE });
+    assert!(lists.watched().is_empty() && told(&mut lists, 1, 0).is_empty());
+}
+
+#[test]
+fn a_former_owners_connections_are_tickled_a_few_times_and_ones_own_never() {
+    let mut lists = Lists::default();
+    lists.heard(at(0), node(2), list(5));
+    lists.heard(at(0), node(2), list(3));
+    lists.heard(at(0), node(3), list(0));
+    assert_eq!(start(&mut lists, at(10), Err("no carrier".into())), 0);
+    assert_eq!(start(&mut lists, at(10), Ok(())), 3);
+    let rounds: Vec<u64> = (10..100).filter(|&s| !lists.due(at(s)).is_empty()).collect();
+    assert_eq!(rounds, [11, 13, 19]);
+    lists.heard(at(100), node(2), list(3));
+    lists.listed([(ADDRESS, list(2).connections)].into(), |_| true);
+    assert_eq!(start(&mut lists, at(101), Ok(())), 0, "the same node has it again");
+}
+
+#[test]
+fn lists_are_bounded_in_size_and_age() {
+    let mut lists = Lists::default();
+    lists.heard(at(0), node(2), list(3 * CONNECTIONS_MAX));
+    assert_eq!(start(&mut lists, at(1), Ok(())), 2 * CONNECTIONS_MAX);
+    let mut lists = Lists::default();
+    lists.heard(at(0), node(2), list(3));
+    lists.tick(at(0) + KEPT, BTreeSet::new());
+    assert_eq!(start(&mut lists, at(0) + KEPT, Ok(())), 0);
+}
