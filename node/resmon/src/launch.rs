@@ -20,6 +20,7 @@ use wolfpack_resource::trust;
 use wolfpack_types::properties::ProcessProperties;
 
 use crate::action::PATH;
+use crate::brand::Brand;
 use crate::cgroup::{Cgroup, Limits};
 use crate::sys::{self, Home, Sandbox};
 
@@ -98,7 +99,7 @@ pub(crate) fn start(
         None if limits != Limits::default() => {
             return Err("it has limits, but this system has no cgroups to enforce them".into());
         }
-        None => {}
+        None => home.brand = Brand::for_command(command).map(|brand| brand.0),
     }
     let sandbox = Sandbox {
         no_new_privileges: properties.no_new_privileges,

@@ -15,6 +15,7 @@
 mod action;
 mod addresses;
 pub mod agent;
+mod brand;
 mod cgroup;
 mod checkpoint;
 mod daemons;

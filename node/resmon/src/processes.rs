@@ -2,7 +2,8 @@
 //!
 //! These are the processes in its cgroup, those with its mark in their environment, those in the
 //! first process's group and session, and all their descendants. An application that forks, calls
-//! `setsid` or lets its first process exit is still found in one of these ways.
+//! `setsid` or lets its first process exit is still found in one of these ways. Without a cgroup,
+//! one that also overwrites its environment is found by its [`Brand`].
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::thread;
@@ -12,6 +13,7 @@ use nix::sys::signal::Signal;
 use wolfpack_os::boottime;
 use wolfpack_types::{Instant, ResourceId};
 
+use crate::brand::Brand;
 use crate::cgroup::Cgroup;
 use crate::ledger;
 use crate::tree::{self, Process, ProcessId};
@@ -51,8 +53,9 @@ impl Processes {
         }
         // Only who was born after the first can have inherited its mark: the others are most.
         let born = self.first.map_or(0, |f| f.start);
-        let marked =
-            |p: &&Process| !p.zombie && p.id.start >= born && tree::has_mark(p.id.pid, &self.mark);
+        let brand = self.cgroup.is_none().then(|| Brand::of(&self.mark));
+        let ours = |pid| tree::has_mark(pid, &self.mark) || brand.is_some_and(|b| b.is_on(pid));
+        let marked = |p: &&Process| !p.zombie && p.id.start >= born && ours(p.id.pid);
         roots.extend(all.iter().filter(marked).map(|p| p.id.pid));
         tree::with_descendants(&all, &roots).into_iter().cloned().collect()
     }

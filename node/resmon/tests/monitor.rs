@@ -130,6 +130,28 @@ fn offline_ends_what_ignores_sigterm_and_what_has_left_its_session() {
 }
 
 #[test]
+fn without_cgroups_offline_ends_a_daemon_that_has_lost_session_and_environment() {
+    if !lab::can_run() {
+        return;
+    }
+    let mut lab = Lab::without_guard(false);
+    lab.start_guard();
+    let service = Service::with_lease(&lab, 1);
+    let monitor = service.start_monitor(1);
+    let daemon = |number, file: &str| {
+        let stray = format!("setsid env -i /bin/sh -c \"echo \\$\\$ > {file}; exec sleep 1000\"");
+        let app = lab.application(number, &format!("({stray} &); exec sleep 1000"));
+        monitor.online(&app).unwrap();
+        (app, lab.pid_in(file))
+    };
+    let ((first, its), (second, others)) = (daemon(1, "first"), daemon(2, "second"));
+    monitor.offline(&first).unwrap();
+    assert!(!runs(its) && runs(others));
+    monitor.offline(&second).unwrap();
+    assert!(!runs(others));
+}
+
+#[test]
 fn a_killed_monitor_leaves_its_applications_to_the_next() {
     let Some((lab, service, monitor)) = setup() else { return };
     let app = lab.application(1, SLEEPER);
