@@ -185,6 +185,7 @@ impl Core {
                 let mut status = status::cluster(&facts, database);
                 status.stuck = self.stuck(now);
                 status.joining = self.events.joining.status(self, now);
+                status.unready.extend(self.networks.interfaces.misplaced(&self.config, database));
                 let members = m.installed.iter().flat_map(|v| v.members.keys().copied());
                 let possible = self.versions.level(members);
                 status.next_protocol = Some(possible).filter(|next| *next > status.protocol);

@@ -64,6 +64,7 @@ impl Core {
             }
             Input::Hold(event) => self.manage(now, ResourceInput::Hold(&event)),
             Input::Lineage(forces) => self.membership.inherit(forces),
+            Input::Interfaces(reports) => self.networks.interfaces.report(reports),
             Input::StopForRestore { id, backup, dead, foreign } => {
                 match self.may_stop_for(&backup, &dead, foreign) {
                     Ok(()) => self.submit(now, Update::StartOver, Some(id)),
@@ -86,6 +87,7 @@ impl Core {
             self.tell_evictions(now);
             let judges = self.can_lead() && !self.exiting;
             self.networks.tick(&mut context!(self, now), judges);
+            self.mind_interfaces(now);
             self.contacts_settle(now);
             self.failover.note_returned(&context!(self, now));
         }

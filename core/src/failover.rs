@@ -8,6 +8,7 @@
 //! which groups give way to others.
 
 mod again;
+mod connected;
 mod failback;
 #[cfg(test)]
 mod figures;
@@ -40,6 +41,7 @@ use crate::database::{Database, failover_period_ms};
 use crate::fencing::FENCE_AGAIN;
 
 pub(crate) use again::{to_returned, unable_then};
+pub(crate) use connected::Badness;
 pub(crate) use failback::{LocalTime, Returned};
 pub(crate) use lead::{Failover, tell_ownership};
 pub(crate) use patience::Silences;
@@ -305,8 +307,11 @@ impl<'a> Planner<'a> {
         // Who drains a node does not want the group ended.
         let runs = !self.s.leaving.contains(&owner.node) && group.wanted == Wanted::Online;
         let (members, nodes) = (self.members, self.nodes());
-        let takes =
-            |n: &NodeId| nodes.bars(group, *n).is_none() && nodes.lacks(group, *n).is_none();
+        let takes = |n: &NodeId| {
+            nodes.bars(group, *n).is_none()
+                && nodes.lacks(group, *n).is_none()
+                && nodes.cuts_off(group, *n).is_none()
+        };
         if runs && !members.iter().any(takes) {
             return;
         }

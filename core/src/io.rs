@@ -12,6 +12,7 @@ use wolfpack_types::event::{Event, Proof, StampedEvent};
 use wolfpack_types::fence::FenceReport;
 use wolfpack_types::heartbeat::{HeartbeatCommand, HeartbeatNotice};
 use wolfpack_types::hold::{HoldCommand, HoldEvent};
+use wolfpack_types::interfaces::InterfaceReport;
 use wolfpack_types::log::ObjectChange;
 use wolfpack_types::membership::WitnessSpec;
 use wolfpack_types::monitor::{MonitorCommand, MonitorEvent, WatchdogState};
@@ -108,6 +109,8 @@ pub enum Input {
     Lineage(Vec<Force>),
     /// From the guard.
     Hold(HoldEvent),
+    /// The interfaces of all of this node's networks, at the start and after each change.
+    Interfaces(Vec<InterfaceReport>),
 }
 
 /// One thing to do.

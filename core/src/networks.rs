@@ -2,9 +2,13 @@
 //! waits for each verdict to settle, and sends it to every member. This module also builds what
 //! administrators see of them.
 //!
-//! No decision depends on these states: membership counts a node as reachable over *any* path.
+//! Membership does not depend on these states: it counts a node as reachable over *any* path. Where
+//! addresses run does: see [`own`] and [`outage`].
 
 mod judge;
+mod outage;
+mod own;
+mod subnets;
 #[cfg(test)]
 mod tests;
 
@@ -26,9 +30,11 @@ use wolfpack_types::{
     Ballot, Instant, NetworkId, NodeId, NodeInc, NodeSet, Times, View, micros, millis,
 };
 
-use crate::context::{Context, Outbox};
+use crate::context::{Context, Outbox, context};
+use crate::resource::ResourceInput;
 use crate::{Core, CoreConfig, Output};
 use judge::{Reports, judge};
+use own::Interfaces;
 
 /// Questions that may wait for figures at once; the detector answers each at its next turn.
 const QUESTIONS_MAX: usize = 64;
@@ -38,6 +44,7 @@ const WHY_BYTES_MAX: usize = 4096;
 /// What the core keeps about networks.
 #[derive(Debug, Default)]
 pub(crate) struct Networks {
+    pub(crate) interfaces: Interfaces,
     /// What this node itself hears.
     own: NetworkRows,
     /// What the detector said of each path, also before the peer's core said what it stands for.
@@ -209,7 +216,7 @@ impl Networks {
                 self.network_status(cx, network.as_deref(), paths.then_some(figures), figures)
             }
             _ => {
-                let all = cluster_networks(cx.config);
+                let all = all_networks(cx.config);
                 let interfaces = all.keys().flat_map(|&n| self.interface_status(cx, n)).collect();
                 Reply::NetworkInterfaces { interfaces }
             }
@@ -224,7 +231,7 @@ impl Networks {
         paths: Option<&NetworkFigures>,
         figures: &NetworkFigures,
     ) -> Reply {
-        let all = cluster_networks(cx.config);
+        let all = all_networks(cx.config);
         if let Some(wanted) = wanted
             && !all.values().any(|name| name == wanted)
         {
@@ -233,20 +240,24 @@ impl Networks {
             return Reply::Error(ErrorReply {
                 kind: ErrorKind::Unknown,
                 what: format!("network '{shown}' does not exist"),
-                advice: format!("networks with cluster traffic: {}", names.join(", ")),
+                advice: format!("the networks are: {}", names.join(", ")),
             });
         }
         let one = |(&network, name): (&NetworkId, &String)| {
             let verdict = self.verdict(cx, network);
             let paths = paths.map_or(&[][..], |figures| &figures.paths[..]);
             let paths = paths.iter().filter(|path| path.network == network);
-            NetworkStatus {
+            let mut status = NetworkStatus {
                 name: name.clone(),
                 state: verdict.map(|v| v.state),
                 why: verdict.map_or_else(String::new, |v| v.why.clone()),
                 interfaces: self.interface_status(cx, network),
                 paths: paths.map(|path| path_detail(cx, path)).collect(),
+            };
+            if cx.config.client_networks.contains(&network) {
+                own::judge_by_records(&mut status);
             }
+            status
         };
         let shown = all.iter().filter(|&(_, name)| wanted.is_none_or(|wanted| name == wanted));
         let delays = figures.delays;
@@ -272,12 +283,14 @@ impl Networks {
         nodes
             .map(|(node, name)| {
                 let interface = verdict.and_then(|v| v.interfaces.get(node));
-                InterfaceStatus {
+                let mut status = InterfaceStatus {
                     network: cx.config.network_name(network),
                     node: name.clone(),
                     state: interface.map(|i| i.state),
                     why: interface.map_or_else(String::new, |i| i.why.clone()),
-                }
+                };
+                own::add_record(cx, (network, *node), &mut status);
+                status
             })
             .collect()
     }
@@ -292,6 +305,9 @@ impl Networks {
     ) {
         let was_up = self.is_up(cx, network);
         self.paths.insert((node, network), up);
+        if up {
+            self.interfaces.path_back(network);
+        }
         let name = cx.config.network_name(network);
         let state = if up { "works" } else { "is broken" };
         let severity = if up { Severity::Info } else { Severity::Warning };
@@ -322,15 +338,29 @@ impl Core {
     pub(crate) fn on_network_question(&mut self, id: u64, request: &Request) {
         self.networks.ask(id, request, &mut self.out);
     }
+
+    /// Carries out what follows from the state of this node's interfaces. At every tick.
+    pub(crate) fn mind_interfaces(&mut self, now: Instant) {
+        let leased = self.has_lease(now) && !self.exiting;
+        let Networks { interfaces, verdicts, .. } = &mut self.networks;
+        let updates = interfaces.tick(&mut context!(self, now), verdicts, leased);
+        if interfaces.take_announcement(&context!(self, now)) {
+            self.manage(now, ResourceInput::NetworkBack);
+        }
+        updates.into_iter().for_each(|update| self.submit(now, update, None));
+    }
+}
+
+/// All networks, by name.
+fn all_networks(config: &CoreConfig) -> BTreeMap<NetworkId, String> {
+    (0..=u8::MAX).map(NetworkId).zip(config.networks.iter().cloned()).take(NETWORKS_MAX).collect()
 }
 
 /// Networks that carry cluster traffic, by name.
 fn cluster_networks(config: &CoreConfig) -> BTreeMap<NetworkId, String> {
-    let names = (0..=u8::MAX).map(NetworkId).zip(&config.networks).take(NETWORKS_MAX);
-    names
-        .filter(|(id, _)| !config.client_networks.contains(id))
-        .map(|(id, name)| (id, name.clone()))
-        .collect()
+    let mut all = all_networks(config);
+    all.retain(|id, _| !config.client_networks.contains(id));
+    all
 }
 
 fn tell_changes(cx: &mut Context<'_>, old: Option<&NetworkVerdict>, new: &NetworkVerdict) {

@@ -96,6 +96,8 @@ impl Core {
 
     /// The update that does what is asked for.
     fn update_for(&mut self, request: &Request, entropy: u128) -> Result<Update, Box<Reply>> {
+        let placed = self.networks.interfaces.with_network(&self.config, &self.database, request);
+        let request = placed.as_ref().unwrap_or(request);
         let up = self.members_that_stay();
         match request {
             Request::ClusterUpgrade => {

@@ -115,6 +115,8 @@ pub(crate) enum ResourceInput<'a> {
     /// A new view is installed: addresses are announced again and states are told again, since
     /// new members know none.
     View,
+    /// A path or an interface works again: addresses are announced again.
+    NetworkBack,
     /// This service is to leave cleanly: hand over every group.
     Leave,
     Hold(&'a HoldEvent),
@@ -244,6 +246,7 @@ impl ResourceManager {
             // The thaw does this.
             ResourceInput::View if self.hold.is_some() => {}
             ResourceInput::View => self.on_view(here),
+            ResourceInput::NetworkBack => self.announce(here),
             ResourceInput::Leave => self.leaving = true,
             ResourceInput::Hold(event) => self.on_hold(now, here, event),
             ResourceInput::EndHold => self.end_hold(now),
@@ -362,9 +365,15 @@ impl ResourceManager {
     }
 
     fn on_view(&mut self, here: &Here<'_>) {
-        for (id, local) in &mut self.locals {
+        for local in self.locals.values_mut() {
             local.told = None;
             local.load = None;
+        }
+        self.announce(here);
+    }
+
+    fn announce(&mut self, here: &Here<'_>) {
+        for (id, local) in &self.locals {
             // Switches and neighbours may have learned otherwise while the network was split.
             let schema = here.database.schema(local.kind);
             if matches!(local.phase, Phase::Online) && schema.is_some_and(TypeSchema::is_announced)
@@ -612,6 +621,7 @@ fn stop_is_proven(database: &Database, because: &Cause) -> bool {
         | Cause::OwnerLeft { .. }
         | Cause::OwnerRestarted { .. }
         | Cause::Failback { .. }
+        | Cause::NetworkLost { .. }
         | Cause::MadeRoom { .. }
         | Cause::Room { .. } => true,
     }

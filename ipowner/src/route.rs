@@ -13,7 +13,11 @@ use netlink_packet_route::address::{
     AddressAttribute, AddressHeaderFlags, AddressMessage, CacheInfo,
 };
 use netlink_packet_route::link::{LinkAttribute, LinkFlags, LinkLayerType, LinkMessage};
+use netlink_packet_route::route::{
+    RouteAddress, RouteAttribute, RouteMessage, RouteProtocol, RouteType,
+};
 use netlink_packet_route::{AddressFamily, RouteNetlinkMessage};
+use wolfpack_types::interfaces::Subnet;
 
 use crate::channel::{Channel, Ends};
 use crate::frame::Frame;
@@ -119,6 +123,17 @@ impl Route {
             .map_err(|e| IpError::kernel("asking for the addresses", e))
     }
 
+    /// All routes without a gateway, with their interfaces; not those that follow from an address.
+    pub(crate) fn direct_routes(&mut self) -> Result<Vec<(u32, Subnet)>, IpError> {
+        let get = RouteMessage::default();
+        self.0
+            .dump(
+                |seq| bytes(seq, NLM_F_DUMP, RouteNetlinkMessage::GetRoute(get.clone())),
+                |frame, found| found.extend(direct_route(frame)),
+            )?
+            .map_err(|e| IpError::kernel("asking for the routes", e))
+    }
+
     /// Adds an address, or gives one that is there a new lifetime.
     pub(crate) fn add(
         &mut self,
@@ -171,6 +186,27 @@ pub(crate) fn news(frame: &Frame<'_>) -> Option<News> {
         RouteNetlinkMessage::DelAddress(a) => read_address(&a).map(News::AddressGone),
         _ => None,
     }
+}
+
+fn direct_route(frame: &Frame<'_>) -> Option<(u32, Subnet)> {
+    let message = NetlinkMessage::<RouteNetlinkMessage>::deserialize(frame.whole).ok()?;
+    let NetlinkPayload::InnerMessage(RouteNetlinkMessage::NewRoute(route)) = message.payload else {
+        return None;
+    };
+    if route.header.kind != RouteType::Unicast || route.header.protocol == RouteProtocol::Kernel {
+        return None;
+    }
+    let (mut interface, mut ip) = (None, None);
+    for attribute in route.attributes {
+        match attribute {
+            RouteAttribute::Gateway(_) | RouteAttribute::Via(_) => return None,
+            RouteAttribute::Oif(index) => interface = Some(index),
+            RouteAttribute::Destination(RouteAddress::Inet(to)) => ip = Some(to.into()),
+            RouteAttribute::Destination(RouteAddress::Inet6(to)) => ip = Some(to.into()),
+            _ => {}
+        }
+    }
+    Some((interface?, Subnet { ip: ip?, prefix: route.header.destination_prefix_length }))
 }
 
 fn read_link(message: LinkMessage) -> Link {

@@ -21,12 +21,12 @@ use crate::sys::Speech;
 use crate::{Address, IpError, Mac};
 
 /// Groups of `linux/rtnetlink.h`.
-const RTMGRP_LINK: u32 = 0x1;
+pub(crate) const RTMGRP_LINK: u32 = 0x1;
 const RTMGRP_IPV4_IFADDR: u32 = 0x10;
 const RTMGRP_IPV6_IFADDR: u32 = 0x100;
 
 /// Messages taken from each socket in one call: a flood on the wire must not hold the caller.
-const TAKE_MAX: usize = 256;
+pub(crate) const TAKE_MAX: usize = 256;
 
 /// Something happened to a watched address or its interface.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]

@@ -49,6 +49,11 @@ pub enum Cause {
     NoGoodCopy {
         disk: String,
     },
+    /// The network of one of its addresses did not work on this node. From functional level 3 on.
+    NetworkLost {
+        node: NodeId,
+        network: String,
+    },
 }
 
 impl Cause {
@@ -90,6 +95,9 @@ impl Cause {
                 format!("group '{group}' of higher priority needed the capacity")
             }
             Self::Room { node } => format!("node {} has capacity for it", name(*node)),
+            Self::NetworkLost { node, network } => {
+                format!("network '{network}' did not work on node {}", name(*node))
+            }
             Self::NoGoodCopy { disk } => {
                 format!("its former node had no good copy of disk '{disk}'")
             }

@@ -93,6 +93,8 @@ pub struct Network {
     pub role: Role,
     /// Messages take the usable network of the lowest number; heartbeats take all.
     pub priority: u8,
+    /// Hosts of which one must answer for the network to count as working on this node.
+    pub reach: Vec<IpAddr>,
 }
 
 /// By what the network driver waits for the kernel.
@@ -247,6 +249,8 @@ struct FileNetwork {
     #[serde(default)]
     role: Role,
     priority: Option<u8>,
+    #[serde(default)]
+    reach: Vec<String>,
 }
 
 #[derive(Deserialize)]
@@ -424,12 +428,31 @@ fn networks(file: &[FileNetwork]) -> Result<Vec<Network>, ConfigError> {
             role: n.role,
             // As written, first is best; room between for later ones.
             priority: n.priority.unwrap_or_else(|| number.saturating_mul(10)),
+            reach: hosts(&n.reach).map_err(|reason| bad(format!("network[{i}].reach"), reason))?,
         });
     }
     if out.iter().all(|n| n.role == Role::Client) {
         return Err(bad("network", "at least one network must carry cluster traffic"));
     }
     Ok(out)
+}
+
+/// Hosts under `reach`: each is asked once a second.
+const HOSTS_MAX: usize = 8;
+
+fn hosts(file: &[String]) -> Result<Vec<IpAddr>, String> {
+    if file.len() > HOSTS_MAX {
+        return Err(format!("has {} hosts; the limit is {HOSTS_MAX}", file.len()));
+    }
+    let host = |text: &String| {
+        node_address(text).ok().filter(|ip| !ip.is_loopback()).ok_or_else(|| {
+            format!(
+                "'{}' is not the IP address of another host, such as the gateway",
+                text.escape_debug()
+            )
+        })
+    };
+    file.iter().map(host).collect()
 }
 
 /// The address of a node as it is written.

@@ -25,6 +25,7 @@ pub mod forecast;
 pub mod heartbeat;
 pub mod hold;
 mod ids;
+pub mod interfaces;
 pub mod kinds;
 pub mod log;
 pub mod membership;

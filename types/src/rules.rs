@@ -134,11 +134,13 @@ pub enum Rule {
     MirrorForgets,
     /// A node leaves cleanly only when the rest can go on without it (P7).
     RestGoesOn,
+    /// A group leaves a network fault only if it lasts, and for a node known to be better off (P7).
+    Carrier,
 }
 
 impl Rule {
     /// All of them, for the simulator's table of mutants.
-    pub const EVERY: [Self; 61] = [
+    pub const EVERY: [Self; 62] = [
         Self::Mask,
         Self::MaskBeforePromise,
         Self::Drift,
@@ -200,6 +202,7 @@ impl Rule {
         Self::MirrorDiskless,
         Self::MirrorForgets,
         Self::RestGoesOn,
+        Self::Carrier,
     ];
 }
 

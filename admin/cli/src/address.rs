@@ -177,11 +177,26 @@ fn network_of(session: &Session, address: &str) -> Result<String, Failure> {
         return Ok(only.clone());
     }
     let here = if session.is_afar() { None } else { own_config() };
-    here.and_then(|config| fitting(&config, address)).ok_or_else(|| {
-        let what =
-            format!("no network is known to have addresses like '{}'", address.escape_debug());
-        Failure::new(Exit::Usage, what, format!("add --network with one of: {}", names.join(", ")))
-    })
+    here.and_then(|config| fitting(&config, address))
+        .or_else(|| only_with_heartbeats(session))
+        .ok_or_else(|| {
+            let what =
+                format!("no network is known to have addresses like '{}'", address.escape_debug());
+            Failure::new(
+                Exit::Usage,
+                what,
+                format!("add --network with one of: {}", names.join(", ")),
+            )
+        })
+}
+
+/// The network with cluster traffic, if there is just one.
+fn only_with_heartbeats(session: &Session) -> Option<String> {
+    let Reply::NetworkDriver(status) = session.ask(&Request::NetworkDriver).ok()? else {
+        return None;
+    };
+    let mut all = status.networks.into_iter().filter(|network| network.cluster);
+    all.next().filter(|_| all.next().is_none()).map(|network| network.name)
 }
 
 fn own_config() -> Option<Config> {

@@ -10,7 +10,7 @@ use wolfpack_types::config::{Config, Network, Role};
 use wolfpack_types::equipment::Equipment;
 use wolfpack_types::kinds::built_in;
 
-use crate::session::CONFIG;
+use crate::session::{CONFIG, Session};
 use crate::table::clean;
 
 /// Of this node, if this user may read them; once for all resources of a text.
@@ -28,6 +28,14 @@ pub(crate) fn warn(name: &str, kind: &str, properties: &BTreeMap<String, String>
     if let Some(doubt) = doubt {
         eprintln!("note: resource '{}': {}", clean(name), clean(&doubt));
     }
+}
+
+/// What the service has against the address of a resource that was just created.
+pub(crate) fn misplaced(session: &Session, name: &str, kind: &str) -> Option<String> {
+    built_in(kind)?.traits.address.as_ref()?;
+    let about = format!(" of resource '{name}' is on network ");
+    let unready = session.service().summary().ok()?.unready;
+    unready.iter().find(|said| said.contains(&about)).map(|said| clean(said))
 }
 
 fn of_network(networks: &[Network], name: &str) -> Option<String> {
@@ -57,6 +65,7 @@ mod tests {
                 interface: "eth0".into(),
                 role,
                 priority: 0,
+                reach: Vec::new(),
             });
         assert_eq!(of_network(&all, "public"), None);
         assert!(of_network(&all, "private").unwrap().contains("is internal"));

@@ -176,7 +176,8 @@ fn resource(session: &Session, output: &mut Output, command: &Resource) -> Resul
             };
             let done = format!("resource '{name}' is created in group '{group}'");
             session.change(output, &request, &done)?;
-            note.into_iter().for_each(|note| output.progress(&format!("note: {note}")));
+            let notes = note.into_iter().chain(crate::equipment::misplaced(session, name, kind));
+            notes.for_each(|note| output.progress(&format!("note: {note}")));
             Ok(())
         }
         Resource::Set(flags) => policy::resource(session, output, flags),

@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 use wolfpack_types::api::{
-    ClusterStatus, GroupStatus, JoiningNode, NodeState, NodeStatus, ResourceStatus, ServiceState, WaitingFor,
+    ClusterStatus, GroupStatus, JoiningNode, NodeState, NodeStatus, ResourceStatus, ServiceState,
+    WaitingFor,
 };
 use wolfpack_types::event::Severity;
 use wolfpack_types::monitor::WatchdogState;
@@ -344,7 +345,7 @@ fn nodes(s: &ClusterStatus) -> Vec<Problem> {
         for path in n.paths.iter().filter(|p| !p.up) {
             let what =
                 format!("network '{}' from '{}' to '{name}' is broken", path.network, s.node);
-            let advice = "nothing has to move while another network works; check cables and switch; \
+            let advice = "the nodes stay together while another network works; check cables and switch; \
                  'wolfpack network status' shows where";
             out.push(Problem::warning(what, advice));
         }

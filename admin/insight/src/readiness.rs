@@ -4,6 +4,8 @@
 use std::collections::BTreeMap;
 
 use wolfpack_types::api::{ClusterStatus, NodeState};
+use wolfpack_types::event::Severity;
+use wolfpack_types::interfaces::CUT_OFF;
 use wolfpack_types::membership::QuorumType;
 
 use crate::problems::{Problem, present};
@@ -11,7 +13,9 @@ use crate::problems::{Problem, present};
 /// What is wrong now, the gravest first, and then what is not ready.
 #[must_use]
 pub fn problems(s: &ClusterStatus) -> Vec<Problem> {
-    present(s).into_iter().chain(pair(s)).chain(unready(s)).collect()
+    let (grave, latent): (Vec<_>, Vec<_>) =
+        unready(s).into_iter().partition(|p| p.severity == Severity::Error);
+    grave.into_iter().chain(present(s)).chain(pair(s)).chain(latent).collect()
 }
 
 /// Two nodes without a witness, which are permitted on the way to three.
@@ -36,15 +40,26 @@ pub fn unready(s: &ClusterStatus) -> Vec<Problem> {
         let cause = said.rsplit_once(": group ").map_or(said.as_str(), |(cause, _)| cause);
         causes.entry(cause).or_default().push(said);
     }
-    let missing = causes.into_iter().map(|(cause, all)| {
+    let missing = causes.into_iter().map(|(cause, mut all)| {
+        all.sort_by_key(|said| !said.ends_with(CUT_OFF));
         let advice = if is_about_disk(cause) {
             "check the connection to the disk there; 'wolfpack disk list --local' lists the disks of that machine"
+        } else if cause.starts_with("address ") {
+            "correct its address or network with 'wolfpack resource set'; if both are right, give the \
+             interface a route to that subnet, or the network the role 'both'"
+        } else if cause.contains(" on network '") {
+            "check cable, switch port and gateway; a group keeps running meanwhile, and moves when \
+             the network works on another possible owner ('wolfpack network status')"
         } else {
             "add it there, correct the resource, or leave that node out of its possible owners"
         };
-        match all.len() {
-            1 => Problem::warning(all[0], advice),
-            count => Problem::warning(format!("{}, and {} more", all[0], count - 1), advice),
+        let what = match all.len() {
+            1 => all[0].clone(),
+            count => format!("{}, and {} more", all[0], count - 1),
+        };
+        match all[0].ends_with(CUT_OFF) {
+            true => Problem::error(what, advice),
+            false => Problem::warning(what, advice),
         }
     });
     witness(s).into_iter().chain(missing).collect()
@@ -123,5 +138,21 @@ mod tests {
         s.unready = ["web", "db", "files"].map(lacks).into();
         let [one] = &unready(&s)[..] else { panic!("not one problem for one cause") };
         assert_eq!(one.what, format!("{}, and 2 more", s.unready[0]));
+    }
+
+    #[test]
+    fn a_group_that_is_cut_off_is_an_error_and_comes_first() {
+        let mut s = status();
+        let lacks = "does not have a carrier on network 'public': group";
+        s.unready = vec![
+            format!("node 'a' {lacks} 'db' would be cut off from its clients there"),
+            format!("node 'a' {lacks} 'web' {CUT_OFF}"),
+            format!("node 'b' {lacks} 'web' would be cut off from its clients there"),
+        ];
+        let all = problems(&s);
+        assert_eq!(all[0].what, format!("{}, and 1 more", s.unready[1]));
+        let severities: Vec<_> = all.iter().map(|p| p.severity).collect();
+        assert_eq!(severities, [Severity::Error, Severity::Warning]);
+        assert!(all[1].advice.starts_with("check cable"), "{all:?}");
     }
 }

@@ -362,6 +362,9 @@ fn group_notes(g: &GroupStatus, s: &ClusterStatus, now_us: u64) -> Vec<String> {
             notes.extend([format!("  {}.", problem.what), format!("  Next: {}.", problem.advice)]);
         }
     }
+    let about = format!(": group '{}' ", g.name);
+    let unready = s.unready.iter().filter(|said| s.quorum.has_quorum && said.contains(&about));
+    notes.extend(unready.map(|said| format!("At present {said}.")));
     notes.extend(moves(g, s, now_us));
     if !g.preferred.is_empty() {
         notes.push(format!("Its preferred owners are, best first: {}.", g.preferred.join(", ")));

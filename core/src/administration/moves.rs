@@ -31,7 +31,8 @@ pub(super) fn move_group(
     let (to, decision) = match to {
         Some(to) => {
             let node = database.node_by_name(to)?.id;
-            if let Some(why) = nodes.bars(group, node) {
+            let cut_off = || nodes.cuts_off(group, node).filter(|_| !force);
+            if let Some(why) = nodes.bars(group, node).or_else(cut_off) {
                 let why = why.in_words();
                 return Err(Refusal::Invalid(format!(
                     "node '{to}' cannot take group '{name}': {why}"

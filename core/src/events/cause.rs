@@ -176,6 +176,7 @@ impl Causes {
                 Cause::Created
                 | Cause::Administrator
                 | Cause::ResourceFailed { .. }
+                | Cause::NetworkLost { .. }
                 | Cause::NoGoodCopy { .. } => story(group),
             },
             Update::MoveGroup { group, cause, .. } => match cause {

@@ -9,6 +9,7 @@
 //!   - is the former owner                                 unless no other node would remain
 //!   - lacks the group's disk                              likewise
 //!   - lacks a required program, unit, agent or network    likewise
+//!   - has worse network faults for its addresses          likewise
 //!   - was lost repeatedly                                 likewise
 //!   - runs a group of the same anti-affinity class        likewise
 //!   - has no capacity for the group's load                likewise
@@ -77,6 +78,8 @@ pub(crate) struct Nodes<'a> {
     missing: BTreeMap<NodeId, &'a [String]>,
     /// What else they lack for a group.
     lacking: BTreeMap<(NodeId, GroupId), &'a str>,
+    /// Members with a network that does not work.
+    pub(super) disconnected: BTreeSet<NodeId>,
 }
 
 /// Where a group counts, and with what.
@@ -114,6 +117,7 @@ impl<'a> Nodes<'a> {
             classes: BTreeMap::new(),
             missing: missing(database, members),
             lacking: lacking(database, members),
+            disconnected: super::connected::disconnected(database, members),
         };
         for group in database.groups.values() {
             let goes = group.moving.as_ref().map(|m| m.to);
@@ -200,6 +204,7 @@ impl<'a> Nodes<'a> {
             && self.no_room(group, node).is_none()
             && self.lacks(group, node).is_none()
             && self.unequipped(group, node).is_none()
+            && self.cuts_off(group, node).is_none()
             && tried(group, node).is_none()
     }
 
@@ -219,7 +224,9 @@ impl<'a> Nodes<'a> {
     /// What keeps a group off a node only because it runs where it is, or has tried that one.
     fn needless(&self, group: &Group, need: Need, node: NodeId) -> Option<Rejection> {
         match need {
-            Need::Best { not: Some(_), .. } => self.lacks(group, node),
+            Need::Best { not: Some(_), .. } => {
+                self.lacks(group, node).or_else(|| self.readable(self.cuts_off(group, node)))
+            }
             Need::Unfit { .. } => tried(group, node),
             Need::Best { .. } | Need::Loss { .. } | Need::Failure { .. } => None,
         }
@@ -289,6 +296,8 @@ impl<'a> Nodes<'a> {
         thin(&mut left, &mut rejected, |n| (Some(n) == from).then_some(Rejection::FormerOwner));
         thin(&mut left, &mut rejected, |n| self.lacks(group, n));
         thin(&mut left, &mut rejected, |n| self.unequipped(group, n));
+        let best = left.iter().map(|&n| self.badness(group, n)).min().unwrap_or_default();
+        thin(&mut left, &mut rejected, |n| self.readable(self.worse(group, n, best)));
         thin(&mut left, &mut rejected, |n| self.quarantined(n));
         if !group.policy.anti_affinity.is_empty() {
             thin(&mut left, &mut rejected, |n| self.rival(group, n));

@@ -127,6 +127,8 @@ pub(crate) struct Rig {
     disks: BTreeMap<NodeId, Disk>,
     /// What a node speaks whose release is another one.
     pub(crate) releases: BTreeMap<NodeId, VersionRange>,
+    /// How often a monitor was told to announce a resource.
+    pub(crate) announcements: usize,
     pub(crate) nodes: BTreeMap<NodeId, Node>,
     /// Every event of every instance, in the order in which they happened.
     pub(crate) history: Vec<StampedEvent>,
@@ -167,6 +169,7 @@ impl Rig {
             configured: BTreeMap::new(),
             disks: BTreeMap::new(),
             releases: BTreeMap::new(),
+            announcements: 0,
             nodes: BTreeMap::new(),
             history: Vec::new(),
             wire: VecDeque::new(),
@@ -551,8 +554,8 @@ impl Rig {
                 node.running.remove(&resource.to_string());
                 (call, resource)
             }
+            MonitorCommand::Announce { .. } => return self.announcements += 1,
             MonitorCommand::Hello { .. }
-            | MonitorCommand::Announce { .. }
             | MonitorCommand::Change { .. }
             | MonitorCommand::Copy { .. }
             | MonitorCommand::Check { .. }

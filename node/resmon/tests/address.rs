@@ -105,14 +105,23 @@ fn a_new_monitor_finds_the_address_and_it_never_goes() {
 }
 
 #[test]
-fn what_happens_to_the_address_is_reported_at_once() {
+fn an_address_outlasts_its_link_and_is_announced_when_that_returns() {
     let Some((lab, _service, monitor, mut address)) = setup() else { return };
     (address.policy.looks_alive_ms, address.policy.is_alive_ms) = (0, 0);
     monitor.online(&address).unwrap();
+    // More often than another program may remove an address.
+    for _ in 0..5 {
+        lab.in_node(&["ip", "link", "set", "v0", "down"]);
+        lab.in_node(&["ip", "addr", "del", "10.77.0.9/24", "dev", "v0"]);
+        lab.in_node(&["ip", "link", "set", "v0", "up"]);
+        eventually("it answers again", || answers(&lab));
+    }
+    lab.in_peer(&["sysctl", "-qw", "net.ipv4.conf.v1.arp_accept=1"]);
+    lab.in_peer(&["ip", "link", "set", "v1", "down"]);
+    lab.in_peer(&["ip", "link", "set", "v1", "up"]);
+    eventually("the peer learns it unasked", || neighbour(&lab).contains("lladdr"));
     lab.in_node(&["ip", "link", "set", "v0", "down"]);
-    let MonitorEvent::Failed { why, .. } = monitor.event() else { panic!() };
-    assert!(why.contains("v0"), "{why}");
-    monitor.outcome(monitor.begin_terminate(&address)).unwrap();
+    monitor.offline(&address).unwrap();
     let err = monitor.online(&address).unwrap_err();
     assert!(err.contains("v0"), "{err}");
     assert!(!lab.has_address(IP), "nothing half-made");

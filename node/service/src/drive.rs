@@ -192,6 +192,7 @@ fn start(
     missing_disks::start(cluster, me.node, calls_tx.clone()).map_err(thread)?;
     missing_equipment::start(config.clone(), changed, calls_tx.clone()).map_err(thread)?;
     crate::strain::start(me.node, calls_tx.clone()).map_err(thread)?;
+    crate::interfaces::start(config.networks.clone(), errands_tx.clone()).map_err(thread)?;
     let posts = (calls_tx, errands_tx.clone());
     let api =
         Api::start(&socket, posts, journal.clone(), Limits::STANDARD, Accounts::of_machine())?;

@@ -20,6 +20,7 @@ use wolfpack_types::config::valid_name;
 use wolfpack_types::disks::Disk;
 use wolfpack_types::event::Event;
 use wolfpack_types::fence::FenceReport;
+use wolfpack_types::interfaces::InterfaceReport;
 use wolfpack_types::membership::{
     QuorumConfig, QuorumType, can_be_reserved, is_newer_witness, shown_place,
 };
@@ -67,6 +68,8 @@ pub(crate) enum Done {
     Helped((NodeInc, u64)),
     /// Something that this node's log should have.
     Happened(Event),
+    /// This node's interfaces have changed.
+    Interfaces(Vec<InterfaceReport>),
 }
 
 /// A request that waits for its witness.
@@ -335,6 +338,7 @@ impl Effects {
             }
             Done::Fenced { node, report } => Some(fence::ended(node, report)),
             Done::Happened(event) => Some(Input::Report(event)),
+            Done::Interfaces(reports) => Some(Input::Interfaces(reports)),
             Done::Read { id, input: Err(e) } => {
                 self.reply(id, Reply::Error(e));
                 None

@@ -31,6 +31,7 @@ mod error;
 mod event_loop;
 mod fence;
 mod guard;
+mod interfaces;
 mod jobs;
 mod journal;
 mod journald;

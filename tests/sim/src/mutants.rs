@@ -67,6 +67,7 @@ pub fn table() -> Vec<Mutant> {
         ("WitnessForgets", Rule::WitnessMemory, Found::Scene("witness-set-back")),
         ("NoDoubt", Rule::WitnessDoubt, Found::Scene("witness-doubted")),
         ("LeaveAtOnce", Rule::RestGoesOn, Found::Scene("rolling-restart")),
+        ("MoveAtOnce", Rule::Carrier, Found::Scene("switch-restart")),
         ("NoOwnerWait", Rule::OwnerWait, Found::Seeds(0..30)),
         ("NoLease", Rule::Lease, Found::Seeds(0..20)),
         ("NoRestartRule", Rule::RestartedVoter, Found::Scene("restarted-voter")),

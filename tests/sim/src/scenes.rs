@@ -31,6 +31,7 @@ mod evicted;
 mod forged;
 mod leaving;
 mod lost;
+mod ports;
 mod troubles;
 mod votes;
 
@@ -330,6 +331,33 @@ const ALL: &[Scene] = &[
         exclusion: Exclusion::None,
         start: Start::Settled,
         play: forged::slot,
+    },
+    Scene {
+        name: "switch-restart",
+        about: Rule::Carrier,
+        nodes: 3,
+        quorum: QuorumType::Majority,
+        exclusion: Exclusion::None,
+        start: Start::Settled,
+        play: ports::switch_restarts,
+    },
+    Scene {
+        name: "stale-carrier",
+        about: Rule::Carrier,
+        nodes: 3,
+        quorum: QuorumType::Majority,
+        exclusion: Exclusion::None,
+        start: Start::Settled,
+        play: ports::stale_record,
+    },
+    Scene {
+        name: "ports-in-turn",
+        about: Rule::Carrier,
+        nodes: 3,
+        quorum: QuorumType::Majority,
+        exclusion: Exclusion::None,
+        start: Start::Settled,
+        play: ports::ports_fail_in_turn,
     },
 ];
 

@@ -228,3 +228,14 @@ fn each_quorum_type_has_the_witness_that_it_needs_and_no_other() {
     let c = Config::parse(&three.replace("node-and-disk", "majority")).unwrap();
     assert_eq!((c.votes().total(), c.votes().witness), (3, 0));
 }
+
+#[test]
+fn hosts_to_reach_are_addresses_of_other_machines() {
+    let with = |hosts: &str| format!("interface = \"eth1\"\nreach = [{hosts}]");
+    let text = GOOD.replace("interface = \"eth1\"", &with("'10.0.0.254', 'fe80::1'"));
+    assert_eq!(Config::parse(&text).unwrap().networks[0].reach.len(), 2);
+    for wrong in ["'gateway'", "'127.0.0.1'", "'224.0.0.1'", &"'10.0.0.9',".repeat(9)] {
+        let said = refused("interface = \"eth1\"", &with(wrong));
+        assert!(said.starts_with("network[0].reach: "), "{said}");
+    }
+}

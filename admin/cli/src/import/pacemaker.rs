@@ -10,6 +10,7 @@ mod circles;
 mod constraints;
 mod drbd;
 mod element;
+mod ping;
 mod primitive;
 mod times;
 mod values;
@@ -99,6 +100,8 @@ struct Cib<'a> {
     /// What templates and tags stand for.
     several: BTreeMap<&'a str, Vec<&'a str>>,
     drbd: Vec<drbd::Drbd<'a>>,
+    /// The node attributes of the ping resources that were converted.
+    pings: Vec<String>,
     units: Vec<Unit>,
     members: Vec<Member>,
     names: Names,
@@ -141,6 +144,7 @@ pub(super) fn read(text: &str, networks: &Networks) -> Result<Imported, Vec<Wron
         places: BTreeMap::new(),
         several: BTreeMap::new(),
         drbd: drbd::clones(configuration),
+        pings: Vec::new(),
         units: Vec::new(),
         members: Vec::new(),
         names: Names::default(),
@@ -272,6 +276,9 @@ impl<'a> Cib<'a> {
         }
         if self.places.contains_key(id) {
             return self.wrong.push((line, format!("there are two resources '{id}'")));
+        }
+        if self.ping(element) {
+            return;
         }
         match tag {
             "primitive" => self.unit(id, element, &[element]),

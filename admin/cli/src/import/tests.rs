@@ -410,3 +410,30 @@ fn drbd_under_a_file_system_becomes_a_mirrored_disk() {
         assert!(!report.contains("roles") && !report.contains("waits for it"), "{report}");
     }
 }
+
+#[test]
+fn a_ping_resource_becomes_hosts_to_reach() {
+    let cib = r#"<cib><configuration><resources>
+        <primitive id="web" class="systemd" type="nginx"/>
+        <clone id="ping-clone"><primitive id="gw" class="ocf" provider="pacemaker" type="ping">
+          <instance_attributes id="i">
+            <nvpair id="h" name="host_list" value="10.0.0.1 router 10.0.0.2"/>
+          </instance_attributes>
+        </primitive></clone>
+        </resources><constraints>
+        <rsc_location id="connected" rsc="web"><rule id="r" score="-INFINITY" boolean-op="or">
+          <expression id="e1" attribute="pingd" operation="not_defined"/>
+          <expression id="e2" attribute="pingd" operation="lt" value="1"/>
+        </rule></rsc_location>
+        </constraints></configuration></cib>"#;
+    let (text, report) = imported(pacemaker::read(cib, &networks(&["lan"])));
+    assert!(!text.contains("gw") && !report.contains("let systemd"), "{text}{report}");
+    says(
+        &report,
+        &[
+            r#"[[network]] 'lan': reach = ["10.0.0.1", "10.0.0.2"]"#,
+            "hosts 'router' of ping resource 'gw'",
+            "constraint 'connected': with 'reach'",
+        ],
+    );
+}

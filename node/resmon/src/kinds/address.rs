@@ -1,6 +1,9 @@
 //! IP Address: an IPv4 or IPv6 address on the interface of a cluster network, which responds only
 //! while the node's lease is valid. The kernel enforces this (see `ipowner`), and the guard renews
 //! the address's lease.
+//!
+//! A link that is down does not fail the address, because no restart would bring it back. The core
+//! moves the group if another node is better off.
 
 use std::os::fd::{AsFd, BorrowedFd};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -8,7 +11,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use wolfpack_ipowner::announce::{Input, Output, Schedule};
-use wolfpack_ipowner::{Address, IpError, Mac, ProbeOutcome, Watch, WatchEvent};
+use wolfpack_ipowner::{Address, IpError, Links, Mac, ProbeOutcome, Watch, WatchEvent};
 use wolfpack_os::boottime;
 use wolfpack_resource::kind::{Authority, Fault, ResourceType, Terminator};
 use wolfpack_types::Instant;
@@ -59,6 +62,7 @@ pub(super) struct IpAddress {
 #[derive(Default)]
 struct Trouble {
     removed: bool,
+    /// The link was down, and has not been seen up since.
     link_down: bool,
     disputed: Option<Fault>,
     /// Another machine has answered the last probe.
@@ -203,11 +207,11 @@ impl IpAddress {
                 WatchEvent::AddressRemoved { ip: gone } if gone == ip => {
                     self.trouble.removed = true;
                 }
-                WatchEvent::LinkDown { interface: down } if down == interface => {
+                // A link that went and came back is reported only as up.
+                WatchEvent::LinkDown { interface: of } | WatchEvent::LinkUp { interface: of }
+                    if of == interface =>
+                {
                     self.trouble.link_down = true;
-                }
-                WatchEvent::LinkUp { interface: up } if up == interface => {
-                    self.trouble.link_down = false;
                 }
                 WatchEvent::ForeignClaim { ip: claimed, mac } if claimed == ip => {
                     self.trouble.disputed = self.defend(mac).err();
@@ -256,7 +260,21 @@ impl IpAddress {
             "another program has removed the address: added again");
         self.restored.push(now);
         self.trouble.removed = false;
-        self.announce_due(now, Input::Again)
+        self.announce();
+        Ok(())
+    }
+
+    /// The address may have gone with the link, which is no sign of a quarrel. Neighbours may have
+    /// missed announcements.
+    fn link_back(&mut self) -> Result<(), Fault> {
+        self.trouble.link_down = false;
+        self.restored.clear();
+        let present = lock(&self.end.addresses).owner().and_then(|o| o.present(&self.address));
+        self.trouble.removed = !present.map_err(|e| Fault::of(&e))?;
+        if !self.trouble.removed {
+            self.announce();
+        }
+        Ok(())
     }
 
     /// A first foreign claim may be a late word of the former owner: the address is defended once.
@@ -296,7 +314,12 @@ impl ResourceType for IpAddress {
     fn looks_alive(&mut self) -> Result<(), Fault> {
         self.listen()?;
         if self.trouble.link_down {
-            return Err(Fault(format!("interface '{}' is down", self.address.interface())));
+            // By name, because the interface may have been made anew.
+            let up = Links::open().and_then(|mut l| l.has_carrier(self.address.interface()));
+            if !up.map_err(|e| Fault::of(&e))? {
+                return Ok(());
+            }
+            self.link_back()?;
         }
         if self.trouble.removed {
             self.restore()?;

@@ -229,6 +229,9 @@ impl<'a> Cib<'a> {
             if self.has_roles(constraint, rule) {
                 return;
             }
+            if self.ping_rule(constraint, rule) {
+                continue;
+            }
             let text = self.get(rule, "score").unwrap_or("0");
             match self.named_nodes(rule) {
                 Some(nodes) => self.prefer(constraint, &units, &nodes, text),
