@@ -73,7 +73,7 @@ fn at_every_level_a_group_moves_uncounted_and_in_words_that_all_releases_read() 
         let mut rig = cluster(level);
         carrier(&mut rig, 2, false);
         let to = Some("node2".into());
-        let refused = rig.ask(1, Request::GroupMove { group: "web".into(), to });
+        let refused = rig.ask(1, Request::GroupMove { group: "web".into(), to, force: false });
         assert!(matches!(&refused, Reply::Error(e) if e.what.ends_with(lacks)), "{refused:?}");
         carrier(&mut rig, 1, false);
         let web = web(&mut rig);

@@ -69,10 +69,8 @@ pub(super) fn move_group(
 /// What the node has reported as missing for the group.
 fn lacking(database: &Database, group: GroupId, node: NodeId) -> Option<String> {
     let disk = || {
-        let missing = match database.content(&readiness_key(node), MISSING_VALUE)? {
-            TreeValue::MultiSz(names) => names,
-            _ => return None,
-        };
+        let content = database.content(&readiness_key(node), MISSING_VALUE)?;
+        let TreeValue::MultiSz(missing) = content else { return None };
         let mut disks = database.resources_in(group).filter_map(|r| database.disk_of(r));
         disks.find(|disk| missing.contains(disk)).map(|disk| format!("disk '{disk}'"))
     };

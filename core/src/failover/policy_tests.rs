@@ -26,7 +26,8 @@ use wolfpack_types::{
 };
 
 use super::{
-    AfterFailure, LocalTime, Nodes, Returned, Situation, Trouble, after_failure, plan, random_for,
+    AfterFailure, LocalTime, Nodes, Returned, Silences, Situation, Trouble, after_failure, plan,
+    random_for,
 };
 use crate::administration::{new_resource, translate};
 use crate::database::Database;

@@ -15,7 +15,8 @@ use wolfpack_types::{
 };
 
 use super::{
-    AfterFailure, LocalTime, Need, Nodes, Plan, Returned, Situation, Trouble, after_failure, plan,
+    AfterFailure, LocalTime, Need, Nodes, Plan, Returned, Silences, Situation, Trouble,
+    after_failure, plan,
 };
 use crate::database::Database;
 use crate::database::tests::{

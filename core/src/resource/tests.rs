@@ -154,9 +154,11 @@ impl Rig {
                 command:
                     MonitorCommand::Hello { .. }
                     | MonitorCommand::Control { .. }
-                    | MonitorCommand::Regroup { .. },
+                    | MonitorCommand::Regroup { .. }
+                    | MonitorCommand::Thawed,
                 ..
-            } => None,
+            }
+            | ResourceOutput::Hold(_) => None,
             ResourceOutput::Propose(update) => {
                 self.proposals.push(update.clone());
                 Some(match update {

@@ -515,7 +515,7 @@ impl Rig {
                     paper.leave(me, &view);
                 }
             }
-            Output::Objects(_) => {}
+            Output::Objects(_) | Output::Hold(_) => {}
             Output::Replicated(events) => {
                 if let Some(node) = self.nodes.get_mut(&id) {
                     node.others.extend(events);
@@ -562,6 +562,7 @@ impl Rig {
             | MonitorCommand::Extend { .. }
             | MonitorCommand::Control { .. }
             | MonitorCommand::Regroup { .. }
+            | MonitorCommand::Thawed
             | MonitorCommand::Forget { .. } => return,
         };
         self.input(id, Input::Monitor(MonitorEvent::Done { call, resource, outcome: Ok(()) }));

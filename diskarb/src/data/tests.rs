@@ -54,7 +54,8 @@ fn a_question_that_is_answered_late_does_not_cost_the_disk() {
     let claim = Claim { cluster, instance, exclusion, holder: Holder::Former, times };
     let disk = Box::new(Slow::default());
     let valve: Valve = Box::new(|_| Ok(()));
-    let mut bench = Bench::new(disk, claim, always(), valve, Duration::from_secs(60));
+    let host = Host { authority: always(), recovering: Box::new(|| false), valve };
+    let mut bench = Bench::new(disk, claim, host, Duration::from_secs(60));
     bench.take().unwrap();
     bench.defend(true).unwrap();
     assert_eq!(

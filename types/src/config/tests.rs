@@ -179,7 +179,7 @@ fn two_nodes_without_witness_are_refused_with_the_choices() {
         assert!(err.contains(choice), "{err}");
     }
     // The file of a node that has joined as the second of three.
-    let key = format!("[[peer]]\npublic_key = \"{}\"", crate::security::PublicKey([1; 32]));
+    let key = format!("[[peer]]\npublic_key = \"{}\"", PublicKey([1; 32]));
     Config::parse(&text.replacen("[[peer]]", &key, 1)).unwrap();
 }
 

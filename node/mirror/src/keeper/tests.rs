@@ -69,7 +69,7 @@ impl Bench {
     /// The keeper orders a search, and then sees the device in these states, and standing alone.
     #[track_caller]
     fn searches(&mut self, seen: &[Link]) {
-        self.now = self.now + Duration::from_secs(10);
+        self.now += Duration::from_secs(10);
         assert!(matches!(self.step(), Step::Connect { .. }));
         for &link in seen {
             self.device().link = link;

@@ -267,7 +267,11 @@ fn patience_is_learned(cluster: &mut Cluster) {
         cluster.freeze(id, ms(4000), true);
         let other = moves_from(cluster, id);
         calm(cluster);
-        ask(cluster, other, Request::GroupMove { group: "g1".into(), to: Some(name_of(id)) });
+        ask(
+            cluster,
+            other,
+            Request::GroupMove { group: "g1".into(), to: Some(name_of(id)), force: false },
+        );
         calm(cluster);
     }
     cluster.tally.moves = 0;

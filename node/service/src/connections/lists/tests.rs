@@ -38,6 +38,7 @@ fn start(lists: &mut Lists, now: Instant, outcome: Result<(), String>) -> usize 
         properties: properties.map(|(name, value)| (name.into(), value.into())).into(),
         policy: Policy::default(),
         origin: Origin::BuiltIn,
+        hold: None,
     };
     lists.on_command(&MonitorCommand::Online { call: 7, resource, mode: OnlineMode::Restore });
     assert!(lists.due(now).is_empty(), "it is not online yet");
