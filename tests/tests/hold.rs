@@ -3,7 +3,7 @@
 use anyhow::{Result, ensure};
 use nix::sys::signal::Signal;
 use wolfpack_lab::clock::{now_us, wait_for};
-use wolfpack_lab::lab::{Lab, LabOptions, PATIENCE, PORT, cluster_address};
+use wolfpack_lab::lab::{Lab, LabOptions, PATIENCE};
 use wolfpack_lab::netns;
 use wolfpack_lab::network::Wire;
 use wolfpack_lab::scenarios::Stage;
@@ -24,17 +24,8 @@ fn with_group(name: &str, body: impl FnOnce(&mut Lab, i32) -> Result<()>) -> Res
     }
     let mut say = |line: &str| eprintln!("{line}");
     let mut stage = Stage::new(LabOptions::default(), &mut say)?;
-    stage.make_empty_cluster()?;
+    stage.make_cluster_without_disk()?;
     let lab = &mut stage.lab;
-    run(lab, "a", "group create web --preferred a,b")?;
-    let address = format!("--set network=public --set address={}/24", cluster_address());
-    run(lab, "a", &format!("resource create address --group web --type ip-address {address}"))?;
-    let command = format!("command={} --port {PORT}", lab.binaries.app.display());
-    let create =
-        "resource create site --group web --type generic-application --depends-on address --set";
-    lab.wolfpack("a", &[&create.split(' ').collect::<Vec<_>>()[..], &[&command]].concat())?;
-    run(lab, "a", "group online web --wait")?;
-    lab.wait_answer("a", 0)?;
     let pid = application(lab)?[0];
     let played = body(lab, pid).and_then(|()| lab.check_watchers());
     played.map_err(|e| e.context(stage.keep_logs(name)))

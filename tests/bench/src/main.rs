@@ -15,6 +15,7 @@ mod net;
 mod pcsd;
 mod policy;
 mod resources;
+mod troubles;
 mod updates;
 mod witness;
 
@@ -46,6 +47,8 @@ enum Bench {
     Policy(policy::Options),
     /// Thousands of resources on one monitor: processor, memory; the crash record's cost per call.
     Resources(resources::Options),
+    /// Troubles that pass, beside Pacemaker and keepalived: the outage, and whether the application restarts.
+    Troubles(troubles::Options),
     /// A witness on another machine beside corosync-qnetd: outages, and 100 clusters on one machine.
     Witness(witness::Options),
 }
@@ -66,6 +69,7 @@ impl Bench {
             Self::Net(options) => net::run(options),
             Self::Policy(options) => policy::run(options),
             Self::Resources(options) => resources::run(options),
+            Self::Troubles(options) => troubles::run(options),
             Self::Witness(options) => witness::run(options),
         }
     }

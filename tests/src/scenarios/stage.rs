@@ -108,6 +108,24 @@ impl<'a> Stage<'a> {
         Ok(())
     }
 
+    /// As [`Self::make_cluster`], but the group has only an address and an application.
+    ///
+    /// # Errors
+    /// Any of it did not come about.
+    pub fn make_cluster_without_disk(&mut self) -> Result<()> {
+        self.make_empty_cluster()?;
+        let address = format!("address={}/24", cluster_address());
+        let command = format!("command={} --port {PORT}", self.lab.binaries.app.display());
+        let create = |name, kind| ["resource", "create", name, "--group", GROUP, "--type", kind];
+        let ip = ["--set", "network=public", "--set", &address];
+        let site = ["--depends-on", "address", "--set", &command];
+        self.command("a", &["group", "create", GROUP, "--preferred", "a,b"])?;
+        self.command("a", &[&create("address", "ip-address")[..], &ip].concat())?;
+        self.command("a", &[&create("site", "generic-application")[..], &site].concat())?;
+        self.command("a", &["group", "online", GROUP, "--wait"])?;
+        self.lab.wait_answer("a", 0)
+    }
+
     /// Switches both nodes on and makes the cluster, without a group.
     ///
     /// # Errors

@@ -7,6 +7,7 @@
 mod corosync;
 mod idle;
 mod judge;
+pub(crate) mod keepalived;
 pub(crate) mod lab;
 mod messages;
 mod ours;

@@ -3,8 +3,7 @@
 //! client and its clock are the same.
 
 use std::fmt::Write as _;
-use std::fs;
-use std::net::{Ipv4Addr, SocketAddrV4};
+use std::net::SocketAddrV4;
 use std::path::Path;
 use std::time::Duration;
 
@@ -13,17 +12,16 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use serde::Serialize;
 use wolfpack_lab::clock::{now_us, wait_for};
+use wolfpack_lab::lab::{PORT, cluster_address};
 use wolfpack_lab::node::LabQuorum;
 use wolfpack_lab::timeline::{Split, Timeline};
 use wolfpack_lab::watch::client::{Client, PERIOD};
 use wolfpack_types::times::Profile;
 
-use super::Programs;
+use super::{Programs, keepalived};
 use super::lab::{NetLab, Program, median};
 
 const PATIENCE: Duration = Duration::from_secs(30);
-const ADDRESS: Ipv4Addr = Ipv4Addr::new(10, 77, 0, 100);
-const PORT: u16 = 8080;
 
 #[derive(Debug, Serialize)]
 pub(crate) struct PowerRow {
@@ -106,21 +104,9 @@ impl Host<'_> {
         let ns = &self.lab.nodes[usize::from(self.n) - 1];
         self.lab.plug(self.n, true)?;
         // What a power cycle would have forgotten; an error says that it is not there.
-        let _ = ns.ip(&format!("addr del {ADDRESS}/24 dev eth1"));
-        let errors = self.lab.dir.join("keepalived");
-        let mut app = ns.command(self.programs.release.join("wolfpack-demo-app"))?;
-        app.args(["--port", &PORT.to_string()]).env("WOLFPACK_NODE", self.name);
-        let conf = self.lab.dir.join(format!("{}.conf", self.name));
-        fs::write(&conf, &self.config)?;
-        let mut command = ns.command("unshare")?;
-        let script = format!(
-            "mount --make-rprivate / && mount -t tmpfs tmpfs /run && exec keepalived -n -P -D -f {}",
-            conf.display()
-        );
-        command.args(["--mount", "sh", "-c", &script]);
-        command.env("PATH", "/usr/sbin:/usr/bin:/sbin:/bin");
-        self.running.push(Program::start("the application", app, &errors)?);
-        self.running.push(Program::start("keepalived", command, &errors)?);
+        let _ = ns.ip(&format!("addr del {}/24 dev eth1", cluster_address()));
+        let (lab, node) = (self.lab, (self.n, self.name));
+ self.running.extend(keepalived::start(lab, &self.programs.release, node, &self.config)?);
         Ok(())
     }
 
@@ -145,15 +131,6 @@ impl Host<'_> {
     }
 }
 
-fn config(priority: u8, interval: &str, realtime: bool) -> String {
-    let rt = if realtime { "  vrrp_rt_priority 50\n  vrrp_no_swap\n" } else { "" };
-    format!(
-        "global_defs {{\n  vrrp_version 3\n{rt}}}\nvrrp_instance one {{\n  state BACKUP\n  nopreempt\n  \
-         interface eth1\n  virtual_router_id 51\n  priority {priority}\n  advert_int {interval}\n  \
-         virtual_ipaddress {{\n    {ADDRESS}/24\n  }}\n}}\n"
-    )
-}
-
 fn keepalived(programs: &Programs, n: usize, interval: &str, realtime: bool) -> Result<Vec<f64>> {
     let lab = NetLab::new(3)?;
     let host = |n: u8, name, priority| Host {
@@ -161,7 +138,7 @@ fn keepalived(programs: &Programs, n: usize, interval: &str, realtime: bool) -> 
         programs,
         n,
         name,
-        config: config(priority, interval, realtime),
+        config: keepalived::config(priority, interval, realtime),
         running: Vec::new(),
     };
     let mut hosts = [host(1, "a", 101), host(2, "b", 100)];
@@ -169,7 +146,7 @@ fn keepalived(programs: &Programs, n: usize, interval: &str, realtime: bool) -> 
     for host in &mut hosts {
         host.start()?;
     }
-    let client = Client::start(&lab.nodes[2], SocketAddrV4::new(ADDRESS, PORT), PERIOD)?;
+    let client = Client::start(&lab.nodes[2], SocketAddrV4::new(cluster_address(), PORT), PERIOD)?;
     let answered = |since: u64, not: &str| {
         wait_for("an answer", PATIENCE, || {
             let answers = client.answers_since(since);
