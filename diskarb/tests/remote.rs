@@ -101,6 +101,45 @@ impl Voter {
         }
     }
 
+    /// Tries to establish a view of `me` alone, until an attempt ends with these words. The first
+    /// ones may fail because the witness is not reached yet, or is in doubt.
+    fn take_over_until(&mut self, me: NodeInc, words: &str) {
+        let end = std::time::Instant::now() + PATIENCE;
+        let answer = |notice: RegisterNotice| match notice {
+            RegisterNotice::Event(event) => Some(event),
+            _ => None,
+        };
+        loop {
+            self.id += 2;
+            let (id, members) = (self.id, members(&[me]));
+            let ballot =
+                Ballot::new(Force::default(), u64::from(me.node.get()) * 10_000 + id, me.node);
+            self.thread.command(RegisterCommand::Promise { id, ballot, members: members.clone() });
+            let mut event = self.hear(answer);
+            if matches!(event, RegisterEvent::Promised { .. }) {
+                let view = View {
+                    ballot,
+                    members,
+                    former: BTreeSet::new(),
+                    witness_in: true,
+                    votes: VoteTable::default(),
+                    prev_votes: None,
+                    base_seq: Seq(0),
+                    witness: None,
+                    forces: Vec::new(),
+                };
+                let (id, snapshot, entries) = (id + 1, Snapshot::default(), Vec::new());
+                self.thread.command(RegisterCommand::Accept { id, view, snapshot, entries });
+                event = self.hear(answer);
+            }
+            if format!("{event:?}").contains(words) {
+                return;
+            }
+            assert!(std::time::Instant::now() < end, "{event:?}");
+            std::thread::sleep(Duration::from_millis(50));
+        }
+    }
+
     /// Waits for the first notice of which `take` makes something.
     fn hear<T>(&self, take: impl Fn(RegisterNotice) -> Option<T>) -> T {
         loop {
@@ -187,24 +226,16 @@ fn a_full_disk_costs_no_takeover_or_both_sides_warn() {
         let port = server.address().port();
         let line = Line { host: "127.0.0.1".into(), port, secret }.to_text();
         prepare_place(&line, &naming(Purpose::Admin), &claim(), Overwrite::No, 0).unwrap();
-        let promise = |id, by: NodeInc| {
-            let ballot = Ballot::new(Force::default(), by.node.get().into(), by.node);
-            RegisterCommand::Promise { id, ballot, members: members(&[by]) }
-        };
         assert!(sh(&path, fill));
-        let a = Voter::start(&line, instance(1));
-        a.thread.command(promise(1, instance(1)));
-        let answer = |notice| match notice {
-            RegisterNotice::Event(event) => Some(event),
-            _ => None,
-        };
-        let promised = a.hear(answer);
-        assert!(matches!(promised, RegisterEvent::Promised { .. }), "{promised:?}");
+        let mut a = Voter::start(&line, instance(1));
+        a.take_over_until(instance(1), "Accepted");
         assert!(!server.status().contains("WARNING"), "{}", server.status());
 
         // The file is sparse, as a release has made it, and the disk fills before the upgrade.
         drop(server);
-        assert!(sh(&path, "fallocate --dig-holes shop.witness") && sh(&path, fill));
+        let sparse = "rm other && cp --sparse=always shop.witness copy && truncate -s 0 shop.witness \
+             && dd if=copy of=shop.witness bs=4096 conv=sparse status=none && rm copy";
+        assert!(sh(&path, sparse) && sh(&path, fill));
         let server = serve(&path, port);
         let room = |notice| match notice {
             RegisterNotice::Room { full } => Some(full),
@@ -212,17 +243,13 @@ fn a_full_disk_costs_no_takeover_or_both_sides_warn() {
         };
         assert!(a.hear(room));
         assert!(server.status().contains("WARNING: the disk of the witness machine is full"));
-        let b = Voter::start(&line, instance(2));
-        b.thread.command(promise(1, instance(2)));
-        let refused = format!("{:?}", b.hear(answer));
-        assert!(refused.contains("the disk of the witness machine is full"), "{refused}");
+        let mut b = Voter::start(&line, instance(2));
+        b.take_over_until(instance(2), "the disk of the witness machine is full");
 
         assert!(sh(&path, "rm other"));
         assert!(!a.hear(room));
         assert!(sh(&path, fill));
-        b.thread.command(promise(2, instance(2)));
-        let promised = b.hear(answer);
-        assert!(matches!(promised, RegisterEvent::Promised { .. }), "{promised:?}");
+        b.take_over_until(instance(2), "Accepted");
     };
     std::thread::spawn(test).join().unwrap();
 }
