@@ -322,11 +322,21 @@ fn next_attempt(facts: &Facts<'_>, members: &[&Resource]) -> Option<u64> {
     members.iter().filter_map(next).min().map(millis)
 }
 
-/// Why no member can take a group whose owner is lost, if none can.
-fn stranded(nodes: &Nodes<'_>, database: &Database, group: &Group, from: NodeId) -> Option<String> {
+/// What a group waits for whose owner is lost, if no member can take it.
+fn stranded(
+    facts: &Facts<'_>,
+    database: &Database,
+    nodes: &Nodes<'_>,
+    group: &Group,
+    from: NodeId,
+) -> Option<String> {
     let bar = |node: &Node| Some((node.id, nodes.bars(group, node.id)?));
     let barred: Option<Vec<_>> = database.active_nodes().map(bar).collect();
-    Some(reasons(database, &barred?, from))
+    let (name, why) = (facts.name(from), reasons(database, &barred?, from));
+    Some(match facts.marks.get(&from).is_some_and(|node| node.evicted) {
+        true => format!("node '{name}' is evicted, and no other node can take it ({why})"),
+        false => format!("it waits for node '{name}': no other node can take it ({why})"),
+    })
 }
 
 fn because(facts: &Facts<'_>, database: &Database, nodes: &Nodes<'_>, group: &Group) -> String {
@@ -342,12 +352,8 @@ fn because(facts: &Facts<'_>, database: &Database, nodes: &Nodes<'_>, group: &Gr
         return "no node has been available to own it yet".into();
     };
     let name = facts.name(owner.node);
-    let stranded = lost.then(|| stranded(nodes, database, group, owner.node)).flatten();
-    if let Some(why) = stranded {
-        return match facts.marks.get(&owner.node).is_some_and(|node| node.evicted) {
-            true => format!("node '{name}' is evicted, and no other node can take it ({why})"),
-            false => format!("it waits for node '{name}': no other node can take it ({why})"),
-        };
+    if let Some(why) = lost.then(|| stranded(facts, database, nodes, group, owner.node)).flatten() {
+        return why;
     }
     if group.released {
         return format!("node '{name}' has released it; the next owner is being chosen");
@@ -380,6 +386,12 @@ fn because(facts: &Facts<'_>, database: &Database, nodes: &Nodes<'_>, group: &Gr
         }
         return why + &mirrors::stays(facts, database, group).unwrap_or_default();
     }
+    awaits_owner(facts, database, group, owner)
+}
+
+/// Why a group is still with its lost owner.
+fn awaits_owner(facts: &Facts<'_>, database: &Database, group: &Group, owner: NodeInc) -> String {
+    let name = facts.name(owner.node);
     if database.in_maintenance(group) {
         return format!(
             "node '{name}' is lost, but the group does not move while it, its node or the cluster \

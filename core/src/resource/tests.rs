@@ -157,30 +157,31 @@ impl Rig {
                     | MonitorCommand::Regroup { .. }
                     | MonitorCommand::Thawed,
                 ..
-            }
-            | ResourceOutput::Hold(_) => None,
-            ResourceOutput::Propose(update) => {
-                self.proposals.push(update.clone());
-                Some(match update {
-                    Update::ResourceState { resource, state, .. } => {
-                        format!("tell {} {state}", self.name(resource))
-                    }
-                    Update::GroupOffline { .. } => "release web".into(),
-                    Update::MoveGroup { to, .. } => format!("move web to {to}"),
-                    Update::GroupFailed { .. } => "fail web".into(),
-                    Update::RetryGroup { .. } => "retry web".into(),
-                    Update::ResourceLoad { resource, load, .. } => {
-                        format!("{} weighs {load}", self.name(resource))
-                    }
-                    other => panic!("{other:?}"),
-                })
-            }
+            } => None,
+            ResourceOutput::Propose(update) => Some(self.proposed(update)),
             ResourceOutput::Event(event) => {
                 if event.severity == Severity::Error {
                     self.errors.push(event.text);
                 }
                 None
             }
+        }
+    }
+
+    fn proposed(&mut self, update: Update) -> String {
+        self.proposals.push(update.clone());
+        match update {
+            Update::ResourceState { resource, state, .. } => {
+                format!("tell {} {state}", self.name(resource))
+            }
+            Update::GroupOffline { .. } => "release web".into(),
+            Update::MoveGroup { to, .. } => format!("move web to {to}"),
+            Update::GroupFailed { .. } => "fail web".into(),
+            Update::RetryGroup { .. } => "retry web".into(),
+            Update::ResourceLoad { resource, load, .. } => {
+                format!("{} weighs {load}", self.name(resource))
+            }
+            other => panic!("{other:?}"),
         }
     }
 
