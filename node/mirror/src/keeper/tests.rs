@@ -195,9 +195,9 @@ fn a_copy_that_is_refused_the_chosen_one_forgets_its_generations_on_a_record_of_
 fn generations_stay_without_a_taken_choice_and_without_refusals() {
     for (choice, seen) in [
         (None, &[Link::Searching][..]),
-        (Some(Choice::Made), &[Link::Searching]),
-        (Some(Choice::Taken), &[]),
-        (Some(Choice::Taken), &[Link::Searching, WITH_PEER]),
+        (Some(Choice::Made), &[Link::Searching][..]),
+        (Some(Choice::Taken), &[][..]),
+        (Some(Choice::Taken), &[Link::Searching, WITH_PEER][..]),
     ] {
         let mut bench = given_up(choice);
         (0..4).for_each(|_| bench.searches(seen));
