@@ -459,7 +459,8 @@ pub(crate) fn after_failure(
         Ok((to, mut decision)) if to != from => {
             // What a node lacks may be old news, so a first failover tries it all the same.
             let hopeless = trouble.retried || trouble.is_outside(nodes, group, from);
-            let Some(lacks) = nodes.misses(group, to).filter(|_| hopeless) else {
+            let lacks = nodes.misses(group, to).filter(|_| hopeless);
+            let Some(lacks) = lacks.or_else(|| nodes.cuts_off(group, to)) else {
                 trouble.note(database, nodes, group, from, &mut decision);
                 return AfterFailure::Move(to, decision);
             };

@@ -99,6 +99,17 @@ fn a_group_in_maintenance_stays_until_that_ends() {
 }
 
 #[test]
+fn a_group_waits_for_its_patience() {
+    let mut rig = cluster(VersionRange::THIRD);
+    let set = BTreeMap::from([("patience_ms".into(), "15s".into())]);
+    done(&mut rig, Request::GroupSet { group: "web".into(), set, expect: BTreeMap::new() });
+    carrier(&mut rig, 1, false);
+    assert_eq!(web(&mut rig).owner.as_deref(), Some("node1"));
+    rig.run(A_WHILE);
+    assert_eq!(web(&mut rig).owner.as_deref(), Some("node2"));
+}
+
+#[test]
 fn an_address_is_announced_when_a_path_comes_back() {
     let mut rig = cluster(VersionRange::THIRD);
     let before = rig.announcements;

@@ -67,7 +67,7 @@ fn releases_are_replaced_one_by_one_and_the_level_is_raised_on_command_alone() {
     install(&mut rig, 2, NEXT);
     install(&mut rig, 3, NEXT);
     all_members(&mut rig);
-    assert_eq!(levels(&mut rig, 2), (1, Some(2)));
+    assert_eq!(levels(&mut rig, 2), (1, Some(NEXT.max)));
 
     // Who is away could not come back.
     rig.power_cut(3);
@@ -79,7 +79,7 @@ fn releases_are_replaced_one_by_one_and_the_level_is_raised_on_command_alone() {
     let reply = rig.ask(3, Request::ClusterUpgrade);
     assert!(matches!(reply, Reply::Done { .. }), "{reply:?}");
     for i in 1..=3 {
-        assert_eq!(levels(&mut rig, i), (2, None));
+        assert_eq!(levels(&mut rig, i), (NEXT.max, None));
     }
 }
 
@@ -92,14 +92,15 @@ fn a_downgrade_below_the_level_is_refused_in_words() {
     rig.run(Duration::from_millis(500));
     assert!(matches!(rig.create(1), Reply::Done { .. }), "{}", rig.tell());
     all_members(&mut rig);
-    assert_eq!(levels(&mut rig, 2), (2, None), "a new cluster speaks what its nodes speak");
+    assert_eq!(levels(&mut rig, 2), (NEXT.max, None), "a new cluster speaks what its nodes speak");
     // Its own disk has it too.
     rig.run(Duration::from_secs(5));
 
     install(&mut rig, 3, FORMER);
     rig.until(LONG, "the former release ends", |r| r.nodes[&n(3)].exit.is_some());
     let Some(ExitReason::Outdated(why)) = &rig.nodes[&n(3)].exit else { panic!("{}", rig.tell()) };
-    assert!(why.contains("uses protocol version 2") && why.contains("only knows 1"), "{why}");
+    let uses = format!("uses protocol version {}", NEXT.max);
+    assert!(why.contains(&uses) && why.contains("only knows 1"), "{why}");
 
     // Without a store it does not know the level; the others do.
     rig.wipe(3);

@@ -37,7 +37,8 @@ fn fail_all(lab: &Lab, failed: bool) -> Result<()> {
 }
 
 fn is_held(lab: &Lab, pid: i32) -> Result<()> {
-    let held = || lab.node("a").holds(pid).then_some(()).ok_or_else(|| "it is not frozen".to_owned());
+    let held =
+        || lab.node("a").holds(pid).then_some(()).ok_or_else(|| "it is not frozen".to_owned());
     wait_for("the application to be held", PATIENCE, held)
 }
 

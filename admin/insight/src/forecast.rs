@@ -40,7 +40,7 @@ pub fn without_network(s: &ClusterStatus, network: &str) -> Vec<String> {
         let whom = cut.join(", ");
         lines.push(format!("Node {} and {whom} would lose contact.", clean(&s.node)));
         lines.push(
-            "The side with more than half of the votes would continue; the other would stop its \
+            "The side with more than half of the votes would continue; the other would freeze its \
              groups."
                 .into(),
         );

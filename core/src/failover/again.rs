@@ -21,7 +21,8 @@ impl Nodes<'_> {
     /// groups would otherwise start each other's attempts for ever.
     pub(crate) fn hinders(&self, group: &Group, node: NodeId) -> Option<Rejection> {
         let lacks = || self.misses(group, node);
-        self.bars(group, node).or_else(lacks).or_else(|| self.quarantined(node))
+        let cut_off = || self.readable(self.cuts_off(group, node));
+        self.bars(group, node).or_else(lacks).or_else(cut_off).or_else(|| self.quarantined(node))
     }
 }
 

@@ -5,7 +5,7 @@
 //!
 //! | condition | what would otherwise cause a useless move |
 //! |---|---|
-//! | the fault has been in the database for [`wait`] | a blip; ports that go a moment apart |
+//! | the fault has been in the database for [`wait`], and for the group's patience | a blip; ports that go a moment apart |
 //! | all members are heard | a node that lost all its links, and cannot record that |
 //! | the target has been better off since the fault began, or for [`GRACE`] | ports that return a moment apart |
 //!
@@ -50,7 +50,8 @@ pub(super) struct Outages {
 /// A fault of this node that the database has.
 #[derive(Debug)]
 struct Outage {
-    /// When it has lasted long enough.
+    begun: Instant,
+    /// When it has lasted long enough for a group without patience.
     due: Instant,
     /// When each other node was last not known to be better off.
     no_better: BTreeMap<NodeId, Instant>,
@@ -87,8 +88,8 @@ impl Outages {
                 continue;
             }
             let due = cx.now + wait(fault, &cx.config.times);
-            let mut outage =
-                before.remove(&name).unwrap_or(Outage { due, no_better: BTreeMap::new() });
+            let new = |due| Outage { begun: cx.now, due, no_better: BTreeMap::new() };
+            let mut outage = before.remove(&name).unwrap_or_else(|| new(due));
             let better = |node: &NodeId| {
                 let there = Badness::of(database.network_fault(*node, &name));
                 current && members.contains(node) && there < Badness::of([fault])
@@ -96,7 +97,7 @@ impl Outages {
             let others = database.nodes.keys().filter(|node| !better(node));
             outage.no_better.extend(others.map(|&node| (node, cx.now)));
             if !cx.config.rules.holds(Rule::Carrier) {
-                outage = Outage { due: cx.now, no_better: BTreeMap::new() };
+                outage = Outage { begun: outage.begun, ..new(cx.now) };
             }
             self.all.insert(name, outage);
         }
@@ -135,7 +136,9 @@ impl Outages {
         networks.first()?;
         let random = random_for(cx.now.0, group.id);
         let (to, decision) = nodes.choose(group, Need::Loss { from }, random).ok()?;
-        let helps = |name: &String| self.all.get(name).is_some_and(|o| o.may_leave_for(to, cx.now));
+        let patience = database.patience(group, from, cx.clock.wall_ms(cx.now));
+        let is_over = |o: &Outage| cx.now >= o.begun + patience && o.may_leave_for(to, cx.now);
+        let helps = |name: &String| self.all.get(name).is_some_and(is_over);
         let network =
             networks.into_iter().find(helps).filter(|_| nodes.reconnects(group, from, to))?;
         // Older releases know no better cause that counts against no threshold.

@@ -12,6 +12,7 @@ use wolfpack_types::properties::outside;
 use wolfpack_types::{GroupId, Instant, ResourceId, Rule, codec, millis};
 
 use super::local::{Local, Phase};
+use super::maintenance::Ignored;
 use super::{Here, NO_CALL, ResourceManager, ResourceOutput};
 use crate::database::Database;
 
@@ -114,6 +115,9 @@ impl ResourceManager {
             | Phase::Stopping { by, .. }
             | Phase::Terminating { by, .. } = &mut local.phase
             {
+                *by += span;
+            }
+            if let Some(Ignored::Decides { by, .. }) = &mut local.ignored {
                 *by += span;
             }
         }

@@ -157,7 +157,8 @@ impl Rig {
                     | MonitorCommand::Regroup { .. }
                     | MonitorCommand::Thawed,
                 ..
-            } => None,
+            }
+            | ResourceOutput::Hold(_) => None,
             ResourceOutput::Propose(update) => Some(self.proposed(update)),
             ResourceOutput::Event(event) => {
                 if event.severity == Severity::Error {

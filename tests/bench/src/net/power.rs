@@ -18,8 +18,8 @@ use wolfpack_lab::timeline::{Split, Timeline};
 use wolfpack_lab::watch::client::{Client, PERIOD};
 use wolfpack_types::times::Profile;
 
-use super::{Programs, keepalived};
 use super::lab::{NetLab, Program, median};
+use super::{Programs, keepalived};
 
 const PATIENCE: Duration = Duration::from_secs(30);
 
@@ -106,7 +106,7 @@ impl Host<'_> {
         // What a power cycle would have forgotten; an error says that it is not there.
         let _ = ns.ip(&format!("addr del {}/24 dev eth1", cluster_address()));
         let (lab, node) = (self.lab, (self.n, self.name));
- self.running.extend(keepalived::start(lab, &self.programs.release, node, &self.config)?);
+        self.running.extend(keepalived::start(lab, &self.programs.release, node, &self.config)?);
         Ok(())
     }
 

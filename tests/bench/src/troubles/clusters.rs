@@ -40,7 +40,10 @@ pub(super) fn pacemaker(programs: &Path, trouble: Trouble) -> Result<Cost> {
     let lab = NetLab::new(NODES + 1)?;
     let cluster = Cluster::start(&lab, NODES)?;
     let (script, app) = (lab.dir.join("site"), programs.join("wolfpack-demo-app"));
-    fs::write(&script, format!("WOLFPACK_NODE=$(hostname) exec {} --port {PORT}\n", app.display()))?;
+    fs::write(
+        &script,
+        format!("WOLFPACK_NODE=$(hostname) exec {} --port {PORT}\n", app.display()),
+    )?;
     let primitive = |agent: &str, parameters: &[(&str, String)]| {
         let pair = |(name, value): &(&str, String)| {
             format!("<nvpair id='{agent}-{name}' name='{name}' value='{value}'/>")

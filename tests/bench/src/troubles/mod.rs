@@ -44,7 +44,8 @@ const TROUBLES: [(&str, Fault, u64); 10] = [
 ];
 
 pub(crate) fn run(options: &Options) -> Result<()> {
-    let chosen: Vec<_> = TROUBLES.iter().filter(|(name, ..)| name.contains(&options.only)).collect();
+    let chosen: Vec<_> =
+        TROUBLES.iter().filter(|(name, ..)| name.contains(&options.only)).collect();
     ensure!(!chosen.is_empty(), "no trouble has '{}' in its name", options.only);
     let mut steps = step::Steps::new(3);
     steps.announce("set-up");
@@ -60,7 +61,10 @@ pub(crate) fn run(options: &Options) -> Result<()> {
         eprint!("    {row}");
         rows += &row;
     }
-    println!("\n{}; seconds without an answer after the trouble has ended (and in all).\n", machine());
+    println!(
+        "\n{}; seconds without an answer after the trouble has ended (and in all).\n",
+        machine()
+    );
     println!("| trouble | Wolfpack | Pacemaker | keepalived |\n|---|---|---|---|\n{rows}");
     Ok(())
 }

@@ -51,7 +51,11 @@ pub(super) struct Site<'a> {
 #[derive(Debug)]
 pub(super) enum Cost {
     /// Microseconds without an answer, and what became of the application.
-    Outage { after_us: u64, total_us: u64, fate: &'static str },
+    Outage {
+        after_us: u64,
+        total_us: u64,
+        fate: &'static str,
+    },
     StaysDown,
 }
 
@@ -121,7 +125,8 @@ impl Site<'_> {
 
     fn switch_off(&self, links: &[&str], span: Duration) -> Result<()> {
         let set = |state: &str| {
-            let lines: Vec<_> = links.iter().map(|link| format!("link set {link} {state}")).collect();
+            let lines: Vec<_> =
+                links.iter().map(|link| format!("link set {link} {state}")).collect();
             self.switch.ip(&lines.join("\n"))
         };
         set("down")?;
