@@ -12,6 +12,7 @@ use crate::nft::{
     BATCH_BEGIN, BATCH_END, F_ACK, F_CREATE, F_REQUEST, Family, SUBSYSTEM, batch_header,
 };
 
+const BLOCKING: &str = "blocking the packets of frozen processes (it needs CONFIG_NFT_SOCKET)";
 const TABLE: &[u8] = b"wolfpack_hold\0";
 /// The chains, with the numbers of their hooks.
 const CHAINS: [(&[u8], u32); 2] = [(b"input\0", 1), (b"output\0", 3)];
@@ -90,11 +91,21 @@ impl Silence {
     /// # Errors
     /// No permission, or a kernel without `CONFIG_NFT_SOCKET`.
     pub fn begin(&mut self, cgroups: &[CgroupId]) -> Result<(), IpError> {
-        let what = "blocking the packets of frozen processes (it needs CONFIG_NFT_SOCKET)";
         let chains = CHAINS.map(|(name, hook)| Step::AddChain(name, hook));
         let rules = cgroups.iter().flat_map(|&id| CHAINS.map(|(name, _)| Step::AddRule(name, id)));
         let steps: Vec<Step> = [Step::AddTable].into_iter().chain(chains).chain(rules).collect();
-        steps.chunks(RULES_AT_ONCE).try_for_each(|steps| self.commit(what, steps))
+        steps.chunks(RULES_AT_ONCE).try_for_each(|steps| self.commit(BLOCKING, steps))
+    }
+
+    /// Makes the kernel load its modules for the filter, which would take too long when a hold
+    /// begins. Afterwards there is no filter.
+    ///
+    /// # Errors
+    /// As [`Self::begin`].
+    pub fn rehearse(&mut self) -> Result<(), IpError> {
+        let ((name, hook), nobody) = (CHAINS[0], CgroupId { level: 1, inode: 0 });
+        let (chain, rule) = (Step::AddChain(name, hook), Step::AddRule(name, nobody));
+        self.commit(BLOCKING, &[Step::AddTable, chain, rule, Step::DeleteTable])
     }
 
     /// Whether the filter is still there: a reload of the firewall may delete it.

@@ -179,7 +179,8 @@ impl Ending {
                 left.extend(kill_of_entry(entry, &mut self.dying));
             }
         }
-        if left.is_empty() && !hands.silencer.clear() {
+        // At boot there is nothing to wait for, and the kernel may take seconds to load nftables.
+        if left.is_empty() && !hands.silencer.clear() && !entries.is_empty() {
             left.push("the packet filter of a hold".into());
         }
         if left.is_empty() {

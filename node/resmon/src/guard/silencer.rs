@@ -122,6 +122,9 @@ impl Shared {
             };
             done = newest.number;
             self.report(done, outcome.map_or_else(Progress::Failed, |()| Progress::Done));
+            if matches!(newest.order, Order::Clear) {
+                kernel.rehearse();
+            }
         }
     }
 
@@ -150,6 +153,7 @@ impl Shared {
 struct Kernel {
     filter: Option<Silence>,
     addresses: Addresses,
+    rehearsed: bool,
 }
 
 impl Kernel {
@@ -157,6 +161,16 @@ impl Kernel {
         match &mut self.filter {
             Some(filter) => Ok(filter),
             empty => Ok(empty.insert(Silence::new()?)),
+        }
+    }
+
+    /// Once, while there is no filter.
+    fn rehearse(&mut self) {
+        if !std::mem::replace(&mut self.rehearsed, true)
+            && let Err(e) = self.filter().and_then(Silence::rehearse)
+        {
+            let why = wolfpack_resource::kind::Fault::of(&e);
+            tracing::warn!("this node will stop its resources instead of holding them: {why}");
         }
     }
 
