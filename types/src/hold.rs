@@ -6,10 +6,9 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::ResourceId;
-use crate::kinds::{generic_application, generic_service, ip_address, network_name, physical_disk};
 use crate::properties::outside;
 use crate::schema::{AGENT_PREFIX, TypeSchema};
+use crate::{ResourceId, kinds};
 
 /// How long a hold lasts at most, unless `hold_ms` is set. It outlasts classic spanning tree (50 s).
 pub const LIMIT_DEFAULT: Duration = Duration::from_secs(60);
@@ -25,6 +24,16 @@ const AGENTS: [&str; 14] = [
     "Dummy", "anything", "apache", "mariadb", "mysql", "named", "nginx", "pgsql", "postfix",
     "redis", "rsyncd", "slapd", "Squid", "tomcat",
 ];
+
+/// Whether a resource type can be held.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Held {
+    Yes,
+    /// Only if [`PROPERTY`] says so.
+    IfSet,
+    /// With the reason, as a clause.
+    Never(&'static str),
+}
 
 /// Core to guard.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -69,28 +78,15 @@ pub fn obstacle(
     if outside::of(kind, schema, properties).is_some() {
         return Some("another daemon does its work");
     }
-    let activates = |unit: &String| unit.ends_with(".timer") || unit.ends_with(".socket");
-    if kind == generic_service::NAME && properties.get("unit").is_some_and(activates) {
-        return Some("systemd would start its service during a hold");
-    }
-    match properties.get(PROPERTY).map(String::as_str) {
-        Some("true") => None,
-        Some(_) => Some("it is set to '--hold no'"),
-        None if only_runs_processes(kind) => None,
-        None => Some("its type may act through the kernel or another daemon"),
-    }
-}
-
-fn only_runs_processes(kind: &str) -> bool {
-    let built_in = [
-        generic_application::NAME,
-        generic_service::NAME,
-        ip_address::NAME,
-        network_name::NAME,
-        physical_disk::NAME,
-    ];
     let agent = kind.strip_prefix(AGENT_PREFIX).and_then(|rest| rest.split(':').nth(1));
-    built_in.contains(&kind) || agent.is_some_and(|name| AGENTS.contains(&name))
+    let known = agent.filter(|name| AGENTS.contains(name)).map(|_| Held::Yes);
+    let by_type = kinds::held(kind, properties).or(known).unwrap_or(Held::IfSet);
+    match (by_type, properties.get(PROPERTY).map(String::as_str)) {
+        (Held::Never(why), _) => Some(why),
+        (_, Some("true")) | (Held::Yes, None) => None,
+        (_, Some(_)) => Some("it is set to '--hold no'"),
+        (Held::IfSet, None) => Some("its type may act through the kernel or another daemon"),
+    }
 }
 
 #[cfg(test)]

@@ -17,6 +17,7 @@ use std::sync::LazyLock;
 pub use reference::ResourceType;
 
 use crate::equipment::Equipment;
+use crate::hold::Held;
 use crate::policy::Policy;
 use crate::properties::{COMMON, LIMITS, SANDBOX, measure_load, outside, resolved};
 use crate::schema::{Origin, PropertyError, PropertySchema, Traits, TypeSchema, check_properties};
@@ -27,6 +28,8 @@ type Given = BTreeMap<String, String>;
 
 /// What the file of a built-in type says of it.
 struct BuiltIn {
+    /// Whether freezing silences a resource.
+    held: fn(&Given) -> Held,
     /// Its own properties, its traits, what it requires. See [`described`].
     schema: fn() -> TypeSchema,
     /// Refuses values that are each of their kind, and make no sense.
@@ -66,6 +69,10 @@ pub fn built_in(name: &str) -> Option<&'static TypeSchema> {
 
 fn find(name: &str) -> Option<&'static BuiltIn> {
     TYPES.iter().zip(all()).find(|(_, schema)| schema.name == name).map(|(kind, _)| kind)
+}
+
+pub(crate) fn held(name: &str, properties: &Given) -> Option<Held> {
+    Some((find(name)?.held)(properties))
 }
 
 pub(crate) fn equipment(name: &str, properties: &Given) -> Option<Equipment> {

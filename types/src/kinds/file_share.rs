@@ -5,14 +5,20 @@
 use std::collections::BTreeMap;
 
 use super::{BuiltIn, accept, described};
+use crate::hold::Held;
 use crate::properties::bad;
 use crate::schema::{PropertyError, TypeSchema, ValueKind, optional, typed};
 
 /// Its name.
 pub const NAME: &str = "file-share";
 
-pub(super) const TYPE: BuiltIn =
-    BuiltIn { schema, check: |given| read(given).map(drop), equipment: |_| None, sole: None };
+pub(super) const TYPE: BuiltIn = BuiltIn {
+    held: |_| Held::IfSet,
+    schema,
+    check: |given| read(given).map(drop),
+    equipment: |_| None,
+    sole: None,
+};
 
 fn schema() -> TypeSchema {
     let protocols = ValueKind::Choice(vec!["nfs".into(), "smb".into()]);

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use super::{BuiltIn, accept, described};
 use crate::equipment::Equipment;
+use crate::hold::Held;
 use crate::properties::{ProcessProperties, bad, split_words, variables};
 use crate::schema::{PropertyError, Traits, TypeSchema, ValueKind, optional, required, typed};
 
@@ -19,6 +20,7 @@ const STOP_TIMEOUT_DEFAULT: Duration = Duration::from_secs(5);
 const STOP_TIMEOUT_MS_MAX: u64 = 3_600_000;
 
 pub(super) const TYPE: BuiltIn = BuiltIn {
+    held: |_| Held::Yes,
     schema,
     check: |given| read(given).map(drop),
     equipment: |given| Some(Equipment::Program(read(given).ok()?.program)),

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 
 use super::{BuiltIn, accept, described};
 use crate::equipment::Equipment;
+use crate::hold::Held;
 use crate::properties::{ProcessProperties, variables};
 use crate::schema::{PropertyError, Traits, TypeSchema, ValueKind, optional, typed};
 
@@ -12,6 +13,7 @@ use crate::schema::{PropertyError, Traits, TypeSchema, ValueKind, optional, type
 pub const NAME: &str = "generic-script";
 
 pub(super) const TYPE: BuiltIn = BuiltIn {
+    held: |_| Held::IfSet,
     schema,
     check: |given| read(given).map(drop),
     equipment: |given| Some(Equipment::Program(read(given).ok()?.script.display().to_string())),

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use super::{BuiltIn, accept, described};
 use crate::equipment::Equipment;
+use crate::hold::Held;
 use crate::properties::{bad, measure_load};
 use crate::schema::{PropertyError, TypeSchema, required};
 use crate::sole::Sole;
@@ -12,6 +13,7 @@ use crate::sole::Sole;
 pub const NAME: &str = "generic-service";
 
 pub(super) const TYPE: BuiltIn = BuiltIn {
+    held,
     schema,
     check: |given| read(given).map(drop),
     equipment: |given| Some(Equipment::Unit(read(given).ok()?.unit)),
@@ -41,6 +43,14 @@ pub struct ServiceProperties {
 pub fn read(given: &BTreeMap<String, String>) -> Result<ServiceProperties, PropertyError> {
     accept(NAME, given)?;
     service(given.get("unit").map_or("", String::as_str))
+}
+
+fn held(given: &BTreeMap<String, String>) -> Held {
+    let activates = |unit: &String| unit.ends_with(".timer") || unit.ends_with(".socket");
+    match given.get("unit").is_some_and(activates) {
+        true => Held::Never("systemd would start its service during a hold"),
+        false => Held::Yes,
+    }
 }
 
 /// A unit's name as systemd.unit(5) has them; without an ending it is a service.

@@ -5,6 +5,7 @@ use std::net::IpAddr;
 
 use super::{BuiltIn, accept, described};
 use crate::equipment::Equipment;
+use crate::hold::Held;
 use crate::properties::bad;
 use crate::schema::{PropertyError, Traits, TypeSchema, required};
 use crate::sole::Sole;
@@ -14,6 +15,7 @@ use crate::valid_name;
 pub const NAME: &str = "ip-address";
 
 pub(super) const TYPE: BuiltIn = BuiltIn {
+    held: |_| Held::Yes,
     schema,
     check: |given| read(given).map(drop),
     equipment: |given| Some(Equipment::Network(read(given).ok()?.network)),

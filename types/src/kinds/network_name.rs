@@ -6,6 +6,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 
 use super::{BuiltIn, accept, described, ip_address};
+use crate::hold::Held;
 use crate::properties::bad;
 use crate::properties::resolved::ADDRESSES;
 use crate::schema::{PropertyError, Traits, TypeSchema, ValueKind, optional, required, typed};
@@ -14,8 +15,13 @@ use crate::sole::{Sole, Within};
 /// Its name.
 pub const NAME: &str = "network-name";
 
-pub(super) const TYPE: BuiltIn =
-    BuiltIn { schema, check: |given| read(given).map(drop), equipment: |_| None, sole: Some(sole) };
+pub(super) const TYPE: BuiltIn = BuiltIn {
+    held: |_| Held::Yes,
+    schema,
+    check: |given| read(given).map(drop),
+    equipment: |_| None,
+    sole: Some(sole),
+};
 
 fn schema() -> TypeSchema {
     let properties = vec![

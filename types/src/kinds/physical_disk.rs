@@ -9,6 +9,7 @@ use std::time::Duration;
 use super::{BuiltIn, accept, described};
 use crate::disk::Exclusion;
 use crate::disks::{DiskId, DiskSpec};
+use crate::hold::Held;
 use crate::properties::bad;
 use crate::properties::resolved::{DISK_EXCLUSION, DISK_ID, DISK_MIRRORED, DISK_SPEC};
 use crate::schema::{PropertyError, Traits, TypeSchema, ValueKind, optional, required, typed};
@@ -18,8 +19,13 @@ use crate::valid_name;
 /// Its name.
 pub const NAME: &str = "physical-disk";
 
-pub(super) const TYPE: BuiltIn =
-    BuiltIn { schema, check: |given| read(given).map(drop), equipment: |_| None, sole: Some(sole) };
+pub(super) const TYPE: BuiltIn = BuiltIn {
+    held: |_| Held::Yes,
+    schema,
+    check: |given| read(given).map(drop),
+    equipment: |_| None,
+    sole: Some(sole),
+};
 
 const HOLDERS_TIMEOUT_DEFAULT: Duration = Duration::from_secs(5);
 const READ_TIMEOUT_DEFAULT: Duration = Duration::from_secs(10);
