@@ -204,7 +204,9 @@ impl Database {
             )));
         }
         // Two nodes are a stage on the way to three, but no reason to give a witness up.
-        let stays = self.cluster.as_ref().is_some_and(|c| c.quorum.kind == kind);
+        // Nodes below level 3 refuse to apply any such setting.
+        let stays = self.cluster.as_ref().is_some_and(|c| c.quorum.kind == kind)
+            && self.functional_level() >= VersionRange::THIRD;
         if kind == QuorumType::Majority && nodes == 2 && !stays {
             return Err(invalid(
                 "two nodes without a witness cannot survive the loss of either; use \
