@@ -146,7 +146,8 @@ impl ResourceManager {
         let database = here.database;
         let group_of = |id| database.groups.get(&database.resources.get(&id)?.group);
         let me = self.me;
-        let open = |g: &Group| g.owner.is_some_and(|o| o.node == me.node && o != me);
+        let any = !here.rules.holds(Rule::Tenure);
+        let open = |g: &Group| g.owner.is_some_and(|o| (o.node == me.node || any) && o != me);
         if now < until && held.iter().filter_map(|r| group_of(r.id)).any(open) {
             self.deadline = Some(until);
             return true;

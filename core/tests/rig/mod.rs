@@ -14,6 +14,7 @@ use wolfpack_types::call::Call;
 use wolfpack_types::event::{Proof, StampedEvent};
 use wolfpack_types::membership::{QuorumConfig, QuorumType, WitnessSpec};
 
+use wolfpack_types::hold::HoldCommand;
 use wolfpack_types::monitor::{MonitorCommand, MonitorEvent};
 use wolfpack_types::objects::Cluster;
 use wolfpack_types::peer::PeerMessage;
@@ -513,6 +514,13 @@ impl Rig {
             Output::LeaveWitness { former, view } => {
                 if let Some(paper) = self.papers.get_mut(&former.id).filter(|p| !p.broken) {
                     paper.leave(me, &view);
+                }
+            }
+            // The rig's guard cannot hold, and ends the instance. The simulator has the holds.
+            Output::Hold(HoldCommand::Look) => {
+                if let Some(node) = self.nodes.get_mut(&id) {
+                    node.exit = Some(ExitReason::Fenced("the lease has expired".into()));
+                    node.running.clear();
                 }
             }
             Output::Objects(_) | Output::Hold(_) => {}

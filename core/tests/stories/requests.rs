@@ -39,7 +39,7 @@ fn a_trial_is_judged_like_the_real_request_and_changes_nothing() {
         Request::GroupDelete { group: "web".into() },
         Request::GroupMove { group: "web".into(), to: Some("node9".into()), force: false },
         Request::ClusterUpgrade,
-        Request::NodeEvict { node: "node3".into() },
+        Request::NodeEvict { node: "node9".into() },
         Request::QuorumForce { dead: vec!["node3".into()] },
         Request::NodeDiscard,
     ] {

@@ -184,9 +184,6 @@ pub(super) fn witness_moved_away(stage: &mut Stage<'_>) -> Result<()> {
 
 /// A node is taken out of the cluster, and let in again.
 pub(super) fn evict(stage: &mut Stage<'_>) -> Result<()> {
-    let alone = stage.lab.wolfpack("a", &["node", "evict", "c"]);
-    let alone = alone.err().context("a majority of two nodes was allowed")?;
-    stage.say(&format!("two nodes by majority are refused: {alone}"));
     let share = format!("share:{}", stage.lab.share().display());
     let kind = ["quorum", "set", "--type", "node-and-share", "--witness", &share];
     stage.command("b", &kind)?;

@@ -96,7 +96,7 @@ fn from_the_first_release() {
     replace(&mut stage, "a", &today);
     stage.lab.wolfpack("a", &["cluster", "upgrade"]).unwrap();
     stage.lab.wait_members(&NODES).unwrap();
-    assert_eq!(versions(&stage.lab, "a"), (2, None));
+    assert_eq!(versions(&stage.lab, "a"), (3, None));
     assert_eq!(move_witness(&stage.lab, Lun::Quorum), Some(true));
     stage.lab.wolfpack("a", &["group", "move", GROUP, "--to", "a", "--wait"]).unwrap();
     let at = stage.lab.power_cut("a").unwrap();
@@ -145,6 +145,8 @@ fn from_the_second_release_with_its_witness_machine() {
     far.wait_status("nodes 1, 2 are connected").unwrap();
     fail_over_from(&mut stage, "b");
     replace(&mut stage, "a", &today);
+    stage.lab.wolfpack("a", &["cluster", "upgrade"]).unwrap();
+    assert_eq!(versions(&stage.lab, "a"), (3, None));
     fail_over_from(&mut stage, "a");
     stage.lab.check_watchers().unwrap();
 }

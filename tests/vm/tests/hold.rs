@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use wolfpack_lab::network::Wire;
-use wolfpack_vmlab::cluster::{GROUP, Path, QUORUM_BYTES, wait_for};
+use wolfpack_vmlab::cluster::{Array, GROUP, Path, QUORUM_BYTES, wait_for};
 use wolfpack_vmlab::mirror::{MOUNT, options, set_up, volume_groups, whole};
 use wolfpack_vmlab::postgres::{Postgres, RunAs};
 use wolfpack_vmlab::scenario::on_empty_cluster;
@@ -12,10 +12,17 @@ use wolfpack_vmlab::{Cluster, ClusterOptions, LabOptions};
 
 const WIRES: [Wire; 3] = [Wire::Private, Wire::Public, Wire::Storage];
 
-fn on_a_shared_disk(name: &str, body: fn(&Cluster, &Postgres) -> Result<()>) -> Result<()> {
+fn on_a_shared_disk(
+    name: &str,
+    array: Array,
+    body: fn(&Cluster, &Postgres) -> Result<()>,
+) -> Result<()> {
     let lab = LabOptions { luns: vec![QUORUM_BYTES, 128 << 20], ..LabOptions::default() };
-    let options = ClusterOptions { data: Path::Kernel, lab, ..ClusterOptions::default() };
+    let options = ClusterOptions { data: Path::Kernel, array, lab, ..ClusterOptions::default() };
     on_empty_cluster(name, options, |cluster| {
+        // The default of open-iscsi. The lab's is shorter than the blips.
+        let patient = "echo 120 | tee /sys/class/iscsi_session/*/recovery_tmo";
+        cluster.nodes().into_iter().try_for_each(|node| node.sh(patient).map(drop))?;
         cluster.make_file_system("ext4", MOUNT)?;
         cluster.wolfpack("a", &format!("group online {GROUP}"))?;
         let postgres = Postgres::start(cluster, &cluster.wait_online("a", GROUP)?, RunAs::Unit)?;
@@ -94,9 +101,10 @@ fn is_dead_on(cluster: &Cluster, node: &str) -> Result<()> {
     })
 }
 
+/// Not on tgt, which forgets a registration with its session.
 #[test]
 fn postgresql_on_a_shared_disk_rides_through_blips() -> Result<()> {
-    on_a_shared_disk("hold_blips", |cluster, postgres| {
+    on_a_shared_disk("hold_blips", Array::Lio, |cluster, postgres| {
         blips(cluster, postgres)?;
         is_inherited(cluster, postgres)
     })
@@ -128,7 +136,7 @@ fn postgresql_on_a_mirror_rides_through_blips() -> Result<()> {
 /// The held node has dirty pages and still reaches the array. Its kernel counts what it sends there.
 #[test]
 fn a_held_node_that_is_replaced_writes_nothing() -> Result<()> {
-    on_a_shared_disk("hold_replaced", |cluster, postgres| {
+    on_a_shared_disk("hold_replaced", Array::Tgt, |cluster, postgres| {
         for guard_dies in [false, true] {
             let node = follower(cluster, postgres)?;
             let machine = cluster.lab.machine(&node);
