@@ -94,7 +94,7 @@ mod tests {
     use super::*;
 
     fn can(kind: &str, properties: &[(&str, &str)]) -> bool {
-        let schema = crate::kinds::all().iter().find(|schema| schema.name == kind);
+        let schema = kinds::all().iter().find(|schema| schema.name == kind);
         let properties = properties.iter().map(|&(k, v)| (k.into(), v.into())).collect();
         obstacle(kind, schema, &properties).is_none()
     }

@@ -138,7 +138,8 @@ fn script(n: u8, conf: &Path, store: &Path, device: bool) -> String {
     if device {
         script += "mkdir /run/corosync-qdevice; corosync-qdevice -f & ";
     }
-    script += "PCMK_logfile=/var/log/pacemaker/pacemaker.log exec pacemakerd -f";
+    // The shell stays, to reap orphans: an agent waits for a zombie as for a living process.
+    script += "PCMK_logfile=/var/log/pacemaker/pacemaker.log pacemakerd -f & wait $!";
     script
 }
 
