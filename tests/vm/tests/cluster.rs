@@ -144,23 +144,22 @@ fn cluster_networks_cut() -> Result<()> {
     })
 }
 
-/// The owner loses all cables at once: as a power cut, and it lives. What it holds is killed when it
-/// is back.
+/// The owner loses all cables at once: as a power cut, and it lives.
 #[test]
 fn all_networks_of_the_owner_cut() -> Result<()> {
     run("all_networks_cut", |cluster| {
         let at = now_us();
         cluster.lab.switch.unplug_all("a")?;
         cluster.wait_moved("b", at)?;
-        cluster.wait_status("a", "a hold", |s| s.held_ms)?;
-        for wire in Wire::ALL {
-            cluster.lab.switch.cable("a", wire, true)?;
-        }
-        wait_for("everything of the group to end on a", || {
+        let left = wait_for("everything of the group to end on a", || {
             let found = cluster.lab.machine("a").run("pgrep -fa wolfpack-demo-app");
             let found = found.map_err(|e| format!("{e:#}"))?;
             if found.status == 1 { Ok(()) } else { Err(format!("left: {}", found.stdout)) }
-        })?;
+        });
+        left?;
+        for wire in Wire::ALL {
+            cluster.lab.switch.cable("a", wire, true)?;
+        }
         whole_again(cluster, "b")
     })
 }
