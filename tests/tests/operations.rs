@@ -11,6 +11,7 @@ use wolfpack_lab::lab::{Lab, LabOptions};
 use wolfpack_lab::netns;
 use wolfpack_lab::network::Wire;
 use wolfpack_lab::san::{Lun, San};
+use wolfpack_types::api::GroupStatus;
 
 const GUIDE: &str = include_str!("../../docs/operations.md");
 const PATIENCE: Duration = Duration::from_secs(90);
@@ -31,9 +32,24 @@ fn act(lab: &mut Lab, words: &[&str]) -> Result<()> {
         ["pull-storage", node] => lab.switch.cable(node, Wire::Storage, false),
         ["plug-storage", node] => lab.switch.cable(node, Wire::Storage, true),
         ["members", nodes @ ..] => lab.wait_members(nodes),
+        ["give", group, node] => give(lab, group, node),
         ["write-sample", file] => Ok(std::fs::write(lab.dir().join(file), sample()?)?),
         _ => bail!("the lab cannot do '{}'", words.join(" ")),
     }
+}
+
+/// After a trouble with the disks a group may run on either node.
+fn give(lab: &Lab, group: &str, node: &str) -> Result<()> {
+    // The node may still be recorded as lacking the disk.
+    let command = ["group", "move", group, "--to", node, "--force", "--wait"];
+    wait_for("the group to run there", PATIENCE, || {
+        let status = lab.status(node).map_err(|e| format!("{e:#}"))?;
+        let there = |g: &GroupStatus| g.as_wanted && g.owner.as_deref() == Some(node);
+        match status.groups.iter().filter(|g| g.name == group).any(there) {
+            true => Ok(()),
+            false => Err(format!("{:?}", lab.wolfpack(node, &command))),
+        }
+    })
 }
 
 /// What a command of the guide is in the lab: the same, with the lab's files and application.
