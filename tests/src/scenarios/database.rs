@@ -34,10 +34,14 @@ exec qemu-storage-daemon \
 "#;
 
 /// Mounts the file and runs the server. All processes are asked to end; the mount ends after the server.
+///
+/// The mount gets a namespace without the daemon. If a power cut left that as its last process, the daemon would
+/// unmount as it exits, and wait for ever for its own answer to the last writes.
 const SERVER: &str = r#"#!/bin/sh
 set -e
 dir=$1 bin=$2
 until [ -s "$dir/disk" ]; do sleep 0.05; done
+[ -n "$3" ] || exec unshare --mount --propagation private "$0" "$dir" "$bin" unshared
 blkid "$dir/disk" > /dev/null || mkfs.ext4 -q -F "$dir/disk"
 mount -o loop "$dir/disk" "$dir/mount"
 as_postgres() { setpriv --reuid=postgres --regid=postgres --clear-groups "$@"; }
