@@ -136,11 +136,19 @@ pub enum Rule {
     RestGoesOn,
     /// A group leaves a network fault only if it lasts, and for a node known to be better off (P7).
     Carrier,
+    /// An instance that a view has excluded is in no later view (P3).
+    StayOut,
+    /// What is held is killed without a thaw (P13, H4).
+    EndFrozen,
+    /// An heir starts only when the hold is complete (P13, H6).
+    HeirWaits,
+    /// A loss while the leader was cut off too counts against no node (P13, H11).
+    SharedLoss,
 }
 
 impl Rule {
     /// All of them, for the simulator's table of mutants.
-    pub const EVERY: [Self; 62] = [
+    pub const EVERY: [Self; 66] = [
         Self::Mask,
         Self::MaskBeforePromise,
         Self::Drift,
@@ -203,6 +211,10 @@ impl Rule {
         Self::MirrorForgets,
         Self::RestGoesOn,
         Self::Carrier,
+        Self::StayOut,
+        Self::EndFrozen,
+        Self::HeirWaits,
+        Self::SharedLoss,
     ];
 }
 

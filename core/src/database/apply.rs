@@ -462,7 +462,7 @@ impl Database {
         // Who works on a machine starts it again and again.
         let group = self.groups.get(&id).filter(|g| !self.in_maintenance(g));
         let owner = group.and_then(|g| g.owner).filter(|_| cause.is_failure());
-        if let Some(owner) = owner
+        if let Some(owner) = owner.filter(|&owner| !self.is_shared_loss(owner))
             && let Some(node) = self.nodes.get_mut(&owner.node)
         {
             node.losses.note(owner.inc, wall_ms);

@@ -93,7 +93,10 @@ impl Failover {
         self.fencing.note_unproven(cx, &plan);
         self.fencing.seek(cx, &plan);
         self.due = plan.next;
-        plan.updates
+        // An assignment counts its loss, so these come first.
+        let mut updates = self.silences.shared(cx, view);
+        updates.extend(plan.updates);
+        updates
     }
 
     /// Since when each member takes groups: what goes back to a node waits for it to be stable. Who comes late

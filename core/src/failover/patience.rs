@@ -2,7 +2,8 @@
 //! depends on this: the wait only adds to `not_before`.
 //!
 //! An owner that was merely silent holds its groups, and continues them when it has joined again.
-//! A node's false alarms are kept in the tree, so that every leader learns from them.
+//! A node's false alarms are kept in the tree, so that every leader learns from them. So is a loss
+//! that was not its fault, because every member counts losses when it applies an assignment.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,7 +13,7 @@ use wolfpack_types::objects::Group;
 use wolfpack_types::policy::{PATIENCE, POLICIES_KEY};
 use wolfpack_types::tree::{Transaction, TreeOp, TreeValue};
 use wolfpack_types::update::Update;
-use wolfpack_types::{GroupId, Instant, NodeId, NodeInc, Rule, Rules, VersionRange, millis};
+use wolfpack_types::{GroupId, Instant, NodeId, NodeInc, Rule, Rules, VersionRange, View, millis};
 
 use crate::context::Context;
 use crate::database::Database;
@@ -28,6 +29,8 @@ const ALARMS_KEPT: Duration = Duration::from_hours(7 * 24);
 const ALARMS_MAX: usize = 8;
 /// By the number of each node: its false alarms, each as wall clock and length in milliseconds.
 const ALARMS_KEY: &str = "FalseAlarms";
+/// By the number of each node: its last incarnation that was lost while the leader was cut off too.
+const SHARED_KEY: &str = "SharedLosses";
 
 /// The last silence of a member, as this node saw it.
 #[derive(Clone, Copy, Debug)]
@@ -37,6 +40,8 @@ pub(crate) struct Silence {
     pub(crate) since: Instant,
     /// When its node was first heard again.
     pub(crate) over: Option<Instant>,
+    /// This node has proposed that the loss is not counted. It does so once, as a full tree refuses.
+    excused: bool,
 }
 
 /// What the planner knows of silences.
@@ -62,7 +67,10 @@ impl Silences {
             && let Some(member) = view.members.get(&node)
         {
             let who = NodeInc::new(node, member.inc);
-            self.of.insert(node, Silence { who, since: cx.now.before(silence), over: None });
+            self.of.insert(
+                node,
+                Silence { who, since: cx.now.before(silence), over: None, excused: false },
+            );
         }
         let lost = self.of.get_mut(&node).filter(|s| reach == Reach::Up && s.over.is_none())?;
         lost.over = Some(cx.now);
@@ -73,6 +81,22 @@ impl Silences {
             && cx.database.functional_level() >= VersionRange::THIRD;
         let alarm = same && alone && !view.has(lost.who) && length <= ALARM_MAX;
         (alarm && records).then(|| cx.database.with_alarm(node, cx.clock.wall_ms(cx.now), length))
+    }
+
+    /// The updates that keep losses from counting against their nodes, if the leader was cut off too.
+    pub(super) fn shared(&mut self, cx: &Context<'_>, view: &View) -> Vec<Update> {
+        let records = cx.database.functional_level() >= VersionRange::THIRD
+            && cx.config.rules.holds(Rule::SharedLoss);
+        let Some(doubted) = self.doubted.filter(|_| records) else { return Vec::new() };
+        let mut updates = Vec::new();
+        for lost in self.of.values_mut().filter(|lost| !view.has(lost.who)) {
+            // A node that was heard again before had a trouble of its own.
+            let shared = lost.since <= doubted && lost.over.is_none_or(|at| at >= doubted);
+            if shared && !std::mem::replace(&mut lost.excused, true) {
+                updates.push(set(SHARED_KEY, lost.who.node, TreeValue::Qword(lost.who.inc.0)));
+            }
+        }
+        updates
     }
 
     /// Whether this node saw `owner` fall silent, so that it may be holding its groups.
@@ -136,8 +160,17 @@ impl Database {
         alarms.truncate(ALARMS_MAX - 1);
         alarms.push((millis(length), wall_ms));
         let texts = alarms.iter().map(|(ms, at)| format!("{at} {ms}")).collect();
-        let (key, name) = (ALARMS_KEY.to_owned(), node.to_string());
-        let ops = vec![TreeOp::SetValue { key, name, value: TreeValue::MultiSz(texts) }];
-        Update::Tree(Transaction { preconditions: Vec::new(), ops })
+        set(ALARMS_KEY, node, TreeValue::MultiSz(texts))
     }
+
+    /// Whether the loss of this instance counts against no node.
+    pub(crate) fn is_shared_loss(&self, who: NodeInc) -> bool {
+        self.functional_level() >= VersionRange::THIRD
+            && self.content(SHARED_KEY, &who.node.to_string()) == Some(&TreeValue::Qword(who.inc.0))
+    }
+}
+
+fn set(key: &str, node: NodeId, value: TreeValue) -> Update {
+    let ops = vec![TreeOp::SetValue { key: key.to_owned(), name: node.to_string(), value }];
+    Update::Tree(Transaction { preconditions: Vec::new(), ops })
 }

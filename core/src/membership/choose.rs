@@ -307,7 +307,7 @@ fn former(q: &Question<'_>, base: &View) -> Result<BTreeSet<NodeInc>, NoChoice> 
     for (&node, m) in q.members {
         let who = NodeInc::new(node, m.inc);
         let fresh = q.promises.get(&node).is_some_and(|p| p.fresh);
-        if !fresh && !former.contains(&who) {
+        if !fresh && !former.contains(&who) && q.rules.holds(Rule::StayOut) {
             return Err(NoChoice::MustRestart(who));
         }
     }

@@ -302,7 +302,8 @@ impl Core {
 
     /// Handles `Restart`: an established view excludes this instance.
     pub(crate) fn on_restart(&mut self, you: NodeInc, because: Ballot) {
-        if you != self.config.me || because <= self.membership.accepted_ballot() {
+        let stale = you != self.config.me || because <= self.membership.accepted_ballot();
+        if stale || !self.config.rules.holds(Rule::StayOut) {
             return;
         }
         self.excluded(because);

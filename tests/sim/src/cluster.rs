@@ -388,7 +388,9 @@ impl Cluster {
         if self.node(id).instance.is_some() {
             return;
         }
-        if !self.node(id).machine.is_clear() {
+        let machine = &self.node(id).machine;
+        let early = machine.hold.is_some() && !self.rules.holds(Rule::HeirWaits);
+        if !machine.is_clear() && !early {
             self.node_mut(id).starting = true;
             self.after(Duration::from_millis(10), Event::Start(id));
             return;

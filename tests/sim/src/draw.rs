@@ -112,6 +112,9 @@ pub const OUTSIDE_FROM: u64 = 1 << 50;
 /// Seeds from here on also play witnesses on another machine, which restarts.
 pub const AWAY_FROM: u64 = 1 << 51;
 
+/// Every eighth seed from here on plays only troubles that pass: see [`Params::passing`].
+pub const PASSING_FROM: u64 = 1 << 52;
+
 const DAEMONS: [Option<Outside>; 4] =
     [None, Some(Outside::Stopped), Some(Outside::Stopped), Some(Outside::Unseen)];
 
@@ -179,6 +182,9 @@ pub struct Params {
     pub disks: bool,
     /// The witness is on another machine.
     pub away: bool,
+    /// Only troubles that pass, one at a time on a quiet network. Among crashes and losses nobody
+    /// could say that a restart was needless (P10.30), or a start late (P10.31).
+    pub passing: bool,
 }
 
 impl Params {
@@ -186,6 +192,9 @@ impl Params {
     #[must_use]
     pub fn draw(seed: u64) -> Self {
         let mut dice = Dice::new(seed, 1);
+        if seed >= PASSING_FROM && seed.is_multiple_of(8) {
+            return Self::draw_passing(seed, dice);
+        }
         let nodes = match dice.range(0, 1999) {
             0..60 => 1,
             60..760 => 2,
@@ -198,7 +207,15 @@ impl Params {
         Self::draw_for(seed, nodes, dice)
     }
 
-    /// The same for a given number of nodes.
+    fn draw_passing(seed: u64, mut dice: Dice) -> Self {
+        let (nodes, disks) = (dice.pick(&[2, 2, 3, 3, 4, 5]), dice.permille(400));
+        let drawn = Self::draw_for(seed, nodes, dice);
+        let Self { networks, quorum, exclusion, profile, times, extreme_clocks, away, .. } = drawn;
+        let quiet = Self::quiet(nodes, quorum, exclusion);
+        Self { seed, networks, profile, times, extreme_clocks, away, disks, passing: true, ..quiet }
+    }
+
+    /// Draws the parameters of a seed for a given number of nodes.
     #[must_use]
     pub fn draw_of(seed: u64, nodes: u8) -> Self {
         Self::draw_for(seed, nodes, Dice::new(seed, 1))
@@ -306,6 +323,7 @@ impl Params {
                 && quorum.witness_kind() == Some(WitnessKind::Disk)
                 && exclusion == Exclusion::None
                 && dice.permille(600),
+            passing: false,
         }
     }
 
@@ -401,6 +419,10 @@ impl fmt::Display for Params {
             self.groups,
             self.chaos
         )?;
+        let away = if self.away { "; the witness is on another machine" } else { "" };
+        if self.passing {
+            return write!(f, "  instead: only troubles that pass, on a quiet network{away}");
+        }
         writeln!(
             f,
             "  network: loss {} in 1000, changed {}, twice {} in 1000, delays {}/{}/{} us; threads up to {} us",
@@ -437,7 +459,7 @@ impl fmt::Display for Params {
             self.watchdogs,
             self.fencing,
             self.disks,
-            if self.away { "; the witness is on another machine" } else { "" }
+            away
         )
     }
 }

@@ -155,6 +155,11 @@ impl Cluster {
     /// Kills what is held, except `keep`.
     fn kill_held(&mut self, id: NodeId, keep: &[ResourceId]) {
         for run in self.node_mut(id).machine.end_all_but(keep) {
+            if run.frozen && !self.rules.holds(Rule::EndFrozen) {
+                let verdict = self.oracle.run_thaws(run.instance, &run.group, run.began);
+                self.judge(verdict);
+                self.oracle.run_ends(run.instance, &run.group);
+            }
             self.leave_data_disk(run.instance, &run.group);
             self.end_runs([run]);
         }

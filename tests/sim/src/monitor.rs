@@ -123,7 +123,6 @@ impl Machine {
 
     /// A service of this instance attaches.
     pub fn attach(&mut self, instance: NodeInc) {
-        debug_assert!(self.is_clear(), "the guard refuses a life while another's things run");
         self.guard = Guard { instance: Some(instance), ..Guard::default() };
         self.monitor += 1;
     }

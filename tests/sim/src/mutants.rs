@@ -115,19 +115,23 @@ pub fn table() -> Vec<Mutant> {
     all.map(|(name, without, found)| Mutant { name, without, found }).collect()
 }
 
-const OF_HOLDS: [(&str, Rule, Found); 12] = [
+const OF_HOLDS: [(&str, Rule, Found); 16] = [
     ("NoHold", Rule::Hold, Found::Scene("all-networks-away")),
     ("GateStaysOpen", Rule::HoldIsSilent, Found::Scene("held-and-replaced")),
     ("HoldIsProof", Rule::HoldProvesNothing, Found::Scene("held-then-thawed")),
     ("ThawUnleased", Rule::ThawByLease, Found::Scene("held-and-replaced")),
+    ("Readmit", Rule::StayOut, Found::Scene("held-and-replaced")),
+    ("ThawToStop", Rule::EndFrozen, Found::Scene("held-and-replaced")),
     ("ForceKeepsHold", Rule::ForceEndsHold, Found::Scene("forced-while-held")),
     ("NoHeir", Rule::Heir, Found::Scene("only-owner-away")),
     ("HeirByNode", Rule::Tenure, Found::Scene("there-and-back")),
+    ("HeirEarly", Rule::HeirWaits, Found::Scene("slow-guard")),
     ("NoReprieve", Rule::Reprieve, Found::Scene("witness-back-first")),
     ("NoPatience", Rule::Patience, Found::Scene("patient-group")),
     ("PatienceForBound", Rule::PatienceOnTop, Found::Scene("held-and-replaced")),
     ("NoTimeToJoin", Rule::TimeToJoin, Found::Scene("heard-in-time")),
     ("NoGrace", Rule::Grace, Found::Scene("late-port")),
+    ("BlamesNode", Rule::SharedLoss, Found::Scene("last-port-three-times")),
 ];
 
 const OF_MIRRORS: [(&str, Rule, Found); 9] = [

@@ -10,7 +10,7 @@ use crate::draw::Params;
 use crate::event::Event;
 use crate::invariants::Violation;
 use crate::liveness;
-use crate::recovery;
+use crate::{recovery, scenes};
 
 /// How a run ended.
 #[derive(Clone, Debug)]
@@ -55,6 +55,14 @@ fn live(cluster: &mut Cluster, mend: bool) {
     cluster.soon(Event::Administer);
     let verdict = liveness::settles(cluster, liveness::SETUP);
     cluster.judge(verdict);
+    if cluster.params.passing {
+        let verdict = liveness::becomes_quiet(cluster);
+        cluster.judge(verdict);
+        if cluster.violation().is_none() {
+            scenes::pass_through(cluster);
+        }
+        return;
+    }
     cluster.begin_chaos();
     cluster.run_for(cluster.params.chaos);
     if mend && cluster.violation().is_none() {

@@ -65,6 +65,16 @@ pub struct Scene {
     play: fn(&mut Cluster),
 }
 
+/// What a [passing](Params::passing) seed plays on its settled cluster: faults of the surroundings
+/// if its group has a disk (P10.31), and else blips (P10.30).
+pub(crate) fn pass_through(cluster: &mut Cluster) {
+    if cluster.params.disks {
+        troubles::one_after_another(cluster, 4);
+    } else {
+        blips::random_blips(cluster, 8);
+    }
+}
+
 /// All scenes.
 pub fn all() -> impl Iterator<Item = &'static Scene> {
     ALL.iter().chain(blips::ALL)
@@ -285,7 +295,7 @@ const ALL: &[Scene] = &[
         quorum: QuorumType::Majority,
         exclusion: Exclusion::None,
         start: Start::Settled,
-        play: troubles::one_after_another,
+        play: |cluster| troubles::one_after_another(cluster, 40),
     },
     Scene {
         name: "witness-set-back",

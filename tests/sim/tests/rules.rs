@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use wolfpack_sim::draw::PASSING_FROM;
 use wolfpack_sim::foretold;
 use wolfpack_sim::mutants::{Found, hunt, markdown, table};
 use wolfpack_sim::regressions::SEEDS;
@@ -63,10 +64,21 @@ fn a_group_that_stays_failed_beyond_its_reason_is_found_in_each_trouble() {
 }
 
 #[test]
+fn seeds_of_passing_troubles_find_a_needless_restart_and_a_late_start() {
+    let seeds = || (PASSING_FROM..).step_by(8).take(12);
+    for (rule, invariant) in [(Rule::Hold, "P10.30"), (Rule::Reconsider, "P10.31")] {
+        let mut found =
+            seeds().filter_map(|seed| run(seed, &Rules::without([rule]), false).violation);
+        assert!(found.any(|found| found.invariant.starts_with(invariant)), "{rule:?}");
+    }
+    assert_eq!(seeds().find_map(|seed| run(seed, &Rules::ALL, false).violation), None);
+}
+
+#[test]
 fn a_last_voter_that_leaves_at_once_is_found() {
     let scene = scenes::Scene::named("last-voter").unwrap();
     let found = scene.play(&Rules::without([Rule::RestGoesOn]), false).violation;
-    assert!(found.is_some_and(|found| found.what.contains("the others go on")));
+    assert!(found.is_some_and(|found| found.invariant.starts_with("P10.32")));
 }
 
 #[test]

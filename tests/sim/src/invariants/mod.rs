@@ -8,6 +8,7 @@ pub mod answered_visible;
 pub mod authentic;
 pub mod authority_for_acts;
 pub mod cause_chain;
+pub mod clean_leave;
 pub mod digest;
 pub mod durable_at_members;
 pub mod durable_first;

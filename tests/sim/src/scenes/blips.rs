@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use wolfpack_types::api::Request;
 use wolfpack_types::membership::QuorumType;
+use wolfpack_types::policy::LOSSES_MAX;
 use wolfpack_types::register::Exclusion;
 use wolfpack_types::{NodeId, NodeInc, Rule};
 
@@ -38,6 +39,7 @@ pub(super) const ALL: &[Scene] = &[
     scene("forced-while-held", Rule::ForceEndsHold, forced_while_held),
     scene("only-owner-away", Rule::Heir, only_owner_away),
     Scene { nodes: 5, ..scene("there-and-back", Rule::Tenure, there_and_back) },
+    scene("slow-guard", Rule::HeirWaits, slow_guard),
     of_two("blip-of-every-length", Exclusion::None, blip_of_every_length),
     of_two("blip-in-a-challenge", Exclusion::Reserve, blip_of_every_length),
     of_two("witness-back-first", Exclusion::Reserve, witness_back_first),
@@ -45,8 +47,9 @@ pub(super) const ALL: &[Scene] = &[
     scene("patience-is-learned", Rule::Patience, patience_is_learned),
     scene("heard-in-time", Rule::TimeToJoin, heard_in_time),
     scene("late-port", Rule::Grace, late_port),
-    scene("random-blips", Rule::Heir, random_blips),
-    of_two("random-blips-of-two", Exclusion::Reserve, random_blips),
+    scene("last-port-three-times", Rule::SharedLoss, last_port_three_times),
+    scene("random-blips", Rule::Heir, |cluster| random_blips(cluster, 60)),
+    of_two("random-blips-of-two", Exclusion::Reserve, |cluster| random_blips(cluster, 60)),
 ];
 
 fn owner(cluster: &Cluster) -> Option<NodeId> {
@@ -100,6 +103,21 @@ fn only_on(cluster: &mut Cluster, at: NodeId, nodes: &[NodeId]) {
     let names: Vec<String> = nodes.iter().copied().map(name_of).collect();
     let (set, expect) = (set("possible_owners", &names.join(",")), BTreeMap::new());
     ask(cluster, at, Request::ResourceSet { resource: "g1-app".into(), set, expect });
+}
+
+fn prefer(cluster: &mut Cluster, at: NodeId, nodes: &[NodeId]) {
+    let names: Vec<String> = nodes.iter().copied().map(name_of).collect();
+    let (set, expect) = (set("preferred", &names.join(",")), BTreeMap::new());
+    ask(cluster, at, Request::GroupSet { group: "g1".into(), set, expect });
+}
+
+fn move_to(cluster: &mut Cluster, to: NodeId) {
+    ask(
+        cluster,
+        to,
+        Request::GroupMove { group: "g1".into(), to: Some(name_of(to)), force: false },
+    );
+    calm(cluster);
 }
 
 fn be_patient(cluster: &mut Cluster, at: NodeId, patience_ms: &str) {
@@ -225,6 +243,19 @@ fn there_and_back(cluster: &mut Cluster) {
     must(cluster, ms(60_000), "the group is online where it was", |c| owner(c) == Some(id));
 }
 
+/// The owner is excluded while its lease is valid, and its guard needs all of that to hold. The next
+/// instance is ready at once, and the group prefers another node.
+fn slow_guard(cluster: &mut Cluster) {
+    let id = begin(cluster);
+    prefer(cluster, id, &others(cluster, id));
+    let node = cluster.node(id);
+    let complete = node.clock.when(node.machine.guard.lease_end);
+    cluster.begin_hold(id, complete);
+    cluster.end(id, End::Excluded);
+    cluster.start(id);
+    calm(cluster);
+}
+
 /// A blip ends at each step of a regroup and its challenge.
 fn blip_of_every_length(cluster: &mut Cluster) {
     let id = begin(cluster);
@@ -265,14 +296,9 @@ fn patience_is_learned(cluster: &mut Cluster) {
     let id = begin(cluster);
     for _ in 0..2 {
         cluster.freeze(id, ms(4000), true);
-        let other = moves_from(cluster, id);
+        moves_from(cluster, id);
         calm(cluster);
-        ask(
-            cluster,
-            other,
-            Request::GroupMove { group: "g1".into(), to: Some(name_of(id)), force: false },
-        );
-        calm(cluster);
+        move_to(cluster, id);
     }
     cluster.tally.moves = 0;
     cluster.freeze(id, ms(5000), true);
@@ -302,10 +328,32 @@ fn late_port(cluster: &mut Cluster) {
     is_kept(cluster, id);
 }
 
+/// A switch restarts three times, and the owner's port always returns too late. The node is still
+/// the first choice afterwards.
+fn last_port_three_times(cluster: &mut Cluster) {
+    let id = begin(cluster);
+    let mut other = id;
+    for _ in 0..LOSSES_MAX {
+        move_to(cluster, id);
+        isolate_all(cluster);
+        cluster.run_for(ms(5000));
+        heal(cluster);
+        isolate(cluster, id);
+        other = moves_from(cluster, id);
+        heal(cluster);
+        calm(cluster);
+    }
+    prefer(cluster, id, &[other, id]);
+    cluster.end(other, End::PowerCut);
+    must(cluster, ms(20_000), "the group goes to the node that it prefers", |c| {
+        owner(c) == Some(id)
+    });
+}
+
 /// Cuts and stalls of any length below the hold limit, for one node or all. The group may move.
-fn random_blips(cluster: &mut Cluster) {
+pub(super) fn random_blips(cluster: &mut Cluster, rounds: u32) {
     begin(cluster);
-    for _ in 0..60 {
+    for _ in 0..rounds {
         let ids = cluster.ids();
         let (one, other) = (cluster.dice.pick(&ids), cluster.dice.pick(&ids));
         let most = cluster.params.times.lease * cluster.dice.pick(&[1, 2, 10]);

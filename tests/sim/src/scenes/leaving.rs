@@ -8,17 +8,16 @@ use wolfpack_types::api::Request;
 use super::{ms, must, n, together};
 use crate::cluster::{Cluster, End};
 use crate::event::Event;
+use crate::invariants::clean_leave;
 
 /// Stops a service cleanly. The instances of the others must go on, and run the group.
 fn stop_unnoticed(cluster: &mut Cluster, id: u8, others: &[u8]) {
-    let instances = |c: &Cluster| others.iter().map(|&id| c.instance(n(id))).collect::<Vec<_>>();
-    let before = instances(cluster);
+    let rest: Vec<_> = others.iter().filter_map(|&id| cluster.instance(n(id))).collect();
     let Some(who) = cluster.instance(n(id)) else { return };
     cluster.soon(Event::ToCore(who, Box::new(CoreInput::Leave)));
     must(cluster, ms(15_000), "the node has left", |c| c.instance(n(id)).is_none());
-    must(cluster, cluster.params.times.lease, "the others go on", |c| together(c, others));
-    cluster.run_for(cluster.params.times.lease * 2);
-    must(cluster, ms(1), "none of them had to restart", |c| instances(c) == before);
+    let verdict = clean_leave::left(cluster, &rest);
+    cluster.judge(verdict);
     must(cluster, ms(5_000), "one of them runs the group", |c| {
         others.iter().any(|&id| c.node(n(id)).machine.is_online("g1"))
     });

@@ -35,9 +35,9 @@ pub(super) fn returning_node(cluster: &mut Cluster) {
 }
 
 /// Troubles of any length follow each other, so that each finds what the others have counted.
-pub(super) fn one_after_another(cluster: &mut Cluster) {
+pub(super) fn one_after_another(cluster: &mut Cluster, rounds: u32) {
     let mut dice = Dice::new(cluster.params.seed, 31);
-    for _ in 0..40 {
+    for _ in 0..rounds {
         let most = dice.pick(&[ms(2_000), ms(8_000), LONG]);
         let (span, fit) = (dice.span(most), dice.pick(&cluster.ids()));
         match dice.range(0, 4) {
@@ -67,7 +67,11 @@ fn without_node(cluster: &mut Cluster, span: Duration, fit: NodeId) {
     must(cluster, ms(20_000), "the group runs without the node", groups_online);
     begin(cluster, Trouble::Broken, Some(fit), span);
     cluster.start(fit);
-    must(cluster, ms(60_000), "the node is a member again", in_one_view);
+    // A witness on another machine gives a node that returns no vote for L_r (P4).
+    must(cluster, ms(60_000), "the node is a member again, with a lease", |c| {
+        let node = c.node(fit);
+        in_one_view(c) && node.clock.local(c.now) < node.machine.guard.lease_end
+    });
     end(cluster, "a fit node has returned");
 }
 
