@@ -70,31 +70,47 @@ fn equal(cluster: &Cluster) -> Result<()> {
 /// kept in a snapshot when the other machine returns too.
 #[test]
 fn an_old_copy_waits_for_a_person() -> Result<()> {
-    on_empty_cluster("mirror_old_copy", options(2), |cluster| {
-        volume_groups(cluster)?;
-        let heard = set_up(cluster, "--size 32M --on a:vg0,b:vg0")?;
-        whole(cluster, ["a", "b"])?;
-        heard.more(Some("a"))?;
-        cluster.lab.machine("b").sh("systemctl stop wolfpack-mirror")?;
-        says(cluster, "b", "database get Mirrors/data Standing", "only")?;
-        heard.more(Some("a"))?;
-        cluster.lab.machine_mut("a").power_cut()?;
-        cluster.lab.machine("b").sh("systemctl start wolfpack-mirror")?;
-        cluster.wait_members(&["b"])?;
-        println!("{}", says(cluster, "b", "status", "disk choose")?);
-        let state = cluster.lab.machine("b").read("/proc/drbd")?;
-        ensure!(!state.contains("ro:Primary"), "the old copy was promoted: {state}");
+    on_empty_cluster("mirror_old_copy", options(2), |cluster| choose_the_old_copy(cluster, "true"))
+}
 
-        heard.forget();
-        println!("{}", cluster.long("b", "disk choose data --keep b --yes")?);
-        heard.more(Some("b"))?;
-        power_on(cluster, &["a"])?;
-        whole(cluster, ["a", "b"])?;
-        let volumes = cluster.lab.machine("a").sh("lvs --noheadings -o lv_name vg0")?;
-        ensure!(volumes.contains("wolfpack-data-lost-"), "no snapshot: {volumes}");
-        heard.check(cluster)?;
-        equal(cluster)
+/// M4: the copies have no generation in common, so DRBD refuses to connect them even after a choice.
+#[test]
+fn an_unrelated_copy_is_overwritten_after_a_choice() -> Result<()> {
+    on_empty_cluster("mirror_unrelated", options(2), |cluster| {
+        let estrange = "drbdmeta --force 400 v08 /dev/vg0/wolfpack-data internal set-gi 1230:0:0:0";
+        choose_the_old_copy(cluster, estrange)?;
+        let log = cluster.lab.machine("a").sh("dmesg")?;
+        ensure!(log.contains("Unrelated data"), "DRBD never refused the copy: {log}");
+        Ok(())
     })
+}
+
+/// `meanwhile` runs on b while its copy is detached and outdated.
+fn choose_the_old_copy(cluster: &mut Cluster, meanwhile: &str) -> Result<()> {
+    volume_groups(cluster)?;
+    let heard = set_up(cluster, "--size 32M --on a:vg0,b:vg0")?;
+    whole(cluster, ["a", "b"])?;
+    heard.more(Some("a"))?;
+    cluster.lab.machine("b").sh("systemctl stop wolfpack-mirror")?;
+    says(cluster, "b", "database get Mirrors/data Standing", "only")?;
+    cluster.lab.machine("b").sh(meanwhile)?;
+    heard.more(Some("a"))?;
+    cluster.lab.machine_mut("a").power_cut()?;
+    cluster.lab.machine("b").sh("systemctl start wolfpack-mirror")?;
+    cluster.wait_members(&["b"])?;
+    println!("{}", says(cluster, "b", "status", "disk choose")?);
+    let state = cluster.lab.machine("b").read("/proc/drbd")?;
+    ensure!(!state.contains("ro:Primary"), "the old copy was promoted: {state}");
+
+    heard.forget();
+    println!("{}", cluster.long("b", "disk choose data --keep b --yes")?);
+    heard.more(Some("b"))?;
+    power_on(cluster, &["a"])?;
+    whole(cluster, ["a", "b"])?;
+    let volumes = cluster.lab.machine("a").sh("lvs --noheadings -o lv_name vg0")?;
+    ensure!(volumes.contains("wolfpack-data-lost-"), "no snapshot: {volumes}");
+    heard.check(cluster)?;
+    equal(cluster)
 }
 
 /// Three nodes with two copies, in files: made without a first synchronisation, grown, one copy moved to the third
