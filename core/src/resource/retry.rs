@@ -147,6 +147,9 @@ impl Local {
         self.forgive();
         if matches!(self.phase, Phase::Failed { .. }) {
             self.phase = Phase::Failed { restart_at: Some(now) };
+        } else if let Some(blocked) = &mut self.blocked {
+            // Its starts and its group's first attempt have the same pause, so the two often coincide.
+            blocked.pause = Duration::ZERO;
         }
     }
 

@@ -494,7 +494,7 @@ impl Oracle {
     /// # Errors
     /// The invariant that it breaks.
     pub fn run_starts(&mut self, who: NodeInc, group: &str) -> Verdict {
-        let needless = self.tenures.start(self.now, who, group);
+        let needless = self.tenures.start(self.now, who, group, self.in_time(who));
         self.run_acts(who, group).and(needless)
     }
 

@@ -189,4 +189,12 @@ pub const SEEDS: &[(u64, &str)] = &[
         2_251_823_813_699_328,
         "P10.21: the leader was lost, and nobody sent a copy to the node whose vote was needed",
     ),
+    (
+        4_503_599_637_379_691,
+        "P10.29: the check forgot that a start was made by a machine whose clock had stood still",
+    ),
+    (
+        4_503_599_637_382_704,
+        "P10.31: a group's attempt came during the clean-up of a blocked start, and was put off by a second",
+    ),
 ];

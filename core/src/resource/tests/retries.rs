@@ -236,6 +236,23 @@ fn a_stranger_on_the_address_is_waited_for_quietly_and_counts_for_nothing() {
 }
 
 #[test]
+fn an_attempt_during_the_clean_up_of_a_blocked_start_is_not_put_off() {
+    let mut rig = alone();
+    rig.loses_the_address();
+    rig.blocked(Obstacle::Here);
+    rig.done(2, Ok(()));
+    rig.commit();
+    let due = rig.pass(1_000);
+    assert!(
+        due.contains(&"probe+online ip".into()) && due.contains(&"retry web".into()),
+        "{due:?}"
+    );
+    rig.blocked(Obstacle::Here);
+    rig.commit();
+    assert!(rig.done(2, Ok(())).contains(&"probe+online ip".into()));
+}
+
+#[test]
 fn an_obstacle_on_one_node_moves_the_group_uncounted_unless_the_other_lacks_something() {
     let mut rig = Rig::fragile();
     rig.web().failovers_wall_ms = vec![1_000];
