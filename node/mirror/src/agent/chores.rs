@@ -32,6 +32,8 @@ pub(super) struct Chores {
     format: Format,
     /// The comparison that was begun, by its number.
     comparing: Option<u32>,
+    /// The size of the device when that of its volume was last noted.
+    noted_bytes: u64,
     not_before: Instant,
 }
 
@@ -85,6 +87,7 @@ impl Chores {
                 drbd.keep_rate(status, mirror.plan.rate_bytes).map_err(|e| e.to_string())
             })
             .and_then(|()| self.compare((mirror, own), status, report, drbd))
+            .and_then(|()| self.note_size(status, place))
             .and_then(|()| grow((mirror, own), status, report, drbd, place));
         if done.is_err() {
             self.postpone(now);
@@ -93,6 +96,18 @@ impl Chores {
         if done.is_err() || !matches!(self.format, Format::Running(_)) {
             report.trouble = done.err();
         }
+    }
+
+    /// DRBD moves the metadata when the device grows. Without a new note, a volume that is enlarged once more and then
+    /// attached anew would be searched for them in their first place.
+    fn note_size(&mut self, status: &Status, place: &Place) -> Result<(), String> {
+        // The move is over before the resynchronisation of the new part begins.
+        let moved = status.traffic != Traffic::None || status.device.in_sync();
+        if status.bytes != self.noted_bytes && moved {
+            place.note_size()?;
+            self.noted_bytes = status.bytes;
+        }
+        Ok(())
     }
 
     fn collect_format(&mut self) -> Result<(), String> {

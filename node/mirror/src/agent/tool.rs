@@ -13,7 +13,7 @@ pub(super) struct Outcome {
 fn package(program: &str) -> &'static str {
     match program {
         "drbdmeta" | "drbdsetup" => "drbd-utils",
-        "lvcreate" | "lvchange" | "lvextend" => "lvm2",
+        "lvcreate" | "lvchange" | "lvextend" | "lvs" => "lvm2",
         "mkfs.ext4" => "e2fsprogs",
         "mkfs.xfs" => "xfsprogs",
         "modprobe" => "kmod",
@@ -73,10 +73,11 @@ pub(super) fn make_file_system(kind: &str, device: &str, name: &str) -> Result<(
     if signature(device)?.is_some() {
         return Ok(());
     }
-    // Without discards, which would make holes in a file whose room was reserved.
+    // Without discards, which would make holes in a file whose room was reserved. With units of 4,096 bytes: a copy
+    // may come to lie on a disk with such sectors, where smaller ones cannot be mounted.
     let (label, options) = match kind {
-        "xfs" => (format!("{name:.12}"), &["-K"][..]),
-        _ => (format!("{name:.16}"), &["-E", "nodiscard"][..]),
+        "xfs" => (format!("{name:.12}"), &["-K", "-s", "size=4096"][..]),
+        _ => (format!("{name:.16}"), &["-E", "nodiscard", "-b", "4096"][..]),
     };
     run(&format!("mkfs.{kind}"), &[&["-q", "-L", &label], options, &[device]].concat()).map(drop)
 }

@@ -131,9 +131,17 @@ impl Place {
                     None => vec!["--size", &size, "--wipesignatures", "y"],
                 };
                 run("lvcreate", &[&["--yes", "--name", &name], &sized[..], &[group]].concat())?;
-                self.begin_anew(&self.path).map(|()| pool.is_some())
+                self.begin_anew(&self.path).map(|()| self.reads_as_zeroes())
             }
         }
+    }
+
+    /// Whether a new logical volume reads as zeroes where it is not written. A pool with `--zero n` shows old content
+    /// beside each small write, another on each node.
+    fn reads_as_zeroes(&self) -> bool {
+        let Volume::Lvm { group, pool: Some(pool) } = &self.copy.volume else { return false };
+        let pool = format!("{group}/{pool}");
+        lvm_field(&pool, "zero").is_ok_and(|zero| zero == "1")
     }
 
     fn activate(&self) {
@@ -149,6 +157,18 @@ impl Place {
         Ok(found.lines().next().map(|line| line.trim().to_owned()))
     }
 
+    /// Through the page cache, a write that the disk refuses succeeds, and only one later flush fails. DRBD answers
+    /// that by flushing no more, and goes on calling the copy up to date.
+    fn set_up_loop_device(&self) -> Result<String, String> {
+        let device = run("losetup", &["--find", "--show", "--nooverlap", &self.path])?;
+        // A step of its own: a copy on a file system without direct I/O must still open.
+        if let Err(why) = run("losetup", &["--direct-io=on", &device]) {
+            let path = &self.path;
+            tracing::warn!(mirror = self.name, "write errors below {path} can go unnoticed: {why}");
+        }
+        Ok(device)
+    }
+
     /// The block device, if it is this copy, ready to be attached.
     pub(super) fn open(&self) -> Result<String, String> {
         self.activate();
@@ -156,7 +176,7 @@ impl Place {
         let replace = format!("bring it back, or see 'wolfpack disk replace {name} --help'");
         self.bytes().map_err(|e| format!("{e}: {replace}"))?;
         let device = match &self.copy.volume {
-            Volume::File(_) => run("losetup", &["--find", "--show", "--nooverlap", path])?,
+            Volume::File(_) => self.set_up_loop_device()?,
             Volume::Lvm { .. } | Volume::Device(_) => path.clone(),
         };
         fs::create_dir_all(SIZES).map_err(|e| format!("{SIZES}: {e}"))?;
@@ -193,10 +213,8 @@ impl Place {
     /// Gives an attached volume room for so many bytes.
     pub(super) fn grow(&self, bytes: u64) -> Result<(), String> {
         if self.bytes()? < with_metadata(bytes) {
-            // Notes where the metadata are, in case the power fails before DRBD has moved them.
-            run("drbdsetup", &["check-resize", &self.minor])?;
-            let notes = File::open(SIZES).and_then(|notes| Ok(nix::unistd::syncfs(notes)?));
-            notes.map_err(|e| format!("{SIZES}: {e}"))?;
+            // In case the power fails before DRBD has moved the metadata.
+            self.note_size()?;
             self.extend(bytes)?;
         }
         if matches!(self.copy.volume, Volume::File(_))
@@ -205,6 +223,20 @@ impl Place {
             run("losetup", &["--set-capacity", &device])?;
         }
         Ok(())
+    }
+
+    /// Notes the size of an attached volume, if its metadata are at its end. Once the volume is enlarged, only this
+    /// note finds them.
+    pub(super) fn note_size(&self) -> Result<(), String> {
+        if self.id_on(&self.path)? != Some(self.copy.id) {
+            return Ok(());
+        }
+        run("drbdsetup", &["check-resize", &self.minor])?;
+        // Not the whole file system: a primary that freezes meanwhile waits for this thread.
+        let note = format!("{SIZES}/drbd-minor-{}.lkbd", self.minor);
+        [note.as_str(), SIZES].into_iter().try_for_each(|path| {
+            File::open(path).and_then(|file| file.sync_all()).map_err(|e| format!("{path}: {e}"))
+        })
     }
 
     fn extend(&self, bytes: u64) -> Result<(), String> {
@@ -224,35 +256,39 @@ impl Place {
         }
     }
 
-    /// M4: keeps what the copy is about to give up, where LVM can. `changing`: bytes that will be overwritten.
-    pub(super) fn snapshot(&self, when_s: u64, changing: u64) -> Result<Option<String>, String> {
+    /// M4: keeps what the copy is about to give up, where LVM can. `changing`: bytes that will be overwritten at once.
+    pub(super) fn snapshot(&self, when_s: u64, changing: u64) -> Result<Option<Snapshot>, String> {
         let Volume::Lvm { group, pool } = &self.copy.volume else { return Ok(None) };
-        let name = self.snapshot_name(when_s);
+        let name = format!("wolfpack-{}-lost-{when_s}", self.name);
         let path = format!("/dev/{group}/{name}");
+        let make = |sized: &[&str]| {
+            run("lvcreate", &[&["--snapshot", "--name", &name], sized, &[&self.path]].concat())
+        };
         if !Path::new(&path).exists() {
-            let size = snapshot_size(changing);
-            let sized = match pool {
-                Some(_) => ["--setactivationskip", "n"],
-                None => ["--size", &size],
+            match pool {
+                Some(_) => make(&["--setactivationskip", "n"])?,
+                // Each later write to the mirror takes room too, and the kernel drops a snapshot that runs full.
+                None => make(&["--extents", "100%ORIGIN"])
+                    .or_else(|_| make(&["--size", &snapshot_size(changing)]))?,
             };
-            run(
-                "lvcreate",
-                &[&["--snapshot", "--name", &name], &sized[..], &[&self.path]].concat(),
-            )?;
         }
-        Ok(Some(path))
+        let room = || lvm_field(&path, "lv_size").ok()?.parse::<u64>().ok();
+        let lasts = pool.is_some() || room() > Some(self.bytes()?);
+        Ok(Some(Snapshot { path, lasts }))
     }
+}
 
-    /// Gives that snapshot room for the whole volume. The kernel drops one that runs full.
-    pub(super) fn enlarge_snapshot(&self, when_s: u64) -> Result<(), String> {
-        let Volume::Lvm { group, pool: None } = &self.copy.volume else { return Ok(()) };
-        let path = format!("/dev/{group}/{}", self.snapshot_name(when_s));
-        run("lvextend", &["--size", &snapshot_size(self.bytes()?), &path]).map(drop)
-    }
+/// What a copy had before it gave way.
+pub(super) struct Snapshot {
+    pub(super) path: String,
+    /// It has room for all that can be overwritten.
+    pub(super) lasts: bool,
+}
 
-    fn snapshot_name(&self, when_s: u64) -> String {
-        format!("wolfpack-{}-lost-{when_s}", self.name)
-    }
+/// One column of `lvs`: sizes in bytes, switches as 0 or 1.
+fn lvm_field(volume: &str, field: &str) -> Result<String, String> {
+    let plain = ["--noheadings", "--binary", "--nosuffix", "--units", "b"];
+    run("lvs", &[&plain[..], &["--options", field, volume]].concat())
 }
 
 fn snapshot_size(changing: u64) -> String {

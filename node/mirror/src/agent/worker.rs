@@ -14,7 +14,7 @@ use super::chores::Chores;
 use super::database::Database;
 use super::failure::Failure;
 use super::report::{Beside, Reports};
-use super::volume::Place;
+use super::volume::{Place, Snapshot};
 use super::{Answerer, load_module};
 use crate::device::Disk;
 use crate::drbd::{Drbd, Line, Status};
@@ -197,7 +197,8 @@ impl Worker {
     fn line(&self) -> Line<'_> {
         let plan = &self.mirror.plan;
         let [own, peer] = [self.own, 1 - self.own].map(|place| plan.copies[place].address);
-        Line { own, peer, secret: &plan.secret, silence: self.config.times.detect() }
+        let silence = self.config.times.detect();
+        Line { own, peer, secret: &plan.secret, silence, rate_bytes: plan.rate_bytes }
     }
 
     fn want(&self) -> Want {
@@ -352,7 +353,13 @@ impl Worker {
         let peer = self.mirror.reports[1 - self.own].as_ref().map_or(0, |r| r.differing_bytes);
         let changing = peer + status.map_or(0, |status| status.differing_bytes);
         match self.place.snapshot(self.mirror.standing.since_s, changing) {
-            Ok(Some(path)) => self.complain(&format!("what this copy gives up is kept in {path}")),
+            Ok(Some(Snapshot { path, lasts: true })) => {
+                self.complain(&format!("what this copy gives up is kept in {path}"));
+            }
+            Ok(Some(Snapshot { path, lasts: false })) => self.complain(&format!(
+                "what this copy gives up is kept in {path} only until writes fill it: the volume \
+                 group has no room for a whole snapshot, so copy out what you need now"
+            )),
             Ok(None) => {}
             Err(why) => self.complain(&format!("no snapshot of what this copy gives up: {why}")),
         }
@@ -360,9 +367,6 @@ impl Worker {
 
     /// M4. The kernel has no request for this, so the volume is detached meanwhile.
     fn forget(&mut self, drbd: &Drbd) -> Result<(), String> {
-        if let Err(why) = self.place.enlarge_snapshot(self.mirror.standing.since_s) {
-            self.complain(&format!("the snapshot of what this copy gives up may run full: {why}"));
-        }
         Mark::Dropped.set(self.minor()).map_err(|e| e.to_string())?;
         drbd.down(&self.resource).map_err(|e| e.to_string())?;
         self.place.forget_generations()

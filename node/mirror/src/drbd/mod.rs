@@ -49,6 +49,7 @@ enum Command {
     Resume = 24,
     Down = 27,
     DiskOptions = 28,
+    NetOptions = 29,
 }
 
 /// Why a request was not carried out.
@@ -86,6 +87,8 @@ pub struct Line<'a> {
     pub secret: &'a str,
     /// How long the peer may be silent: as long as the cluster gives a node.
     pub silence: Duration,
+    /// The limit of a resynchronisation.
+    pub rate_bytes: u64,
 }
 
 impl Line<'_> {
@@ -217,8 +220,16 @@ impl Drbd {
         }
     }
 
-    /// Sets the limit of a resynchronisation, if it is another.
+    /// Sets the limit of a resynchronisation and the buffers for it, if they are others.
     pub fn keep_rate(&self, status: &Status, rate_bytes: u64) -> Result<(), DrbdError> {
+        if let Some([own, peer]) = &status.addresses
+            && status.buffers.is_some_and(|now| now != buffers(rate_bytes))
+        {
+            let context = Attributes::default().bytes(3, own).bytes(4, peer);
+            let net = Attributes::default().number(14, buffers(rate_bytes));
+            let with = Attributes::default().nest(CONTEXT, &context).nest(NET_CONF, &net);
+            self.ask(Command::NetOptions, NO_MINOR, &with)?;
+        }
         if status.rate_kib.is_none_or(|now| now == kib(rate_bytes)) {
             return Ok(());
         }
@@ -245,8 +256,7 @@ impl Drbd {
             .number(9, 1)
             .number(10, tenths)
             .number(13, 7)
-            // Pages for what has arrived: the default limits a fast line.
-            .number(14, 8192)
+            .number(14, buffers(line.rate_bytes))
             .flag(25, discard);
         let with = Attributes::default().nest(CONTEXT, &context).nest(NET_CONF, &net);
         self.ask(Command::Connect, NO_MINOR, &with).map(drop)
@@ -302,6 +312,12 @@ fn kib(rate_bytes: u64) -> u32 {
     u32::try_from(rate_bytes >> 10).unwrap_or(u32::MAX).clamp(250, 4 << 20)
 }
 
+/// Pages for what has arrived. A resynchronisation asks for at most half of them each 100 ms. Fewer than the least
+/// would limit the applications' writes on a fast line; the most is DRBD's, and allows 2.5 GiB a second.
+fn buffers(rate_bytes: u64) -> u32 {
+    (kib(rate_bytes) / 4).div_ceil(5).clamp(8192, 131_072)
+}
+
 /// A fixed rate, of which a third is left while applications use the volume. DRBD's own controller yields to any
 /// writer, and would then take days.
 fn rates(rate_bytes: u64) -> Attributes {
@@ -326,4 +342,17 @@ fn exchange(socket: &Socket, request: &[u8]) -> io::Result<Vec<u8>> {
 
 fn garbled() -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, "an answer that is not one of DRBD 8.4")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_buffers_allow_the_rate_as_far_as_drbd_can() {
+        let allowed = |rate: u64| u64::from(buffers(rate)) / 2 * 4096 * 10;
+        assert_eq!(allowed(256 << 10), 160 << 20);
+        assert_eq!(allowed(1000 << 20), 1000 << 20);
+        assert_eq!(allowed(4 << 30), 2560 << 20);
+    }
 }

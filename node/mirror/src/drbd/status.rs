@@ -29,6 +29,8 @@ pub struct Status {
     /// Rises with each write to the volume.
     pub written: u64,
     pub(crate) rate_kib: Option<u32>,
+    /// Pages of its connection.
+    pub(crate) buffers: Option<u32>,
     /// Its own address and the peer's, as the kernel keeps them: they name the connection.
     pub(crate) addresses: Option<[Vec<u8>; 2]>,
     pub(crate) secret: Option<String>,
@@ -45,6 +47,7 @@ impl Status {
             differing_bytes: 0,
             written: 0,
             rate_kib: None,
+            buffers: None,
             addresses: None,
             secret: None,
         }
@@ -93,6 +96,7 @@ impl Status {
             differing_bytes: number(10).saturating_mul(BIT_BYTES),
             written: number(18),
             rate_kib: find(answer, DISK_CONF).and_then(|conf| word(find(conf, 8)?, 0)),
+            buffers: find(answer, NET_CONF).and_then(|conf| word(find(conf, 14)?, 0)),
             addresses: addresses.map(|(own, peer)| [own.to_vec(), peer.to_vec()]),
             secret: find(answer, NET_CONF).and_then(|conf| find(conf, 1)).map(text),
         })

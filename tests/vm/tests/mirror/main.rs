@@ -5,7 +5,7 @@ mod faults;
 
 use anyhow::{Context, Result, ensure};
 use wolfpack_lab::network::Wire;
-use wolfpack_vmlab::cluster::{GROUP, PATIENCE};
+use wolfpack_vmlab::cluster::{GROUP, PATIENCE, wait_for};
 use wolfpack_vmlab::mirror::{
     Acknowledged, MOUNT, options, power_on, says, set_up, volume_groups, whole,
 };
@@ -35,6 +35,8 @@ fn a_mirrored_xfs_through_faults() -> Result<()> {
         volume_groups(cluster)?;
         let heard = set_up(cluster, "--size 304M --on a:vg0,b:vg0 --filesystem xfs")?;
         let usual = [Fault::StandbysDiskFails, Fault::OwnersDiskFails, Fault::OwnerCutOff];
+        let format = cluster.lab.machine(&heard.more(None)?).sh(&format!("xfs_info {MOUNT}"))?;
+        ensure!(!format.contains("sectsz=512"), "it needs a disk with small sectors: {format}");
         through(cluster, &heard, &usual, &|| Ok(()))
     })
 }
@@ -107,8 +109,11 @@ fn choose_the_old_copy(cluster: &mut Cluster, meanwhile: &str) -> Result<()> {
     heard.more(Some("b"))?;
     power_on(cluster, &["a"])?;
     whole(cluster, ["a", "b"])?;
-    let volumes = cluster.lab.machine("a").sh("lvs --noheadings -o lv_name vg0")?;
-    ensure!(volumes.contains("wolfpack-data-lost-"), "no snapshot: {volumes}");
+    let overwrite = format!("dd if=/dev/urandom of={MOUNT}/more bs=1M count=20 conv=fsync");
+    cluster.lab.machine("b").sh(&overwrite)?;
+    let a = cluster.lab.machine("a");
+    a.sh("dd if=$(echo /dev/vg0/wolfpack-data-lost-*) of=/dev/null bs=1M iflag=direct")
+        .context("the snapshot is missing, or has run full")?;
     heard.check(cluster)?;
     equal(cluster)
 }
@@ -123,6 +128,10 @@ fn a_mirror_grows_and_gets_another_machine() -> Result<()> {
         heard.more(Some("a"))?;
         let log = cluster.lab.machine("a").sh("dmesg")?;
         ensure!(!log.contains("Began resync"), "new files were copied: {log}");
+        let direct = cluster.lab.machine("b").sh("losetup -nO DIO -j /state/data.img")?;
+        ensure!(direct.trim() == "1", "the page cache hides write errors: {direct}");
+        let block = cluster.lab.machine("a").sh(&format!("stat -fc %S {MOUNT}"))?;
+        ensure!(block.trim() == "4096", "it needs a disk with small sectors: {block}");
         let refused =
             cluster.lab.machine("a").run(&format!("wolfpack group move {GROUP} --to c"))?;
         ensure!(!refused.success(), "a move to a node without a copy was taken");
@@ -131,10 +140,19 @@ fn a_mirror_grows_and_gets_another_machine() -> Result<()> {
         whole(cluster, ["a", "b"])?;
         cluster.long("a", "resource restart data")?;
         heard.more(Some("a"))?;
+        // A udev that lags removes the links of the former gate after the new one has them, and then makes them again.
+        cluster.lab.machine("a").sh("udevadm settle")?;
         let grow =
             format!("resize2fs /dev/wolfpack/data >&2 && df -m --output=size {MOUNT} | tail -1");
         let megabytes: u32 = cluster.lab.machine("a").sh(&grow)?.trim().parse()?;
         ensure!(megabytes > 48, "the file system has {megabytes} MB");
+
+        // A volume that is enlarged a second time, and attached anew before the mirror grows.
+        let b = cluster.lab.machine("b");
+        b.sh("systemctl stop wolfpack-mirror && truncate -s +8M /state/data.img")?;
+        says(cluster, "a", "database get Mirrors/data Standing", "only")?;
+        b.sh("systemctl start wolfpack-mirror")?;
+        whole(cluster, ["a", "b"])?;
 
         cluster.lab.machine_mut("b").power_cut()?;
         says(cluster, "a", "database get Mirrors/data Standing", "only")?;
@@ -148,7 +166,7 @@ fn a_mirror_grows_and_gets_another_machine() -> Result<()> {
         for command in ["resource delete lines", "resource delete data", "disk remove data"] {
             cluster.wolfpack("a", command)?;
         }
-        wolfpack_vmlab::cluster::wait_for("the device to go, and the file to stay", || {
+        wait_for("the device to go, and the file to stay", || {
             let gone = "! test -e /sys/block/drbd400 && test -s /state/data.img && \
                         grep -x /sbin/drbdadm /sys/module/drbd/parameters/usermode_helper";
             cluster.lab.machine("c").sh(gone).map(drop).map_err(|e| format!("{e:#}"))
@@ -207,6 +225,19 @@ fn a_mirror_in_thin_pools_carries_lvm_through_a_tunnel() -> Result<()> {
         let validated = a.run_for("wolfpack validate", PATIENCE)?.stdout;
         println!("{validated}");
         ensure!(validated.contains("the module drbd has version 8.4"), "{validated}");
+
+        cluster.wolfpack("a", "disk set data --rate 1000M")?;
+        wait_for("buffers for the rate", || {
+            let shown = a.sh("drbdsetup show | grep max-buffers").map_err(|e| format!("{e:#}"))?;
+            if shown.contains("51200") { Ok(()) } else { Err(shown) }
+        })?;
+
+        cluster.nodes().try_for_each(|n| n.sh("lvcreate -qT -Zn -L 32M vg0/dirty").map(drop))?;
+        cluster.long("a", "disk mirror other --size 8M --on a:vg0/dirty,b:vg0/dirty")?;
+        wait_for("volumes with old content to be copied", || {
+            a.sh("dmesg | grep 'drbd401: Resync done'").map(drop).map_err(|e| format!("{e:#}"))
+        })?;
+        cluster.wolfpack("a", "disk remove other")?;
 
         // As the manual of physical-disk has it.
         let set = |more: &str| {
