@@ -34,7 +34,8 @@
 //!
 //! Commands reach a machine by the guest agent on a serial line of QEMU: no network is needed. What
 //! survives a power cut is on the machine's own disk, `/state`: `/etc/wolfpack`, `/var/lib/wolfpack` and
-//! open-iscsi's nodes are there; all else is memory over the read-only image. `/share` is read-only.
+//! open-iscsi's nodes are there; all else is memory over the read-only image. `/share` is read-only. That
+//! disk has a write cache, so only what was flushed survives ([`disk`]).
 //!
 //! Needs root and the programs that [`image::requirements`] names. A lab ends only what it started: it is
 //! one namespace for the machines, one for the array, and the cleaning helper of the namespace lab
@@ -45,6 +46,7 @@
 mod agent;
 pub mod cluster;
 pub mod commands;
+pub mod disk;
 pub mod draw;
 pub mod image;
 mod initiator;

@@ -15,6 +15,7 @@ use wolfpack_lab::netns::Netns;
 use wolfpack_lab::network::{Wire, mac, mac_text};
 
 use crate::agent::{Agent, Output};
+use crate::disk::Disk;
 use crate::image::Image;
 use crate::qmp;
 use crate::snapshot::{self, Snapshot};
@@ -46,8 +47,10 @@ pub struct MachineOptions {
     pub memory: u32,
     /// Files that are its disks (raw), after the root and its own: `/dev/vdc`, `/dev/vdd` ...
     pub disks: Vec<PathBuf>,
-    /// Bytes of an empty disk that is this machine's alone, after those.
+    /// Bytes of an empty disk with a write cache that is this machine's alone, after those.
     pub local_disk: Option<u64>,
+    /// Bytes of a sector of that disk.
+    pub local_sector: u32,
     /// More words for the kernel.
     pub kernel: String,
     /// More arguments for QEMU (`-device i6300esb`, `-device scsi-hd,...`).
@@ -60,6 +63,7 @@ impl Default for MachineOptions {
             memory: 512,
             disks: Vec::new(),
             local_disk: None,
+            local_sector: 512,
             kernel: String::new(),
             qemu: Vec::new(),
         }
@@ -77,6 +81,8 @@ pub struct Machine {
     share: PathBuf,
     options: MachineOptions,
     child: Option<Child>,
+    own: Disk,
+    local: Option<Disk>,
     agent: Agent,
     /// How often it has been up before, by the console's words.
     ups: usize,
@@ -102,16 +108,16 @@ impl Machine {
         ns: &Netns,
         image: &Image,
         share: &Path,
-        mut options: MachineOptions,
+        options: MachineOptions,
     ) -> Result<Self> {
         fs::create_dir_all(dir)?;
         let own = dir.join("own.ext4");
         snapshot::copy(&image.blank(), &own)?;
+        let local = dir.join("local.raw");
         if let Some(bytes) = options.local_disk {
-            let local = dir.join("local.raw");
             File::create(&local)?.set_len(bytes)?;
-            options.disks.push(local);
         }
+        let local = options.local_disk.map(|_| Disk::new(local));
         Ok(Self {
             name: name.into(),
             host,
@@ -121,6 +127,8 @@ impl Machine {
             share: share.into(),
             options,
             child: None,
+            own: Disk::new(own),
+            local,
             agent: Agent::new(&dir.join("agent")),
             ups: 0,
             new: true,
@@ -155,6 +163,19 @@ impl Machine {
     #[must_use]
     pub fn dir(&self) -> &Path {
         &self.dir
+    }
+
+    /// The disk of [`MachineOptions::local_disk`].
+    ///
+    /// # Panics
+    /// It has none.
+    #[must_use]
+    pub const fn local_disk(&self) -> &Disk {
+        self.local.as_ref().expect("the scenario gives its machines a local disk")
+    }
+
+    fn cached_disks(&mut self) -> impl Iterator<Item = &mut Disk> {
+        std::iter::once(&mut self.own).chain(&mut self.local)
     }
 
     /// Whether it has power.
@@ -196,7 +217,10 @@ impl Machine {
     /// of its own.
     pub(crate) fn is_usual(&self) -> bool {
         let own = &self.options;
-        own.disks.is_empty() && own.qemu.is_empty() && own.kernel.is_empty()
+        own.disks.is_empty()
+            && own.local_disk.is_none()
+            && own.qemu.is_empty()
+            && own.kernel.is_empty()
     }
 
     /// The same machine in another lab.
@@ -219,6 +243,7 @@ impl Machine {
             }
         }
         self.keep_console()?;
+        self.cached_disks().try_for_each(Disk::power_on)?;
         self.ups = 0;
         let mut command = self.ns.command("qemu-system-x86_64")?;
         command.args(self.arguments()?).args(more).stdin(Stdio::null());
@@ -266,8 +291,7 @@ impl Machine {
         let options = "if=none,format=raw";
         add(&["-drive", &format!("{options},id=root,readonly=on,file.locking=off,file={root}")]);
         add(&["-device", "virtio-blk-pci,drive=root,serial=root"]);
-        let own = format!("{dir}/own.ext4");
-        add(&["-drive", &format!("{options},id=own,file={own}")]);
+        add(&["-drive", &format!("{options},id=own,file={}", self.own.url())]);
         add(&["-device", "virtio-blk-pci,drive=own,serial=own"]);
         for (n, disk) in self.options.disks.iter().enumerate() {
             let disk = path(disk)?;
@@ -275,6 +299,12 @@ impl Machine {
             let cache = "cache=writethrough,file.locking=off";
             add(&["-drive", &format!("{options},id=disk{n},{cache},file={disk}")]);
             add(&["-device", &format!("virtio-blk-pci,drive=disk{n},serial=disk{n}")]);
+        }
+        if let Some(local) = &self.local {
+            let sector = self.options.local_sector;
+            let sectors = format!("logical_block_size={sector},physical_block_size={sector}");
+            add(&["-drive", &format!("{options},id=local,file={}", local.url())]);
+            add(&["-device", &format!("virtio-blk-pci,drive=local,serial=local,{sectors}")]);
         }
         add(&["-serial", &format!("file:{dir}/console")]);
         add(&["-qmp", &format!("unix:{dir}/qmp,server=on,wait=off")]);
@@ -421,8 +451,8 @@ impl Machine {
         out.with_context(|| format!("reading {path} on {}", self.name))
     }
 
-    /// Cuts its power: all that is in its memory is lost, and nothing is said on any wire. The time
-    /// of the cut (CLOCK_BOOTTIME of the host, microseconds).
+    /// Cuts its power: all that is in its memory and in the caches of its disks is lost, and nothing
+    /// is said on any wire. The time of the cut (CLOCK_BOOTTIME of the host, microseconds).
     ///
     /// # Errors
     /// It has no power.
@@ -431,6 +461,7 @@ impl Machine {
         let at = now_us();
         child.kill()?;
         child.wait()?;
+        self.cached_disks().for_each(Disk::power_cut);
         self.agent.hang_up();
         Ok(at)
     }
