@@ -148,6 +148,13 @@ pub(crate) fn translate(
         | Request::KeyRotate { .. }
         | Request::DiskAdd { .. }
         | Request::DiskScan
+        | Request::MirrorCreate(_)
+        | Request::MirrorGrow { .. }
+        | Request::MirrorReplace { .. }
+        | Request::MirrorVerify { .. }
+        | Request::MirrorChoose { .. }
+        | Request::MirrorSet { .. }
+        | Request::MirrorRemove { .. }
         | Request::NetworkDriver
         | Request::WhatIf(_)
         | Request::ConfigApply { .. }

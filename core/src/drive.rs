@@ -377,6 +377,7 @@ impl Core {
                     }
                 }
                 ResourceOutput::Hold(command) => self.output(Output::Hold(command)),
+                ResourceOutput::GiveUp(why) => self.give_up_lease(now, why),
                 ResourceOutput::Propose(update) => self.submit(now, update, None),
                 ResourceOutput::Event(e) => self.event(e.severity, e.kind, e.text),
             }

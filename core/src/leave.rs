@@ -185,12 +185,20 @@ impl Core {
         });
     }
 
-    /// Whether this node stays a little longer, because the others would lose the quorum now and will
-    /// not later. The wait is bounded, so that a stop never hangs.
-    fn stays_for_rest(&mut self, now: Instant) -> bool {
+    /// Ends this instance without a proof that nothing runs, if the others keep their quorum. They take its groups
+    /// when its lease is over.
+    pub(crate) fn give_up_lease(&mut self, now: Instant, why: String) {
+        let view = self.membership.installed.as_ref().filter(|_| !self.exiting);
+        if view.is_some_and(|view| self.rest(now, view).goes_on(view)) {
+            let text = format!("this node gives up its lease: {why}");
+            self.event(Severity::Error, EventKind::LeaseEnded, text);
+            self.exit(ExitReason::Fenced(why));
+        }
+    }
+
+    /// The nodes that stay if this one leaves the view.
+    fn rest(&self, now: Instant, view: &View) -> Rest {
         let (m, me) = (&self.membership, self.config.me.node);
-        let asked = self.told_authority && self.config.rules.holds(Rule::RestGoesOn);
-        let Some(view) = m.installed.as_ref().filter(|_| asked) else { return false };
         let mut running = self.alive();
         running.retain(|n| *n != me && !m.leaving.contains(n) && !self.database.is_evicted(*n));
         let is_member =
@@ -199,15 +207,22 @@ impl Core {
             |n: &NodeId| m.peers.get(n).is_some_and(|p| p.standing.installed == view.ballot);
         let members: BTreeSet<NodeId> = running.iter().copied().filter(is_member).collect();
         let waiting = self.newcomers.waiting(now, &self.config.times);
-        let rest = Rest {
+        Rest {
             reach_witness: self.witness_answers(now)
                 && !running.is_subset(&self.members_without_witness()),
             wait_for_witness: !members.is_disjoint(&waiting),
             settled: m.settled() && members.iter().all(installed),
             running,
             members,
-        };
-        let needed = rest.needs_time(&self.database, view);
+        }
+    }
+
+    /// Whether this node stays a little longer, because the others would lose the quorum now and will
+    /// not later. The wait is bounded, so that a stop never hangs.
+    fn stays_for_rest(&mut self, now: Instant) -> bool {
+        let asked = self.told_authority && self.config.rules.holds(Rule::RestGoesOn);
+        let Some(view) = self.membership.installed.as_ref().filter(|_| asked) else { return false };
+        let needed = self.rest(now, view).needs_time(&self.database, view);
         let Some(leave) = self.leave.as_mut().filter(|_| needed) else { return false };
         let first = leave.stays_since.is_none();
         let since = *leave.stays_since.get_or_insert(now);

@@ -153,6 +153,8 @@ pub(crate) enum ResourceOutput {
     Propose(Update),
     /// To the guard.
     Hold(HoldCommand),
+    /// Only the end of this node's lease lets a group go on, for this reason.
+    GiveUp(String),
     Event(Event),
 }
 

@@ -114,7 +114,7 @@ impl Core {
                 ));
             }
         }
-        // The backup's record of which copy is good is old. It does no harm where both copies are good (P12).
+        // After the restore a mirror serves only when its copies have met (P12, M11).
         for then in Database::mirrors_in_copy(&backup.snapshot).map_err(|e| e.to_string())? {
             let now =
                 self.database.mirror(&then.name).filter(|m| m.plan.copies == then.plan.copies);
@@ -125,7 +125,7 @@ impl Core {
             };
             let name = &then.name;
             return Err(format!(
-                "mirror '{name}' {why}, so an outdated copy could be used. {advice}"
+                "mirror '{name}' {why}, so it could not be used after the restore. {advice}"
             ));
         }
         Ok(())

@@ -34,7 +34,7 @@ fn write(ops: impl Into<Vec<TreeOp>>) -> Request {
 }
 
 fn record(rig: &mut Rig, good: Good) {
-    done(rig, write(MirrorRecord { version: 1, good, choice: None, since_s: 5 }.to_tree("data")));
+    done(rig, write(MirrorRecord::new(1, good, 5).to_tree("data")));
 }
 
 fn report(rig: &mut Rig, i: u8, state: CopyState, differing_bytes: u64) {
@@ -84,7 +84,16 @@ fn shop() -> Rig {
         origin: Origin::New,
     });
     let (bytes, rate_bytes, secret) = (1 << 30, 1 << 20, SECRET.into());
-    let plan = Plan { minor: MINOR_FIRST, bytes, rate_bytes, secret, copies, comparisons: 0 };
+    let plan = Plan {
+        minor: MINOR_FIRST,
+        bytes,
+        rate_bytes,
+        secret,
+        copies,
+        comparisons: 0,
+        wait_s: None,
+        fill_bytes: None,
+    };
     done(&mut rig, write([set("data", PLAN_VALUE, &plan)]));
     assert_eq!(status(&mut rig).damaged_mirrors.len(), 1, "it has no record");
     record(&mut rig, Good::Both);
@@ -177,4 +186,58 @@ fn a_mirror_is_given_once_and_stays_while_it_is_used() {
     let value = wolfpack_types::tree::TreeValue::Dword(1);
     let shared = TreeOp::SetValue { key: "Disks/data".into(), name: "Bytes".into(), value };
     refused(&mut rig, write([shared]), "'data'");
+}
+
+#[test]
+fn a_copy_in_doubt_or_without_its_agent_gets_no_group() {
+    let mut rig = shop();
+    let good = Report { id: 3, ..Report::default() };
+    for (report, words) in [
+        (Report { in_doubt: true, ..good.clone() }, "is in doubt since a crash"),
+        (Report { silent: true, ..good }, "has no wolfpack-mirror that answers"),
+    ] {
+        done(&mut rig, write([set("data", &report_value(n(3)), &report)]));
+        refused(&mut rig, moved("node3"), words);
+    }
+    let owner = Report { id: 2, silent: true, primary: true, ..Report::default() };
+    done(&mut rig, write([set("data", &report_value(n(2)), &owner)]));
+    let fails = Request::WhatIf(Supposition::NodeFails { node: "node3".into() });
+    let Reply::Forecast(forecast) = rig.ask(1, fails) else { panic!("no forecast") };
+    assert!(forecast.stranded["shop"]["node2"].contains("stay frozen"), "{forecast:?}");
+}
+
+#[test]
+fn after_a_forced_quorum_no_copy_is_good() {
+    let mut rig = shop();
+    [1, 2].into_iter().for_each(|i| rig.power_cut(i));
+    rig.run(Duration::from_secs(30));
+    let dead = vec!["node1".into(), "node2".into()];
+    let forced = rig.ask(3, Request::QuorumForce { dead });
+    assert!(matches!(forced, Reply::Done { .. }), "{forced:?}");
+    rig.run(Duration::from_secs(30));
+    let Reply::Cluster(status) = rig.ask(3, Request::ClusterStatus) else { panic!("no status") };
+    assert!(status.mirrors[0].reset && status.mirrors[0].copies.iter().all(|copy| !copy.good));
+    let because = &status.groups[0].because;
+    assert!(because.contains("in doubt since a forced quorum"), "{because}");
+    assert!(!runs(&rig).contains(&3));
+
+    rig.ask(3, write(MirrorRecord::new(9, Good::Only(n(3)), 5).to_tree("data")));
+    rig.until(LONG, "it runs on the chosen copy", |r| runs(r).contains(&3));
+}
+
+#[test]
+fn an_owner_gives_up_its_lease_for_a_hanging_volume_only_if_the_group_can_go_on_elsewhere() {
+    for (good, gives_up) in [(Good::Both, true), (Good::Only(n(2)), false)] {
+        let mut rig = shop();
+        record(&mut rig, good);
+        let hung = Report { id: 2, state: CopyState::Failed, hangs: true, ..Report::default() };
+        done(&mut rig, write([set("data", &report_value(n(2)), &hung)]));
+        let has_given_up = |rig: &Rig| rig.tell().contains("gives up its lease");
+        rig.run(Duration::from_secs(10));
+        assert!(!has_given_up(&rig), "its resource has not failed yet");
+        rig.ask(1, Request::ResourceFail { resource: "files".into() });
+        rig.run(Duration::from_secs(30));
+        assert_eq!(has_given_up(&rig), gives_up, "{}", rig.tell());
+        assert_eq!(runs(&rig).contains(&3), gives_up);
+    }
 }

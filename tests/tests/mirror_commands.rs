@@ -75,17 +75,22 @@ fn a_mirror_is_made_changed_and_removed_by_commands() -> Result<()> {
         &json!({ "state": "in-sync", "bytes": 1 << 30, "compared": 1, "trouble": "full" }),
     )?;
     says(lab, "disk grow data --size 2G", 8, "on node 'a': full")?;
-    report(lab, &json!({ "state": "in-sync", "bytes": 2_u64 << 30, "compared": 2 }))?;
-    says(lab, "disk grow data --size 2G", 0, "resize2fs")?;
+    let grown = 2_u64 << 30;
+    report(lab, &json!({ "state": "in-sync", "bytes": grown, "filled_bytes": grown }))?;
+    says(lab, "disk grow data --size 2G", 0, "grows with it")?;
+    says(lab, "disk grow data --size 2G --device-only", 0, "resize2fs")?;
+    says(lab, "disk set data --wait-after-crash 10m", 0, "waits 600 s")?;
 
     says(lab, "group create shop", 0, "")?;
     says(lab, "resource create files --group shop --type physical-disk --set disk=data", 0, "")?;
     says(lab, "disk remove data", 4, "used by resource 'files'")?;
     report(lab, &json!({ "state": "diverged", "differing_bytes": 4096 }))?;
     says(lab, "disk choose data --keep a", 2, "only on 'b' (up to 4.0 KiB)")?;
+    says(lab, "disk show data", 0, "have diverged")?;
     says(lab, "disk replace data --node b --on c:vg1 --no-wait", 0, "wolfpack-data on 'b'")?;
     says(lab, "group move shop --to b", 4, "it has no copy of disk 'data'")?;
     ensure!(!says(lab, "events", 0, "gets a new copy on node c")?.contains(&secret));
+    says(lab, "events", 0, "administrator's request: mirror-replace disk=data node=b")?;
     says(lab, "resource delete files", 0, "")?;
     says(lab, "disk remove data", 0, "a: /dev/vg0/wolfpack-data")?;
     says(lab, &restore, 4, "mirror 'data' was removed or replaced").map(drop)

@@ -18,6 +18,7 @@ use crate::heartbeat::Reach;
 use crate::log::LogLevel;
 pub use crate::membership::NodeState;
 use crate::membership::{Illegal, QuorumType, Stage};
+use crate::mirror::asked::{Line, NewCopy, NewMirror};
 pub use crate::netstatus::{
     AddressStatus, DelayStatus, DriverStatus, GapStatus, InterfaceStatus, LatenessStatus,
     NetworkStatus, PathDetail, RefusedStatus, RoundTripStatus,
@@ -315,6 +316,44 @@ pub enum Request {
     /// How much the service and the monitors of this node log, until the service ends.
     LogLevel {
         level: LogLevel,
+    },
+    /// Makes a mirrored disk. This and the following requests change the plan, and are answered then;
+    /// `wolfpack-mirror` on the nodes carries it out.
+    MirrorCreate(NewMirror),
+    MirrorGrow {
+        disk: String,
+        bytes: u64,
+        /// The file system keeps its size.
+        #[serde(default)]
+        device_only: bool,
+    },
+    /// Gives up the copy on `node`, and makes a new one from the other.
+    MirrorReplace {
+        disk: String,
+        node: String,
+        on: NewCopy,
+        #[serde(default)]
+        line: Line,
+    },
+    /// Begins to compare the copies, unless that is under way.
+    MirrorVerify {
+        disk: String,
+    },
+    /// Goes on with the copy on the node `keep`, and loses what only the other has.
+    MirrorChoose {
+        disk: String,
+        keep: String,
+    },
+    /// What is not named stays.
+    MirrorSet {
+        disk: String,
+        rate_bytes: Option<u64>,
+        /// [`crate::mirror::Plan::wait_s`]; 0: for ever.
+        wait_s: Option<u64>,
+    },
+    /// Forgets a mirror. Its volumes stay.
+    MirrorRemove {
+        disk: String,
     },
 }
 

@@ -8,7 +8,7 @@ use std::net::SocketAddr;
 use serde::{Deserialize, Serialize};
 
 use crate::NodeId;
-use crate::mirror::{CopyState, Good, Mirror, Replica, Report};
+use crate::mirror::{CopyState, Good, Mirror, MirrorRecord, Replica, Report};
 
 /// Begins the clause of [`crate::api::GroupStatus::because`] that says why a drain waits.
 pub const STAYS: &str = "it cannot go yet to node";
@@ -56,6 +56,12 @@ pub struct MirrorStatus {
     /// The resource that uses it, and its group.
     pub resource: Option<String>,
     pub group: Option<String>,
+    /// No copy counts as good since a forced quorum or a restore, until the two have met.
+    #[serde(default)]
+    pub reset: bool,
+    /// How long a copy in doubt waits for the other; none: for ever.
+    #[serde(default)]
+    pub wait_s: Option<u64>,
     /// Two.
     pub copies: Vec<CopyStatus>,
 }
@@ -71,7 +77,7 @@ pub struct CopyStatus {
     pub address: SocketAddr,
     /// It has every write that was acknowledged.
     pub good: bool,
-    /// None: its node has not reported yet.
+    /// None: its node has not reported yet, or is `silent`.
     pub state: Option<CopyState>,
     pub trouble: Option<String>,
     /// Applications of its node write to it.
@@ -83,6 +89,18 @@ pub struct CopyStatus {
     /// When it was last written to while apart from the other; seconds since 1970.
     pub written_s: Option<u64>,
     pub comparing: bool,
+    /// It may lack the last writes before a crash, and waits for the other copy.
+    #[serde(default)]
+    pub in_doubt: bool,
+    /// `wolfpack-mirror` does not answer on its node.
+    #[serde(default)]
+    pub silent: bool,
+    /// What puts it at risk, though it works.
+    #[serde(default)]
+    pub warnings: Vec<String>,
+    /// Its volume has a volatile write cache.
+    #[serde(default)]
+    pub write_cache: bool,
 }
 
 impl CopyStatus {
@@ -95,7 +113,8 @@ impl CopyStatus {
     /// Applications could use it now.
     #[must_use]
     pub const fn serves(&self) -> bool {
-        self.up && self.good && !self.is_broken()
+        let usable = !self.is_broken() && !self.in_doubt && (self.primary || !self.silent);
+        self.up && self.good && usable
     }
 
     /// What it is doing, in a few words.
@@ -103,10 +122,14 @@ impl CopyStatus {
     pub const fn doing(&self) -> &'static str {
         match self.state {
             _ if !self.up => "its node is down",
+            None if self.silent => "wolfpack-mirror does not answer there",
             None => "its node has not reported",
             Some(CopyState::Starting) => "its volume is being prepared",
             Some(CopyState::Missing) => "its volume cannot be used",
             Some(CopyState::Failed) => "its volume has failed",
+            Some(CopyState::Alone) if self.in_doubt => {
+                "it may lack the last writes before a crash, and waits for the other copy"
+            }
             Some(CopyState::Alone) => "it does not reach the other copy",
             Some(CopyState::Diverged) => "it has diverged from the other copy",
             Some(CopyState::Sending) => "it sends what the other copy lacks",
@@ -132,17 +155,21 @@ impl MirrorStatus {
                 volume: copy.volume.path(&mirror.name),
                 address: copy.address,
                 good: mirror.standing.good.has(copy.node),
-                state: report.as_ref().map(|r| r.state),
-                trouble: said.trouble,
+                state: report.as_ref().filter(|r| !r.silent).map(|r| r.state),
+                trouble: said.trouble.filter(|_| !said.silent),
                 primary: said.primary,
                 whole: said.whole,
                 differing_bytes: said.differing_bytes,
                 written_s: said.written_s,
                 comparing: said.comparing,
+                in_doubt: said.in_doubt,
+                silent: said.silent,
+                warnings: said.warnings,
+                write_cache: said.write_cache,
             }
         };
         let copies: Vec<_> = mirror.plan.copies.iter().zip(&mirror.reports).map(copy).collect();
-        let health = health(mirror.standing.good, &copies);
+        let health = health(&mirror.standing, &copies);
         let left = to_go(mirror).filter(|_| health == Health::Syncing);
         let reported = mirror.reports.iter().flatten().map(|r| r.bytes).max().filter(|&b| b > 0);
         let mut status = Self {
@@ -158,6 +185,8 @@ impl MirrorStatus {
             blank: mirror.blank.clone(),
             resource: None,
             group: None,
+            reset: mirror.standing.reset,
+            wait_s: mirror.plan.wait_s,
             copies,
         };
         status.summary = status.summarised();
@@ -176,6 +205,9 @@ impl MirrorStatus {
             Health::Syncing if self.to_go_bytes == Some(0) => "synchronising".into(),
             Health::Syncing => left_in_words(self.to_go_bytes.unwrap_or(0), self.to_go_s),
             Health::Degraded if good == 1 => "only one copy is good".into(),
+            Health::Degraded if let Some(copy) = self.copies.iter().find(|c| c.up && c.silent) => {
+                format!("wolfpack-mirror does not answer on '{}'", copy.node)
+            }
             Health::Degraded => "the copies are not connected".into(),
             Health::Diverged => "the copies have diverged".into(),
             Health::Unavailable => "no good copy is available".into(),
@@ -196,12 +228,12 @@ impl MirrorStatus {
     }
 }
 
-fn health(good: Good, copies: &[CopyStatus]) -> Health {
+fn health(record: &MirrorRecord, copies: &[CopyStatus]) -> Health {
     let any = |state| copies.iter().any(|c| c.up && c.state == Some(state));
     let all_up = copies.iter().all(|c| c.up && !c.is_broken());
     if any(CopyState::Diverged) {
         Health::Diverged
-    } else if good == Good::New {
+    } else if record.good == Good::New && !record.reset {
         Health::New
     } else if !copies.iter().any(CopyStatus::serves) {
         Health::Unavailable
@@ -252,7 +284,7 @@ pub fn size(bytes: u64) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::mirror::{MINOR_FIRST, MirrorRecord, Origin, Plan, Volume};
+    use crate::mirror::{MINOR_FIRST, Origin, Plan, Volume};
 
     #[test]
     fn record_reports_and_members_make_one_judgement() {
@@ -277,8 +309,10 @@ mod tests {
                 secret: secret.clone(),
                 copies: [copy(1), copy(2)],
                 comparisons: 0,
+                wait_s: None,
+                fill_bytes: None,
             };
-            let standing = MirrorRecord { version: 1, good, choice: None, since_s: 5 };
+            let standing = MirrorRecord::new(1, good, 5);
             let (name, reports) = ("data".into(), states.map(report));
             let mirror = Mirror { name, plan, standing, blank: None, reports };
             let status = MirrorStatus::of(&mirror, |n| format!("n{n}"), |n| up.contains(&n.get()));

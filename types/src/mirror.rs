@@ -4,6 +4,8 @@
 //! Types only: the rules are in `wolfpack_mirror::keeper`. Each mirror is a key in the tree. Its
 //! values are JSON, so that a later release can add fields.
 
+pub mod asked;
+
 use std::fmt;
 use std::net::SocketAddr;
 
@@ -31,6 +33,10 @@ pub const STANDING_VALUE: &str = "Standing";
 /// The value that names the file system which is still to be made. No resource gets the disk while it exists.
 pub const BLANK_VALUE: &str = "Blank";
 
+/// The directory in `run_dir` with a file for each copy that `wolfpack-mirror` keeps. The file has the time, by
+/// `CLOCK_BOOTTIME` in nanoseconds, by which it is written again.
+pub const BEATS_DIRECTORY: &str = "mirrors";
+
 /// The value that has the [`Report`] of a node.
 #[must_use]
 pub fn report_value(node: NodeId) -> String {
@@ -53,6 +59,12 @@ pub struct Plan {
     /// Counts the comparisons of the copies that were asked for.
     #[serde(default)]
     pub comparisons: u32,
+    /// M7: how long a copy in doubt waits for the other before it goes on. None: for ever.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub wait_s: Option<u64>,
+    /// The size to which gate and file system are to follow the mirror while it is in use.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub fill_bytes: Option<u64>,
 }
 
 /// One copy.
@@ -152,7 +164,7 @@ impl fmt::Display for Volume {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Good {
-    /// The copies have not met yet.
+    /// The copies have not met yet, or not since a [reset](MirrorRecord::reset).
     New,
     Both,
     Only(NodeId),
@@ -189,14 +201,34 @@ pub struct MirrorRecord {
     pub choice: Option<Choice>,
     /// When `good` became what it is; seconds since 1970, for people.
     pub since_s: u64,
+    /// M11: it is [`Good::New`] because a forced quorum or a restore may have put an older record in force.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub reset: bool,
+    /// The only good copy is to send the blocks in which a comparison has found the other to differ. Unlike a choice,
+    /// this gives up no write. The next record drops it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub repair: bool,
 }
 
 impl MirrorRecord {
+    /// A record without a choice.
+    #[must_use]
+    pub const fn new(version: u64, good: Good, since_s: u64) -> Self {
+        Self { version, good, choice: None, since_s, reset: false, repair: false }
+    }
+
+    /// M11: what replaces a record that may be old. `version`: one that the mirror has never had.
+    #[must_use]
+    pub const fn after_reset(version: u64, wall_s: u64) -> Self {
+        Self { reset: true, ..Self::new(version, Good::New, wall_s) }
+    }
+
     /// The record after this one.
     #[must_use]
     pub fn then(&self, good: Good, choice: Option<Choice>, wall_s: u64) -> Self {
         let since_s = if good == self.good { self.since_s } else { wall_s };
-        Self { version: self.version + 1, good, choice, since_s }
+        let reset = self.reset && good == Good::New;
+        Self { version: self.version + 1, good, choice, since_s, reset, repair: false }
     }
 
     /// Holds while this is the record of the mirror.
@@ -267,6 +299,20 @@ pub struct Report {
     /// The last of [`Plan::comparisons`] that has come to its end. Said by the first copy.
     pub compared: u32,
     pub comparing: bool,
+    /// M7: it may lack the last writes before a crash, and waits for the other copy.
+    pub in_doubt: bool,
+    /// M10: its volume answers no request. The state is [`CopyState::Failed`].
+    pub hangs: bool,
+    /// Set by the cluster service: `wolfpack-mirror` does not answer, so the rest is old.
+    pub silent: bool,
+    /// What puts the copy at risk, though it works.
+    pub warnings: Vec<String>,
+    /// The size of its volume's sectors; 0 while that is not known.
+    pub sector_bytes: u32,
+    /// Its volume has a volatile write cache.
+    pub write_cache: bool,
+    /// The last [`Plan::fill_bytes`] that this node has carried out.
+    pub filled_bytes: u64,
 }
 
 /// All that the database has of one mirror.
@@ -327,6 +373,13 @@ impl Mirror {
     pub fn place_of(&self, node: NodeId) -> Option<usize> {
         self.plan.copies.iter().position(|copy| copy.node == node)
     }
+
+    /// The size to which gate and file system have still to grow.
+    #[must_use]
+    pub fn unfilled_bytes(&self) -> Option<u64> {
+        let open = |&bytes: &u64| self.reports.iter().flatten().all(|r| r.filled_bytes < bytes);
+        self.plan.fill_bytes.filter(open)
+    }
 }
 
 /// Writes a value of a mirror.
@@ -377,8 +430,10 @@ mod tests {
             secret: "00".repeat(16),
             copies: [copy(1), copy(2)],
             comparisons: 0,
+            wait_s: None,
+            fill_bytes: None,
         };
-        let standing = MirrorRecord { version: 1, good: Good::Both, choice: None, since_s: 5 };
+        let standing = MirrorRecord::new(1, Good::Both, 5);
         let report = Report { id: 1, made: true, ..Report::default() };
         let stored = |plan: &Plan| {
             let reports = ["Report1", "Report2"].map(|value| set("data", value, &report));

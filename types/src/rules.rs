@@ -132,6 +132,16 @@ pub enum Rule {
     MirrorDiskless,
     /// A copy that a person has given up forgets its generations if DRBD refuses it the chosen one (P12, M4).
     MirrorForgets,
+    /// A copy whose node has crashed is not promoted before it has met the other (P12, M7).
+    MirrorDoubt,
+    /// A frozen primary gives up its volume instead of being demoted (P12, M7).
+    MirrorAbandons,
+    /// A primary accepts no second connection without its keeper (P12, M8).
+    MirrorSeal,
+    /// A standby that stops does not freeze the primary (P12, M9).
+    MirrorWithdraws,
+    /// An older database calls no copy good (P12, M11).
+    MirrorReset,
     /// A node leaves cleanly only when the rest can go on without it (P7).
     RestGoesOn,
     /// A group leaves a network fault only if it lasts, and for a node known to be better off (P7).
@@ -148,7 +158,7 @@ pub enum Rule {
 
 impl Rule {
     /// All of them, for the simulator's table of mutants.
-    pub const EVERY: [Self; 66] = [
+    pub const EVERY: [Self; 71] = [
         Self::Mask,
         Self::MaskBeforePromise,
         Self::Drift,
@@ -209,6 +219,11 @@ impl Rule {
         Self::MirrorWaits,
         Self::MirrorDiskless,
         Self::MirrorForgets,
+        Self::MirrorDoubt,
+        Self::MirrorAbandons,
+        Self::MirrorSeal,
+        Self::MirrorWithdraws,
+        Self::MirrorReset,
         Self::RestGoesOn,
         Self::Carrier,
         Self::StayOut,

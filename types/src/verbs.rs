@@ -105,6 +105,13 @@ impl Request {
 
             Self::DiskAdd { .. } => row(Administrator, Service, Act),
             Self::DiskScan => row(Viewer, Service, Question),
+            Self::MirrorCreate(_)
+            | Self::MirrorGrow { .. }
+            | Self::MirrorReplace { .. }
+            | Self::MirrorVerify { .. }
+            | Self::MirrorChoose { .. }
+            | Self::MirrorSet { .. }
+            | Self::MirrorRemove { .. } => row(Administrator, Service, Change),
 
             Self::Events(_) => row(Viewer, Journal, Question),
             Self::LogLevel { .. } => row(Administrator, Service, Act),

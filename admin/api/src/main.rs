@@ -11,6 +11,7 @@
 mod answer;
 mod call;
 mod change;
+mod change_mirror;
 mod console;
 mod feed;
 #[cfg(test)]

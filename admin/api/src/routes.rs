@@ -5,7 +5,7 @@ use wolfpack_types::caller::Right;
 use crate::answer::{Answer, Context};
 use crate::call::Call;
 use crate::problem::Problem;
-use crate::{change, read};
+use crate::{change, change_mirror, read};
 
 /// The description of the API, as the tests of `openapi.rs` generate it.
 pub(crate) const DESCRIPTION: &str = include_str!("../openapi.json");
@@ -161,7 +161,14 @@ pub(crate) static ROUTES: &[Route] = &[
     delete("/v1/disks/{disk}", change::remove_disk),
     get("/v1/disks/local", read::local_disks),
     get("/v1/mirrors", read::mirrors),
+    post("/v1/mirrors", change_mirror::create),
     get("/v1/mirrors/{disk}", read::mirror),
+    Route { method: "PATCH", ..post("/v1/mirrors/{disk}", change_mirror::set) },
+    delete("/v1/mirrors/{disk}", change_mirror::remove),
+    post("/v1/mirrors/{disk}/grow", change_mirror::grow),
+    post("/v1/mirrors/{disk}/replace", change_mirror::replace),
+    post("/v1/mirrors/{disk}/verify", change_mirror::verify),
+    post("/v1/mirrors/{disk}/choose", change_mirror::choose),
     Route {
         query: &[("paths", "true: with loss, round trip and gaps of each path")],
         ..get("/v1/networks", read::networks)

@@ -7,8 +7,6 @@
 mod change;
 mod create;
 mod mirror;
-#[cfg(test)]
-mod tests_of_mirrors;
 mod waiting;
 
 use std::collections::BTreeSet;

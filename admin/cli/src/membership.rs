@@ -130,6 +130,7 @@ const FORCE_RISK: &str = "\
 Risk: if a node that you name here is running, it may continue its groups while this node starts the same
 ones. Both may then write to disks without a fence. Changes that only the named nodes have are lost. So
 first switch these nodes off, and check that they are off.
+A group on a mirrored disk then waits until the two copies have met, or for 'wolfpack disk choose'.
 When they return, they join the forced cluster. Only if a quorum was forced on two sides, these never
 merge by themselves: choose one side, and run 'wolfpack node discard' on each node of the other.";
 

@@ -212,7 +212,7 @@ fn mirrors(mirrors: &[MirrorStatus], screen: Screen, rows: Option<usize>) -> Str
             Health::Differing | Health::Diverged | Health::Unavailable => Tint::Bad,
         };
         let good: Vec<String> =
-            m.copies.iter().filter(|c| c.good).map(|c| c.node.clone()).collect();
+            m.copies.iter().filter(|c| c.good && !c.in_doubt).map(|c| c.node.clone()).collect();
         table.tinted(&[
             (&m.name, Tint::Strong),
             (&m.summary, tint),

@@ -28,6 +28,7 @@ nodes: groups, resources, settings and nodes are as they were at the time of the
 joined since are evicted.
 The data on the groups' disks is not changed. Groups that should be online start here immediately. The
 other nodes get the restored database when they start.
+A group on a mirrored disk waits until the two copies have met, or for 'wolfpack disk choose'.
 With --stop-cluster, all groups go offline first, and all running nodes restart.
 If a node that is named with --dead is running, it may continue its groups while this node starts the
 same ones. Both may then write to disks without a fence. So check first that these nodes are off.";

@@ -108,8 +108,17 @@ pub(crate) fn mirror(good: Good, states: [CopyState; 2]) -> Mirror {
     let secret = "5e".repeat(16);
     Mirror {
         name: "data".into(),
-        plan: Plan { minor: 400, bytes, rate_bytes: 100 << 20, secret, copies, comparisons: 0 },
-        standing: MirrorRecord { version: 3, good, choice: None, since_s: 1_795_199_000 },
+        plan: Plan {
+            minor: 400,
+            bytes,
+            rate_bytes: 100 << 20,
+            secret,
+            copies,
+            comparisons: 0,
+            wait_s: None,
+            fill_bytes: None,
+        },
+        standing: MirrorRecord::new(3, good, 1_795_199_000),
         blank: None,
         reports: [report(1, states[0]), report(2, states[1])],
     }

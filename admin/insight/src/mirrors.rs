@@ -55,19 +55,29 @@ pub fn problems_of(m: &MirrorStatus, now_us: u64) -> Vec<Problem> {
         }
         Health::Unavailable => Some(unavailable(m, now_us)),
     };
-    let troubles = m.copies.iter().filter(|c| c.up).filter_map(|c| {
-        let what = format!("mirrored disk '{name}' on node '{}': {}", c.node, c.trouble.as_ref()?);
-        Some(Problem::warning(what, "see 'journalctl -u wolfpack-mirror' there"))
-    });
-    main.into_iter().chain(troubles).collect()
+    let of_copies = m.copies.iter().filter(|c| c.up).flat_map(|c| problems_of_copy(name, c));
+    main.into_iter().chain(of_copies).collect()
+}
+
+fn problems_of_copy(name: &str, c: &CopyStatus) -> Vec<Problem> {
+    let about = |what: &str| format!("mirrored disk '{name}' on node '{}': {what}", c.node);
+    let said = c.trouble.iter().chain(&c.warnings);
+    let mut all: Vec<Problem> = said
+        .map(|what| Problem::warning(about(what), "see 'journalctl -u wolfpack-mirror' there"))
+        .collect();
+    if c.silent && c.primary {
+        let what = "without wolfpack-mirror, writes stop if the other node or the link to it fails";
+        all.push(Problem::error(about(what), "run 'systemctl restart wolfpack-mirror' there"));
+    }
+    all
 }
 
 /// What to do about differences that a comparison has found.
 #[must_use]
 pub fn for_differences(name: &str) -> String {
     format!(
-        "find the faulty disk in the kernels' logs, then make its copy anew: 'wolfpack disk replace \
-         {name} --node NODE --on NODE:VOLUME'"
+        "find the faulty disk in the kernels' logs, then copy the differing blocks from the other: \
+         'wolfpack disk choose {name} --keep NODE'"
     )
 }
 
@@ -131,17 +141,26 @@ fn degraded(m: &MirrorStatus, now_us: u64) -> Problem {
 fn unavailable(m: &MirrorStatus, now_us: u64) -> Problem {
     let name = &m.name;
     let who = m.group.as_ref().map_or_else(|| "it".into(), |g| format!("group '{g}'"));
-    let good: Vec<&CopyStatus> = m.copies.iter().filter(|c| c.good).collect();
+    // A copy in doubt waits for the other one.
+    let awaited = |c: &&CopyStatus| if m.reset { !c.up } else { c.good && !(c.up && c.in_doubt) };
+    let good: Vec<&CopyStatus> = m.copies.iter().filter(awaited).collect();
     let nodes: Vec<String> = good.iter().map(|c| format!("'{}'", c.node)).collect();
+    let event = match nodes[..] {
+        [] => "the copies to meet".into(),
+        _ => format!("node {}", nodes.join(if m.reset { " and " } else { " or " })),
+    };
     let what = format!(
-        "no good copy of mirrored disk '{name}' is available, and {who} waits for node {}: {}",
-        nodes.join(" or "),
+        "no good copy of mirrored disk '{name}' is available, and {who} waits for {event}: {}",
         each(m, |c| copy_in_words(m, c, now_us))
     );
-    let first = good.first().map_or_else(String::new, |c| match c.up {
-        true => format!("repair {} on '{}'", c.volume, c.node),
-        false => format!("start node '{}'", c.node),
-    });
+    let first = good.first().map_or_else(
+        || line(m),
+        |c| match c.up {
+            true if c.silent => format!("run 'systemctl restart wolfpack-mirror' on '{}'", c.node),
+            true => format!("repair {} on '{}'", c.volume, c.node),
+            false => format!("start node '{}'", c.node),
+        },
+    );
     let usable = |c: &&CopyStatus| c.up && c.whole && c.state != Some(CopyState::Missing);
     let last = m.copies.iter().filter(usable).min_by_key(|c| c.is_broken()).map(|c| {
         format!(
@@ -158,6 +177,8 @@ fn unavailable(m: &MirrorStatus, now_us: u64) -> Problem {
 #[must_use]
 pub fn copy_in_words(m: &MirrorStatus, c: &CopyStatus, now_us: u64) -> String {
     let mut said = vec![match (c.good, m.copies.iter().any(|c| c.good)) {
+        (false, _) if m.reset => "in doubt since a forced quorum or a restore".to_owned(),
+        (true, _) if c.up && c.in_doubt => "in doubt".to_owned(),
         (true, _) => "good".to_owned(),
         (false, true) => format!("outdated since {}", at(m.since_s, now_us)),
         (false, false) => "new".to_owned(),
@@ -182,8 +203,11 @@ pub fn loss_in_words(m: &MirrorStatus, keep: &str, now_us: u64) -> String {
     let Some(other) = m.copies.iter().find(|c| c.node != keep) else { return "nothing".into() };
     let node = &other.node;
     let kept_is_good = m.copies.iter().any(|c| c.node == keep && c.good);
-    let since =
-        if kept_is_good { String::new() } else { format!(" since {}", at(m.since_s, now_us)) };
+    let since = if kept_is_good || m.reset {
+        String::new()
+    } else {
+        format!(" since {}", at(m.since_s, now_us))
+    };
     let amount = match (other.differing_bytes, other.up) {
         (0, _) => String::new(),
         (bytes, true) => format!(" (up to {})", size(bytes)),

@@ -1,18 +1,21 @@
 //! Mirrored disks, read from the tree: which nodes have a good copy for a group, and which updates
 //! the locker refuses (P12).
 //!
-//! This module changes no mirror record: only the nodes' `wolfpack-mirror` and administrators do.
+//! The nodes' `wolfpack-mirror` and administrators change a mirror's record. The core only resets it, in a forced
+//! quorum.
+
+use std::collections::BTreeSet;
 
 use wolfpack_types::codec::DecodeError;
 use wolfpack_types::copies::{left_in_words, to_go};
 use wolfpack_types::disks::DISKS_KEY;
-use wolfpack_types::mirror::{CopyState, Good, MIRRORS_KEY, Mirror, PLAN_VALUE};
+use wolfpack_types::mirror::{CopyState, Good, MIRRORS_KEY, Mirror, MirrorRecord, PLAN_VALUE};
 use wolfpack_types::objects::Resource;
 use wolfpack_types::policy::Rejection;
 use wolfpack_types::store::Snapshot;
-use wolfpack_types::tree::TreeOp;
-use wolfpack_types::update::{Refusal, Update};
-use wolfpack_types::{GroupId, NodeId, VersionRange};
+use wolfpack_types::tree::{Precondition, Transaction, TreeOp};
+use wolfpack_types::update::{LogEntry, Refusal, Update};
+use wolfpack_types::{Force, GroupId, NodeId, VersionRange};
 
 use super::Database;
 use super::check::invalid;
@@ -48,6 +51,30 @@ impl Database {
             }
         }
         Ok(only.index.mirrors.into_values().flatten().collect())
+    }
+
+    /// M11: the updates by which a forced view knows nothing of copies. It begins with `copy`, or else this database,
+    /// and `entries`.
+    pub(crate) fn mirror_resets(
+        &self,
+        (copy, entries): (Option<&Snapshot>, &[LogEntry]),
+        force: Force,
+        wall_s: u64,
+    ) -> Vec<Update> {
+        let known = copy.map_or_else(
+            || self.mirrors().flatten().cloned().collect(),
+            |copy| Self::mirrors_in_copy(copy).unwrap_or_default(),
+        );
+        let later = entries.iter().flat_map(|entry| mirrors_set_by(&entry.update));
+        let names: BTreeSet<&str> = known.iter().map(|m| m.name.as_str()).chain(later).collect();
+        // Above every version of an earlier force, and unlike those of a force that was made beside this one.
+        let version = u64::from(force.count) << 40 | force.random >> 32;
+        let reset = |name| {
+            let ops = MirrorRecord::after_reset(version, wall_s).to_tree(name).into();
+            let preconditions = vec![Precondition::KeyExists { key: Mirror::key(name) }];
+            Update::Tree(Transaction { preconditions, ops })
+        };
+        names.into_iter().map(reset).collect()
     }
 
     /// Releases of the first version know no mirrors: there the key is one like any other.
@@ -132,6 +159,16 @@ impl Database {
     }
 }
 
+/// The mirrors whose plan an update writes.
+fn mirrors_set_by(update: &Update) -> Vec<&str> {
+    let Update::Tree(transaction) = update else { return Vec::new() };
+    let plans = transaction.ops.iter().filter_map(|op| match op {
+        TreeOp::SetValue { key, name, .. } if name == PLAN_VALUE => mirror_name(key),
+        _ => None,
+    });
+    plans.collect()
+}
+
 /// Why the mirror cannot be used on a node.
 pub(crate) fn copy_bar(mirror: &Mirror, node: NodeId) -> Option<Rejection> {
     let disk = || mirror.name.clone();
@@ -139,10 +176,15 @@ pub(crate) fn copy_bar(mirror: &Mirror, node: NodeId) -> Option<Rejection> {
         return Some(Rejection::NoCopy { disk: disk() });
     };
     let good = mirror.standing.good;
-    let state = mirror.reports.get(place).and_then(Option::as_ref).map(|report| report.state);
-    let why = match state {
+    let report = mirror.reports.get(place).and_then(Option::as_ref);
+    let why = match report.map(|report| report.state) {
+        _ if report.is_some_and(|r| r.silent) => "has no wolfpack-mirror that answers".into(),
         Some(CopyState::Failed) => "has failed".into(),
         Some(CopyState::Missing) => "cannot be used".into(),
+        _ if mirror.standing.reset => "is in doubt since a forced quorum or a restore".into(),
+        _ if good.has(node) && report.is_some_and(|r| r.in_doubt) => {
+            "is in doubt since a crash".into()
+        }
         _ if good == Good::New || good.has(node) => return None,
         Some(CopyState::Receiving) if let Some((bytes, seconds)) = to_go(mirror) => {
             format!("is being resynchronised: {}", left_in_words(bytes, seconds))

@@ -62,10 +62,15 @@ fn news<'a>(
             let text = format!(": an administrator has chosen the copy on node {}", name(node));
             Some((Severity::Warning, text))
         }
+        Good::New if is.reset && !was.reset => {
+            let text =
+                ": after a forced quorum or a restore, no copy is good until the two have met";
+            Some((Severity::Warning, text.into()))
+        }
         good if good == was.good => None,
         Good::New => None,
         Good::Both => Some((Severity::Info, ": both copies are good".into())),
-        Good::Only(node) if was.good == Good::New => {
+        Good::Only(node) if was.good == Good::New && !was.reset => {
             Some((Severity::Info, format!(" is first copied from node {}", name(node))))
         }
         Good::Only(node) => {

@@ -70,7 +70,7 @@ impl Rest {
         !self.goes_on(view) && self.will_go_on(database, view)
     }
 
-    fn goes_on(&self, view: &View) -> bool {
+    pub(super) fn goes_on(&self, view: &View) -> bool {
         let witness = self.reach_witness && !self.wait_for_witness;
         let suffice = |votes: &VoteTable| {
             !self.members.is_empty() && votes.exceeds_half(self.members.iter().copied(), witness)

@@ -151,6 +151,7 @@ impl Core {
         if let Some(entries) = self.first_entries(now) {
             baseline.entries = entries;
         }
+        baseline.entries.extend(self.entries_of_force(now, &baseline));
         let (carried, bound) = self.bounds();
         let ancestors = self.membership.ancestors();
         let attempt = self.membership.attempt_mut();
@@ -189,6 +190,27 @@ impl Core {
             LogEntry { ballot, seq, wall_ms, request: None, update, cause }
         };
         Some(updates.map(entry).collect())
+    }
+
+    /// What a forced view appends to the log that it begins with, which may lack the last updates (P9).
+    fn entries_of_force(&self, now: Instant, baseline: &Baseline) -> Vec<LogEntry> {
+        let attempt = self.membership.attempt();
+        if !matches!(attempt.proposal.purpose, Purpose::Force(_)) {
+            return Vec::new();
+        }
+        let (ballot, wall_ms) = (attempt.ballot, self.wall_ms(now));
+        let log = (baseline.snapshot.as_ref(), &baseline.entries[..]);
+        let updates = self.database.mirror_resets(log, ballot.force, wall_ms / 1000);
+        let cause = self.events.causes.regroup_cause();
+        let entry = |(update, seq)| LogEntry {
+            ballot,
+            seq: Seq(seq),
+            wall_ms,
+            request: None,
+            update,
+            cause,
+        };
+        updates.into_iter().zip(baseline.last().0 + 1..).map(entry).collect()
     }
 
     /// The local times until which each node may hold a lease from an earlier view (P6). The first

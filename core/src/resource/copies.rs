@@ -2,7 +2,7 @@
 //! group is started: the group moves to a node with a good copy, or waits until the record or a
 //! report changes.
 //!
-//! A running group is left alone. Only the owner knows for certain what runs, so the owner makes
+//! A running group is left alone, unless it has failed on a volume that hangs (M10). Only the owner knows for certain what runs, so the owner makes
 //! this decision, not the leader.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -12,6 +12,7 @@ use wolfpack_types::objects::{Group, Wanted};
 use wolfpack_types::update::Update;
 use wolfpack_types::{GroupId, Instant};
 
+use super::local::Phase;
 use super::{Here, REPEAT, ResourceManager, ResourceOutput};
 use crate::database::copy_bar;
 use crate::failover::{Need, random_for};
@@ -50,7 +51,29 @@ impl ResourceManager {
             {
                 again = now + REPEAT;
             }
+            self.give_up_if_hung(here, group);
             self.copies.insert(group.id, Copies { held: barred.is_some(), again });
+        }
+    }
+
+    /// What waits for a hanging volume cannot be killed, so the group is never released. DRBD fences this node as soon
+    /// as the next owner disconnects.
+    fn give_up_if_hung(&mut self, here: &Here<'_>, group: &Group) {
+        let (database, from) = (here.database, self.me.node);
+        let hung = database.mirrors_in(group.id).find(|mirror| {
+            let report = mirror.place_of(from).and_then(|own| mirror.reports[own].as_ref());
+            report.is_some_and(|report| report.hangs && !report.silent)
+        });
+        let stays = group.wanted == Wanted::Offline || database.is_worked_on(group);
+        let Some(mirror) = hung.filter(|_| self.authority && !stays) else { return };
+        let mut own = self.locals.values().filter(|local| local.group == group.id);
+        let failed = own.any(|l| matches!(l.phase, Phase::Broken | Phase::Terminating { .. }));
+        let next = here.nodes().choose(group, Need::Loss { from }, random_for(0, group.id));
+        if failed && next.is_ok_and(|(to, _)| to != from) {
+            self.output.push_back(ResourceOutput::GiveUp(format!(
+                "the volume of mirrored disk '{}' hangs, so group '{}' cannot be stopped here",
+                mirror.name, group.name
+            )));
         }
     }
 

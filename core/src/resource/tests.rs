@@ -158,6 +158,7 @@ impl Rig {
                     | MonitorCommand::Thawed,
                 ..
             }
+            | ResourceOutput::GiveUp(_)
             | ResourceOutput::Hold(_) => None,
             ResourceOutput::Propose(update) => Some(self.proposed(update)),
             ResourceOutput::Event(event) => {

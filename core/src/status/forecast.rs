@@ -126,6 +126,10 @@ fn node_fails(facts: &Facts<'_>, database: &Database, node: NodeId, wait_ms: u64
         };
         forecast.stranded.insert(group.name.clone(), why);
     }
+    for (group, owner) in super::mirrors::frozen_without(database, node) {
+        let why = "its writes would stay frozen, because wolfpack-mirror does not answer there";
+        forecast.stranded.entry(group).or_default().insert(name(owner), why.into());
+    }
     forecast.moves.sort_by(|a, b| a.group.cmp(&b.group));
     forecast
 }

@@ -1,6 +1,8 @@
 //! Mirrored disks in `status`, and the reasons why a group is waiting for one.
 
+use wolfpack_types::NodeId;
 use wolfpack_types::copies::{MirrorStatus, STAYS};
+use wolfpack_types::mirror::{Good, Mirror};
 use wolfpack_types::objects::{Group, Wanted};
 use wolfpack_types::policy::Rejection;
 
@@ -57,4 +59,15 @@ pub(super) fn stays(facts: &Facts<'_>, database: &Database, group: &Group) -> Op
     let (node, why) =
         bars?.into_iter().find(|(_, why)| matches!(why, Rejection::BadCopy { .. }))?;
     Some(format!("; {STAYS} '{}': {}", facts.name(node), why.in_words()))
+}
+
+/// The groups whose owner could not go on without the copy on this node, each with that owner.
+pub(super) fn frozen_without(database: &Database, node: NodeId) -> Vec<(String, NodeId)> {
+    let frozen = |mirror: &Mirror| {
+        let other = 1 - mirror.place_of(node).filter(|_| mirror.standing.good == Good::Both)?;
+        mirror.reports[other].as_ref().filter(|report| report.silent && report.primary)?;
+        let group = database.group_name(database.user_of_mirror(&mirror.name)?.group);
+        Some((group, mirror.plan.copies[other].node))
+    };
+    database.mirrors().flatten().filter_map(frozen).collect()
 }

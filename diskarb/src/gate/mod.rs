@@ -252,6 +252,22 @@ impl Gate {
         control.resume(&self.name, message::NOFLUSH | message::SKIP_LOCKFS)
     }
 
+    /// Gives an open gate the size that its disk has now. Whether it is open. The caller must keep [`Gate::close`]
+    /// from running meanwhile, or the gate could be opened again. May take as long as the disk keeps requests.
+    ///
+    /// # Errors
+    /// The kernel refuses.
+    pub fn grow(&self) -> Result<bool, GateError> {
+        let control = Control::open()?;
+        let State::Open(raw) = self.state_by(&control)? else { return Ok(false) };
+        let sectors = devices::sectors(raw)?;
+        if sectors > devices::sectors(self.number)? {
+            control.load(&self.name, &Table::Linear(raw), sectors)?;
+            control.resume(&self.name, message::SKIP_LOCKFS)?;
+        }
+        Ok(true)
+    }
+
     /// Has requests wait; returns when none is under way to the disk. May take as long as the disk keeps
     /// requests. A gate that is not open stays as it is.
     ///

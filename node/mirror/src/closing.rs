@@ -3,14 +3,15 @@
 
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::Duration;
-use std::{fs, thread};
+use std::{fs, io, thread};
 
+use nix::fcntl::{Flock, FlockArg};
 use wolfpack_types::Rules;
 
-use crate::drbd::{self, Drbd};
+use crate::drbd::{self, Counters, Drbd, DrbdError, Status};
 use crate::hold;
 use crate::keeper::{Freeing, free};
-use crate::marks::Mark;
+use crate::marks::{DIRECTORY, Mark};
 
 /// How often a device is looked at while its gate does not close.
 const LOOK: Duration = Duration::from_millis(20);
@@ -36,26 +37,49 @@ pub fn close<T>(minor: u32, kill: impl Fn() + Send + 'static, close: impl FnOnce
     if let Err(e) = thread::Builder::new().name("mirror".into()).spawn(watch) {
         tracing::error!(minor, "cannot start a thread to free a frozen mirror: {e}");
     }
+    // Without the lock, too: no gate stays open because a file cannot be had.
+    let turn = lock_gate(minor);
     let outcome = close();
-    drop(closing);
-    // At once, so that the next owner finds a secondary. If that is refused, the agent goes on trying.
-    if Drbd::new(minor).and_then(|drbd| drbd.demote()).is_err() {
+    drop((turn, closing));
+    if !demote(minor).unwrap_or(false) {
         hold::wake(minor);
     }
     outcome
 }
 
-fn free_once(minor: u32, kill: &dyn Fn()) -> Result<(), drbd::DrbdError> {
+/// Keeps the closing of a gate apart from its growth, which would open it again.
+pub(crate) fn lock_gate(minor: u32) -> io::Result<Flock<fs::File>> {
+    let file = fs::File::create(format!("{DIRECTORY}/{minor}.gate"))?;
+    Flock::lock(file, FlockArg::LockExclusive).map_err(|(_, e)| e.into())
+}
+
+/// At once, so that the next owner finds a secondary. False: it is left to the agent, as a frozen device is (M7).
+fn demote(minor: u32) -> Result<bool, DrbdError> {
+    let drbd = Drbd::new(minor)?;
+    if drbd.status()?.is_some_and(|status| status.device.frozen) {
+        return Ok(false);
+    }
+    drbd.demote().map(|()| true)
+}
+
+/// [`Freeing::Detach`]. Nothing is done while the volume has requests: the disconnect would wait for it with the
+/// kernel's lock for all devices, and the kernel panics if one succeeds after a forced detach.
+pub(crate) fn detach(drbd: &Drbd, minor: u32, status: &Status) -> Result<(), DrbdError> {
+    if Counters::of(minor).at_volume > 0 {
+        return Ok(());
+    }
+    tracing::warn!(minor, "detaching the volume of a frozen mirror");
+    // Without the mark the agent takes the volume for failed, which is safe.
+    let _ = Mark::Dropped.set(minor);
+    drbd.disconnect(status)?;
+    drbd.detach()
+}
+
+fn free_once(minor: u32, kill: &dyn Fn()) -> Result<(), DrbdError> {
     let drbd = Drbd::new(minor)?;
     let Some(status) = drbd.status()? else { return Ok(()) };
     match free(&status.device, &Rules::ALL) {
-        Some(Freeing::Detach) => {
-            tracing::warn!(minor, "detaching the volume of a frozen mirror, to close its gate");
-            // Without the mark the agent takes the volume for failed, which is safe.
-            let _ = Mark::Dropped.set(minor);
-            drbd.disconnect(&status)?;
-            drbd.detach()
-        }
+        Some(Freeing::Detach) => detach(&drbd, minor, &status),
         Some(Freeing::Resume) => {
             kill();
             drbd.resume()

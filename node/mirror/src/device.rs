@@ -56,6 +56,8 @@ pub struct Device {
     pub has_generation: bool,
     /// It has begun a generation since the copies were last equal.
     pub own_generation: bool,
+    /// M8: its secret has been changed, so no further connection can come about by itself.
+    pub sealed: bool,
 }
 
 impl Device {
@@ -66,6 +68,12 @@ impl Device {
             Link::Up { peer_disk, .. } => Some(peer_disk),
             Link::Off | Link::Searching => None,
         }
+    }
+
+    /// Whether the peer is primary, with a volume that is up to date.
+    #[must_use]
+    pub const fn peer_serves(&self) -> bool {
+        matches!(self.link, Link::Up { peer_primary: true, peer_disk: Disk::UpToDate })
     }
 
     /// Whether both copies have everything.

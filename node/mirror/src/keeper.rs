@@ -1,140 +1,32 @@
-//! The rules for one copy of a mirror (P12, M1 to M6). Pure: no clock, socket, file or thread.
+//! The rules for one copy of a mirror (P12). Pure: no clock, socket, file or thread.
 //!
 //! The driver reads the record, *then* inspects the device, asks [`Keeper::next`] for one step,
 //! executes it, and repeats. This order ensures that a record which replaces the one read is based
 //! on a later observation. No state here outlives the process: a new keeper continues from whatever
 //! it finds.
 
+mod doubt;
+mod pace;
+mod parting;
 mod refusals;
+mod steps;
 
 use std::time::Duration;
 
 use wolfpack_types::mirror::{Choice, Good, MirrorRecord};
 use wolfpack_types::{Instant, NodeId, Rule, Rules};
 
+use self::pace::Pace;
 use self::refusals::Refusals;
+pub use self::steps::{Facts, Refusal, Step, Want};
 use crate::device::{Device, Disk, Link};
 
 /// How long a peer that is still primary is given to step down, as it does in a planned move.
 const STEP_DOWN: Duration = Duration::from_millis(500);
+/// How long a resource waits for a copy in doubt to meet the other.
+const MEETING: Duration = Duration::from_secs(5);
 /// How long the kernel's helper has to pass a grant on, before the device is resumed without it.
 const HELPER: Duration = Duration::from_secs(2);
-
-/// What resources of this node want of the mirror.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Want {
-    Nothing,
-    /// One waits for [`Step::Ready`] or [`Step::Refuse`]. Only the owner of its group asks.
-    Waiting,
-    /// One was told that it is ready, and is opening its gate.
-    Held,
-}
-
-/// What the driver has found.
-#[derive(Clone, Copy, Debug)]
-pub struct Facts {
-    /// As this node's database has it, which is old while the node has no quorum.
-    pub standing: MirrorRecord,
-    /// None: there is none.
-    pub device: Option<Device>,
-    pub want: Want,
-    /// See [`Step::Grant`]. Gone after a reboot.
-    pub granted: bool,
-    /// See [`Step::MarkFailed`]. Durable.
-    pub failed: bool,
-    /// The device is without its volume on purpose: it is being set up or taken down, or see [`free`].
-    pub dropped: bool,
-    /// Both volumes read as zeroes when they were made.
-    pub zeroes: bool,
-    /// Seconds since 1970, for the record.
-    pub wall_s: u64,
-}
-
-/// Why a resource does not get the mirror.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Refusal {
-    /// The other copy has writes that this one lacks.
-    Outdated,
-    /// Its volume has failed, and it has not met the other copy since.
-    Failed,
-    /// Its volume cannot be attached.
-    Missing,
-}
-
-/// One act of the driver.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Step {
-    /// Nothing, until something changes or some time has passed.
-    Rest,
-    /// Makes the device and attaches its volume, without a connection.
-    Up,
-    /// Removes the device.
-    Down,
-    /// `discard`: if both copies have changes of their own, this one gives them up.
-    Connect {
-        discard: bool,
-    },
-    /// Without asking the peer.
-    Disconnect,
-    /// `force`: whatever the volume says of itself.
-    Promote {
-        force: bool,
-    },
-    Demote,
-    NewGeneration,
-    /// Removes the device, and takes all generations from its volume.
-    Forget,
-    /// Declares two new volumes equal.
-    SkipSync,
-    /// From now on the kernel's helper answers that the peer is outdated: a promotion without the peer succeeds, and
-    /// a frozen device goes on.
-    Grant,
-    Revoke,
-    /// Lets a frozen device go on without the helper.
-    Resume,
-    /// Notes on this node's own disk that the volume has failed. DRBD cannot: the volume still says "up to date".
-    MarkFailed,
-    ClearFailed,
-    /// Replaces [`Facts::standing`] by this, if it is unchanged. Followed by [`Keeper::recorded`] if that is certain.
-    Record(MirrorRecord),
-    /// The answer to [`Want::Waiting`].
-    Ready,
-    Refuse(Refusal),
-}
-
-/// Spaces attempts further and further apart.
-#[derive(Clone, Copy, Debug)]
-struct Pace {
-    first: Duration,
-    longest: Duration,
-    pause: Duration,
-    next: Instant,
-}
-
-impl Pace {
-    const fn new(first_s: u64, longest_s: u64) -> Self {
-        let (first, longest) = (Duration::from_secs(first_s), Duration::from_secs(longest_s));
-        Self { first, longest, pause: first, next: Instant::ZERO }
-    }
-
-    /// Whether an attempt is due, which then counts as made.
-    fn attempt(&mut self, now: Instant) -> bool {
-        if now < self.next {
-            return false;
-        }
-        // After a long quiet the trouble is a new one.
-        if now.since(self.next) > self.longest {
-            self.pause = self.first;
-        }
-        self.next = now + self.pause;
-        self.pause = (self.pause * 2).min(self.longest);
-        true
-    }
-
-    const fn reset(&mut self) {
-        (self.pause, self.next) = (self.first, Instant::ZERO);
-    }
-}
 
 /// Keeps one copy.
 #[derive(Clone, Debug)]
@@ -149,6 +41,12 @@ pub struct Keeper {
     confirmed: Option<u64>,
     waiting_since: Option<Instant>,
     granted_since: Option<Instant>,
+    /// Since when the attached volume is in doubt.
+    doubted_since: Option<Instant>,
+    /// Since when the device has no volume.
+    diskless_since: Option<Instant>,
+    /// A repair was asked for, and the connection has not ended since.
+    repairs: bool,
     attach: Pace,
     /// A volume that fails again and again is not to cost a resynchronisation each second.
     after_failure: Pace,
@@ -168,6 +66,9 @@ impl Keeper {
             confirmed: None,
             waiting_since: None,
             granted_since: None,
+            doubted_since: None,
+            diskless_since: None,
+            repairs: false,
             attach: Pace::new(1, 16),
             after_failure: Pace::new(5, 600),
             connect: Pace::new(1, 8),
@@ -190,12 +91,19 @@ impl Keeper {
             // An own record from before the refusal may be old.
             self.confirmed = None;
         }
+        let disk = facts.device.map(|device| device.disk);
+        let since = |since: Option<Instant>, lasts: bool| lasts.then(|| since.unwrap_or(now));
+        self.diskless_since = since(self.diskless_since, disk == Some(Disk::Diskless));
+        self.doubted_since =
+            since(self.doubted_since, facts.in_doubt && disk.is_some_and(Disk::is_attached));
+        let connected = facts.device.is_some_and(|device| device.peer_disk().is_some());
+        self.repairs = (self.repairs || facts.standing.repair) && connected && self.sole(facts);
         let step = self.decide(now, facts);
         self.refusals.follow(step);
         match step {
             Step::Record(_) => self.confirmed = None,
             Step::Grant => self.granted_since = Some(now),
-            Step::Disconnect | Step::Down => self.connect.reset(),
+            Step::Disconnect | Step::Part | Step::Down => self.connect.reset(),
             _ => {}
         }
         if facts.want != Want::Waiting || matches!(step, Step::Ready | Step::Refuse(_)) {
@@ -209,26 +117,50 @@ impl Keeper {
         if f.granted && !self.needs_grant(f) {
             return Step::Revoke;
         }
+        // M10: most requests write metadata, and would wait with the kernel's lock for all DRBD devices.
+        if f.hangs {
+            return if f.want == Want::Waiting {
+                Step::Refuse(Refusal::Failed)
+            } else {
+                Step::Rest
+            };
+        }
         let Some(device) = &f.device else { return self.without_device(now, f) };
+        if device.primary && self.needs_seal(device) {
+            return Step::Seal;
+        }
         match device.disk {
             Disk::Changing => return Step::Rest,
-            Disk::Diskless => return self.without_volume(f, device),
+            Disk::Diskless => return self.without_volume(now, f, device),
             _ => self.attach.reset(),
         }
         if device.primary && !device.in_use && f.want == Want::Nothing {
-            return Step::Demote;
+            // M7: the peer may have lost its cache. Only a copy that says it was primary sends those blocks again.
+            let stays_source = device.frozen && self.rules.holds(Rule::MirrorAbandons);
+            return if stays_source { Step::Abandon } else { Step::Demote };
         }
         // A note that a killed keeper has left would hide the next failure of the volume.
         if (device.frozen || f.dropped) && !device.primary {
             return Step::Down;
         }
-        let step = self.after_a_failure(f, device);
+        if f.stopping {
+            return self.stop(f, device);
+        }
+        let step = self.after_a_failed_flush(f, device);
+        let step = step.or_else(|| self.after_a_failure(f, device));
+        let step = step.or_else(|| self.end_doubt(now, f, device));
+        let step = step.or_else(|| self.part(f, device));
         let step = step.or_else(|| self.take_choice(f, device));
         let step = step.or_else(|| self.thaw(now, f, device));
         let step = step.or_else(|| self.keep_record(f, device));
         let step = step.or_else(|| self.promote(now, f, device));
         let step = step.or_else(|| self.give_way(f, device));
         step.or_else(|| self.link(now, f, device)).unwrap_or(Step::Rest)
+    }
+
+    /// M8: a frozen primary that met a restarted peer would end its requests and begin a generation, unasked.
+    fn needs_seal(&self, device: &Device) -> bool {
+        device.peer_disk().is_some() && !device.sealed && self.rules.holds(Rule::MirrorSeal)
     }
 
     fn sole(&self, f: &Facts) -> bool {
@@ -264,6 +196,9 @@ impl Keeper {
     }
 
     fn without_device(&mut self, now: Instant, f: &Facts) -> Step {
+        if f.stopping {
+            return Step::Rest;
+        }
         if self.failed(f) && f.standing.good == Good::Both {
             return Self::record(f, Good::Only(self.peer));
         }
@@ -277,10 +212,13 @@ impl Keeper {
     }
 
     /// M2: DRBD goes on without a volume and without a word, so the record must follow at once.
-    fn without_volume(&self, f: &Facts, device: &Device) -> Step {
+    fn without_volume(&self, now: Instant, f: &Facts, device: &Device) -> Step {
         if !f.dropped && self.rules.holds(Rule::MirrorLostDisk) {
             if !f.failed {
                 return Step::MarkFailed;
+            }
+            if self.awaits_parting(now, device) {
+                return Step::Rest;
             }
             // This freezes the primary until it has the record. And no new connection: without a volume, no
             // generations are compared, and a frozen device goes on with whatever peer it meets.
@@ -295,7 +233,8 @@ impl Keeper {
         }
         // Beside a device without a volume any whole copy calls itself up to date. Only a primary checks that.
         let peer_has_all = device.primary && device.peer_disk() == Some(Disk::UpToDate);
-        if self.failed(f) && (f.standing.good == Good::Both || (self.sole(f) && peer_has_all)) {
+        let outdates = f.standing.good == Good::Both || (self.sole(f) && peer_has_all);
+        if self.failed(f) && outdates && !f.stopping {
             return Self::record(f, Good::Only(self.peer));
         }
         match (device.primary, device.in_use) {
@@ -357,7 +296,6 @@ impl Keeper {
             return None;
         }
         Some(if device.link != Link::Off {
-            // If it met a peer that was restarted, DRBD would end its requests and begin a generation, unasked.
             Step::Disconnect
         } else if !f.standing.good.has(self.me) || !device.disk.can_serve() {
             // The resource fails, if its lease is not over anyway, and the guard frees the device.
@@ -382,6 +320,10 @@ impl Keeper {
         let behind = peer.map_or(device.primary, |d| !d.can_serve() && d != Disk::Changing);
         let new = device.disk == Disk::Inconsistent && peer == Some(Disk::Inconsistent);
         match f.standing.good {
+            // After a reset, the generations have made this copy the source.
+            Good::New if device.disk == Disk::UpToDate && peer == Some(Disk::Inconsistent) => {
+                Some(Self::record(f, Good::Only(self.me)))
+            }
             Good::New if !self.first => None,
             Good::New if new && f.zeroes => Some(Step::SkipSync),
             Good::New if new => {
@@ -389,7 +331,7 @@ impl Keeper {
                 Some(Step::Record(f.standing.then(good, Some(Choice::First), f.wall_s)))
             }
             Good::New => device.in_sync().then(|| Self::record(f, Good::Both)),
-            Good::Both if device.disk == Disk::UpToDate && behind => {
+            Good::Both if device.disk == Disk::UpToDate && behind && !self.in_doubt(f) => {
                 Some(Self::record(f, Good::Only(self.me)))
             }
             Good::Only(_) if self.sole(f) && device.in_sync() => Some(Self::record(f, Good::Both)),
@@ -414,10 +356,14 @@ impl Keeper {
             // It is worth waiting for while it gets what it lacks.
             return device.peer_disk().is_none().then_some(Step::Refuse(Refusal::Outdated));
         }
+        if self.in_doubt(f) {
+            return (now.since(since) >= MEETING).then_some(Step::Refuse(Refusal::InDoubt));
+        }
         let with_peer = matches!(device.link, Link::Up { peer_primary: false, .. });
         Some(match device.link {
             _ if (device.primary || with_peer) && !self.is_confirmed(f) => Self::record(f, good),
             _ if device.primary => Step::Ready,
+            _ if with_peer && self.needs_seal(device) => Step::Seal,
             _ if with_peer => Step::Promote { force: false },
             Link::Up { .. } if now.since(since) < STEP_DOWN => Step::Rest,
             // Before the record: a connection could still turn this copy into the target of a resynchronisation.
@@ -460,6 +406,7 @@ impl Keeper {
         // With equal generations the copy that crashed as primary would be the source, whatever the record says.
         let needs_generation = self.sole(f)
             && !f.failed
+            && !self.in_doubt(f)
             && !device.primary
             && device.disk.can_serve()
             && !device.own_generation
@@ -467,13 +414,13 @@ impl Keeper {
         let outdated = f.standing.good == Good::Only(self.peer);
         match (device.link == Link::Off, needs_generation) {
             (true, true) => Some(self.new_generation(f)),
-            (false, true) => Some(Step::Disconnect),
+            (false, _) if needs_generation || device.sealed => Some(Step::Disconnect),
             (true, false) if !(outdated && device.primary) && self.connect.attempt(now) => {
                 let chosen = f.standing.choice == Some(Choice::Taken);
                 let discard = outdated && (chosen || !self.rules.holds(Rule::MirrorKeeps));
                 Some(Step::Connect { discard })
             }
-            (_, false) => None,
+            _ => None,
         }
     }
 }

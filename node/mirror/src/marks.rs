@@ -19,14 +19,17 @@ pub(crate) enum Mark {
     Dropped,
     /// The kernel has found a split brain.
     Diverged,
+    /// The copy whose id it has is not [in doubt](crate::keeper::Facts::in_doubt).
+    Trusted,
 }
 
 impl Mark {
-    fn path(self, minor: u32) -> PathBuf {
+    pub(crate) fn path(self, minor: u32) -> PathBuf {
         let word = match self {
             Self::Granted => "granted",
             Self::Dropped => "dropped",
             Self::Diverged => "diverged",
+            Self::Trusted => "trusted",
         };
         format!("{DIRECTORY}/{minor}.{word}").into()
     }

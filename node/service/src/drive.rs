@@ -193,7 +193,7 @@ fn start(
     missing_equipment::start(config.clone(), changed, calls_tx.clone()).map_err(thread)?;
     crate::strain::start(me.node, calls_tx.clone()).map_err(thread)?;
     crate::interfaces::start(config.networks.clone(), errands_tx.clone()).map_err(thread)?;
-    let posts = (calls_tx, errands_tx.clone());
+    let posts = (calls_tx.clone(), errands_tx.clone());
     let api =
         Api::start(&socket, posts, journal.clone(), Limits::STANDARD, Accounts::of_machine())?;
     let core_config = core_config(&config, cluster, me, stored.loaded, journal.start());
@@ -223,6 +223,7 @@ fn start(
         monitor,
         journal,
         jobs: errands_tx,
+        calls: calls_tx,
         connections,
         contacts,
         agents,

@@ -65,6 +65,8 @@ pub(crate) struct Effects {
     pub(crate) journal: Journal,
     /// Hears how errands ended.
     pub(crate) jobs: Post<Done>,
+    /// For errands that ask the core.
+    pub(crate) calls: Post<ApiCall>,
     /// Nodes that joined later.
     pub(crate) contacts: Contacts,
     pub(crate) connections: Connections,
@@ -110,6 +112,7 @@ pub(crate) struct Parts {
     pub(crate) monitor: Monitor,
     pub(crate) journal: Journal,
     pub(crate) jobs: Post<Done>,
+    pub(crate) calls: Post<ApiCall>,
     pub(crate) contacts: Contacts,
     pub(crate) connections: Connections,
     pub(crate) agents: Option<Looker>,
@@ -139,6 +142,7 @@ impl Effects {
             wanted_monitors: BTreeMap::new(),
             journal: parts.journal,
             jobs: parts.jobs,
+            calls: parts.calls,
             contacts: parts.contacts,
             connections: parts.connections,
             _agents: parts.agents,
@@ -348,6 +352,13 @@ impl Effects {
         }
         match call.request {
             request @ Request::DiskAdd { .. } => self.prove_disk(id, request),
+            Request::MirrorCreate(_)
+            | Request::MirrorGrow { .. }
+            | Request::MirrorReplace { .. }
+            | Request::MirrorVerify { .. }
+            | Request::MirrorChoose { .. }
+            | Request::MirrorSet { .. }
+            | Request::MirrorRemove { .. } => self.change_mirror(id, call),
             Request::DiskScan => self.scan_disks(id),
             Request::Backup { file } => self.backup(id, &file),
             Request::Restore { file, dead, foreign } => {

@@ -48,7 +48,7 @@ pub(crate) enum Done {
     Contacts,
     /// The witness that a request waits for is prepared, or cannot be.
     Witness { register: ClusterId, result: Result<Found, ErrorReply> },
-    /// A backup is written, or could not be.
+    /// A request has its answer: a backup is written, for example, or could not be.
     Written { id: u64, reply: Reply },
     /// A backup is read and checked, or refused.
     Read { id: u64, input: Result<Box<Input>, ErrorReply> },

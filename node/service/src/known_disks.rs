@@ -22,6 +22,7 @@ use crossbeam_channel::Receiver;
 use wolfpack_diskarb::readonly;
 use wolfpack_os::update_file;
 use wolfpack_types::api::{ErrorKind, Reply, Request};
+use wolfpack_types::call::Call;
 use wolfpack_types::disks::{DISKS_KEY, Disk, DiskId};
 use wolfpack_types::tree::TreeKey;
 
@@ -129,9 +130,9 @@ pub(crate) fn read(calls: &Post<ApiCall>) -> Option<Option<Vec<Disk>>> {
 }
 
 /// Inner none: no answer in time. None: the service ends.
-pub(crate) fn ask(calls: &Post<ApiCall>, request: Request) -> Option<Option<Reply>> {
+pub(crate) fn ask(calls: &Post<ApiCall>, call: impl Into<Call>) -> Option<Option<Reply>> {
     let (reply, answer) = post::queue(1);
-    calls.send(ApiCall { call: request.into(), reply, watch: None }).ok()?;
+    calls.send(ApiCall { call: call.into(), reply, watch: None }).ok()?;
     Some(answer.recv_timeout(PATIENCE).ok())
 }
 

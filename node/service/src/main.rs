@@ -30,6 +30,10 @@ mod effects;
 mod error;
 mod event_loop;
 mod fence;
+#[cfg(test)]
+#[expect(dead_code, reason = "the service uses a part of the fixtures")]
+#[path = "../../../admin/insight/src/fixtures.rs"]
+mod fixtures;
 mod guard;
 mod interfaces;
 mod jobs;
@@ -40,6 +44,7 @@ mod known_disks;
 mod lease;
 mod lineage;
 mod logging;
+mod mirrors;
 mod missing_disks;
 mod missing_equipment;
 mod monitor;

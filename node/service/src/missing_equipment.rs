@@ -19,6 +19,7 @@ use wolfpack_types::schema::TypeSchema;
 
 use crate::api::ApiCall;
 use crate::known_disks::ask;
+use crate::mirrors;
 use crate::missing_disks::keep;
 use crate::post::Post;
 
@@ -46,6 +47,7 @@ pub(crate) fn start(
             // Before the pause, in which what was stored is applied.
             stale |= stored.swap(false, Ordering::Relaxed);
             thread::sleep(LOOK + EACH * count);
+            mirrors::silent::look(&calls, &config.run_dir, config.me);
             if stale {
                 let resources = ask(&calls, Request::ResourceStatus { resource: None })?;
                 let types = ask(&calls, Request::ResourceTypeStatus { kind: None })?;

@@ -134,20 +134,21 @@ const OF_HOLDS: [(&str, Rule, Found); 16] = [
     ("BlamesNode", Rule::SharedLoss, Found::Scene("last-port-three-times")),
 ];
 
-const OF_MIRRORS: [(&str, Rule, Found); 9] = [
+const OF_MIRRORS: [(&str, Rule, Found); 14] = [
     ("PromoteUnrecorded", Rule::MirrorRecord, Found::MirrorSeeds(0..500)),
     ("ThawUnrecorded", Rule::MirrorFreeze, Found::MirrorSeeds(0..500)),
     ("LostDiskServes", Rule::MirrorLostDisk, Found::MirrorSeeds(0..500)),
     ("LateRecord", Rule::MirrorVersion, Found::MirrorSeeds(0..1000)),
     ("NoGeneration", Rule::MirrorGeneration, Found::MirrorSeeds(0..2000)),
-    ("DiscardUnasked", Rule::MirrorKeeps, Found::MirrorSeeds(0..10_000)),
+    ("DiscardUnasked", Rule::MirrorKeeps, Found::MirrorSeeds(0..500)),
     ("OutdatedServes", Rule::MirrorWaits, Found::MirrorSeeds(0..500)),
     ("ResumeEarly", Rule::MirrorDiskless, Found::MirrorSeeds(0..500)),
-    (
-        "StaysUnrelated",
-        Rule::MirrorForgets,
-        Found::MirrorSeeds(2_407_346_876_437_250..2_407_346_876_437_260),
-    ),
+    ("CrashedServes", Rule::MirrorDoubt, Found::MirrorSeeds(0..500)),
+    ("FrozenDemoted", Rule::MirrorAbandons, Found::MirrorSeeds(0..2000)),
+    ("MeetsFrozen", Rule::MirrorSeal, Found::MirrorSeeds(0..500)),
+    ("StopFreezes", Rule::MirrorWithdraws, Found::MirrorSeeds(0..500)),
+    ("OldRecordBelieved", Rule::MirrorReset, Found::MirrorSeeds(0..2000)),
+    ("StaysUnrelated", Rule::MirrorForgets, Found::MirrorSeeds(0..500)),
 ];
 
 /// The table, as it stands in `docs/internals/testing.md`.

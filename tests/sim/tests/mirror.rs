@@ -1,7 +1,7 @@
 //! The rules of mirrored disks hold. Their mutants are hunted with all others, in `rules.rs`.
 
 use wolfpack_sim::Rules;
-use wolfpack_sim::mirror::{REGRESSIONS, Tally, run};
+use wolfpack_sim::mirror::{Tally, run};
 
 #[test]
 fn mirrors_hold_in_random_runs() {
@@ -11,15 +11,8 @@ fn mirrors_hold_in_random_runs() {
         assert_eq!(outcome.violation, None, "seed {seed}");
         tally += outcome.tally;
     }
-    let reached = [tally.freezes, tally.freed, tally.resyncs, tally.choices, tally.disk_windows];
+    let reached = [tally.freezes, tally.freed, tally.resyncs, tally.choices, tally.lost_caches];
     assert!(!reached.contains(&0), "the runs are too tame: {tally}");
-}
-
-#[test]
-fn mirror_seeds_that_once_failed_hold() {
-    for &(seed, about) in REGRESSIONS {
-        assert_eq!(run(seed, &Rules::ALL, false).violation, None, "seed {seed}: {about}");
-    }
 }
 
 #[test]

@@ -6,6 +6,7 @@ use wolfpack_types::api::{GroupStatus, LocalDisk, NodeStatus, QuorumExplanation,
 use wolfpack_types::copies::MirrorStatus;
 use wolfpack_types::disks::Disk;
 use wolfpack_types::forecast::Forecast;
+use wolfpack_types::mirror::asked::NewMirror;
 use wolfpack_types::remote::{Credentials, LoggedIn};
 use wolfpack_types::schema::TypeSchema;
 use wolfpack_types::tree::{Transaction, TreeKey};
@@ -17,7 +18,7 @@ use super::{
     operations, properties, tree_keys,
 };
 use crate::answer::{METRICS, TOML};
-use crate::change;
+use crate::{change, change_mirror};
 
 /// Method and path as in [`crate::routes::ROUTES`], summary, request body, answer.
 pub(super) static ENDPOINTS: &[(&str, &str, Shape, Shape)] = &[
@@ -160,7 +161,44 @@ pub(super) static ENDPOINTS: &[(&str, &str, Shape, Shape)] = &[
         Many("disks", of::<LocalDisk>),
     ),
     ("GET /v1/mirrors", "The mirrored disks", Nothing, Many("mirrors", of::<MirrorStatus>)),
+    (
+        "POST /v1/mirrors",
+        "Make a disk that is mirrored between two nodes",
+        One(of::<NewMirror>),
+        Done,
+    ),
     ("GET /v1/mirrors/{disk}", "One mirrored disk", Nothing, One(of::<MirrorStatus>)),
+    (
+        "PATCH /v1/mirrors/{disk}",
+        "Change the rate of resynchronisations, or the wait after a crash",
+        One(of::<change_mirror::SetMirror>),
+        Done,
+    ),
+    (
+        "DELETE /v1/mirrors/{disk}",
+        "Remove a mirrored disk that no resource uses; its volumes stay",
+        Nothing,
+        Done,
+    ),
+    (
+        "POST /v1/mirrors/{disk}/grow",
+        "Enlarge both copies and the file system",
+        One(of::<change_mirror::GrowMirror>),
+        Done,
+    ),
+    (
+        "POST /v1/mirrors/{disk}/replace",
+        "Give up one copy, and make a new one from the other",
+        One(of::<change_mirror::ReplaceCopy>),
+        Done,
+    ),
+    ("POST /v1/mirrors/{disk}/verify", "Begin to compare the two copies", Nothing, Done),
+    (
+        "POST /v1/mirrors/{disk}/choose",
+        "Go on with one copy, and lose what only the other has",
+        One(of::<change_mirror::ChooseCopy>),
+        Done,
+    ),
     ("GET /v1/networks", "The networks, and the interfaces on them", Nothing, Hand(networks)),
     (
         "GET /v1/quorum",

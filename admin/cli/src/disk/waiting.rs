@@ -7,7 +7,6 @@ use std::time::{Duration, Instant};
 use wolfpack_types::copies::{Health, MirrorStatus, size};
 use wolfpack_types::mirror::{Choice, CopyState, Good, Mirror, Report};
 
-use super::mirror::Seen;
 use crate::exit::{Exit, Failure};
 use crate::output::Output;
 use crate::session::Session;
@@ -25,12 +24,12 @@ const APART: Duration = Duration::from_secs(60);
 pub(super) enum Goal {
     /// A new mirror has a good copy, and its file system.
     Usable,
-    /// Both copies have this size.
+    /// Both copies have this size, and so has the file system if it is to follow.
     Bytes(u64),
     /// The new copy has met the other.
     Met,
-    /// This comparison has ended.
-    Compared(u32),
+    /// The last comparison has ended.
+    Compared,
     /// The chosen copy has taken the choice.
     Chosen,
 }
@@ -43,11 +42,11 @@ impl Goal {
         };
         match self {
             Self::Usable => mirror.standing.good != Good::New && mirror.blank.is_none(),
-            Self::Bytes(bytes) => all(&|r| r.bytes >= bytes),
+            Self::Bytes(bytes) => all(&|r| r.bytes >= bytes) && mirror.unfilled_bytes().is_none(),
             Self::Met => all(&|r| {
                 matches!(r.state, CopyState::Sending | CopyState::Receiving | CopyState::InSync)
             }),
-            Self::Compared(number) => first.as_ref().is_some_and(|r| r.compared >= number),
+            Self::Compared => first.as_ref().is_some_and(|r| r.compared >= mirror.plan.comparisons),
             Self::Chosen => mirror.standing.choice != Some(Choice::Made),
         }
     }
@@ -59,7 +58,7 @@ impl Goal {
                 format!("making the {kind} file system")
             }
             (Self::Bytes(bytes), _) => format!("growing to {}", size(bytes)),
-            (Self::Compared(_), _) => {
+            (Self::Compared, _) => {
                 format!("comparing the copies; {} differ so far", size(shown.differing_bytes()))
             }
             _ => copies.collect::<Vec<_>>().join("; "),
@@ -68,7 +67,7 @@ impl Goal {
 }
 
 /// Why it is no use to wait. `waited`: so far; `apart`: for how long the copies have not reached each other.
-pub(super) fn hopeless(
+fn hopeless(
     goal: Goal,
     shown: &MirrorStatus,
     waited: Duration,
@@ -133,12 +132,10 @@ pub(super) fn wait(
     let began = Instant::now();
     let (mut answered, mut together, mut said) = (began, began, String::new());
     loop {
-        match Seen::read(session) {
-            Ok(seen) => {
+        match super::mirror::read(session, name) {
+            Ok((mirror, shown)) => {
                 answered = Instant::now();
-                let mirror = &seen.one(name)?.mirror;
-                let shown = seen.shown(mirror);
-                let Some(goal) = goal.filter(|goal| !goal.is_reached(mirror)) else {
+                let Some(goal) = goal.filter(|goal| !goal.is_reached(&mirror)) else {
                     return Ok(shown);
                 };
                 if !shown.copies.iter().all(|c| c.state == Some(CopyState::Alone)) {
@@ -161,5 +158,31 @@ pub(super) fn wait(
             }
         }
         std::thread::sleep(PERIOD);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use wolfpack_types::mirror::CopyState::Alone;
+
+    use super::*;
+    use crate::fixtures::{mirror, shown};
+
+    #[test]
+    fn trouble_and_silence_end_a_wait() {
+        let mut data = mirror(Good::New, [Alone; 2]);
+        let (soon, late) = (Duration::from_secs(1), Duration::from_secs(100));
+        let ends = |data: &Mirror, waited, apart| {
+            hopeless(Goal::Usable, &shown(data, &[1, 2]), waited, apart)
+                .map(|f| f.what)
+                .unwrap_or_default()
+        };
+        assert_eq!(ends(&data, late, soon), "");
+        assert!(ends(&data, late, late).contains("do not reach each other"));
+        data.reports[1] = None;
+        assert_eq!(ends(&data, soon, soon), "");
+        assert!(ends(&data, late, soon).contains("node 'b' has not reported"));
+        data.reports[0].as_mut().unwrap().trouble = Some("no such volume group".into());
+        assert_eq!(ends(&data, soon, soon), "disk 'data' on node 'a': no such volume group");
     }
 }

@@ -77,6 +77,7 @@ pub(super) fn all(status: &ClusterStatus, rules: Option<&str>) -> Vec<Finding> {
         let interface = said.split_whitespace().nth(1);
         let speed = interface.and_then(|name| read(&format!("/sys/class/net/{name}/speed")));
         found.push(line(mirror, copy, interface, speed.and_then(|mbit| mbit.parse().ok())));
+        found.extend(interface.and_then(|interface| tunnel(mirror, interface)));
         let filter =
             firewall::judge_for(rules, &["tcp"], copy.address.port(), interface.as_slice());
         found.push(Finding { about: MIRRORS.0, ..filter });
@@ -181,6 +182,10 @@ fn room(m: &MirrorStatus, copy: &CopyStatus, seen: &Room) -> Finding {
             ),
             "enlarge the pool with lvextend",
         ),
+        Room::Made(_) if copy.write_cache => MIRRORS.good(format!(
+            "disk '{name}' has its volume {volume}, with a volatile write cache (see Limits in \
+             'man wolfpack-mirror')"
+        )),
         Room::Made(_) => MIRRORS.good(format!("disk '{name}' has its volume {volume}")),
         Room::Free(place, free) if *free <= m.bytes => MIRRORS.bad(
             format!(
@@ -198,6 +203,30 @@ fn room(m: &MirrorStatus, copy: &CopyStatus, seen: &Room) -> Finding {
             format!("bring it back, or see 'wolfpack disk show {name}'"),
         ),
     }
+}
+
+/// A tunnel that stops before the group has moved leaves the only good copy on the node that shuts down.
+fn tunnel(m: &MirrorStatus, interface: &str) -> Option<Finding> {
+    let about = |file| read(&format!("/sys/class/net/{interface}/{file}"));
+    let what = format!("disk '{}' is copied through the tunnel {interface}", m.name);
+    if about("tun_flags").is_some() {
+        return Some(MIRRORS.unknown(format!(
+            "{what}: whether the unit of its program has Before=wolfpack-mirror.service"
+        )));
+    }
+    about("uevent").filter(|uevent| uevent.contains("DEVTYPE=wireguard"))?;
+    let unit = format!("wg-quick@{interface}.service");
+    tool("systemctl", &["is-active", &unit])?;
+    let before = tool("systemctl", &["show", "--value", "--property=Before", &unit])?;
+    Some(match before.contains("wolfpack-mirror.service") {
+        true => MIRRORS.good(format!("{what}, which stops after the mirrors")),
+        false => MIRRORS.warning(
+            format!("{what}, which may stop before the group has moved at a shutdown"),
+            format!(
+                "run 'systemctl edit {unit}', and add Before=wolfpack-mirror.service to [Unit]"
+            ),
+        ),
+    })
 }
 
 /// `mbit`: the speed of the interface that has the copy's address.

@@ -70,3 +70,28 @@ fn diverged_copies_are_shown_with_time_and_amount() {
     says(&m, Severity::Error, &["3.0 MiB differ, last written at 18:24:20Z", "disk choose data"]);
     assert_eq!(loss_in_words(&m, "a", NOW), "all that was written only on 'b' (up to 3.0 MiB)");
 }
+
+#[test]
+fn a_copy_in_doubt_names_the_node_that_it_waits_for() {
+    let mut crashed = mirror(Good::Both, [InSync, Alone]);
+    crashed.reports[1].as_mut().unwrap().in_doubt = true;
+    let parts = ["waits for node 'a':", "on 'b' in doubt", "start node 'a'", "--keep b"];
+    says(&shown(&crashed, &[2]), Severity::Error, &parts);
+
+    let mut restored = mirror(Good::New, [Alone; 2]);
+    restored.standing.reset = true;
+    says(&shown(&restored, &[2]), Severity::Error, &parts);
+    says(&shown(&restored, &[1, 2]), Severity::Error, &["waits for the copies to meet"]);
+}
+
+#[test]
+fn the_last_report_of_a_silent_node_is_not_its_state() {
+    let mut data = mirror(Good::Both, [InSync; 2]);
+    let report = data.reports[0].as_mut().unwrap();
+    (report.silent, report.primary) = (true, true);
+    let m = shown(&data, &[1, 2]);
+    assert_eq!((m.health, m.copies[0].state), (Health::Degraded, None));
+    let [what, risk] = &problems_of(&m, NOW)[..] else { panic!("{:?}", problems_of(&m, NOW)) };
+    assert!(what.what.ends_with("wolfpack-mirror does not answer on 'a'"), "{what:?}");
+    assert_eq!(risk.severity, Severity::Error);
+}

@@ -9,6 +9,7 @@ use wolfpack_types::Instant;
 use wolfpack_types::mirror::{Mirror, Report};
 
 use super::database::Database;
+use super::fill::fill;
 use super::tool;
 use super::volume::Place;
 use crate::device::Link;
@@ -34,6 +35,8 @@ pub(super) struct Chores {
     comparing: Option<u32>,
     /// The size of the device when that of its volume was last noted.
     noted_bytes: u64,
+    /// The size that gate and file system are growing to, in a thread as the file system is made.
+    filling: Option<(u64, JoinHandle<Result<bool, String>>)>,
     not_before: Instant,
 }
 
@@ -88,7 +91,8 @@ impl Chores {
             })
             .and_then(|()| self.compare((mirror, own), status, report, drbd))
             .and_then(|()| self.note_size(status, place))
-            .and_then(|()| grow((mirror, own), status, report, drbd, place));
+            .and_then(|()| grow((mirror, own), status, report, drbd, place))
+            .and_then(|()| self.fill(now, mirror, status, report));
         if done.is_err() {
             self.postpone(now);
         }
@@ -106,6 +110,31 @@ impl Chores {
         if status.bytes != self.noted_bytes && moved {
             place.note_size()?;
             self.noted_bytes = status.bytes;
+        }
+        Ok(())
+    }
+
+    fn fill(
+        &mut self,
+        now: Instant,
+        mirror: &Mirror,
+        status: &Status,
+        report: &mut Report,
+    ) -> Result<(), String> {
+        if let Some((bytes, running)) = self.filling.take_if(|(_, running)| running.is_finished()) {
+            match running.join().unwrap_or_else(|_| Err("the file system has not grown".into()))? {
+                true => report.filled_bytes = bytes,
+                false => self.postpone(now),
+            }
+            return Ok(());
+        }
+        let due = mirror
+            .unfilled_bytes()
+            .filter(|b| (report.filled_bytes + 1..=status.bytes).contains(b));
+        if let Some(bytes) = due.filter(|_| status.device.in_use && self.filling.is_none()) {
+            let minor = mirror.plan.minor;
+            let running = thread::Builder::new().name("grow".into()).spawn(move || fill(minor));
+            self.filling = Some((bytes, running.map_err(|e| e.to_string())?));
         }
         Ok(())
     }

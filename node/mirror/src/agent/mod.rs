@@ -2,12 +2,16 @@
 //! database assigns to this node, and the socket on which resources request their mirrors. Without
 //! mirrors it only waits, and loads no kernel module.
 
+mod beat;
 mod chores;
 mod database;
-mod failure;
+mod fill;
+mod notes;
+mod queue;
 mod report;
 mod tool;
 mod volume;
+mod watch;
 mod worker;
 
 use std::collections::BTreeMap;
@@ -111,7 +115,7 @@ pub fn run(config: Config, configure: &dyn Fn() -> Result<Config, String>) -> io
     spawn("signals", move || drop((stops.wait(), to_stop.send(Event::Stop))))?;
     spawn("socket", move || listen(&listener, &to_serve))?;
     let watched = database.clone();
-    spawn("watch", move || watch(&watched, &to_watch))?;
+    spawn("watch", move || follow(&watched, &to_watch))?;
     let (workers, complaints) = (BTreeMap::new(), BTreeMap::new());
     let mut agent = Agent { database, configure, config, workers, complaints };
     let mut read_at = std::time::Instant::now();
@@ -128,8 +132,11 @@ pub fn run(config: Config, configure: &dyn Fn() -> Result<Config, String>) -> io
         }
     }
     // A secondary without its keeper could lose its volume unnoticed. A primary stays for its applications.
+    for news in agent.workers.values().filter_map(|running| running.news.as_ref()) {
+        // A worker lives as long as its sender.
+        let _ = news.send(News::Stop);
+    }
     for running in std::mem::take(&mut agent.workers).into_values() {
-        drop(running.news);
         // A panic has ended the process before.
         let _ = running.thread.join();
     }
@@ -259,6 +266,12 @@ fn take_down(minor: u32) -> Result<(), DrbdError> {
     let Some(status) = drbd.status()?.filter(ours) else { return Ok(()) };
     // Refused while a gate stands on it, which then keeps its peer.
     drbd.demote()?;
+    // No keeper has seen how it ends (M7).
+    Mark::Trusted.clear(minor)?;
+    if status.device.peer_serves() {
+        // Otherwise the next request disconnects by force.
+        let _ = drbd.withdraw(&status);
+    }
     Mark::Dropped.set(minor)?;
     drbd.down(&status.resource)?;
     Mark::Granted.clear(minor)?;
@@ -292,7 +305,7 @@ fn spawn(name: &str, work: impl FnOnce() + Send + 'static) -> io::Result<JoinHan
     thread::Builder::new().name(name.into()).spawn(work)
 }
 
-fn watch(database: &Database, events: &Sender<Event>) {
+fn follow(database: &Database, events: &Sender<Event>) {
     loop {
         if let Ok(changes) = database.changes() {
             // First for what has changed while nobody watched.

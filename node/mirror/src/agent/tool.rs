@@ -14,8 +14,8 @@ fn package(program: &str) -> &'static str {
     match program {
         "drbdmeta" | "drbdsetup" => "drbd-utils",
         "lvcreate" | "lvchange" | "lvextend" | "lvs" => "lvm2",
-        "mkfs.ext4" => "e2fsprogs",
-        "mkfs.xfs" => "xfsprogs",
+        "mkfs.ext4" | "resize2fs" => "e2fsprogs",
+        "mkfs.xfs" | "xfs_growfs" => "xfsprogs",
         "modprobe" => "kmod",
         "losetup" => "mount",
         _ => "util-linux",

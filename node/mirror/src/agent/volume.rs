@@ -9,10 +9,13 @@ use std::path::Path;
 use nix::fcntl::{AT_FDCWD, OFlag, RenameFlags, posix_fallocate, renameat2};
 use wolfpack_types::mirror::{Origin, Replica, Volume};
 
+use super::queue::Queue;
 use super::tool::{self, run};
 use crate::drbd::NO_GENERATION;
 
 const MIB: u64 = 1 << 20;
+/// A thin pool that is fuller than this, in percent, is soon full.
+const POOL_FULL: f64 = 90.0;
 /// Where DRBD's programs note the size of a volume, to find its metadata after it has grown.
 const SIZES: &str = "/var/lib/drbd";
 
@@ -21,6 +24,7 @@ const fn with_metadata(bytes: u64) -> u64 {
     (bytes + bytes / 32_000 + 64 * 1024).next_multiple_of(MIB)
 }
 
+#[derive(Clone)]
 pub(super) struct Place {
     name: String,
     minor: String,
@@ -32,6 +36,23 @@ impl Place {
     pub(super) fn new(name: &str, minor: u32, copy: &Replica) -> Self {
         let path = copy.volume.path(name);
         Self { name: name.into(), minor: minor.to_string(), copy: copy.clone(), path }
+    }
+
+    pub(super) fn path(&self) -> &str {
+        &self.path
+    }
+
+    /// 0: it is not known.
+    pub(super) fn sector_bytes(&self) -> u32 {
+        match self.copy.volume {
+            // Those of its loop device.
+            Volume::File(_) => 512,
+            _ => Queue::of(&self.path).map_or(0, |queue| queue.sector_bytes()),
+        }
+    }
+
+    pub(super) fn flush(&self) -> Result<(), String> {
+        File::open(&self.path).and_then(|file| file.sync_all()).map_err(|e| self.trouble(&e))
     }
 
     fn trouble(&self, e: &io::Error) -> String {
@@ -138,10 +159,12 @@ impl Place {
 
     /// Whether a new logical volume reads as zeroes where it is not written. A pool with `--zero n` shows old content
     /// beside each small write, another on each node.
-    fn reads_as_zeroes(&self) -> bool {
+    pub(super) fn reads_as_zeroes(&self) -> bool {
         let Volume::Lvm { group, pool: Some(pool) } = &self.copy.volume else { return false };
         let pool = format!("{group}/{pool}");
-        lvm_field(&pool, "zero").is_ok_and(|zero| zero == "1")
+        let warn =
+            |why: &String| tracing::warn!(mirror = self.name, "{pool} may have old data: {why}");
+        lvm_field(&pool, "zero").inspect_err(warn).is_ok_and(|zero| zero == "1")
     }
 
     fn activate(&self) {
@@ -189,6 +212,66 @@ impl Place {
         }
         self.metadata(&device, &["apply-al"])?.succeeded()?;
         Ok(device)
+    }
+
+    /// M7: DRBD crosses off resynchronised blocks without a flush. After a crash, a target cannot say which it has.
+    pub(super) fn restart_resynchronisation(&self, device: &str) -> Result<(), String> {
+        // The fields are as in `forget_generations`; the first flag says that it is whole.
+        let said = self.metadata(device, &["get-gi"])?.succeeded()?;
+        let fields: Vec<&str> = said.split(':').collect();
+        let new = u64::from_str_radix(fields[0], 16).is_ok_and(|g| g & !1 == NO_GENERATION);
+        if !new && fields.get(4) == Some(&"0") {
+            tracing::warn!(
+                mirror = self.name,
+                "a crash has interrupted its resynchronisation: all is copied"
+            );
+            self.metadata(device, &["set-gi", "::::::::1"])?.succeeded()?;
+        }
+        Ok(())
+    }
+
+    /// What puts the copy or its snapshots at risk. What cannot be looked at is left out.
+    pub(super) fn warnings(&self) -> Vec<String> {
+        let path = &self.path;
+        match &self.copy.volume {
+            Volume::Device(_) => Vec::new(),
+            Volume::File(_) => {
+                let direct =
+                    run("losetup", &["--noheadings", "--output", "DIO", "--associated", path]);
+                let what =
+                    format!("{path} has no direct I/O, so its write errors can go unnoticed");
+                direct.is_ok_and(|direct| direct == "0").then_some(what).into_iter().collect()
+            }
+            Volume::Lvm { group, pool: Some(pool) } => {
+                let pool = format!("{group}/{pool}");
+                let full = percent_full(&pool).filter(|percent| *percent >= POOL_FULL);
+                let what = |percent: f64| {
+                    format!(
+                        "the thin pool {pool} is {percent:.0} % full: enlarge it, or the copy fails"
+                    )
+                };
+                full.map(what).into_iter().collect()
+            }
+            Volume::Lvm { group, pool: None } => {
+                let start = format!("wolfpack-{}-lost-", self.name);
+                let all = fs::read_dir(format!("/dev/{group}")).into_iter().flatten().flatten();
+                let ours = all.filter(|v| v.file_name().to_string_lossy().starts_with(&start));
+                ours.filter_map(|v| self.small_snapshot(&v.path().to_string_lossy())).collect()
+            }
+        }
+    }
+
+    fn small_snapshot(&self, path: &str) -> Option<String> {
+        let percent = percent_full(path).filter(|_| !self.has_room_for_all(path))?;
+        Some(format!(
+            "the snapshot {path} is {percent:.0} % full, and is lost at 100 %: copy out what you \
+             need, and remove it"
+        ))
+    }
+
+    fn has_room_for_all(&self, snapshot: &str) -> bool {
+        let room = lvm_field(snapshot, "lv_size").ok().and_then(|room| room.parse::<u64>().ok());
+        room > self.bytes().ok()
     }
 
     /// M4: gives a volume that is not attached the generations of a new one, and calls all its blocks different. Its
@@ -272,8 +355,7 @@ impl Place {
                     .or_else(|_| make(&["--size", &snapshot_size(changing)]))?,
             };
         }
-        let room = || lvm_field(&path, "lv_size").ok()?.parse::<u64>().ok();
-        let lasts = pool.is_some() || room() > Some(self.bytes()?);
+        let lasts = pool.is_some() || self.has_room_for_all(&path);
         Ok(Some(Snapshot { path, lasts }))
     }
 }
@@ -289,6 +371,10 @@ pub(super) struct Snapshot {
 fn lvm_field(volume: &str, field: &str) -> Result<String, String> {
     let plain = ["--noheadings", "--binary", "--nosuffix", "--units", "b"];
     run("lvs", &[&plain[..], &["--options", field, volume]].concat())
+}
+
+fn percent_full(volume: &str) -> Option<f64> {
+    lvm_field(volume, "data_percent").ok()?.parse().ok()
 }
 
 fn snapshot_size(changing: u64) -> String {

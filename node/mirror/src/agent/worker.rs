@@ -1,24 +1,27 @@
 //! The worker thread of one copy: reads the record, inspects the device, asks the keeper for the
 //! next step, and executes it.
 
+mod steps;
+
 use std::collections::BTreeMap;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender};
 use std::time::{Duration, SystemTime};
 
 use wolfpack_os::boottime;
 use wolfpack_types::config::Config;
-use wolfpack_types::mirror::{Good, Mirror, Replica, Report};
-use wolfpack_types::{Instant, NodeId, Rules};
+use wolfpack_types::mirror::{Mirror, Replica, Report};
+use wolfpack_types::{Instant, Rules};
 
+use super::beat::Beat;
 use super::chores::Chores;
 use super::database::Database;
-use super::failure::Failure;
+use super::notes::Notes;
 use super::report::{Beside, Reports};
-use super::volume::{Place, Snapshot};
+use super::volume::Place;
+use super::watch::Watch;
 use super::{Answerer, load_module};
 use crate::device::Disk;
-use crate::drbd::{Drbd, Line, Status};
-use crate::hold::Answer;
+use crate::drbd::{Counters, Drbd, Line, Status};
 use crate::keeper::{Facts, Keeper, Refusal, Step, Want};
 use crate::marks::{self, Mark};
 
@@ -30,6 +33,8 @@ const SOON: Duration = Duration::from_millis(20);
 const AGAIN: Duration = Duration::from_millis(100);
 /// After a module or a new volume could not be had.
 const SET_UP_AGAIN: Duration = Duration::from_secs(5);
+/// How long a worker tries to close its copy in order when the agent stops.
+const STOP: Duration = Duration::from_secs(15);
 
 /// What a worker is told.
 #[derive(Debug)]
@@ -40,6 +45,7 @@ pub(super) enum News {
     Device,
     Hold(u64, Answerer),
     Released(u64),
+    Stop,
 }
 
 pub(super) struct Worker {
@@ -52,15 +58,20 @@ pub(super) struct Worker {
     resource: String,
     keeper: Keeper,
     place: Place,
-    failure: Failure,
+    notes: Notes,
+    watch: Watch,
+    beat: Beat,
     reports: Reports,
     reporter: Sender<Report>,
     chores: Chores,
     /// Who holds the mirror, or waits for it and is owed an answer.
     holds: BTreeMap<u64, Option<Answerer>>,
     stale: bool,
+    /// Until when it tries to close its copy, after [`News::Stop`].
+    stops_by: Option<Instant>,
     last: Option<Step>,
     complaint: Option<String>,
+    alarm: Option<String>,
 }
 
 fn wall_s() -> u64 {
@@ -82,18 +93,23 @@ impl Worker {
     ) -> std::io::Result<Self> {
         let (name, minor, copy) = (&mirror.name, mirror.plan.minor, &mirror.plan.copies[own]);
         let known = mirror.reports[own].clone().unwrap_or_default();
+        let place = Place::new(name, minor, copy);
         Ok(Self {
             resource: marks::resource(name, minor),
             keeper: keeper(&mirror, own),
-            place: Place::new(name, minor, copy),
-            failure: Failure::of(&config.state_dir, copy.id),
-            reports: Reports::new(Report { id: copy.id, trouble: None, ..known }),
+            watch: Watch::start(&place)?,
+            place,
+            notes: Notes::of(&config.state_dir, Mark::Trusted.path(minor), copy.id),
+            beat: Beat::new(&config.run_dir, name),
+            reports: Reports::new(Report { id: copy.id, trouble: None, silent: false, ..known }),
             reporter: database.reporter(name, copy.node)?,
             chores: Chores::default(),
             holds: BTreeMap::new(),
             stale: false,
+            stops_by: None,
             last: None,
             complaint: None,
+            alarm: None,
             database,
             config,
             mirror,
@@ -101,7 +117,7 @@ impl Worker {
         })
     }
 
-    /// Until the sender is dropped. The device stays as it is.
+    /// Until [`News::Stop`], or until the sender is dropped, which leaves the device as it is.
     pub(super) fn run(mut self, news: &Receiver<News>) {
         let mut drbd = None;
         let mut wait = Duration::ZERO;
@@ -111,15 +127,23 @@ impl Worker {
                     std::iter::once(first).chain(news.try_iter()).for_each(|n| self.hear(n))
                 }
                 Err(RecvTimeoutError::Timeout) => {}
-                Err(RecvTimeoutError::Disconnected) => return,
+                Err(RecvTimeoutError::Disconnected) => return self.beat.end(),
             }
+            if let Some(end) = self.stops_by {
+                drbd.iter().for_each(|drbd| self.stop(drbd, end));
+                return self.beat.stop();
+            }
+            self.beat.renew();
             self.read();
             wait = match self.set_up(&mut drbd) {
                 Ok(Some(drbd)) => self.turn(drbd).unwrap_or_else(|why| {
                     self.complain(&why);
                     AGAIN
                 }),
-                Ok(None) => REST,
+                Ok(None) => {
+                    self.report(boottime(), None);
+                    REST
+                }
                 Err(why) => {
                     self.complain(&why);
                     self.reports.now.trouble = Some(why);
@@ -133,8 +157,25 @@ impl Worker {
         }
     }
 
+    /// Closes the copy, unless it is in use.
+    fn stop(&mut self, drbd: &Drbd, end: Instant) {
+        self.holds.clear();
+        while boottime() < end {
+            let wait = self.turn(drbd).unwrap_or_else(|why| {
+                self.complain(&why);
+                AGAIN
+            });
+            let done = |status: Option<Status>| status.is_none_or(|s| s.device.in_use);
+            if self.last == Some(Step::Rest) && drbd.status().is_ok_and(done) {
+                return;
+            }
+            std::thread::sleep(wait);
+        }
+    }
+
     fn hear(&mut self, news: News) {
         match news {
+            News::Stop => self.stops_by = Some(boottime() + STOP),
             News::Record => self.stale = true,
             News::Device => {}
             News::Hold(id, answerer) => {
@@ -156,6 +197,11 @@ impl Worker {
         if mirror.plan.copies != self.mirror.plan.copies {
             self.keeper = keeper(&mirror, self.own);
         }
+        let own = mirror.reports[self.own].as_ref();
+        let restored = mirror.standing.reset && mirror.standing != self.mirror.standing;
+        if restored || own.is_some_and(|report| report.silent) {
+            self.reports.repeat();
+        }
         (self.mirror, self.stale) = (mirror, false);
     }
 
@@ -175,7 +221,7 @@ impl Worker {
     }
 
     /// Module and volume. None: the database does not say yet that the volume is made. Until it does, nothing is
-    /// written to it, for it could still be made again.
+    /// written to it, for it could still be made again. A new copy also waits for the sector size of the other.
     fn set_up<'a>(&mut self, drbd: &'a mut Option<Drbd>) -> Result<Option<&'a Drbd>, String> {
         if drbd.is_none() {
             load_module()?;
@@ -189,9 +235,22 @@ impl Worker {
             let report = &mut self.reports.now;
             (report.made, report.zeroes, report.trouble) = (true, zeroes, None);
             report.room_bytes = self.mirror.plan.bytes;
+            report.sector_bytes = self.place.sector_bytes();
             self.report(boottime(), None);
         }
-        Ok(drbd.as_ref().filter(|_| self.mirror.reports[self.own].as_ref().is_some_and(|r| r.made)))
+        let made = |place: usize| self.mirror.reports[place].as_ref().is_some_and(|r| r.made);
+        let compared = self.reports.now.bytes > 0 || made(1 - self.own);
+        Ok(drbd.as_ref().filter(|_| made(self.own) && compared))
+    }
+
+    /// DRBD ignores the sector size of its peer, so a small write of the other node would fail here.
+    fn larger_sectors(&self) -> Option<String> {
+        let (own, peer) =
+            (self.reports.now.sector_bytes, self.mirror.reports[1 - self.own].as_ref()?);
+        (1..own).contains(&peer.sector_bytes).then(|| {
+            let (path, peer) = (self.place.path(), peer.sector_bytes);
+            format!("{path} has sectors of {own} bytes, and the other copy of {peer}")
+        })
     }
 
     fn line(&self) -> Line<'_> {
@@ -202,7 +261,7 @@ impl Worker {
     }
 
     fn want(&self) -> Want {
-        if self.mirror.blank.is_some() {
+        if self.mirror.blank.is_some() && self.stops_by.is_none() {
             self.chores.want(&self.mirror, self.own)
         } else if self.holds.values().any(Option::is_some) {
             Want::Waiting
@@ -229,9 +288,18 @@ impl Worker {
             device: status.as_ref().map(|status| status.device),
             want: self.want(),
             granted: Mark::Granted.is_set(minor),
-            failed: self.failure.is_noted(),
+            failed: self.notes.has_failed(),
             // After the look: it is set before the volume goes, and cleared by this thread alone.
             dropped: Mark::Dropped.is_set(minor),
+            in_doubt: self.notes.in_doubt(),
+            wait: self.mirror.plan.wait_s.map(Duration::from_secs),
+            hangs: self.watch.hangs(),
+            peer_hangs: self.mirror.reports[1 - self.own]
+                .as_ref()
+                .is_some_and(|r| r.hangs && !r.silent),
+            flush_failed: Counters::of(minor).flush_failed,
+            other_line: status.as_ref().is_some_and(|status| self.line().differs_from(status)),
+            stopping: self.stops_by.is_some(),
             zeroes: self.mirror.reports.iter().all(|r| r.as_ref().is_some_and(|r| r.zeroes)),
             wall_s: wall_s(),
         };
@@ -245,10 +313,10 @@ impl Worker {
             self.complaint = None;
             return Ok(if repeated { SOON } else { Duration::ZERO });
         }
-        if let Some(status) = &status {
-            if self.line().differs_from(status) {
-                return drbd.disconnect(status).map(|()| SOON).map_err(|e| e.to_string());
-            }
+        if facts.stopping {
+            return Ok(SOON);
+        }
+        if let Some(status) = status.as_ref().filter(|_| !facts.hangs) {
             let (report, mirror) = (&mut self.reports.now, &self.mirror);
             self.chores.tend(now, (mirror, self.own), status, report, drbd, &self.place);
             self.stale |= self.chores.finish(mirror, status, &self.database);
@@ -264,174 +332,26 @@ impl Worker {
             let _ = Mark::Diverged.clear(self.minor());
         }
         let diverged = Mark::Diverged.is_set(self.minor());
-        let beside = Beside { failed: self.failure.is_noted(), diverged, wall_s: wall_s() };
+        let beside = Beside {
+            failed: self.notes.has_failed(),
+            diverged,
+            in_doubt: self.notes.in_doubt(),
+            hangs: self.watch.hangs(),
+            counters: Counters::of(self.minor()),
+            wall_s: wall_s(),
+        };
+        let sectors = self.larger_sectors().filter(|_| status.is_some());
+        let sectors = sectors.map(|why| format!("{why}: smaller writes fail here"));
+        self.reports.now.warnings = self.watch.warnings().into_iter().chain(sectors).collect();
+        // A node that has given up its lease has only the journal.
+        let alarm = self.reports.alarm(beside);
+        if let Some(what) = alarm.as_ref().filter(|_| alarm != self.alarm) {
+            tracing::error!(mirror = self.mirror.name, "{what}");
+        }
+        self.alarm = alarm;
         if let Some(report) = self.reports.look(now, status, beside) {
             // The reporter lives as long as this sender.
             let _ = self.reporter.send(report);
         }
-    }
-
-    fn make(&mut self, step: Step, drbd: &Drbd, status: Option<&Status>) -> Result<(), String> {
-        fn said(done: Result<(), impl ToString>) -> Result<(), String> {
-            done.map_err(|e| e.to_string())
-        }
-        let minor = self.minor();
-        let done = match step {
-            Step::Rest => Ok(()),
-            Step::Up => {
-                let done = self.up(drbd);
-                self.reports.now.trouble = done.clone().err();
-                done
-            }
-            Step::Down => {
-                said(Mark::Dropped.set(minor)).and_then(|()| said(drbd.down(&self.resource)))
-            }
-            Step::Connect { discard } => {
-                if discard {
-                    self.snapshot(status);
-                }
-                said(drbd.connect(&self.resource, &self.line(), discard))
-            }
-            Step::Disconnect => said(status.map_or(Ok(()), |status| drbd.disconnect(status))),
-            Step::Promote { force } => said(drbd.promote(force)),
-            Step::Demote => said(drbd.demote()),
-            Step::NewGeneration => said(drbd.new_generation(false)),
-            Step::Forget => self.forget(drbd),
-            Step::SkipSync => said(drbd.new_generation(true)),
-            Step::Grant if status.is_some_and(|status| status.device.frozen) => self.thaw(drbd),
-            Step::Grant => said(Mark::Granted.set(minor)),
-            Step::Revoke => said(Mark::Granted.clear(minor)),
-            Step::Resume => said(drbd.resume()),
-            Step::MarkFailed => said(self.failure.note()),
-            Step::ClearFailed => said(self.failure.clear()),
-            Step::Record(new) => {
-                self.stale = true;
-                let done = self.database.record(&self.mirror.name, &self.mirror.standing, &new);
-                done.map(|()| self.keeper.recorded(&new))
-            }
-            Step::Ready if self.mirror.blank.is_some() => self.chores.format(&self.mirror),
-            Step::Ready => {
-                self.answer(Ok(()));
-                Ok(())
-            }
-            Step::Refuse(refusal) => {
-                self.answer(Err(refusal));
-                self.chores.postpone(boottime());
-                Ok(())
-            }
-        };
-        done.map_err(|why| format!("not done: {}: {why}", self.words(step)))
-    }
-
-    /// Resumes before the helper may answer. If its answer ends the freeze, Linux writes the new generation inside a
-    /// read-side section of RCU and warns of it, which is a panic on some machines.
-    fn thaw(&self, drbd: &Drbd) -> Result<(), String> {
-        drbd.resume().map_err(|e| e.to_string())?;
-        Mark::Granted.set(self.minor()).map_err(|e| e.to_string())?;
-        // The next step takes the grant back. A helper that misses it only leaves the peer's state unknown to DRBD.
-        std::thread::sleep(AGAIN);
-        Ok(())
-    }
-
-    fn up(&self, drbd: &Drbd) -> Result<(), String> {
-        let minor = self.minor();
-        Mark::Dropped.set(minor).map_err(|e| e.to_string())?;
-        // A resource may be left of an attempt that was interrupted.
-        drbd.down(&self.resource).map_err(|e| e.to_string())?;
-        let attach = |volume: String| {
-            drbd.up(&self.resource, &volume, self.mirror.plan.rate_bytes).map_err(|e| e.to_string())
-        };
-        let attached = self.place.open().and_then(attach);
-        if let Err(why) = self.place.close() {
-            tracing::warn!(mirror = self.mirror.name, "{why}");
-        }
-        attached.and_then(|()| Mark::Dropped.clear(minor).map_err(|e| e.to_string()))
-    }
-
-    /// M4. A person has chosen already, so the copy gives way also where there is no snapshot.
-    fn snapshot(&mut self, status: Option<&Status>) {
-        let peer = self.mirror.reports[1 - self.own].as_ref().map_or(0, |r| r.differing_bytes);
-        let changing = peer + status.map_or(0, |status| status.differing_bytes);
-        match self.place.snapshot(self.mirror.standing.since_s, changing) {
-            Ok(Some(Snapshot { path, lasts: true })) => {
-                self.complain(&format!("what this copy gives up is kept in {path}"));
-            }
-            Ok(Some(Snapshot { path, lasts: false })) => self.complain(&format!(
-                "what this copy gives up is kept in {path} only until writes fill it: the volume \
-                 group has no room for a whole snapshot, so copy out what you need now"
-            )),
-            Ok(None) => {}
-            Err(why) => self.complain(&format!("no snapshot of what this copy gives up: {why}")),
-        }
-    }
-
-    /// M4. The kernel has no request for this, so the volume is detached meanwhile.
-    fn forget(&mut self, drbd: &Drbd) -> Result<(), String> {
-        Mark::Dropped.set(self.minor()).map_err(|e| e.to_string())?;
-        drbd.down(&self.resource).map_err(|e| e.to_string())?;
-        self.place.forget_generations()
-    }
-
-    fn answer(&mut self, outcome: Result<(), Refusal>) {
-        let answer = match outcome {
-            Ok(()) => Answer::Ready { minor: self.minor() },
-            Err(refusal) => Answer::Refused { why: self.why(refusal) },
-        };
-        for answerer in self.holds.values_mut().filter_map(Option::take) {
-            answerer.say(&answer);
-        }
-        if outcome.is_err() {
-            self.holds.clear();
-        }
-    }
-
-    fn name_of(&self, node: NodeId) -> &str {
-        self.config.name_of(node)
-    }
-
-    fn why(&self, refusal: Refusal) -> String {
-        let (name, peer) = (&self.mirror.name, self.mirror.plan.copies[1 - self.own].node);
-        let what = match (refusal, &self.reports.now.trouble) {
-            (Refusal::Outdated, _) => {
-                format!("is outdated, and needs the one on node '{}'", self.name_of(peer))
-            }
-            (Refusal::Failed, _) => {
-                format!("has failed, and must meet the one on node '{}' first", self.name_of(peer))
-            }
-            (Refusal::Missing, Some(trouble)) => format!("cannot be used: {trouble}"),
-            (Refusal::Missing, None) => "cannot be used".into(),
-        };
-        format!("this node's copy of mirror '{name}' {what}; see 'wolfpack disk show {name}'")
-    }
-
-    /// A step, for the journal.
-    fn words(&self, step: Step) -> String {
-        match step {
-            Step::Record(new) => match new.good {
-                Good::Only(node) => {
-                    return format!("record that only node '{}' is good", self.name_of(node));
-                }
-                Good::Both | Good::New => "record that both copies are good",
-            },
-            Step::Refuse(refusal) => return self.why(refusal),
-            Step::Rest => "wait",
-            Step::Up => "attach the volume",
-            Step::Down => "remove the device",
-            Step::Connect { discard: false } => "search for the other copy",
-            Step::Connect { discard: true } => "search for the copy that was chosen over this one",
-            Step::Disconnect => "disconnect",
-            Step::Promote { .. } => "become primary",
-            Step::Demote => "become secondary",
-            Step::NewGeneration => "begin a new generation",
-            Step::Forget => "have this copy overwritten in full: DRBD refuses it the chosen one",
-            Step::SkipSync => "skip the first synchronisation: both volumes read as zeroes",
-            Step::Grant => "allow writes without the other copy",
-            Step::Revoke => "ask the database again at the next loss of the other copy",
-            Step::Resume => "resume the frozen device",
-            Step::MarkFailed => "note that the volume has failed",
-            Step::ClearFailed => "use the volume again",
-            Step::Ready => "hand the device over",
-        }
-        .into()
     }
 }

@@ -4,6 +4,7 @@
 //! This module only translates and makes no decisions. Its constants come from `linux/drbd_genl.h`
 //! and `linux/drbd.h`.
 
+mod counters;
 mod message;
 mod status;
 
@@ -13,8 +14,10 @@ use std::{fs, io};
 
 use netlink_sys::Socket;
 use netlink_sys::protocols::NETLINK_GENERIC;
+use wolfpack_types::NodeId;
 use wolfpack_types::mirror::{MINOR_FIRST, MIRRORS_MAX};
 
+pub(crate) use self::counters::Counters;
 use self::message::Attributes;
 pub use self::status::{Status, Traffic};
 
@@ -29,6 +32,11 @@ const STATE_INFO: u16 = 8;
 const NO_MINOR: u32 = u32::MAX;
 const NO_SUCH_MINOR: i32 = 127;
 const NO_SUCH_RESOURCE: i32 = 158;
+/// Values of `fencing`.
+const GO_ON_WITHOUT_PEER: u32 = 0;
+const FREEZE_WITHOUT_PEER: u32 = 2;
+/// M8: a sealed connection has the plan's secret, this, and the number of its node. No peer has that secret.
+const SEAL: &str = "-sealed-by-";
 /// What a new volume has in place of a generation.
 pub(crate) const NO_GENERATION: u64 = 4;
 
@@ -170,6 +178,22 @@ impl Drbd {
         self.tell(command, &Attributes::default().nest(set, &Attributes::default().flag(1, on)))
     }
 
+    /// A command about the connection, if the device has one.
+    fn tell_connection(
+        &self,
+        command: Command,
+        status: &Status,
+        set: u16,
+        with: &Attributes,
+    ) -> Result<(), DrbdError> {
+        let (Some([own, peer]), Some(_)) = (&status.addresses, &status.secret) else {
+            return Ok(());
+        };
+        let context = Attributes::default().bytes(3, own).bytes(4, peer);
+        let with = Attributes::default().nest(CONTEXT, &context).nest(set, with);
+        self.ask(command, NO_MINOR, &with).map(drop)
+    }
+
     /// None: there is no such device.
     ///
     /// # Errors
@@ -184,12 +208,22 @@ impl Drbd {
         Ok(Some(Status::read(&answer, in_use).ok_or_else(garbled)?))
     }
 
-    /// Makes the device, and attaches a volume with internal metadata.
-    pub fn up(&self, resource: &str, volume: &str, rate_bytes: u64) -> Result<(), DrbdError> {
+    /// Makes the device, and attaches a volume with internal metadata. `thin`: a resynchronisation discards what is
+    /// zeroes at its source.
+    pub fn up(
+        &self,
+        resource: &str,
+        volume: &str,
+        rate_bytes: u64,
+        thin: bool,
+    ) -> Result<(), DrbdError> {
         const INTERNAL: i32 = -3;
         const TELL_HELPER_AND_DETACH: u32 = 1;
-        const FREEZE_WITHOUT_PEER: u32 = 2;
         const FREEZE_WITHOUT_DATA: u32 = 1;
+        // A write outside the activity log waits for a flush of the metadata. The kernel lowers this to what they
+        // have room for: 6,433 extents of 4 MiB, unless an adopted volume was made with more.
+        const ALL_EXTENTS: u32 = 65_534;
+        const DISCARD_BYTES: u32 = 1 << 20;
         let named = Attributes::default().text(2, resource);
         // A primary without its volume does not freeze when it loses the peer. It would acknowledge a write that only
         // the failed volume has.
@@ -203,7 +237,9 @@ impl Drbd {
             .text(2, volume)
             .number(3, INTERNAL.cast_unsigned())
             .number(6, TELL_HELPER_AND_DETACH)
-            .number(7, FREEZE_WITHOUT_PEER);
+            .number(7, FREEZE_WITHOUT_PEER)
+            .number(10, ALL_EXTENTS)
+            .number(25, if thin { DISCARD_BYTES } else { 0 });
         self.tell(Command::Attach, &Attributes::default().nest(DISK_CONF, &disk))
     }
 
@@ -222,13 +258,9 @@ impl Drbd {
 
     /// Sets the limit of a resynchronisation and the buffers for it, if they are others.
     pub fn keep_rate(&self, status: &Status, rate_bytes: u64) -> Result<(), DrbdError> {
-        if let Some([own, peer]) = &status.addresses
-            && status.buffers.is_some_and(|now| now != buffers(rate_bytes))
-        {
-            let context = Attributes::default().bytes(3, own).bytes(4, peer);
+        if status.buffers.is_some_and(|now| now != buffers(rate_bytes)) {
             let net = Attributes::default().number(14, buffers(rate_bytes));
-            let with = Attributes::default().nest(CONTEXT, &context).nest(NET_CONF, &net);
-            self.ask(Command::NetOptions, NO_MINOR, &with)?;
+            self.tell_connection(Command::NetOptions, status, NET_CONF, &net)?;
         }
         if status.rate_kib.is_none_or(|now| now == kib(rate_bytes)) {
             return Ok(());
@@ -264,13 +296,38 @@ impl Drbd {
 
     /// Ends the connection without asking the peer.
     pub fn disconnect(&self, status: &Status) -> Result<(), DrbdError> {
-        let (Some([own, peer]), Some(_)) = (&status.addresses, &status.secret) else {
-            return Ok(());
-        };
-        let context = Attributes::default().bytes(3, own).bytes(4, peer);
-        let force = Attributes::default().flag(1, true);
-        let with = Attributes::default().nest(CONTEXT, &context).nest(12, &force);
-        self.ask(Command::Disconnect, NO_MINOR, &with).map(drop)
+        self.tell_connection(Command::Disconnect, status, 12, &Attributes::default().flag(1, true))
+    }
+
+    /// Ends the connection with the consent of the primary, which calls this copy outdated and goes on.
+    pub fn withdraw(&self, status: &Status) -> Result<(), DrbdError> {
+        self.tell_connection(Command::Disconnect, status, 12, &Attributes::default().flag(1, false))
+    }
+
+    /// Ends the connection of a primary, which does not freeze. If this is interrupted, it does not count as sealed.
+    pub fn part(&self, status: &Status) -> Result<(), DrbdError> {
+        self.set_fencing(GO_ON_WITHOUT_PEER)?;
+        let done = self.disconnect(status);
+        self.set_fencing(FREEZE_WITHOUT_PEER).and(done)
+    }
+
+    /// M8. The present connection stays: only a new one is authenticated.
+    pub fn seal(&self, status: &Status, me: NodeId) -> Result<(), DrbdError> {
+        if !status.freezes {
+            self.set_fencing(FREEZE_WITHOUT_PEER)?;
+        }
+        let secret = format!("{}{SEAL}{me}", status.secret.as_deref().unwrap_or_default());
+        self.tell_connection(
+            Command::NetOptions,
+            status,
+            NET_CONF,
+            &Attributes::default().text(1, &secret),
+        )
+    }
+
+    fn set_fencing(&self, policy: u32) -> Result<(), DrbdError> {
+        let disk = Attributes::default().number(7, policy);
+        self.tell(Command::DiskOptions, &Attributes::default().nest(DISK_CONF, &disk))
     }
 
     pub fn promote(&self, force: bool) -> Result<(), DrbdError> {

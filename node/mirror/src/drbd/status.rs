@@ -1,7 +1,7 @@
 //! Parses a device's status from the kernel's reply. No socket.
 
 use super::message::{find, long, text, word};
-use super::{CONTEXT, DISK_CONF, NET_CONF, NO_GENERATION, STATE_INFO};
+use super::{CONTEXT, DISK_CONF, GO_ON_WITHOUT_PEER, NET_CONF, NO_GENERATION, SEAL, STATE_INFO};
 use crate::device::{Device, Disk, Link};
 
 /// Bytes that one bit of DRBD's bitmap stands for.
@@ -33,7 +33,10 @@ pub struct Status {
     pub(crate) buffers: Option<u32>,
     /// Its own address and the peer's, as the kernel keeps them: they name the connection.
     pub(crate) addresses: Option<[Vec<u8>; 2]>,
+    /// Without its seal.
     pub(crate) secret: Option<String>,
+    /// As primary it would freeze at the loss of its peer.
+    pub(crate) freezes: bool,
 }
 
 impl Status {
@@ -50,6 +53,7 @@ impl Status {
             buffers: None,
             addresses: None,
             secret: None,
+            freezes: true,
         }
     }
 
@@ -77,6 +81,10 @@ impl Status {
         let generation = |at| find(info, 7).and_then(|all| long(all, at));
         let has_generation = generation(0).is_some_and(|g| g & !1 != NO_GENERATION);
         let own_generation = generation(8).is_some_and(|g| g != 0);
+        let secret = find(answer, NET_CONF).and_then(|conf| find(conf, 1)).map(text);
+        let sealed = secret.as_deref().and_then(|secret| secret.split_once(SEAL));
+        let fencing = find(answer, DISK_CONF).and_then(|conf| word(find(conf, 7)?, 0));
+        let freezes = fencing != Some(GO_ON_WITHOUT_PEER);
         let device = Device {
             primary: bits(0, 2) == primary,
             disk: disk(bits(9, 4)),
@@ -86,6 +94,7 @@ impl Status {
             in_use,
             has_generation,
             own_generation,
+            sealed: sealed.is_some() && freezes,
         };
         let addresses = find(context, 3).zip(find(context, 4));
         Some(Self {
@@ -98,7 +107,8 @@ impl Status {
             rate_kib: find(answer, DISK_CONF).and_then(|conf| word(find(conf, 8)?, 0)),
             buffers: find(answer, NET_CONF).and_then(|conf| word(find(conf, 14)?, 0)),
             addresses: addresses.map(|(own, peer)| [own.to_vec(), peer.to_vec()]),
-            secret: find(answer, NET_CONF).and_then(|conf| find(conf, 1)).map(text),
+            secret: sealed.map(|(plain, _)| plain.to_owned()).or(secret),
+            freezes,
         })
     }
 }

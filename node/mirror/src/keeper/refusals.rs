@@ -46,6 +46,8 @@ impl Refusals {
             Step::Connect { discard: true } => self.search = Search::Ordered,
             Step::Connect { discard: false }
             | Step::Disconnect
+            | Step::Withdraw
+            | Step::Close
             | Step::Down
             | Step::Up
             | Step::Forget => {

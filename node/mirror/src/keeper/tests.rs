@@ -11,10 +11,17 @@ const ALONE: Device = Device {
     in_use: false,
     has_generation: true,
     own_generation: false,
+    sealed: false,
 };
 const FROZEN: Device =
     Device { primary: true, disk: Disk::UpToDate, frozen: true, in_use: true, ..ALONE };
 const WITH_PEER: Link = Link::Up { peer_primary: false, peer_disk: Disk::UpToDate };
+const OWNER: Device = Device { link: WITH_PEER, frozen: false, sealed: true, ..FROZEN };
+const STANDBY: Device = Device {
+    disk: Disk::UpToDate,
+    link: Link::Up { peer_primary: true, peer_disk: Disk::UpToDate },
+    ..ALONE
+};
 
 fn me() -> NodeId {
     NodeId::new(1).unwrap()
@@ -34,12 +41,19 @@ struct Bench {
 impl Bench {
     fn new(good: Good, device: Device) -> Self {
         let facts = Facts {
-            standing: MirrorRecord { version: 1, good, choice: None, since_s: 0 },
+            standing: MirrorRecord::new(1, good, 0),
             device: Some(device),
             want: Want::Nothing,
             granted: false,
             failed: false,
             dropped: false,
+            in_doubt: false,
+            wait: None,
+            hangs: false,
+            peer_hangs: false,
+            flush_failed: false,
+            other_line: false,
+            stopping: false,
             zeroes: false,
             wall_s: 0,
         };
@@ -59,7 +73,11 @@ impl Bench {
             }
             Step::Grant | Step::Revoke => self.facts.granted = step == Step::Grant,
             Step::MarkFailed => self.facts.failed = true,
-            Step::Disconnect => self.device().link = Link::Off,
+            Step::Doubt | Step::Trust => self.facts.in_doubt = step == Step::Doubt,
+            Step::Disconnect | Step::Withdraw | Step::Part => {
+                (self.device().link, self.device().sealed) = (Link::Off, false);
+            }
+            Step::Seal => self.device().sealed = true,
             Step::NewGeneration => self.device().own_generation = true,
             _ => {}
         }
@@ -128,16 +146,17 @@ fn a_generation_begins_after_a_record_and_before_the_connection() {
 
 #[test]
 fn a_failed_volume_is_marked_first() {
-    let link = Link::Up { peer_primary: true, peer_disk: Disk::UpToDate };
-    let mut bench = Bench::new(Good::Both, Device { disk: Disk::Diskless, link, ..ALONE });
-    assert_eq!([bench.step(), bench.step()], [Step::MarkFailed, Step::Disconnect]);
+    let mut bench = Bench::new(Good::Both, Device { disk: Disk::Diskless, ..STANDBY });
+    assert_eq!([bench.step(), bench.step()], [Step::MarkFailed, Step::Rest]);
+    bench.now += Duration::from_secs(5);
+    assert_eq!(bench.step(), Step::Disconnect, "the primary has not parted");
     bench.records(Good::Only(peer()));
     assert_eq!(bench.step(), Step::Down);
 }
 
 #[test]
 fn a_primary_without_its_volume_stays_connected_only_while_its_peer_serves_it() {
-    let served = Device { disk: Disk::Diskless, link: WITH_PEER, frozen: false, ..FROZEN };
+    let served = Device { disk: Disk::Diskless, ..OWNER };
     let mut bench = Bench::new(Good::Only(peer()), served);
     assert_eq!([bench.step(), bench.step()], [Step::MarkFailed, Step::Rest]);
     let link = Link::Up { peer_primary: false, peer_disk: Disk::Diskless };
@@ -214,4 +233,65 @@ fn below_a_gate_only_the_guard_resumes_and_only_without_the_volume() {
     let device = Device { disk: Disk::Diskless, link: Link::Off, ..FROZEN };
     let mut bench = Bench::new(Good::Only(peer()), device);
     assert_eq!([bench.step(), bench.step()], [Step::MarkFailed, Step::Rest]);
+}
+
+#[test]
+fn a_copy_in_doubt_waits_for_the_other_unless_the_plan_limits_that() {
+    let mut bench = Bench::new(Good::Both, ALONE);
+    (bench.facts.in_doubt, bench.facts.want) = (true, Want::Waiting);
+    assert_eq!(bench.step(), Step::Rest);
+    bench.now += Duration::from_secs(600);
+    assert_eq!(bench.step(), Step::Refuse(Refusal::InDoubt));
+    bench.facts.wait = Some(Duration::from_secs(601));
+    assert_eq!(bench.step(), Step::Rest);
+    bench.now += Duration::from_secs(1);
+    assert_eq!([bench.step(), bench.step()], [Step::Trust, Step::Disconnect]);
+}
+
+#[test]
+fn a_copy_that_went_on_alone_is_trusted_after_a_crash() {
+    let mut bench = Bench::new(Good::Only(me()), Device { own_generation: true, ..ALONE });
+    bench.facts.in_doubt = true;
+    assert_eq!(bench.step(), Step::Trust);
+}
+
+#[test]
+fn a_primary_records_before_it_parts_from_a_failed_hanging_or_replaced_peer() {
+    let link = Link::Up { peer_primary: false, peer_disk: Disk::Diskless };
+    let failed = Device { link, ..OWNER };
+    for (device, hangs, replaced) in
+        [(failed, false, false), (OWNER, true, false), (OWNER, false, true)]
+    {
+        let mut bench = Bench::new(Good::Only(me()), device);
+        (bench.facts.peer_hangs, bench.facts.other_line) = (hangs, replaced);
+        bench.records(Good::Only(me()));
+        assert_eq!(bench.step(), Step::Part);
+    }
+}
+
+#[test]
+fn a_standby_is_overwritten_in_full_after_a_failed_flush() {
+    let mut bench = Bench::new(Good::Both, STANDBY);
+    bench.facts.flush_failed = true;
+    let steps = [bench.step(), bench.step(), bench.step()];
+    assert_eq!(steps, [Step::MarkFailed, Step::Doubt, Step::Withdraw]);
+    bench.records(Good::Only(peer()));
+    assert_eq!(bench.step(), Step::Forget);
+}
+
+#[test]
+fn a_device_whose_volume_hangs_is_left_alone() {
+    let mut bench = Bench::new(Good::Both, FROZEN);
+    bench.facts.hangs = true;
+    assert_eq!(bench.step(), Step::Rest);
+}
+
+#[test]
+fn a_repair_ends_the_connection_once() {
+    let mut bench = Bench::new(Good::Only(me()), OWNER);
+    bench.facts.standing.repair = true;
+    bench.records(Good::Only(me()));
+    assert_eq!([bench.step(), bench.step()], [Step::Part, Step::Connect { discard: false }]);
+    *bench.device() = OWNER;
+    bench.records(Good::Both);
 }

@@ -1,4 +1,4 @@
-//! The invariants of mirrored disks (P10.23 to P10.28), and what is excused. The ledger knows what no node knows;
+//! The invariants of mirrored disks (P10.23 to P10.28, P10.33). The ledger knows what no node knows;
 //! nothing but the person and the end of a run acts on it.
 
 use wolfpack_mirror::device::Disk;
@@ -14,32 +14,19 @@ const ONE_WRITER: &str = "P10.24 one node's writes are acknowledged";
 const NO_SPLIT: &str = "P10.25 no split brain without a choice";
 const KEPT: &str = "P10.26 no copy gives up acknowledged writes without a choice";
 const SOURCE: &str = "P10.27 the only good copy is not overwritten";
+const NO_FREEZE: &str = "P10.33 a standby that stops does not freeze the owner";
 const HEALS: &str = "P10.28 a mirror heals by itself";
-
-/// How far a keeper is with something that has happened to its device.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-enum News {
-    /// It has had one step since it saw it.
-    #[default]
-    Old,
-    Unseen,
-    Seen,
-}
 
 #[derive(Debug, Default)]
 struct Account {
-    error: News,
-    freeze: News,
-    /// A freeze for want of any volume that is up to date.
-    starving: News,
-    /// The copy may be behind, and a window has kept that from being noted.
-    unnoted: bool,
-    /// What was acknowledged in that window.
-    in_window: Writes,
     /// The version of the record on which its keeper last decided to connect.
     connected_on: u64,
     /// The request for the mirror that a person's choice of the other copy has overtaken.
     overtaken: u64,
+    /// A person has chosen the other copy at some time.
+    given_up: bool,
+    /// The connection and the owner's request, if its agent was asked to stop beside a sound owner.
+    stops_beside: Option<(u64, u64)>,
 }
 
 #[derive(Debug, Default)]
@@ -51,15 +38,16 @@ pub(super) struct Ledger {
     accounts: [Account; 2],
     writes: usize,
     acknowledged: Writes,
-    /// Acknowledged in a window, and missing on a copy that has served since.
-    missed: Writes,
-    /// The write that was in flight when a frozen primary met its peer in the second window, both without volumes.
-    stranded: Option<usize>,
+    /// Writes that only the standby's flush makes safe: the owner's volume had failed, or the owner has since
+    /// released the disk without an unmount.
+    exposed: Writes,
+    /// Those of them that a power cut has taken before that flush. No rule can keep them.
+    written_off: Writes,
     /// The node that has last opened a gate.
     holder: Option<usize>,
     /// The last write of each node, if it was begun while the other was that.
     usurped: [Option<usize>; 2],
-    /// A person has chosen since both copies were last good.
+    /// A person has chosen a copy, or tampered with one, since both copies were last good.
     chosen: bool,
     /// The version of the record that first said what the present one says.
     good_since: u64,
@@ -73,62 +61,21 @@ impl Ledger {
         self.writes + 1
     }
 
-    pub(super) const fn disk_fails(&mut self, n: usize) {
-        self.accounts[n].error = News::Unseen;
+    pub(super) const fn person_acts(&mut self) {
+        self.chosen = true;
     }
 
-    pub(super) const fn freezes(&mut self, n: usize) {
-        self.accounts[n].freeze = News::Unseen;
-        self.tally.freezes += 1;
+    pub(super) fn releases_unflushed(&mut self) {
+        self.exposed = self.exposed.or(&self.acknowledged);
     }
 
-    pub(super) const fn starves(&mut self, n: usize) {
-        self.accounts[n].starving = News::Unseen;
-    }
-
-    pub(super) fn looks(&mut self, n: usize, diskless: bool, frozen: bool) {
-        let Account { error, freeze, starving, .. } = &mut self.accounts[n];
-        for (news, visible) in [(error, diskless), (freeze, frozen), (starving, frozen)] {
-            if visible && *news == News::Unseen {
-                *news = News::Seen;
-            }
-        }
-    }
-
-    pub(super) fn has_acted(&mut self, n: usize) {
-        let account = &mut self.accounts[n];
-        for news in [&mut account.error, &mut account.freeze, &mut account.starving] {
-            if *news == News::Seen {
-                *news = News::Old;
-            }
-        }
-    }
-
-    /// The first window: after an error of its disk a node dies, or makes a promotion that was decided earlier, before
-    /// its keeper has had one step.
-    pub(super) fn outruns_mark(&mut self, n: usize, marked: bool) {
-        let account = &mut self.accounts[n];
-        if std::mem::take(&mut account.error) != News::Old && !marked {
-            account.unnoted = true;
-            self.tally.disk_windows += 1;
-        }
-    }
-
-    /// The second window: a frozen primary meets a peer that was attached anew or has no volume, before its keeper has had one step.
-    pub(super) fn meets_frozen(&mut self, n: usize) {
-        if self.accounts[n].freeze != News::Old {
-            self.accounts[1 - n].unnoted = true;
-            self.tally.freeze_windows += 1;
-        }
-    }
-
-    /// The second window, if the primary's volume has failed too. DRBD acknowledges the write in flight if that volume
-    /// took it, and can begin no generation there: no split brain keeps this one write.
-    pub(super) fn meets_starved(&mut self, n: usize, in_flight: Option<usize>) {
-        if self.accounts[n].starving != News::Old {
-            self.stranded = in_flight;
-            self.tally.freeze_windows += 1;
-        }
+    /// A power cut has taken these writes from a cache.
+    pub(super) fn loses(&mut self, cached: &Writes) {
+        let (acknowledged, exposed) = (cached.and(&self.acknowledged), cached.and(&self.exposed));
+        self.tally.lost_caches += u64::from(acknowledged.first().is_some());
+        self.tally.written_off += u64::from(exposed.first().is_some());
+        self.acknowledged = self.acknowledged.without(&exposed);
+        self.written_off = self.written_off.or(&exposed);
     }
 
     pub(super) const fn connects(&mut self, n: usize, version: u64) {
@@ -137,9 +84,6 @@ impl Ledger {
 
     pub(super) fn copies_agree(&mut self) {
         self.diverged = false;
-        for account in &mut self.accounts {
-            (account.unnoted, account.in_window) = (false, Writes::default());
-        }
     }
 
     pub(super) fn recorded(&mut self, old: &MirrorRecord, new: &MirrorRecord) {
@@ -148,11 +92,6 @@ impl Ledger {
             self.good_since = new.version;
         }
         self.chosen &= new.good != Good::Both;
-    }
-
-    /// Whether a window has left a split brain, which only a person can end.
-    pub(super) fn needs_person(&self) -> bool {
-        self.diverged && self.accounts.iter().any(|account| account.unnoted)
     }
 }
 
@@ -169,8 +108,8 @@ impl World {
     pub(super) fn ledger_choice(&mut self, n: usize) {
         let ledger = &mut self.ledger;
         ledger.acknowledged = ledger.acknowledged.and(&self.nodes[n].volume.data);
-        ledger.missed = Writes::default();
         ledger.accounts[1 - n].overtaken = self.nodes[1 - n].user.request;
+        ledger.accounts[1 - n].given_up = true;
         (ledger.chosen, ledger.diverged) = (true, false);
         ledger.tally.choices += 1;
     }
@@ -178,9 +117,16 @@ impl World {
     pub(super) fn ledger_split(&mut self) {
         let ledger = &mut self.ledger;
         ledger.diverged = true;
-        if !ledger.chosen && !ledger.needs_person() {
+        if !ledger.chosen {
             let [a, b] = [0, 1].map(|n| self.nodes[n].volume.generations);
             self.violate(NO_SPLIT, format!("the generations are {a} and {b}"));
+        }
+    }
+
+    /// This copy gives up its side of a split brain.
+    pub(super) fn check_discard(&mut self, n: usize) {
+        if !self.ledger.accounts[n].given_up {
+            self.violate(KEPT, format!("{} discards its changes unasked", NAMES[n]));
         }
     }
 
@@ -199,16 +145,7 @@ impl World {
 
     fn check_complete(&mut self, n: usize) {
         let Some(copy) = self.read_from(n).filter(|_| !self.is_overtaken(n)) else { return };
-        let ledger = &mut self.ledger;
-        let mut missing = ledger.acknowledged.without(&self.nodes[copy].volume.data);
-        let account = &ledger.accounts[copy];
-        let excused = missing.and(&account.in_window);
-        if account.unnoted && excused.first().is_some() {
-            ledger.tally.window_losses += 1;
-            ledger.acknowledged = ledger.acknowledged.without(&excused);
-            ledger.missed = ledger.missed.or(&excused);
-            missing = missing.without(&excused);
-        }
+        let missing = self.ledger.acknowledged.without(&self.nodes[copy].volume.data);
         if let Some(write) = missing.first() {
             self.violate(COMPLETE, format!("{} serves without write {write}", NAMES[n]));
         }
@@ -221,23 +158,38 @@ impl World {
             return;
         }
         let ledger = &mut self.ledger;
-        if ledger.stranded == Some(write) {
-            ledger.tally.window_losses += 1;
-        } else {
-            ledger.acknowledged.add(write);
+        ledger.acknowledged.add(write);
+        if self.nodes[n].drbd.disk != Disk::UpToDate {
+            ledger.exposed.add(write);
         }
-        for account in &mut ledger.accounts {
-            if account.unnoted || account.error != News::Old {
-                account.in_window.add(write);
-            }
-        }
-        if ledger.usurped[n] == Some(write) && !ledger.accounts[1 - n].unnoted {
+        if ledger.usurped[n] == Some(write) {
             let what =
                 format!("{} began write {write} after the other had opened a gate", NAMES[n]);
             self.violate(ONE_WRITER, what);
         }
         if let Some(holder) = self.ledger.holder.filter(|&k| self.nodes[k].user.serves()) {
             self.check_complete(holder);
+        }
+    }
+
+    /// The connection and the owner's request, if this node is the standby of a sound owner.
+    fn beside_owner(&self, n: usize) -> Option<(u64, u64)> {
+        let sound = |k: usize| self.in_session(k) && self.device(k).is_some_and(|d| d.in_sync());
+        let owner = &self.nodes[1 - n].user;
+        self.session.filter(|_| owner.serves() && sound(0) && sound(1)).map(|s| (s, owner.request))
+    }
+
+    pub(super) fn ledger_stop(&mut self, n: usize) {
+        if self.nodes[n].driver.stopping.is_none() {
+            self.ledger.accounts[n].stops_beside = self.beside_owner(n);
+        }
+    }
+
+    /// A keeper is about to disconnect by force.
+    pub(super) fn check_disconnect(&mut self, n: usize) {
+        let before = self.ledger.accounts[n].stops_beside;
+        if self.nodes[n].driver.saw_stop && before.is_some() && before == self.beside_owner(n) {
+            self.violate(NO_FREEZE, format!("{} disconnects by force", NAMES[n]));
         }
     }
 
@@ -252,12 +204,12 @@ impl World {
         if surprised && ledger.chosen {
             ledger.acknowledged = ledger.acknowledged.and(source);
         }
-        let alone = ledger.acknowledged.or(&ledger.missed).and(&node.volume.data).without(source);
+        let alone = ledger.acknowledged.and(&node.volume.data).without(source);
         if let Some(write) = alone.first() {
             return self.violate(KEPT, format!("{} gives up write {write}", NAMES[n]));
         }
-        // A copy that has lost its disk for a while may really be the older one.
-        if !sole || !node.drbd.disk.can_serve() || node.driver.failed || account.unnoted {
+        // A copy that has lost its disk for a while, or is in doubt, may really be the older one.
+        if !sole || !node.drbd.disk.can_serve() || node.driver.failed || !node.driver.trusted {
             return;
         }
         if surprised {
@@ -272,6 +224,7 @@ impl World {
         let well = |n: usize| {
             let driver = &self.nodes[n].driver;
             self.device(n).is_some_and(|device| device.in_sync())
+                && driver.trusted
                 && !(driver.failed || driver.granted || driver.dropped)
         };
         let served = self.owner.is_some_and(|n| self.nodes[n].user.serves());
@@ -279,7 +232,7 @@ impl World {
     }
 
     pub(super) fn check_end(&mut self, healed: bool) {
-        let mut data = [0, 1].map(|n| self.nodes[n].volume.data.clone());
+        let mut data = [0, 1].map(|n| self.nodes[n].volume.data.or(&self.ledger.written_off));
         for write in self.nodes.iter().filter_map(|node| node.user.in_flight()) {
             data.iter_mut().for_each(|data| data.add(write));
         }

@@ -34,6 +34,10 @@ pub(super) struct Drbd {
     /// A generation begins when it goes on alone (`NEW_CUR_UUID`).
     pub generation_due: bool,
     pub discard: bool,
+    /// It has a secret that no peer has.
+    pub sealed: bool,
+    /// `fencing dont-care`.
+    unfenced: bool,
     pub crashed: bool,
     /// New with each connection: answers of earlier helpers are ignored.
     pub epoch: u64,
@@ -54,6 +58,8 @@ impl Drbd {
         peer_primary: false,
         generation_due: false,
         discard: false,
+        sealed: false,
+        unfenced: false,
         crashed: false,
         epoch: 0,
         exposed: 0,
@@ -105,6 +111,7 @@ impl World {
             in_use: node.user.has_gate(),
             has_generation: d.disk.is_attached() && node.volume.generations.current != JUST_CREATED,
             own_generation: d.disk.is_attached() && node.volume.generations.bitmap != 0,
+            sealed: d.sealed,
         })
     }
 
@@ -117,9 +124,10 @@ impl World {
             d.peer_primary = false;
             d.peer_disk = d.peer_disk.filter(|_| d.peer_is_behind());
         }
-        if d.cut_off() && !old.cut_off() && d.disk.is_attached() {
+        d.sealed &= d.conn != Conn::Off;
+        if d.cut_off() && !old.cut_off() && d.disk.is_attached() && !d.unfenced {
             d.fenced = true;
-            self.ledger.freezes(n);
+            self.ledger.tally.freezes += 1;
             self.soon(n, Local::HelperLooks(d.epoch));
         }
         if d.connected() && !old.connected() {
@@ -127,7 +135,6 @@ impl World {
         }
         if d.has_no_data() && !old.has_no_data() {
             d.starved = true;
-            self.ledger.starves(n);
         }
         let lost = loses_peer_data(old.peer_disk, d.peer_disk) && (d.primary || d.peer_primary);
         let served = d.peer_is_diskless() && d.peer_primary && !old.peer_primary;
@@ -141,6 +148,10 @@ impl World {
         self.nodes[n].drbd = d;
         if begins {
             self.begin_generation(n);
+        }
+        // These changes are written to the metadata, with a flush.
+        if (d.primary, d.connected()) != (old.primary, old.connected()) && d.disk.is_attached() {
+            self.nodes[n].volume.flush();
         }
         self.save(n);
         if d != old {
@@ -181,6 +192,7 @@ impl World {
     pub(super) fn begin_generation(&mut self, n: usize) {
         let generation = self.fresh();
         self.nodes[n].volume.generations.begin(generation);
+        self.nodes[n].volume.flush();
         self.nodes[n].drbd.exposed = generation;
     }
 
@@ -227,7 +239,33 @@ impl World {
         self.change(n, |d| (d.conn, d.discard) = (Conn::Off, false));
     }
 
-    fn in_session(&self, n: usize) -> bool {
+    /// `conn_try_disconnect` without force: the primary calls this copy outdated, and then the copy itself does.
+    pub(super) fn withdraw(&mut self, n: usize) {
+        let (d, peer) = (self.nodes[n].drbd, self.nodes[1 - n].drbd);
+        if self.in_session(n) && self.awake(1 - n) && peer.primary {
+            if peer.disk != Disk::UpToDate {
+                return;
+            }
+            if d.disk.is_attached() {
+                let disk = if d.disk == Disk::Inconsistent { d.disk } else { Disk::Outdated };
+                self.break_connection();
+                self.change(1 - n, |d| (d.conn, d.peer_disk) = (Conn::Searching, Some(disk)));
+                let answer_arrives = self.calm || self.dice.permille(800);
+                if answer_arrives {
+                    self.change(n, |d| d.disk = disk);
+                }
+            }
+        }
+        self.disconnect(n);
+    }
+
+    pub(super) fn part(&mut self, n: usize) {
+        self.nodes[n].drbd.unfenced = true;
+        self.disconnect(n);
+        self.nodes[n].drbd.unfenced = false;
+    }
+
+    pub(super) fn in_session(&self, n: usize) -> bool {
         self.session.is_some_and(|session| self.nodes[n].drbd.conn == Conn::Up(session))
     }
 
@@ -291,9 +329,6 @@ impl World {
         }
         if d.disk != Disk::UpToDate && !with_data {
             return;
-        }
-        if !d.disk.is_attached() {
-            self.ledger.outruns_mark(n, self.nodes[n].driver.failed);
         }
         let alone = d.disk.is_attached() && (!d.connected() || d.peer_is_diskless());
         if forced || (alone && self.nodes[n].volume.generations.bitmap == 0) {

@@ -1,11 +1,11 @@
 //! The driver's loop around the real [`Keeper`], with a delay between any two of its parts, and the database: one
 //! record with compare-and-swap. How the database is replicated is the business of the large simulator.
 
-use wolfpack_mirror::device::Disk;
-use wolfpack_mirror::keeper::{Facts, Keeper, Step, Want};
+use wolfpack_mirror::keeper::{Facts, Freeing, Keeper, Step, Want};
 use wolfpack_types::mirror::MirrorRecord;
 use wolfpack_types::{Instant, Rule, Rules};
 
+use super::drbd::Conn;
 use super::world::{Event, Local, NAMES, Turn, World, id};
 
 /// How long a driver waits for the database.
@@ -18,6 +18,14 @@ pub(super) struct Driver {
     pub granted: bool,
     pub failed: bool,
     pub dropped: bool,
+    /// Gone after a reboot.
+    pub trusted: bool,
+    /// The durable note of an orderly end.
+    closed: bool,
+    /// It stops, and is then away for so long.
+    pub stopping: Option<u64>,
+    /// This round has seen that.
+    pub saw_stop: bool,
     /// The version of the record that this round has read.
     read: u64,
     /// The request for the mirror that this round has seen.
@@ -33,6 +41,10 @@ impl Driver {
             granted: false,
             failed: false,
             dropped: false,
+            trusted: false,
+            closed: false,
+            stopping: None,
+            saw_stop: false,
             read: 0,
             request: 0,
         }
@@ -45,6 +57,7 @@ impl World {
         let instance = self.fresh();
         let driver = &mut self.nodes[n].driver;
         (driver.keeper, driver.instance) = (Driver::new(n, &self.rules).keeper, instance);
+        driver.stopping = None;
         self.turn(n, wait, Turn::Read);
     }
 
@@ -63,8 +76,8 @@ impl World {
                 self.turn(n, wait, Turn::Look(self.nodes[n].view));
             }
             Turn::Look(standing) => match self.look(n, standing) {
+                Step::Rest if let Some(away) = self.has_stopped(n) => self.end_stop(n, away),
                 Step::Rest => {
-                    self.ledger.has_acted(n);
                     let rest = self.dice.range(10, self.params.rest_ms);
                     self.turn(n, rest, Turn::Read);
                 }
@@ -72,7 +85,6 @@ impl World {
             },
             Turn::Act(step) => {
                 self.say(|| format!("{}: {step:?}", NAMES[n]));
-                self.ledger.has_acted(n);
                 self.tempt();
                 if let Some(next) = self.act(n, step) {
                     self.turn(n, wait, next);
@@ -89,6 +101,10 @@ impl World {
         }
     }
 
+    fn has_stopped(&self, n: usize) -> Option<u64> {
+        self.nodes[n].driver.stopping.filter(|_| self.device(n).is_none_or(|device| device.in_use))
+    }
+
     fn look(&mut self, n: usize, standing: MirrorRecord) -> Step {
         let device = self.device(n);
         let node = &mut self.nodes[n];
@@ -99,11 +115,18 @@ impl World {
             granted: node.driver.granted,
             failed: node.driver.failed,
             dropped: node.driver.dropped,
+            in_doubt: !node.driver.trusted,
+            wait: None,
+            hangs: false,
+            peer_hangs: false,
+            flush_failed: false,
+            other_line: false,
+            stopping: node.driver.stopping.is_some(),
             zeroes: self.params.zeroes,
             wall_s: self.now / 1000,
         };
         (node.driver.read, node.driver.request) = (standing.version, node.user.request);
-        self.ledger.looks(n, node.drbd.disk == Disk::Diskless, node.drbd.frozen);
+        node.driver.saw_stop = facts.stopping;
         node.driver.keeper.next(Instant(self.now * 1_000_000), &facts)
     }
 
@@ -114,12 +137,19 @@ impl World {
         match step {
             Step::Up => {
                 node.driver.dropped = true;
+                node.driver.trusted |= std::mem::take(&mut node.driver.closed);
                 if self.up(n) {
                     return Some(Turn::Attached);
                 }
             }
             Step::Down => {
                 node.driver.dropped = true;
+                self.down(n);
+            }
+            Step::Close => {
+                node.driver.dropped = true;
+                node.volume.flush();
+                node.driver.closed = node.driver.trusted && !node.volume.broken;
                 self.down(n);
             }
             Step::Forget => {
@@ -130,7 +160,15 @@ impl World {
                 self.ledger.connects(n, node.driver.read);
                 self.connect(n, discard);
             }
-            Step::Disconnect => self.disconnect(n),
+            Step::Disconnect => {
+                self.check_disconnect(n);
+                self.disconnect(n);
+            }
+            Step::Withdraw => self.withdraw(n),
+            Step::Part => self.part(n),
+            Step::Seal => node.drbd.sealed = node.drbd.conn != Conn::Off,
+            Step::Abandon => self.free(n, Freeing::Detach),
+            Step::Doubt | Step::Trust => node.driver.trusted = step == Step::Trust,
             Step::Promote { force } => self.promote(n, force),
             Step::Demote => self.demote(n),
             Step::NewGeneration => self.new_generation(n),
@@ -187,5 +225,8 @@ impl World {
         self.say(|| format!("the database has record {version}: {good:?}, choice {choice:?}"));
         self.ledger.recorded(&self.record, &standing);
         self.record = standing;
+        if self.dice.permille(100) {
+            self.backup = standing;
+        }
     }
 }

@@ -1,7 +1,8 @@
 //! What a seed draws, the faults, and the person who chooses a copy. The queue of the world drives them.
 
 use wolfpack_mirror::device::Disk;
-use wolfpack_types::mirror::{Choice, Good};
+use wolfpack_types::Rule;
+use wolfpack_types::mirror::{Choice, Good, MirrorRecord};
 
 use super::drbd::Drbd;
 use super::owner::{MARGIN_MS, User};
@@ -11,8 +12,14 @@ use crate::draw::Dice;
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Fault {
     PowerCut,
+    /// The other node loses its quorum by it.
+    PowerCutWithWitness,
     PowerCutOfBoth,
+    /// Both lose power, and an older database is put in force.
+    Restore,
     KeeperKilled,
+    /// The agent stops in order. Its node may reboot.
+    Stop,
     Pause,
     LineCut,
     /// The node loses its quorum; the replication goes on.
@@ -21,12 +28,19 @@ pub(super) enum Fault {
     DiskError,
     Move,
     Person,
+    /// A person has this copy overwrite the blocks that differ.
+    Repair,
+    /// Somebody changes the generations of an outdated copy by hand.
+    Tampering,
 }
 
-const FAULTS: [Fault; 10] = [
+const FAULTS: [Fault; 15] = [
     Fault::PowerCut,
+    Fault::PowerCutWithWitness,
     Fault::PowerCutOfBoth,
+    Fault::Restore,
     Fault::KeeperKilled,
+    Fault::Stop,
     Fault::Pause,
     Fault::LineCut,
     Fault::Isolation,
@@ -34,6 +48,8 @@ const FAULTS: [Fault; 10] = [
     Fault::DiskError,
     Fault::Move,
     Fault::Person,
+    Fault::Repair,
+    Fault::Tampering,
 ];
 
 /// Each seed is another kind of trouble. Times are the longest; other numbers are chances in a thousand.
@@ -53,6 +69,8 @@ pub(super) struct Params {
     pub connect_ms: u64,
     pub resync_ms: u64,
     pub write_ms: u64,
+    /// Until the standby has flushed a write.
+    pub flush_ms: u64,
     pub database_trouble: u32,
     pub helper_dies: u32,
 }
@@ -73,7 +91,8 @@ impl Params {
             rest_ms: dice.pick(&[200, 1000]),
             connect_ms: dice.pick(&[200, 2000]),
             resync_ms: dice.pick(&[20, 500, 3000]),
-            write_ms: dice.pick(&[150, 1000]),
+            write_ms: dice.pick(&[150, 1000, 5000]),
+            flush_ms: dice.pick(&[5, 100, 2000]),
             database_trouble: dice.pick(&[0, 100, 400]),
             helper_dies: dice.pick(&[0, 0, 200]),
         }
@@ -107,12 +126,25 @@ impl World {
         self.ledger.tally.faults += 1;
         match fault {
             Fault::PowerCut => self.cut_power(n),
-            Fault::PowerCutOfBoth => {
+            Fault::PowerCutWithWitness => {
+                self.cut_power(n);
+                self.nodes[1 - n].isolated = true;
+                self.after(lasts, Event::End(Fault::Isolation, 1 - n));
+                self.after(lasts, Event::End(Fault::PowerCut, n));
+            }
+            Fault::PowerCutOfBoth | Fault::Restore => {
                 (0..2).for_each(|n| self.cut_power(n));
+                if fault == Fault::Restore {
+                    self.restore();
+                }
                 let other = self.dice.range(1, 10_000);
                 self.after(other, Event::End(fault, 1 - n));
             }
             Fault::KeeperKilled => self.start_keeper(n, lasts),
+            Fault::Stop => {
+                self.ledger_stop(n);
+                self.nodes[n].driver.stopping = Some(lasts);
+            }
             Fault::Pause => {
                 self.nodes[n].paused_until = self.now + lasts;
                 if let Some(session) = self.session {
@@ -129,13 +161,18 @@ impl World {
             Fault::DiskError => {
                 self.nodes[n].volume.broken = true;
                 if self.nodes[n].drbd.disk.is_attached() {
-                    self.ledger.disk_fails(n);
                     self.detach(n);
                     self.tempt();
                 }
             }
             Fault::Move => self.owner.into_iter().for_each(|n| self.stop(n, lasts, "a move")),
             Fault::Person => self.consider(n),
+            Fault::Repair if self.may_repair(n) => {
+                let record = self.record.then(Good::Only(id(n)), None, self.now / 1000);
+                self.set_record(MirrorRecord { repair: true, ..record });
+            }
+            Fault::Repair => {}
+            Fault::Tampering => self.tamper(n),
         }
         self.follow_leases();
         self.after(lasts, Event::End(fault, n));
@@ -143,7 +180,7 @@ impl World {
 
     pub(super) fn end(&mut self, fault: Fault, n: usize) {
         match fault {
-            Fault::PowerCut | Fault::PowerCutOfBoth if !self.nodes[n].on => {
+            Fault::PowerCut | Fault::PowerCutOfBoth | Fault::Restore if !self.nodes[n].on => {
                 self.nodes[n].on = true;
                 self.start_keeper(n, 0);
                 self.on(n, 0, Local::Watch);
@@ -160,13 +197,55 @@ impl World {
         self.follow_leases();
     }
 
+    /// The agent has stopped.
+    pub(super) fn end_stop(&mut self, n: usize, away: u64) {
+        if self.nodes[n].drbd.exists || self.dice.permille(500) {
+            return self.start_keeper(n, away);
+        }
+        self.say(|| format!("{} reboots", NAMES[n]));
+        self.cut_power(n);
+        self.follow_leases();
+        self.after(away, Event::End(Fault::PowerCut, n));
+    }
+
+    fn may_repair(&self, n: usize) -> bool {
+        let in_sync =
+            (0..2).all(|k| self.in_session(k) && self.device(k).is_some_and(|d| d.in_sync()));
+        in_sync && self.record.good == Good::Both && self.owner != Some(1 - n)
+    }
+
+    /// Only beside a good copy that has gone on: otherwise DRBD would take this one for the newer.
+    fn tamper(&mut self, n: usize) {
+        let (d, good) = (self.nodes[n].drbd, &self.nodes[1 - n].volume);
+        let outdated = self.record.good == Good::Only(id(1 - n)) && good.generations.bitmap != 0;
+        if !outdated || !d.disk.can_serve() || d.connected() || d.primary {
+            return;
+        }
+        self.begin_generation(n);
+        if self.dice.permille(500) {
+            let history = [self.fresh(), self.fresh()];
+            let generations = &mut self.nodes[n].volume.generations;
+            (generations.bitmap, generations.history) = (0, history);
+        }
+        self.ledger.person_acts();
+    }
+
+    fn restore(&mut self) {
+        // No late request fits: it would follow the version of the former database.
+        let version = self.record.version + 1000;
+        self.set_record(match self.rules.holds(Rule::MirrorReset) {
+            true => MirrorRecord::after_reset(version, self.now / 1000),
+            false => MirrorRecord { version, ..self.backup },
+        });
+    }
+
     fn cut_power(&mut self, n: usize) {
         self.break_connection();
         let node = &mut self.nodes[n];
-        self.ledger.outruns_mark(n, node.driver.failed);
+        self.ledger.loses(&node.volume.lose_cache());
         (node.on, node.boot, node.paused_until) = (false, node.boot + 1, 0);
         (node.drbd, node.user) = (Drbd::NONE, User::default());
-        (node.driver.granted, node.driver.dropped) = (false, false);
+        (node.driver.granted, node.driver.dropped, node.driver.trusted) = (false, false, false);
     }
 
     fn follow_leases(&mut self) {
@@ -184,11 +263,12 @@ impl World {
         }
     }
 
-    /// A person chooses this copy if it is whole, and the good one is away or the two have diverged.
+    /// A person chooses this copy if it is whole, and it waits for one that is away or the two have diverged.
     pub(super) fn consider(&mut self, n: usize) {
         let disk = self.nodes[n].drbd.disk;
         let away = self.now > self.nodes[1 - n].lease_until.saturating_add(MARGIN_MS);
-        let waits = away && self.record.good == Good::Only(id(1 - n));
+        let trusted = self.record.good.has(id(n)) && self.nodes[n].driver.trusted;
+        let waits = away && !trusted && (self.record.good != Good::New || self.record.reset);
         let whole = disk.is_attached() && disk != Disk::Inconsistent;
         if self.member(n) && whole && (waits || self.ledger.diverged) {
             self.say(|| format!("a person chooses {}", NAMES[n]));

@@ -2,11 +2,10 @@
 //! step here. The queue of the world drives it.
 
 use wolfpack_mirror::device::Disk;
-use wolfpack_types::mirror::Good;
 
 use super::drbd::{Conn, Drbd};
 use super::volume::{Generations, JUST_CREATED, Kinship};
-use super::world::{Event, NAMES, World, id};
+use super::world::{Event, NAMES, World};
 
 impl World {
     /// Two kernels that search find each other (`receive_uuids`, `receive_state`).
@@ -20,6 +19,7 @@ impl World {
             d[n].primary && d[1 - n].disk.is_attached() && d[n].exposed != d[1 - n].exposed
         };
         let source = match d.map(|d| d.disk.is_attached()) {
+            _ if d[0].sealed || d[1].sealed => Err("the secrets differ"),
             [true, true] => self.handshake(d),
             _ if other_data(0) || other_data(1) => Err("a primary has seen other data"),
             _ => Ok(None),
@@ -52,7 +52,9 @@ impl World {
             Kinship::Newer(n) => Some(n),
             Kinship::Split => {
                 self.ledger_split();
-                Some(only(|d| !d.discard).ok_or("split brain")?)
+                let source = only(|d| !d.discard).ok_or("split brain")?;
+                self.check_discard(1 - source);
+                Some(source)
             }
         };
         match source {
@@ -72,22 +74,9 @@ impl World {
             (0..2).find(|&n| source.is_none() && d[n].disk.is_attached() && rebooted(n))
         {
             self.say(|| format!("{}: frozen, meets a peer that was attached anew", NAMES[n]));
-            self.ledger.meets_frozen(n);
             self.begin_generation(n);
             self.change(n, |d| d.generation_due = false);
             return self.end_write_locally(n);
-        }
-        // It goes on beside a peer without a volume too, whatever that volume has.
-        for n in (0..2).filter(|&n| d[n].frozen && !d[1 - n].disk.is_attached()) {
-            if self.record.good != Good::Only(id(1 - n)) {
-                continue;
-            }
-            if d[n].fenced {
-                self.ledger.meets_frozen(n);
-            }
-            if !d[n].disk.is_attached() {
-                self.ledger.meets_starved(n, self.nodes[n].user.in_flight());
-            }
         }
         let session = self.fresh();
         (self.session, self.source) = (Some(session), source);
@@ -138,6 +127,7 @@ impl World {
         let from = self.nodes[source].volume.clone();
         let target = &mut self.nodes[1 - source];
         (target.volume.data, target.volume.generations) = (from.data, from.generations);
+        target.volume.flush();
         if let Some(write) = target.user.in_flight() {
             target.volume.data.add(write);
         }

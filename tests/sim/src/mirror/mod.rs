@@ -25,30 +25,6 @@ const HEAL_MS: u64 = 900_000;
 /// How long a healed mirror must stay so: longer than any fault lasts and any request is late.
 const STEADY_MS: u64 = 13_000;
 
-/// Seeds that once broke an invariant, and what they found.
-pub const REGRESSIONS: &[(u64, &str)] = &[
-    (1, "P10.28: the mark of a volume that failed before the first synchronisation stayed"),
-    (14, "P10.25: a generation was begun on a record that was old"),
-    (155, "P10.23: without suspend-io a write was acknowledged that only a failed volume had"),
-    (187, "P10.23: the keeper resumed a device without a volume below a living writer"),
-    (423, "P10.28: a keeper was killed while it attached, and its note hid later failures"),
-    (527, "P10.28: the choice of a copy that was primary was never taken"),
-    (
-        815,
-        "P10.25: a secondary without a volume believed an old peer that called itself up to date",
-    ),
-    (1255, "P10.25: a frozen primary met a restarted peer, and began a generation unasked"),
-    (1993, "P10.25: a primary that the guard had detached made its peer begin a generation"),
-    (
-        5_014_138,
-        "P10.26: the second window, with both volumes failed: no split brain keeps the write",
-    ),
-    (
-        2_407_346_876_437_252,
-        "P10.28: the forced promotion of a chosen copy left it unrelated to the other",
-    ),
-];
-
 /// What has happened, in one run or many.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Tally {
@@ -62,12 +38,10 @@ pub struct Tally {
     pub freed: u64,
     pub resyncs: u64,
     pub choices: u64,
-    /// Nodes that died between an error of their disk and its mark.
-    pub disk_windows: u64,
-    /// Frozen primaries that met a restarted peer before their keeper could disconnect.
-    pub freeze_windows: u64,
-    /// Copies that served without writes which were acknowledged in either window, and writes that no good copy got.
-    pub window_losses: u64,
+    /// Power cuts that took an acknowledged write from the standby's cache.
+    pub lost_caches: u64,
+    /// Those of them in the very moment in which the owner had lost its volume, or released the disk without an unmount.
+    pub written_off: u64,
     /// Only good copies that became the target by a connection that was ordered before the record.
     pub surprised: u64,
 }
@@ -81,9 +55,8 @@ impl std::ops::AddAssign for Tally {
         self.freed += other.freed;
         self.resyncs += other.resyncs;
         self.choices += other.choices;
-        self.disk_windows += other.disk_windows;
-        self.freeze_windows += other.freeze_windows;
-        self.window_losses += other.window_losses;
+        self.lost_caches += other.lost_caches;
+        self.written_off += other.written_off;
         self.surprised += other.surprised;
     }
 }
@@ -91,14 +64,13 @@ impl std::ops::AddAssign for Tally {
 impl fmt::Display for Tally {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { faults, starts, writes, freezes, freed, resyncs, choices, .. } = self;
-        let Self { disk_windows, freeze_windows, window_losses, surprised, .. } = self;
+        let Self { lost_caches, written_off, surprised, .. } = self;
         write!(
             f,
             "{faults} faults, {starts} starts, {writes} writes, {freezes} freezes, {freed} freed by \
              the guard, {resyncs} resynchronisations, {choices} choices of a person\n\
-             excused: {disk_windows} deaths before the mark of a disk error, {freeze_windows} \
-             meetings of a frozen primary, {window_losses} losses by these; {surprised} good \
-             copies overwritten before they knew the record"
+             {lost_caches} acknowledged writes lost from the standby's cache, {written_off} of them \
+             beyond the guarantee; {surprised} good copies overwritten before they knew the record"
         )
     }
 }
@@ -141,7 +113,7 @@ fn heals(world: &mut World) -> bool {
         if world.ledger.violation.is_some() {
             break;
         }
-        if world.ledger.needs_person() && world.record.choice.is_none() {
+        if world.ledger.diverged && world.record.choice.is_none() {
             let n = world.dice.index(2);
             world.consider(n);
         }

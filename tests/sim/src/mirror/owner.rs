@@ -158,12 +158,19 @@ impl World {
     }
 
     fn close_gate(&mut self, n: usize, kill: bool, flushes: bool) {
-        let device = self.device(n);
+        let (device, reaches_peer) = (self.device(n), self.in_session(n) && self.awake(1 - n));
         let node = &mut self.nodes[n];
         if node.user.freeing {
             return;
         }
-        if node.user.pending.is_none() && !(flushes && node.drbd.frozen) {
+        let (frozen, unheard) = (node.drbd.frozen, node.drbd.connected() && !reaches_peer);
+        if node.user.pending.is_none() && !(flushes && (frozen || unheard)) {
+            // An unmount ends with a write that the peer takes only after its flush.
+            if flushes && reaches_peer && self.nodes[1 - n].drbd.disk.is_attached() {
+                self.nodes[1 - n].volume.flush();
+            } else if !flushes && !frozen {
+                self.ledger.releases_unflushed();
+            }
             return self.release(n);
         }
         if !kill {
@@ -240,14 +247,23 @@ impl World {
         }
     }
 
+    /// The flush of a commit reaches the secondary only after the primary has completed it, and before the next write.
+    pub(super) fn barrier(&mut self, n: usize, session: u64) {
+        if self.session == Some(session) && self.nodes[n].drbd.disk.is_attached() {
+            self.nodes[n].volume.flush();
+        }
+    }
+
     pub(super) fn write_arrives(&mut self, n: usize, session: u64, write: usize) {
         if self.session != Some(session) {
             return;
         }
         self.hear(n, session);
+        self.barrier(n, session);
         let node = &mut self.nodes[n];
         if node.drbd.disk.is_attached() {
             node.volume.data.add(write);
+            node.volume.cached.add(write);
         }
         let stored = node.drbd.disk == Disk::UpToDate;
         let wait = self.dice.range(0, self.params.usual_ms);
@@ -261,7 +277,11 @@ impl World {
                 Node { drbd, user: User { pending: Some(held), .. }, .. } if drbd.frozen => {
                     held.sent = None;
                 }
-                _ => self.end_write(n, stored),
+                _ => {
+                    self.end_write(n, stored);
+                    let wait = self.dice.range(0, self.params.flush_ms);
+                    self.on(1 - n, wait, Local::Barrier(session));
+                }
             }
         }
     }

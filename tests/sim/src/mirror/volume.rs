@@ -119,6 +119,8 @@ impl fmt::Display for Generations {
 #[derive(Clone, Debug)]
 pub(super) struct Volume {
     pub data: Writes,
+    /// The part of them that a power cut loses: a secondary has taken them, and not flushed yet.
+    pub cached: Writes,
     pub generations: Generations,
     /// No resynchronisation has overwritten a part of it.
     pub whole: bool,
@@ -134,6 +136,7 @@ impl Volume {
     pub(super) fn new() -> Self {
         Self {
             data: Writes::default(),
+            cached: Writes::default(),
             generations: Generations::NONE,
             whole: false,
             outdated: false,
@@ -141,5 +144,17 @@ impl Volume {
             marked: false,
             broken: false,
         }
+    }
+
+    pub(super) fn flush(&mut self) {
+        if !self.broken {
+            self.cached = Writes::default();
+        }
+    }
+
+    /// What is lost.
+    pub(super) fn lose_cache(&mut self) -> Writes {
+        self.data = self.data.without(&self.cached);
+        std::mem::take(&mut self.cached)
     }
 }

@@ -45,6 +45,8 @@ pub(super) enum Local {
         write: usize,
         stored: bool,
     },
+    /// The primary's flush arrives over this connection.
+    Barrier(u64),
     /// Monitor and guard look at the resource.
     Watch,
     OpenGate(u64),
@@ -123,6 +125,8 @@ pub(super) struct World {
     pub source: Option<usize>,
     pub line_cut: bool,
     pub record: MirrorRecord,
+    /// An earlier one.
+    pub backup: MirrorRecord,
     pub owner: Option<usize>,
     /// Faults have ended.
     pub calm: bool,
@@ -133,7 +137,7 @@ impl World {
     pub(super) fn new(seed: u64, rules: &Rules, story: bool) -> Self {
         let mut dice = Dice::new(seed, 0);
         let params = Params::draw(&mut dice);
-        let record = MirrorRecord { version: 1, good: Good::New, choice: None, since_s: 0 };
+        let record = MirrorRecord::new(1, Good::New, 0);
         let node = |n| {
             let mut volume = Volume::new();
             if !params.zeroes {
@@ -166,6 +170,7 @@ impl World {
             source: None,
             line_cut: false,
             record,
+            backup: record,
             owner: None,
             calm: false,
             ledger: Ledger::default(),
@@ -279,6 +284,7 @@ impl World {
             Local::Confirmed { session, write, stored } => {
                 self.write_confirmed(n, session, write, stored);
             }
+            Local::Barrier(session) => self.barrier(n, session),
             Local::Watch => self.watch(n),
             Local::OpenGate(request) => self.open_gate(n, request),
             Local::Free(act) => self.free(n, act),

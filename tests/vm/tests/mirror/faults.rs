@@ -11,25 +11,36 @@ pub(crate) enum Fault {
     OwnerLosesPower,
     StandbyLosesPower,
     BothLosePower,
+    /// Both lose power, and one is a member again before the other is switched on.
+    StandbyReturnsFirst,
+    OwnerReturnsFirst,
+    StandbyReboots,
     /// The replication line alone.
     LineCut,
     /// The owner freezes, and its lease ends while it is frozen (M6).
     OwnerCutOff,
     OwnersDiskFails,
     StandbysDiskFails,
+    OwnersDiskHangs,
+    StandbysDiskHangs,
     ServiceKilled,
     AgentsKilled,
     Moved,
 }
 
-pub(crate) const ALL: [Fault; 10] = [
+pub(crate) const ALL: [Fault; 15] = [
     Fault::OwnerLosesPower,
     Fault::StandbyLosesPower,
     Fault::BothLosePower,
+    Fault::StandbyReturnsFirst,
+    Fault::OwnerReturnsFirst,
+    Fault::StandbyReboots,
     Fault::LineCut,
     Fault::OwnerCutOff,
     Fault::OwnersDiskFails,
     Fault::StandbysDiskFails,
+    Fault::OwnersDiskHangs,
+    Fault::StandbysDiskHangs,
     Fault::ServiceKilled,
     Fault::AgentsKilled,
     Fault::Moved,
@@ -50,6 +61,33 @@ pub(crate) fn strike(cluster: &mut Cluster, heard: &Acknowledged, fault: Fault) 
             cluster.lab.machine_mut(owner).power_cut()?;
             cluster.lab.machine_mut(standby).power_cut()?;
             power_on(cluster, &["a", "b"])?;
+        }
+        Fault::StandbyReturnsFirst | Fault::OwnerReturnsFirst => {
+            let first = if matches!(fault, Fault::OwnerReturnsFirst) { owner } else { standby };
+            cluster.lab.machine_mut(standby).power_cut()?;
+            cluster.lab.machine_mut(owner).power_cut()?;
+            power_on(cluster, &[first])?;
+            says(cluster, first, "status", "in doubt")?;
+            let second = cluster.other(first);
+            power_on(cluster, &[&second])?;
+        }
+        Fault::StandbyReboots => {
+            cluster.lab.machine(standby).start("systemctl reboot")?;
+            cluster.lab.machine_mut(standby).wait_up()?;
+            heard.more(Some(owner))?;
+        }
+        Fault::StandbysDiskHangs => {
+            cluster.lab.machine(standby).local_disk().hang(true);
+            says(cluster, owner, "database get Mirrors/data Standing", "only")?;
+            says(cluster, owner, "disk show data", "has answered no read")?;
+            heard.more(Some(owner))?;
+            cluster.lab.machine(standby).local_disk().hang(false);
+        }
+        Fault::OwnersDiskHangs => {
+            cluster.lab.machine(owner).local_disk().hang(true);
+            heard.more(Some(standby))?;
+            cluster.lab.machine_mut(owner).power_cut()?;
+            power_on(cluster, &[owner])?;
         }
         Fault::LineCut => {
             cluster.lab.switch.part(owner, standby, Wire::Private)?;

@@ -1,7 +1,10 @@
 //! Mirrored disks on the real DRBD: no acknowledged write is lost, never two writers, no split brain, and every return
 //! needs no person. [`wolfpack_vmlab::draw`] has the variables for more faults.
 
+mod caches;
 mod faults;
+
+use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use wolfpack_lab::network::Wire;
@@ -17,12 +20,21 @@ use self::faults::{Fault, strike};
 
 #[test]
 fn postgresql_on_a_mirrored_ext4_through_faults() -> Result<()> {
-    on_empty_cluster("mirror_ext4", options(2), |cluster| {
+    postgresql_through("mirror_ext4", &faults::ALL, &[Fault::LineCut, Fault::OwnerLosesPower])
+}
+
+#[test]
+fn postgresql_commits_while_the_standby_reboots() -> Result<()> {
+    postgresql_through("mirror_reboots", &[Fault::StandbyReboots], &[Fault::StandbyReboots])
+}
+
+fn postgresql_through(name: &str, all: &[Fault], usual: &[Fault]) -> Result<()> {
+    on_empty_cluster(name, options(2), |cluster| {
         volume_groups(cluster)?;
         let heard = set_up(cluster, "--size 128M --on a:vg0,b:vg0")?;
         let postgres = Postgres::start(cluster, &heard.more(None)?, RunAs::Application)?;
         postgres.check()?;
-        through(cluster, &heard, &[Fault::LineCut, Fault::OwnerLosesPower], &|| {
+        through(cluster, &heard, &draw::faults(all, usual)?, &|| {
             println!("{} commits are there", postgres.check()?);
             Ok(())
         })
@@ -31,24 +43,32 @@ fn postgresql_on_a_mirrored_ext4_through_faults() -> Result<()> {
 
 #[test]
 fn a_mirrored_xfs_through_faults() -> Result<()> {
-    on_empty_cluster("mirror_xfs", options(2), |cluster| {
+    let mut options = options(2);
+    options.lab.machine.local_sector = 4096;
+    on_empty_cluster("mirror_xfs", options, |cluster| {
         volume_groups(cluster)?;
         let heard = set_up(cluster, "--size 304M --on a:vg0,b:vg0 --filesystem xfs")?;
         let usual = [Fault::StandbysDiskFails, Fault::OwnersDiskFails, Fault::OwnerCutOff];
-        let format = cluster.lab.machine(&heard.more(None)?).sh(&format!("xfs_info {MOUNT}"))?;
-        ensure!(!format.contains("sectsz=512"), "it needs a disk with small sectors: {format}");
-        through(cluster, &heard, &usual, &|| Ok(()))
+        through(cluster, &heard, &draw::faults(&faults::ALL, &usual)?, &|| Ok(()))?;
+        let owner = heard.more(None)?;
+        let before = size_of_file_system(cluster, &owner)?;
+        cluster.long("a", "disk grow data --size 336M")?;
+        ensure!(size_of_file_system(cluster, &owner)? > before + 24, "the xfs has not grown");
+        let mixed = "disk mirror mixed --size 8M --on a:vg0,b:/state/mixed.img";
+        says(cluster, "a", mixed, "has sectors of 4096 bytes").map(drop)
     })
 }
 
 fn through(
     cluster: &mut Cluster,
     heard: &Acknowledged,
-    usual: &[Fault],
+    faults: &[Fault],
     also: &dyn Fn() -> Result<()>,
 ) -> Result<()> {
     whole(cluster, ["a", "b"])?;
-    for (n, fault) in (1..).zip(draw::faults(&faults::ALL, usual)?) {
+    for (n, &fault) in (1..).zip(faults) {
+        // A flush is then under way for most of the time.
+        cluster.nodes().for_each(|node| node.local_disk().slow_flushes(Duration::from_millis(20)));
         heard.more(None)?;
         heard.figures();
         strike(cluster, heard, fault)
@@ -59,6 +79,11 @@ fn through(
     }
     heard.check(cluster)?;
     equal(cluster)
+}
+
+/// In MiB.
+fn size_of_file_system(cluster: &Cluster, owner: &str) -> Result<u32> {
+    Ok(cluster.lab.machine(owner).sh(&format!("df -m --output=size {MOUNT} | tail -1"))?.parse()?)
 }
 
 fn equal(cluster: &Cluster) -> Result<()> {
@@ -138,14 +163,9 @@ fn a_mirror_grows_and_gets_another_machine() -> Result<()> {
 
         println!("{}", cluster.long("a", "disk grow data --size 64M")?);
         whole(cluster, ["a", "b"])?;
-        cluster.long("a", "resource restart data")?;
-        heard.more(Some("a"))?;
-        // A udev that lags removes the links of the former gate after the new one has them, and then makes them again.
-        cluster.lab.machine("a").sh("udevadm settle")?;
-        let grow =
-            format!("resize2fs /dev/wolfpack/data >&2 && df -m --output=size {MOUNT} | tail -1");
-        let megabytes: u32 = cluster.lab.machine("a").sh(&grow)?.trim().parse()?;
+        let megabytes = size_of_file_system(cluster, "a")?;
         ensure!(megabytes > 48, "the file system has {megabytes} MB");
+        heard.more(Some("a"))?;
 
         // A volume that is enlarged a second time, and attached anew before the mirror grows.
         let b = cluster.lab.machine("b");
@@ -225,6 +245,21 @@ fn a_mirror_in_thin_pools_carries_lvm_through_a_tunnel() -> Result<()> {
         let validated = a.run_for("wolfpack validate", PATIENCE)?.stdout;
         println!("{validated}");
         ensure!(validated.contains("the module drbd has version 8.4"), "{validated}");
+
+        cluster.long("a", "disk replace data --node b --on b:vg0/pool")?;
+        whole(cluster, ["a", "b"])?;
+        let filled =
+            cluster.lab.machine("b").sh("lvs --noheadings -o data_percent vg0/wolfpack-data")?;
+        ensure!(
+            filled.parse::<f32>()? < 50.0,
+            "a full copy has filled {filled} % of a thin volume"
+        );
+        a.sh("lvcreate -qV 128M -n other -T vg0/pool")?;
+        let used: f32 = a.sh("lvs --noheadings -o data_percent vg0/pool")?.parse()?;
+        let megabytes = ((92.0 - used) * 1.28).ceil();
+        a.sh(&format!("dd if=/dev/zero of=/dev/vg0/other bs=1M count={megabytes} oflag=direct"))?;
+        says(cluster, "b", "status", "% full")?;
+        a.sh("lvremove -qy vg0/other")?;
 
         cluster.wolfpack("a", "disk set data --rate 1000M")?;
         wait_for("buffers for the rate", || {

@@ -235,7 +235,9 @@ function parts(screen, losses = []) {
 
 /** A mirrored disk, and on how many copies its data rests. */
 function mirror(m) {
-  const good = m.copies.filter((c) => c.good && c.up && !["failed", "missing"].includes(c.state));
+  const barred = (c) =>
+    ["failed", "missing"].includes(c.state) || c.in_doubt || (c.silent && !c.primary);
+  const good = m.copies.filter((c) => c.good && c.up && !barred(c));
   const where = good.map((c) => c.node).join(" and ");
   const [severity, what] = [
     ["error", "No copy can serve."],

@@ -1,0 +1,93 @@
+//! Serves the `mirror-*` requests. Each becomes one transaction on the tree, conditional on the state against which it
+//! was checked. `wolfpack-mirror` on the nodes carries it out.
+//!
+//! A request is an ordinary client of the core, on its own thread. [`create`] and [`change`] are pure.
+
+mod change;
+mod create;
+mod seen;
+pub(crate) mod silent;
+#[cfg(test)]
+mod tests;
+
+use std::thread;
+
+use wolfpack_core::Input;
+use wolfpack_types::api::{AddressStatus, ErrorKind, ErrorReply, Reply, Request};
+use wolfpack_types::call::Call;
+use wolfpack_types::mirror::MIRRORS_KEY;
+use wolfpack_types::tree::Transaction;
+
+use self::seen::{Fresh, Seen, ask};
+use crate::api::ApiCall;
+use crate::effects::{Effects, entropy};
+use crate::jobs::Done;
+use crate::node_addresses;
+use crate::post::Post;
+
+impl Effects {
+    pub(crate) fn change_mirror(&self, id: u64, call: Call) -> Result<Option<Input>, ErrorReply> {
+        let (calls, done) = (self.calls.clone(), self.jobs.clone());
+        let networks = node_addresses::all(&self.config);
+        let work = move || {
+            let reply = serve(&calls, networks, call).unwrap_or_else(Reply::Error);
+            // The service may be ending.
+            let _ = done.send(Done::Written { id, reply });
+        };
+        let started = thread::Builder::new().name("mirror".into()).spawn(work);
+        started.map(|_| None).map_err(|e| {
+            refusal(ErrorKind::Busy, format!("cannot start a thread: {e}"), "try again")
+        })
+    }
+}
+
+fn serve(
+    calls: &Post<ApiCall>,
+    networks: Vec<AddressStatus>,
+    call: Call,
+) -> Result<Reply, ErrorReply> {
+    let id = || u64::try_from(entropy() >> 64).unwrap_or(0).max(1);
+    let wall_s = std::time::UNIX_EPOCH.elapsed().map_or(0, |since| since.as_secs());
+    let fresh = Fresh { secret: format!("{:032x}", entropy()), ids: [id(), id()], wall_s };
+    let transaction = transaction(&Seen::read(calls, networks)?, &call.request, fresh)?;
+    ask(calls, Call { request: Request::TreeApply { transaction }, ..call }).map_err(|e| {
+        // The core's own words would quote the plan, which has the secret.
+        if e.kind == ErrorKind::Busy && e.what.contains(&format!("key '{MIRRORS_KEY}")) {
+            let what = "nothing was done: a mirrored disk has changed meanwhile";
+            return refusal(ErrorKind::Busy, what, "look at 'wolfpack disk list', then try again");
+        }
+        e
+    })
+}
+
+fn transaction(seen: &Seen, request: &Request, fresh: Fresh) -> Result<Transaction, ErrorReply> {
+    match request {
+        Request::MirrorCreate(new) => create::mirror(seen, new, fresh),
+        Request::MirrorGrow { disk, bytes, device_only } => {
+            change::grow(seen, disk, *bytes, *device_only)
+        }
+        Request::MirrorReplace { disk, node, on, line } => {
+            change::replace(seen, disk, node, (on, line), fresh)
+        }
+        Request::MirrorVerify { disk } => change::verify(seen, disk),
+        Request::MirrorChoose { disk, keep } => change::choose(seen, disk, keep, fresh.wall_s),
+        Request::MirrorSet { disk, rate_bytes, wait_s } => {
+            change::settings(seen, disk, *rate_bytes, *wait_s)
+        }
+        Request::MirrorRemove { disk } => change::remove(seen, disk),
+        other => {
+            let what = format!("the cluster service does not serve '{}'", other.in_words());
+            Err(refusal(ErrorKind::Internal, what, ""))
+        }
+    }
+}
+
+/// The texts quote what users have written.
+fn refusal(kind: ErrorKind, what: impl AsRef<str>, advice: impl AsRef<str>) -> ErrorReply {
+    let plain = |text: &str| format!("{text:.1000}").replace(char::is_control, " ");
+    ErrorReply { kind, what: plain(what.as_ref()), advice: plain(advice.as_ref()) }
+}
+
+fn invalid(what: impl AsRef<str>, advice: impl AsRef<str>) -> ErrorReply {
+    refusal(ErrorKind::Invalid, what, advice)
+}
