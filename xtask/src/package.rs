@@ -337,8 +337,6 @@ fn fill(stage: &Stage<'_>, programs: &Path, work: &Path, packing: Packing) -> Re
     stage.copy(&systemd.join("wolfpack.sysusers"), "usr/lib/sysusers.d/wolfpack.conf", 0o644)?;
     let preset = "usr/lib/systemd/system-preset/50-wolfpack.preset";
     stage.copy(&systemd.join("wolfpack.preset"), preset, 0o644)?;
-    let tunnels = "usr/lib/systemd/system/wg-quick@.service.d/wolfpack.conf";
-    stage.copy(&systemd.join("wg-quick.conf"), tunnels, 0o644)?;
     stage.copy(&systemd.join("wolfpack.needrestart.conf"), NEEDRESTART, 0o644)?;
     stage.manual(&programs.join("wolfpack"), work)?;
     stage.more_manual(programs)?;

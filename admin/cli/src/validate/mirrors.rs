@@ -218,13 +218,11 @@ fn tunnel(m: &MirrorStatus, interface: &str) -> Option<Finding> {
     let unit = format!("wg-quick@{interface}.service");
     tool("systemctl", &["is-active", &unit])?;
     let before = tool("systemctl", &["show", "--value", "--property=Before", &unit])?;
-    Some(match before.contains("wolfpack-mirror.service") {
+    Some(match before.contains("wolfpack-") {
         true => MIRRORS.good(format!("{what}, which stops after the mirrors")),
         false => MIRRORS.warning(
             format!("{what}, which may stop before the group has moved at a shutdown"),
-            format!(
-                "run 'systemctl edit {unit}', and add Before=wolfpack-mirror.service to [Unit]"
-            ),
+            "see 'journalctl -u wolfpack-mirror', which orders it within a minute",
         ),
     })
 }

@@ -10,6 +10,7 @@ mod notes;
 mod queue;
 mod report;
 mod tool;
+mod tunnels;
 mod volume;
 mod watch;
 mod worker;

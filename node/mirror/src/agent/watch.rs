@@ -11,8 +11,8 @@ use std::time::{Duration, Instant};
 use nix::fcntl::OFlag;
 use wolfpack_os::lock;
 
-use super::spawn;
 use super::volume::Place;
+use super::{spawn, tunnels};
 
 /// A volume hangs if a read takes longer.
 pub(super) const HANGS_AFTER: Duration = Duration::from_secs(10);
@@ -44,6 +44,8 @@ impl Watch {
             // The first look comes after the volume is attached.
             thread::sleep(HANGS_AFTER);
             while let Some(warnings) = warnings.upgrade() {
+                // Here, because the agent's other threads must not wait for systemd.
+                tunnels::order();
                 let found = place.warnings();
                 *lock(&warnings) = found;
                 drop(warnings);

@@ -245,6 +245,7 @@ fn a_mirror_in_thin_pools_carries_lvm_through_a_tunnel() -> Result<()> {
         let validated = a.run_for("wolfpack validate", PATIENCE)?.stdout;
         println!("{validated}");
         ensure!(validated.contains("the module drbd has version 8.4"), "{validated}");
+        ensure!(validated.contains("which stops after the mirrors"), "{validated}");
 
         cluster.long("a", "disk replace data --node b --on b:vg0/pool")?;
         whole(cluster, ["a", "b"])?;
@@ -292,7 +293,8 @@ fn a_mirror_in_thin_pools_carries_lvm_through_a_tunnel() -> Result<()> {
         cluster.wolfpack("a", &format!("group online {GROUP}"))?;
         strike(cluster, &heard, Fault::Moved)?;
         let owner = heard.more(None)?;
-        cluster.lab.machine_mut(&owner).power_cut()?;
+        // The unmount must still reach the other copy.
+        cluster.lab.machine(&owner).start("systemctl poweroff")?;
         heard.more(Some(&cluster.other(&owner)))?;
         heard.check(cluster)
     })
@@ -300,15 +302,18 @@ fn a_mirror_in_thin_pools_carries_lvm_through_a_tunnel() -> Result<()> {
 
 /// 10.9.0.1 and 10.9.0.2, over the private network.
 fn tunnel(cluster: &Cluster) -> Result<()> {
+    cluster.nodes().try_for_each(|node| node.sh("umask 077; wg genkey > /run/wg.key").map(drop))?;
     for (node, peer) in [("a", "b"), ("b", "a")] {
         let [node, peer] = [node, peer].map(|name| cluster.lab.machine(name));
-        let key = peer.sh("umask 077; wg genkey | tee /run/wg.key | wg pubkey")?;
-        let (key, at) = (key.trim(), peer.address(Wire::Private));
-        node.sh(&format!(
-            "ip link add wg0 up type wireguard && ip address add 10.9.0.{}/24 dev wg0 && \
-             wg set wg0 listen-port 51820 peer {key} endpoint {at}:51820 allowed-ips 10.9.0.0/24",
-            node.host()
-        ))?;
+        let (own, key) = (node.sh("cat /run/wg.key")?, peer.sh("wg pubkey < /run/wg.key")?);
+        let config = format!(
+            "[Interface]\nPrivateKey={own}\nAddress=10.9.0.{}/24\nListenPort=51820\n\
+             [Peer]\nPublicKey={key}\nEndpoint={}:51820\nAllowedIPs=10.9.0.0/24\n",
+            node.host(),
+            peer.address(Wire::Private)
+        );
+        node.write("/etc/wireguard/wg0.conf", config.as_bytes())?;
+        node.sh("systemctl start wg-quick@wg0")?;
     }
-    cluster.nodes().try_for_each(|node| node.sh("wg set wg0 private-key /run/wg.key").map(drop))
+    Ok(())
 }
