@@ -41,7 +41,9 @@ pub(super) struct Ledger {
     /// Writes that only the standby's flush makes safe: the owner's volume had failed, or the owner has since
     /// released the disk without an unmount.
     exposed: Writes,
-    /// Those of them that a power cut has taken before that flush. No rule can keep them.
+    /// What power cuts have taken from caches.
+    lost: Writes,
+    /// Writes that are both, in either order. They are beyond the guarantee.
     written_off: Writes,
     /// The node that has last opened a gate.
     holder: Option<usize>,
@@ -65,14 +67,23 @@ impl Ledger {
         self.chosen = true;
     }
 
-    pub(super) fn releases_unflushed(&mut self) {
+    /// `dead_peer`: what the peer has, if the owner has not noticed yet that it is gone.
+    pub(super) fn releases_unflushed(&mut self, dead_peer: Option<&Writes>) {
         self.exposed = self.exposed.or(&self.acknowledged);
+        if let Some(has) = dead_peer {
+            self.write_off(&self.lost.without(has));
+        }
     }
 
     /// A power cut has taken these writes from a cache.
     pub(super) fn loses(&mut self, cached: &Writes) {
-        let (acknowledged, exposed) = (cached.and(&self.acknowledged), cached.and(&self.exposed));
-        self.tally.lost_caches += u64::from(acknowledged.first().is_some());
+        self.tally.lost_caches += u64::from(cached.and(&self.acknowledged).first().is_some());
+        self.lost = self.lost.or(cached);
+        self.write_off(cached);
+    }
+
+    fn write_off(&mut self, lost: &Writes) {
+        let exposed = lost.and(&self.exposed).without(&self.written_off);
         self.tally.written_off += u64::from(exposed.first().is_some());
         self.acknowledged = self.acknowledged.without(&exposed);
         self.written_off = self.written_off.or(&exposed);

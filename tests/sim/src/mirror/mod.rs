@@ -40,7 +40,7 @@ pub struct Tally {
     pub choices: u64,
     /// Power cuts that took an acknowledged write from the standby's cache.
     pub lost_caches: u64,
-    /// Those of them in the very moment in which the owner had lost its volume, or released the disk without an unmount.
+    /// Those of them beside which the owner lost its volume, or released the disk without an unmount.
     pub written_off: u64,
     /// Only good copies that became the target by a connection that was ordered before the record.
     pub surprised: u64,

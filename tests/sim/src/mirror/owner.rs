@@ -169,7 +169,7 @@ impl World {
             if flushes && reaches_peer && self.nodes[1 - n].drbd.disk.is_attached() {
                 self.nodes[1 - n].volume.flush();
             } else if !flushes && !frozen {
-                self.ledger.releases_unflushed();
+                self.ledger.releases_unflushed(unheard.then_some(&self.nodes[1 - n].volume.data));
             }
             return self.release(n);
         }
