@@ -20,9 +20,11 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use wolfpack_types::api::{Reply, WaitingFor};
 use wolfpack_types::codec::encoded_bytes;
+use wolfpack_types::disks::READINESS_PREFIX;
 use wolfpack_types::event::EventId;
 use wolfpack_types::peer::PeerMessage;
 use wolfpack_types::register::RegisterCommand;
+use wolfpack_types::schema::REGISTRY_KEY;
 use wolfpack_types::store::Persist;
 use wolfpack_types::update::{LogEntry, Refusal, UPDATE_BYTES_MAX, Update};
 use wolfpack_types::{Ballot, Instant, NodeId, NodeInc, RequestId, Seq, View};
@@ -497,7 +499,11 @@ impl Core {
         self.watches.changed(&changes, &mut self.out);
         // Of the tree nothing else is of interest here.
         changes.retain(|change| match change {
-            Change::Tree(change) => asks_for_a_copy(change) || mirror_name(&change.key).is_some(),
+            Change::Tree(change) => {
+                asks_for_a_copy(change)
+                    || mirror_name(&change.key).is_some()
+                    || [READINESS_PREFIX, REGISTRY_KEY].iter().any(|k| change.key.starts_with(k))
+            }
             _ => true,
         });
         self.database_changed(now, &changes);

@@ -20,10 +20,13 @@ pub const DISKS_KEY: &str = "Disks";
 /// The value that names disks which a node does not have, under its [`readiness_key`].
 pub const MISSING_VALUE: &str = "MissingDisks";
 
+/// What each [`readiness_key`] begins with.
+pub const READINESS_PREFIX: &str = "Readiness/";
+
 /// The key of the tree where a node says what it could not do if it had to.
 #[must_use]
 pub fn readiness_key(node: NodeId) -> String {
-    format!("Readiness/{node}")
+    format!("{READINESS_PREFIX}{node}")
 }
 
 /// A disk as an administrator names it.

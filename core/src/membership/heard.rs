@@ -35,8 +35,11 @@ impl Core {
         }
         // A heartbeat shows that the peer is up; the detector reports any later silence.
         let peer = Peer { inc: from.inc, reach: Reach::Up, standing, row, networks };
-        let known = peers.insert(from.node, peer).is_some_and(|p| p.inc == from.inc);
-        if !known {
+        let before = peers.insert(from.node, peer).filter(|p| p.inc == from.inc);
+        if before.as_ref().is_some_and(|p| p.reach == Reach::Unreachable) {
+            self.membership.reprieve.hears_again(from.node);
+        }
+        if before.is_none() {
             self.events.look_at_nodes();
             self.membership.patience.somebody_came();
             self.tell_contacts(from.node);

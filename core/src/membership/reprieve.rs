@@ -23,6 +23,9 @@ pub(crate) struct Reprieve {
     /// Members that were unreachable and have been heard since. Each delays a regroup only once, so
     /// a link that flaps cannot put it off for good.
     returned: BTreeSet<NodeId>,
+    /// Nodes whose first heartbeat after a silence has arrived. A view can be installed before the
+    /// detector's notice of the return follows.
+    heard_again: BTreeSet<NodeId>,
 }
 
 impl Reprieve {
@@ -42,15 +45,20 @@ impl Reprieve {
         first
     }
 
+    pub(super) fn hears_again(&mut self, node: NodeId) {
+        self.heard_again.insert(node);
+    }
+
     /// Whether a member that is heard now was silent when it was left out.
     pub(super) fn has_returned(&self, node: NodeId) -> bool {
-        self.returned.contains(&node)
+        self.returned.contains(&node) || self.heard_again.contains(&node)
     }
 
     /// A view is installed, or none is needed any more.
     pub(super) fn settle(&mut self) {
         self.cut_off = false;
         self.returned.clear();
+        self.heard_again.clear();
     }
 }
 

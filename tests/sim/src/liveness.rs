@@ -88,6 +88,10 @@ const PERIODS_MAX: u32 = 15;
 /// A settled cluster becomes quiet.
 pub fn becomes_quiet(cluster: &mut Cluster) -> Verdict {
     for _ in 0..PERIODS_MAX {
+        // A view without a node may have been under way while all still had the old one.
+        if !in_one_view(cluster) {
+            settles(cluster, MENDED)?;
+        }
         let before = (cluster.oracle.views.len(), cluster.tally.moves);
         cluster.run_for(cluster.params.times.lease * QUIET);
         if cluster.violation().is_some() {

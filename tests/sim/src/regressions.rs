@@ -197,4 +197,12 @@ pub const SEEDS: &[(u64, &str)] = &[
         4_503_599_637_382_704,
         "P10.31: a group's attempt came during the clean-up of a blocked start, and was put off by a second",
     ),
+    (
+        4_655_638_219_184_768,
+        "P10.21: a node whose first heartbeat came just before the view without it counted as pruned",
+    ),
+    (
+        4_655_638_219_186_864,
+        "P10.31: a node reported that it had its disks again, and the owner looked only at its next start",
+    ),
 ];
