@@ -71,6 +71,21 @@ impl ClientError {
         }
     }
 
+    /// A service of an earlier release answers a verb that it does not know with the list of all that it does.
+    pub(crate) fn refused(mut refusal: ErrorReply) -> Self {
+        let unknown = refusal.what.split_once("unknown variant `").and_then(|(_, rest)| {
+            let (verb, known) = rest.split_once('`')?;
+            known.contains("`cluster-status`").then(|| verb.to_owned())
+        });
+        if let Some(verb) = unknown {
+            refusal.what = format!("the service is of an earlier release, which has no '{verb}'");
+            refusal.advice = "finish the upgrade of that node with 'systemctl restart \
+                              wolfpack-guard', or use the 'wolfpack' command of its release"
+                .into();
+        }
+        Self::Refused(refusal)
+    }
+
     pub(crate) fn connecting(path: &Path, source: io::Error) -> Self {
         let path = path.to_owned();
         match source.kind() {

@@ -76,7 +76,7 @@ impl Client {
     pub fn request(&mut self, request: &Request) -> Result<Reply, ClientError> {
         self.send(request)?;
         match self.receive()? {
-            Reply::Error(refusal) => Err(ClientError::Refused(refusal)),
+            Reply::Error(refusal) => Err(ClientError::refused(refusal)),
             reply => Ok(reply),
         }
     }

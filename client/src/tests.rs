@@ -160,3 +160,20 @@ fn answered_with(bytes: &[u8]) -> ClientError {
 fn ask(path: &Path) -> ClientError {
     Client::connect(path, PATIENCE).unwrap().request(&Request::NodeStatus).unwrap_err()
 }
+
+#[test]
+fn a_service_of_an_earlier_release_is_named_as_such() {
+    let (_dir, path, server) = served(|stream| {
+        read_request(&stream);
+        let what = "this is not a valid request: unknown variant `mirror-verify`, expected one of \
+                    `cluster-create`, `cluster-status` at line 1 column 23";
+        let refusal =
+            ErrorReply { kind: ErrorKind::Invalid, what: what.into(), advice: String::new() };
+        say(&stream, &Reply::Error(refusal));
+    });
+    let verify = Request::MirrorVerify { disk: "data".into() };
+    let err = Client::connect(&path, PATIENCE).unwrap().request(&verify).unwrap_err();
+    assert!(err.to_string().ends_with("earlier release, which has no 'mirror-verify'"), "{err}");
+    assert!(err.advice().contains("restart wolfpack-guard"));
+    server.join().unwrap();
+}

@@ -10,6 +10,9 @@ use serde::{Deserialize, Serialize};
 use crate::NodeId;
 use crate::mirror::{CopyState, Good, Mirror, MirrorRecord, Replica, Report};
 
+/// A thin pool that is fuller than this, in percent, is soon full.
+pub const POOL_FULL: f64 = 90.0;
+
 /// Begins the clause of [`crate::api::GroupStatus::because`] that says why a drain waits.
 pub const STAYS: &str = "it cannot go yet to node";
 

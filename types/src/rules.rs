@@ -140,6 +140,10 @@ pub enum Rule {
     MirrorSeal,
     /// A standby that stops does not freeze the primary (P12, M9).
     MirrorWithdraws,
+    /// A copy whose flush has failed is overwritten in full (P12, M7).
+    MirrorFlushes,
+    /// A primary parts from a standby whose volume hangs (P12, M10).
+    MirrorHangs,
     /// An older database calls no copy good (P12, M11).
     MirrorReset,
     /// A node leaves cleanly only when the rest can go on without it (P7).
@@ -158,7 +162,7 @@ pub enum Rule {
 
 impl Rule {
     /// All of them, for the simulator's table of mutants.
-    pub const EVERY: [Self; 71] = [
+    pub const EVERY: [Self; 73] = [
         Self::Mask,
         Self::MaskBeforePromise,
         Self::Drift,
@@ -223,6 +227,8 @@ impl Rule {
         Self::MirrorAbandons,
         Self::MirrorSeal,
         Self::MirrorWithdraws,
+        Self::MirrorFlushes,
+        Self::MirrorHangs,
         Self::MirrorReset,
         Self::RestGoesOn,
         Self::Carrier,

@@ -4,7 +4,7 @@ use wolfpack_types::tree::{check_key, check_name};
 use wolfpack_types::{GroupId, Guid, NodeId, ResourceId};
 
 /// Between the key and the name of a value; neither may hold a control character.
-const SEPARATOR: char = '\u{1f}';
+pub(super) const SEPARATOR: char = '\u{1f}';
 
 /// A row of the database.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]

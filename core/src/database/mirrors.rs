@@ -19,6 +19,7 @@ use wolfpack_types::{Force, GroupId, NodeId, VersionRange};
 
 use super::Database;
 use super::check::invalid;
+use super::key::SEPARATOR;
 
 fn name_below<'a>(above: &str, key: &'a str) -> Option<&'a str> {
     key.strip_prefix(above)?.strip_prefix('/').filter(|name| !name.contains('/'))
@@ -61,12 +62,11 @@ impl Database {
         force: Force,
         wall_s: u64,
     ) -> Vec<Update> {
-        let known = copy.map_or_else(
-            || self.mirrors().flatten().cloned().collect(),
-            |copy| Self::mirrors_in_copy(copy).unwrap_or_default(),
+        let mut names: BTreeSet<&str> = copy.map_or_else(
+            || self.mirrors().flatten().map(|mirror| mirror.name.as_str()).collect(),
+            |copy| copy.rows.iter().filter_map(|(row, _)| mirror_planned_in(row)).collect(),
         );
-        let later = entries.iter().flat_map(|entry| mirrors_set_by(&entry.update));
-        let names: BTreeSet<&str> = known.iter().map(|m| m.name.as_str()).chain(later).collect();
+        names.extend(entries.iter().flat_map(|entry| mirrors_set_by(&entry.update)));
         // Above every version of an earlier force, and unlike those of a force that was made beside this one.
         let version = u64::from(force.count) << 40 | force.random >> 32;
         let reset = |name| {
@@ -157,6 +157,12 @@ impl Database {
             TreeOp::CreateKey { .. } | TreeOp::DeleteValue { .. } => Ok(()),
         }
     }
+}
+
+/// The mirror whose plan is in this row of a copy.
+fn mirror_planned_in(row: &str) -> Option<&str> {
+    let (key, value) = row.strip_prefix("value/")?.split_once(SEPARATOR)?;
+    mirror_name(key).filter(|_| value == PLAN_VALUE)
 }
 
 /// The mirrors whose plan an update writes.

@@ -2,8 +2,8 @@
 //! group is started: the group moves to a node with a good copy, or waits until the record or a
 //! report changes.
 //!
-//! A running group is left alone, unless it has failed on a volume that hangs (M10). Only the owner knows for certain what runs, so the owner makes
-//! this decision, not the leader.
+//! A running group is left alone, unless it has failed on a volume that hangs (M10). Only the owner
+//! knows for certain what runs, so the owner makes this decision, not the leader.
 
 use std::collections::{BTreeMap, BTreeSet};
 

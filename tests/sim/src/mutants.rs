@@ -134,7 +134,7 @@ const OF_HOLDS: [(&str, Rule, Found); 16] = [
     ("BlamesNode", Rule::SharedLoss, Found::Scene("last-port-three-times")),
 ];
 
-const OF_MIRRORS: [(&str, Rule, Found); 14] = [
+const OF_MIRRORS: [(&str, Rule, Found); 16] = [
     ("PromoteUnrecorded", Rule::MirrorRecord, Found::MirrorSeeds(0..500)),
     ("ThawUnrecorded", Rule::MirrorFreeze, Found::MirrorSeeds(0..500)),
     ("LostDiskServes", Rule::MirrorLostDisk, Found::MirrorSeeds(0..500)),
@@ -147,6 +147,8 @@ const OF_MIRRORS: [(&str, Rule, Found); 14] = [
     ("FrozenDemoted", Rule::MirrorAbandons, Found::MirrorSeeds(0..2000)),
     ("MeetsFrozen", Rule::MirrorSeal, Found::MirrorSeeds(0..500)),
     ("StopFreezes", Rule::MirrorWithdraws, Found::MirrorSeeds(0..500)),
+    ("FailedFlushIgnored", Rule::MirrorFlushes, Found::MirrorSeeds(0..500)),
+    ("WaitsForHungStandby", Rule::MirrorHangs, Found::MirrorSeeds(0..2000)),
     ("OldRecordBelieved", Rule::MirrorReset, Found::MirrorSeeds(0..2000)),
     ("StaysUnrelated", Rule::MirrorForgets, Found::MirrorSeeds(0..500)),
 ];

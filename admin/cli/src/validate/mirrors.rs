@@ -6,15 +6,13 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
 use wolfpack_types::api::ClusterStatus;
-use wolfpack_types::copies::{CopyStatus, Health, MirrorStatus, size};
+use wolfpack_types::copies::{CopyStatus, Health, MirrorStatus, POOL_FULL, size};
 
 use super::checks::tool;
 use super::{Finding, Topic, firewall};
 use crate::machine;
 
 const MIRRORS: Topic = Topic("Mirrored disks");
-/// A thin pool that is fuller than this, in percent, is soon full.
-const POOL_FULL: f64 = 90.0;
 
 /// What the machine says of DRBD.
 #[derive(Clone, Debug, Default)]

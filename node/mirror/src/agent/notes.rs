@@ -1,5 +1,5 @@
-//! What a node notes of its copy outside the volume: that the volume has failed (M2), and whether the copy is in doubt
-//! (M7).
+//! What a node notes of its copy outside the volume: that the volume has failed (M2), whether the copy is in doubt,
+//! and that a flush has failed (M7).
 //!
 //! Doubt needs no write. A copy is trusted by a mark that is gone after a reboot, and only a durable note of an orderly
 //! end brings that mark back. So a full disk keeps no copy from being attached.
@@ -10,11 +10,42 @@ use std::path::{Path, PathBuf};
 
 use crate::marks;
 
+/// An empty file that outlives a reboot.
+#[derive(Debug)]
+pub(super) struct Note {
+    file: PathBuf,
+    is_set: bool,
+}
+
+impl Note {
+    fn at(file: PathBuf) -> Self {
+        // What cannot be looked up may be there.
+        Self { is_set: file.try_exists().unwrap_or(true), file }
+    }
+
+    pub(super) const fn is_set(&self) -> bool {
+        self.is_set
+    }
+
+    /// It counts from now on also if the node's disk does not take it: the record in the database must follow anyway.
+    pub(super) fn set(&mut self) -> io::Result<()> {
+        self.is_set = true;
+        create(&self.file)
+    }
+
+    pub(super) fn clear(&mut self) -> io::Result<()> {
+        marks::remove(&self.file)?;
+        self.is_set = false;
+        sync_directory(&self.file)
+    }
+}
+
 #[derive(Debug)]
 pub(super) struct Notes {
     id: String,
-    failed: PathBuf,
-    has_failed: bool,
+    pub(super) failed: Note,
+    /// The kernel forgets a failed flush with the device, and no meeting of the copies shows it.
+    pub(super) unflushed: Note,
     closed: PathBuf,
     trusted: PathBuf,
 }
@@ -23,26 +54,9 @@ impl Notes {
     /// By the id of the copy: its replacement begins without notes. `trusted`: the mark of its device.
     pub(super) fn of(state_dir: &Path, trusted: PathBuf, copy: u64) -> Self {
         let id = format!("{copy:016x}");
-        let [failed, closed] =
-            ["failed", "closed"].map(|kind| state_dir.join(format!("mirror-{id}.{kind}")));
-        // What cannot be looked up may be there.
-        Self { has_failed: failed.try_exists().unwrap_or(true), id, failed, closed, trusted }
-    }
-
-    pub(super) const fn has_failed(&self) -> bool {
-        self.has_failed
-    }
-
-    /// It counts from now on also if the node's disk does not take it: the record in the database must follow anyway.
-    pub(super) fn mark_failed(&mut self) -> io::Result<()> {
-        self.has_failed = true;
-        create(&self.failed)
-    }
-
-    pub(super) fn clear_failed(&mut self) -> io::Result<()> {
-        marks::remove(&self.failed)?;
-        self.has_failed = false;
-        sync_directory(&self.failed)
+        let [failed, unflushed, closed] = ["failed", "unflushed", "closed"]
+            .map(|kind| state_dir.join(format!("mirror-{id}.{kind}")));
+        Self { failed: Note::at(failed), unflushed: Note::at(unflushed), id, closed, trusted }
     }
 
     pub(super) fn in_doubt(&self) -> bool {
@@ -94,19 +108,19 @@ mod tests {
     #[test]
     fn a_failure_outlives_the_agent_and_belongs_to_one_copy() {
         let dir = tempfile::tempdir().unwrap();
-        notes(dir.path(), 1, 7).mark_failed().unwrap();
-        assert!(!notes(dir.path(), 2, 8).has_failed());
+        notes(dir.path(), 1, 7).failed.set().unwrap();
+        assert!(!notes(dir.path(), 2, 8).failed.is_set());
         let mut again = notes(dir.path(), 2, 7);
-        assert!(again.has_failed());
-        again.clear_failed().unwrap();
-        assert!(!notes(dir.path(), 2, 7).has_failed());
+        assert!(again.failed.is_set());
+        again.failed.clear().unwrap();
+        assert!(!notes(dir.path(), 2, 7).failed.is_set());
     }
 
     #[test]
     fn a_failure_counts_also_where_it_cannot_be_written() {
         let mut notes = notes(Path::new("/nonexistent"), 1, 7);
-        assert!(notes.mark_failed().is_err());
-        assert!(notes.has_failed());
+        assert!(notes.failed.set().is_err());
+        assert!(notes.failed.is_set());
     }
 
     #[test]

@@ -7,6 +7,7 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
 use nix::fcntl::{AT_FDCWD, OFlag, RenameFlags, posix_fallocate, renameat2};
+use wolfpack_types::copies::POOL_FULL;
 use wolfpack_types::mirror::{Origin, Replica, Volume};
 
 use super::queue::Queue;
@@ -14,8 +15,6 @@ use super::tool::{self, run};
 use crate::drbd::NO_GENERATION;
 
 const MIB: u64 = 1 << 20;
-/// A thin pool that is fuller than this, in percent, is soon full.
-const POOL_FULL: f64 = 90.0;
 /// Where DRBD's programs note the size of a volume, to find its metadata after it has grown.
 const SIZES: &str = "/var/lib/drbd";
 

@@ -283,12 +283,18 @@ impl Worker {
             self.answer(Err(Refusal::Missing));
             return Err(why);
         }
+        if Counters::of(minor).flush_failed
+            && !self.notes.unflushed.is_set()
+            && let Err(e) = self.notes.unflushed.set()
+        {
+            tracing::warn!(mirror = self.mirror.name, "cannot note that a flush has failed: {e}");
+        }
         let facts = Facts {
             standing: self.mirror.standing,
             device: status.as_ref().map(|status| status.device),
             want: self.want(),
             granted: Mark::Granted.is_set(minor),
-            failed: self.notes.has_failed(),
+            failed: self.notes.failed.is_set(),
             // After the look: it is set before the volume goes, and cleared by this thread alone.
             dropped: Mark::Dropped.is_set(minor),
             in_doubt: self.notes.in_doubt(),
@@ -297,7 +303,7 @@ impl Worker {
             peer_hangs: self.mirror.reports[1 - self.own]
                 .as_ref()
                 .is_some_and(|r| r.hangs && !r.silent),
-            flush_failed: Counters::of(minor).flush_failed,
+            flush_failed: self.notes.unflushed.is_set(),
             other_line: status.as_ref().is_some_and(|status| self.line().differs_from(status)),
             stopping: self.stops_by.is_some(),
             zeroes: self.mirror.reports.iter().all(|r| r.as_ref().is_some_and(|r| r.zeroes)),
@@ -333,7 +339,7 @@ impl Worker {
         }
         let diverged = Mark::Diverged.is_set(self.minor());
         let beside = Beside {
-            failed: self.notes.has_failed(),
+            failed: self.notes.failed.is_set(),
             diverged,
             in_doubt: self.notes.in_doubt(),
             hangs: self.watch.hangs(),

@@ -28,7 +28,9 @@ impl Keeper {
 
     /// Nothing says which blocks the failed flush has lost, so the other copy overwrites all.
     pub(super) fn after_a_failed_flush(&self, f: &Facts, device: &Device) -> Option<Step> {
-        if !f.flush_failed || device.primary || !f.standing.good.has(self.peer) {
+        let failed = f.flush_failed && self.rules.holds(Rule::MirrorFlushes);
+        // With a generation of its own it has served a primary without a volume, and alone has those writes.
+        if !failed || device.primary || device.own_generation || !f.standing.good.has(self.peer) {
             return None;
         }
         let outdated = Good::Only(self.peer);

@@ -28,7 +28,8 @@ impl Keeper {
         let Some(peer) = peer.filter(|_| good) else {
             return (anew && device.link != Link::Off).then_some(Step::Disconnect);
         };
-        (peer == Disk::Diskless || f.peer_hangs || anew).then(|| {
+        let hangs = f.peer_hangs && self.rules.holds(Rule::MirrorHangs);
+        (peer == Disk::Diskless || hangs || anew).then(|| {
             match self.may_go_alone(f, Rule::MirrorFreeze) {
                 true => Step::Part,
                 false => Self::record(f, Good::Only(self.me)),

@@ -166,7 +166,8 @@ pub(super) fn choose(
         return Err(invalid(what, format!("run 'wolfpack group {first}' first")));
     }
     let good = Good::Only(mirror.plan.copies[place].node);
-    let repair = shown.health == Health::Differing;
+    // An older agent would ignore a repair. A choice sends the same blocks, and interrupts the owner's writes.
+    let repair = shown.health == Health::Differing && seen.status.protocol >= VersionRange::THIRD;
     let choice = (!repair).then_some(Choice::Made);
     let standing = MirrorRecord { repair, ..mirror.standing.then(good, choice, wall_s) };
     let preconditions = vec![stored.same_plan.clone(), mirror.standing.unchanged(name)];

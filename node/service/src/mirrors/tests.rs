@@ -176,7 +176,10 @@ fn a_copy_is_chosen_only_where_that_is_needed_and_can_work() {
 
     let [mut differing, mut crashed] = [InSync, Alone].map(|state| mirror(Good::Both, [state; 2]));
     differing.reports[0].as_mut().unwrap().differing_bytes = 4096;
-    let repair = after(&seen(&differing, &[1, 2]), request, "data").standing;
+    let mut differing = seen(&differing, &[1, 2]);
+    assert_eq!(after(&differing, request, "data").standing.choice, Some(Choice::Made));
+    differing.status.protocol = 3;
+    let repair = after(&differing, request, "data").standing;
     assert_eq!((repair.good, repair.choice, repair.repair), (only(2), None, true));
     crashed.reports[1].as_mut().unwrap().in_doubt = true;
     let mut restored = mirror(Good::New, [Alone; 2]);

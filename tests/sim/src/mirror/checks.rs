@@ -1,4 +1,4 @@
-//! The invariants of mirrored disks (P10.23 to P10.28, P10.33). The ledger knows what no node knows;
+//! The invariants of mirrored disks (P10.23 to P10.28, P10.33, P10.34). The ledger knows what no node knows;
 //! nothing but the person and the end of a run acts on it.
 
 use wolfpack_mirror::device::Disk;
@@ -16,6 +16,10 @@ const KEPT: &str = "P10.26 no copy gives up acknowledged writes without a choice
 const SOURCE: &str = "P10.27 the only good copy is not overwritten";
 const NO_FREEZE: &str = "P10.33 a standby that stops does not freeze the owner";
 const HEALS: &str = "P10.28 a mirror heals by itself";
+const GOES_ON: &str = "P10.34 a standby that hangs does not hold up the owner";
+
+/// The report of a volume that hangs, and the primary's steps, where nothing else is slow.
+const PARTED_MS: u64 = 6000;
 
 #[derive(Debug, Default)]
 struct Account {
@@ -53,9 +57,19 @@ pub(super) struct Ledger {
     chosen: bool,
     /// The version of the record that first said what the present one says.
     good_since: u64,
+    /// When all faults so far are over.
+    faults_end: u64,
+    /// When the last fault began, if all others were over by then.
+    lone_fault: Option<u64>,
 }
 
 impl Ledger {
+    pub(super) fn strikes(&mut self, now: u64, lasts: u64) {
+        self.tally.faults += 1;
+        self.lone_fault = (self.faults_end + PARTED_MS < now).then_some(now);
+        self.faults_end = self.faults_end.max(now + lasts);
+    }
+
     /// The number of a new write. The first two stand for what the volumes had before.
     pub(super) fn issue(&mut self, n: usize) -> usize {
         self.writes += 1;
@@ -184,7 +198,7 @@ impl World {
     }
 
     /// The connection and the owner's request, if this node is the standby of a sound owner.
-    fn beside_owner(&self, n: usize) -> Option<(u64, u64)> {
+    pub(super) fn beside_owner(&self, n: usize) -> Option<(u64, u64)> {
         let sound = |k: usize| self.in_session(k) && self.device(k).is_some_and(|d| d.in_sync());
         let owner = &self.nodes[1 - n].user;
         self.session.filter(|_| owner.serves() && sound(0) && sound(1)).map(|s| (s, owner.request))
@@ -193,6 +207,21 @@ impl World {
     pub(super) fn ledger_stop(&mut self, n: usize) {
         if self.nodes[n].driver.stopping.is_none() {
             self.ledger.accounts[n].stops_beside = self.beside_owner(n);
+        }
+    }
+
+    /// What a failed flush has lost is beyond the guarantee if the other volume fails too, or the failure is forgotten.
+    pub(super) fn write_off_holes(&mut self, n: usize) {
+        let holes = &self.nodes[n].volume.holes;
+        self.ledger.exposed = self.ledger.exposed.or(holes);
+        self.ledger.write_off(holes);
+    }
+
+    /// A write waits for this volume, which has hung since then.
+    pub(super) fn check_held_up(&mut self, n: usize, since: u64) {
+        let smooth = self.params.slow == 0 && self.params.database_trouble == 0;
+        if smooth && self.ledger.lone_fault == Some(since) && self.now > since + PARTED_MS {
+            self.violate(GOES_ON, format!("a write still waits for {}", NAMES[n]));
         }
     }
 

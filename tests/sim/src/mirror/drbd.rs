@@ -4,7 +4,7 @@
 
 use wolfpack_mirror::device::{Device, Disk, Link};
 
-use super::volume::{Generations, JUST_CREATED};
+use super::volume::{Generations, JUST_CREATED, Writes};
 use super::world::{Local, NAMES, World};
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -39,6 +39,8 @@ pub(super) struct Drbd {
     /// `fencing dont-care`.
     unfenced: bool,
     pub crashed: bool,
+    /// A flush has failed (`wo:d`).
+    pub flush_failed: bool,
     /// New with each connection: answers of earlier helpers are ignored.
     pub epoch: u64,
     /// The generation that applications have seen (`ed_uuid`).
@@ -61,6 +63,7 @@ impl Drbd {
         sealed: false,
         unfenced: false,
         crashed: false,
+        flush_failed: false,
         epoch: 0,
         exposed: 0,
     };
@@ -362,6 +365,7 @@ impl World {
         let node = &mut self.nodes[n];
         if !node.drbd.exists && !node.volume.broken {
             node.volume.generations = Generations::NONE;
+            (node.volume.holes, node.driver.unflushed) = (Writes::default(), false);
         }
     }
 

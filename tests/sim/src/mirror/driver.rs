@@ -10,6 +10,8 @@ use super::world::{Event, Local, NAMES, Turn, World, id};
 
 /// How long a driver waits for the database.
 const ANSWER_MS: u64 = 1500;
+/// Until a keeper knows that its volume hangs. Its peer reads the report after twice that.
+const HANGS_MS: u64 = 1000;
 
 #[derive(Debug)]
 pub(super) struct Driver {
@@ -17,6 +19,8 @@ pub(super) struct Driver {
     pub instance: u64,
     pub granted: bool,
     pub failed: bool,
+    /// The durable note of a failed flush.
+    pub unflushed: bool,
     pub dropped: bool,
     /// Gone after a reboot.
     pub trusted: bool,
@@ -40,6 +44,7 @@ impl Driver {
             instance: 0,
             granted: false,
             failed: false,
+            unflushed: false,
             dropped: false,
             trusted: false,
             closed: false,
@@ -107,7 +112,13 @@ impl World {
 
     fn look(&mut self, n: usize, standing: MirrorRecord) -> Step {
         let device = self.device(n);
+        let hangs = |k: usize, for_ms: u64| {
+            self.nodes[k].volume.hangs_since.is_some_and(|since| self.now >= since + for_ms)
+        };
+        let reported = self.member(0) && self.member(1);
+        let (hangs, peer_hangs) = (hangs(n, HANGS_MS), reported && hangs(1 - n, 2 * HANGS_MS));
         let node = &mut self.nodes[n];
+        node.driver.unflushed |= node.drbd.flush_failed;
         let facts = Facts {
             standing,
             device,
@@ -117,9 +128,9 @@ impl World {
             dropped: node.driver.dropped,
             in_doubt: !node.driver.trusted,
             wait: None,
-            hangs: false,
-            peer_hangs: false,
-            flush_failed: false,
+            hangs,
+            peer_hangs,
+            flush_failed: node.driver.unflushed,
             other_line: false,
             stopping: node.driver.stopping.is_some(),
             zeroes: self.params.zeroes,

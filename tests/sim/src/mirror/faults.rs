@@ -26,6 +26,10 @@ pub(super) enum Fault {
     Isolation,
     AllLinesCut,
     DiskError,
+    /// The standby's cache is lost, and its volume goes on.
+    FailedFlush,
+    /// The standby's volume answers nothing.
+    Hang,
     Move,
     Person,
     /// A person has this copy overwrite the blocks that differ.
@@ -34,7 +38,7 @@ pub(super) enum Fault {
     Tampering,
 }
 
-const FAULTS: [Fault; 15] = [
+const FAULTS: [Fault; 17] = [
     Fault::PowerCut,
     Fault::PowerCutWithWitness,
     Fault::PowerCutOfBoth,
@@ -46,6 +50,8 @@ const FAULTS: [Fault; 15] = [
     Fault::Isolation,
     Fault::AllLinesCut,
     Fault::DiskError,
+    Fault::FailedFlush,
+    Fault::Hang,
     Fault::Move,
     Fault::Person,
     Fault::Repair,
@@ -123,7 +129,7 @@ impl World {
             return;
         }
         self.say(|| format!("FAULT {fault:?} at {}, for {lasts} ms", NAMES[n]));
-        self.ledger.tally.faults += 1;
+        self.ledger.strikes(self.now, lasts);
         match fault {
             Fault::PowerCut => self.cut_power(n),
             Fault::PowerCutWithWitness => {
@@ -160,11 +166,22 @@ impl World {
             }
             Fault::DiskError => {
                 self.nodes[n].volume.broken = true;
+                self.write_off_holes(1 - n);
                 if self.nodes[n].drbd.disk.is_attached() {
                     self.detach(n);
                     self.tempt();
                 }
             }
+            Fault::FailedFlush if self.beside_owner(n).is_some() => {
+                let node = &mut self.nodes[n];
+                let lost = node.volume.lose_cache();
+                (node.volume.holes, node.drbd.flush_failed) = (node.volume.holes.or(&lost), true);
+                self.ledger.loses(&lost);
+            }
+            Fault::Hang if self.beside_owner(n).is_some() => {
+                self.nodes[n].volume.hangs_since.get_or_insert(self.now);
+            }
+            Fault::FailedFlush | Fault::Hang => {}
             Fault::Move => self.owner.into_iter().for_each(|n| self.stop(n, lasts, "a move")),
             Fault::Person => self.consider(n),
             Fault::Repair if self.may_repair(n) => {
@@ -190,6 +207,7 @@ impl World {
             Fault::LineCut => self.line_cut = false,
             Fault::AllLinesCut => (self.nodes[n].isolated, self.line_cut) = (false, false),
             Fault::DiskError => self.nodes[n].volume.broken = false,
+            Fault::Hang => self.nodes[n].volume.hangs_since = None,
             Fault::Pause => {}
             _ => return,
         }
@@ -241,6 +259,9 @@ impl World {
 
     fn cut_power(&mut self, n: usize) {
         self.break_connection();
+        if !self.nodes[n].driver.unflushed {
+            self.write_off_holes(n);
+        }
         let node = &mut self.nodes[n];
         self.ledger.loses(&node.volume.lose_cache());
         (node.on, node.boot, node.paused_until) = (false, node.boot + 1, 0);

@@ -126,7 +126,8 @@ impl World {
         self.nodes[source].volume.generations.retire_bitmap();
         let from = self.nodes[source].volume.clone();
         let target = &mut self.nodes[1 - source];
-        (target.volume.data, target.volume.generations) = (from.data, from.generations);
+        target.volume.data = from.data.without(&target.volume.holes);
+        target.volume.generations = from.generations;
         target.volume.flush();
         if let Some(write) = target.user.in_flight() {
             target.volume.data.add(write);

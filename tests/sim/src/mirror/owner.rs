@@ -258,6 +258,10 @@ impl World {
         if self.session != Some(session) {
             return;
         }
+        if let Some(since) = self.nodes[n].volume.hangs_since {
+            self.check_held_up(n, since);
+            return self.on(n, WATCH_MS, Local::Arrives { session, write });
+        }
         self.hear(n, session);
         self.barrier(n, session);
         let node = &mut self.nodes[n];

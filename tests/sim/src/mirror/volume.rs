@@ -121,6 +121,10 @@ pub(super) struct Volume {
     pub data: Writes,
     /// The part of them that a power cut loses: a secondary has taken them, and not flushed yet.
     pub cached: Writes,
+    /// What a failed flush has lost. Only a resynchronisation of all blocks brings it back.
+    pub holes: Writes,
+    /// Since when it answers nothing.
+    pub hangs_since: Option<u64>,
     pub generations: Generations,
     /// No resynchronisation has overwritten a part of it.
     pub whole: bool,
@@ -137,6 +141,8 @@ impl Volume {
         Self {
             data: Writes::default(),
             cached: Writes::default(),
+            holes: Writes::default(),
+            hangs_since: None,
             generations: Generations::NONE,
             whole: false,
             outdated: false,

@@ -86,8 +86,7 @@ pub(crate) fn strike(cluster: &mut Cluster, heard: &Acknowledged, fault: Fault) 
         Fault::OwnersDiskHangs => {
             cluster.lab.machine(owner).local_disk().hang(true);
             heard.more(Some(standby))?;
-            cluster.lab.machine_mut(owner).power_cut()?;
-            power_on(cluster, &[owner])?;
+            cluster.lab.machine(owner).local_disk().hang(false);
         }
         Fault::LineCut => {
             cluster.lab.switch.part(owner, standby, Wire::Private)?;

@@ -66,6 +66,8 @@ fn through(
     also: &dyn Fn() -> Result<()>,
 ) -> Result<()> {
     whole(cluster, ["a", "b"])?;
+    let options = cluster.lab.machine("a").sh("drbdsetup show all")?;
+    ensure!(options.contains("6433;"), "the activity log is not the largest: {options}");
     for (n, &fault) in (1..).zip(faults) {
         // A flush is then under way for most of the time.
         cluster.nodes().for_each(|node| node.local_disk().slow_flushes(Duration::from_millis(20)));

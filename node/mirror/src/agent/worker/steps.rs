@@ -53,14 +53,18 @@ impl Worker {
             Step::Demote => said(drbd.demote()),
             Step::NewGeneration => said(drbd.new_generation(false)),
             // The kernel has no request for this, so the volume is detached meanwhile.
-            Step::Forget => self.down(drbd).and_then(|()| self.place.forget_generations()),
+            Step::Forget => {
+                self.down(drbd)?;
+                self.place.forget_generations()?;
+                said(self.notes.unflushed.clear())
+            }
             Step::SkipSync => said(drbd.new_generation(true)),
             Step::Grant if status.is_some_and(|status| status.device.frozen) => self.thaw(drbd),
             Step::Grant => said(Mark::Granted.set(minor)),
             Step::Revoke => said(Mark::Granted.clear(minor)),
             Step::Resume => said(drbd.resume()),
-            Step::MarkFailed => said(self.notes.mark_failed()),
-            Step::ClearFailed => said(self.notes.clear_failed()),
+            Step::MarkFailed => said(self.notes.failed.set()),
+            Step::ClearFailed => said(self.notes.failed.clear()),
             Step::Doubt => said(self.notes.doubt()),
             Step::Trust => said(self.notes.trust()),
             Step::Record(new) => {
