@@ -184,6 +184,8 @@ impl World {
         }
         let ledger = &mut self.ledger;
         ledger.acknowledged.add(write);
+        // Both copies may have lost it while it was under way.
+        ledger.acknowledged = ledger.acknowledged.without(&ledger.written_off);
         if self.nodes[n].drbd.disk != Disk::UpToDate {
             ledger.exposed.add(write);
         }
@@ -215,6 +217,15 @@ impl World {
         let holes = &self.nodes[n].volume.holes;
         self.ledger.exposed = self.ledger.exposed.or(holes);
         self.ledger.write_off(holes);
+    }
+
+    /// This node's volume fails before it has noticed that its peer is gone, with or without its cache.
+    pub(super) fn write_off_unheard(&mut self, n: usize) {
+        if self.nodes[n].drbd.connected() && !self.in_session(n) {
+            let gone = self.ledger.lost.without(&self.nodes[1 - n].volume.data);
+            self.ledger.exposed = self.ledger.exposed.or(&gone);
+            self.ledger.write_off(&gone);
+        }
     }
 
     /// A write waits for this volume, which has hung since then.

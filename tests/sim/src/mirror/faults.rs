@@ -167,6 +167,7 @@ impl World {
             Fault::DiskError => {
                 self.nodes[n].volume.broken = true;
                 self.write_off_holes(1 - n);
+                self.write_off_unheard(n);
                 if self.nodes[n].drbd.disk.is_attached() {
                     self.detach(n);
                     self.tempt();

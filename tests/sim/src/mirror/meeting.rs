@@ -12,7 +12,9 @@ impl World {
     pub(super) fn meet(&mut self) {
         let d = [self.nodes[0].drbd, self.nodes[1].drbd];
         let ready = |n: usize| self.awake(n) && d[n].conn == Conn::Searching;
-        if self.line_cut || !ready(0) || !ready(1) {
+        // The handshake writes metadata.
+        let hangs = self.nodes.iter().any(|node| node.volume.hangs_since.is_some());
+        if self.line_cut || hangs || !ready(0) || !ready(1) {
             return;
         }
         let other_data = |n: usize| {

@@ -3,7 +3,7 @@
 use anyhow::{Result, ensure};
 use wolfpack_lab::network::Wire;
 use wolfpack_vmlab::Cluster;
-use wolfpack_vmlab::cluster::GROUP;
+use wolfpack_vmlab::cluster::{GROUP, wait_for};
 use wolfpack_vmlab::mirror::{Acknowledged, VOLUME, power_on, says, whole};
 
 #[derive(Clone, Copy, Debug)]
@@ -87,6 +87,10 @@ pub(crate) fn strike(cluster: &mut Cluster, heard: &Acknowledged, fault: Fault) 
             cluster.lab.machine(owner).local_disk().hang(true);
             heard.more(Some(standby))?;
             cluster.lab.machine(owner).local_disk().hang(false);
+            if needs_reboot(cluster, owner)? {
+                cluster.lab.machine_mut(owner).power_cut()?;
+                power_on(cluster, &[owner])?;
+            }
         }
         Fault::LineCut => {
             cluster.lab.switch.part(owner, standby, Wire::Private)?;
@@ -130,4 +134,13 @@ pub(crate) fn strike(cluster: &mut Cluster, heard: &Acknowledged, fault: Fault) 
     cluster.wait_members(&["a", "b"])?;
     heard.more(None)?;
     whole(cluster, ["a", "b"])
+}
+
+/// A node whose volume answers again returns, or says that DRBD has lost the flush which was hanging (M9).
+fn needs_reboot(cluster: &Cluster, node: &str) -> Result<bool> {
+    let ask = "journalctl -b -u wolfpack-mirror | grep 'reboot this node' || wolfpack node status";
+    let said = wait_for("the node to return, or to ask for a reboot", || {
+        cluster.lab.machine(node).sh(ask).map_err(|e| format!("{e:#}"))
+    })?;
+    Ok(said.contains("reboot this node"))
 }
