@@ -22,6 +22,7 @@ use std::os::fd::BorrowedFd;
 use std::time::Duration;
 
 use nix::sys::signal::Signal;
+use wolfpack_os::boottime;
 use wolfpack_resource::section::Section;
 use wolfpack_types::{Instant, NodeInc};
 
@@ -40,6 +41,14 @@ use crate::tree::{self, Process, ProcessId};
 /// often: the dying need the processor, and SIGCHLD tells when they are dead.
 const SOON: Duration = Duration::from_millis(5);
 const LATER: Duration = Duration::from_millis(100);
+
+/// When the round that was `planned` at `began` is due, now that this one has `ended`. A round reads all of `/proc`,
+/// which can take longer than the pause. The guard has real-time priority, and would then leave a single processor
+/// no time for the threads that close gates, which it waits for.
+fn after_round(began: Instant, planned: Instant, ended: Instant, childless: bool) -> Instant {
+    let (pause, took) = (planned.since(began), ended.since(began));
+    ended + if childless { pause.max(took) } else { pause }
+}
 
 /// One ending under way.
 #[derive(Debug)]
@@ -131,6 +140,15 @@ impl Ending {
     /// One round; what is left after it, in words. Nothing left: it is proven, but for what is
     /// [`unproven`](Self::unproven).
     pub(super) fn step(&mut self, now: Instant, hands: &mut Hands<'_>) -> Vec<String> {
+        let planned = self.next_step;
+        let left = self.round(now, hands);
+        if self.next_step != planned {
+            self.next_step = after_round(now, self.next_step, boottime(), hands.childless);
+        }
+        left
+    }
+
+    fn round(&mut self, now: Instant, hands: &mut Hands<'_>) -> Vec<String> {
         if self.clearing.under_way(now, hands.childless) {
             // A unit that systemd starts again after it was killed runs until systemd has stopped it.
             for unit in &self.units {
@@ -290,4 +308,16 @@ fn close(entry: &Entry, hands: &Hands<'_>) -> Result<(), String> {
         hands.network.remove(entry.resource, address.clone()).unwrap_or_else(waits)?;
     }
     hands.ledger.remove(entry.resource).map_err(|e| e.to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_slow_round_is_still_followed_by_a_pause() {
+        let (began, took) = (Instant(0), Duration::from_millis(300));
+        let next = |childless| after_round(began, began + SOON, began + took, childless);
+        assert_eq!([next(false), next(true)], [began + took + SOON, began + took + took]);
+    }
 }
