@@ -19,6 +19,7 @@ use wolfpack_types::api::{Reply, Request};
 use wolfpack_types::call::Call;
 use wolfpack_types::caller::Caller;
 use wolfpack_types::event::{EventQuery, StampedEvent};
+use wolfpack_types::secrets::Secret;
 
 pub use error::ClientError;
 use line::Lines;
@@ -33,6 +34,7 @@ pub struct Client {
     lines: Lines,
     path: PathBuf,
     caller: Option<Caller>,
+    token: Option<Secret>,
     trial: bool,
 }
 
@@ -53,13 +55,14 @@ impl Client {
     /// [`ClientError::Io`]: the connection takes no timeout.
     pub fn over(stream: UnixStream, name: &Path, timeout: Duration) -> Result<Self, ClientError> {
         let lines = Lines::new(stream, timeout).map_err(|e| ClientError::io(name, e))?;
-        Ok(Self { lines, path: name.to_owned(), caller: None, trial: false })
+        Ok(Self { lines, path: name.to_owned(), caller: None, token: None, trial: false })
     }
 
-    /// Asks for somebody else from now on, whose right counts. For front ends that have found out who it is.
+    /// Asks for somebody else from now on, whose right counts. The service believes root; the API must show the
+    /// `token` of its client.
     #[must_use]
-    pub fn on_behalf(self, caller: Caller) -> Self {
-        Self { caller: Some(caller), ..self }
+    pub fn on_behalf(self, caller: Caller, token: Option<Secret>) -> Self {
+        Self { caller: Some(caller), token, ..self }
     }
 
     /// Only wants to know what the answers would be from now on: nothing is changed.
@@ -119,11 +122,20 @@ impl Client {
         let line = if self.caller.is_none() && !self.trial {
             json_line(request)
         } else {
-            let call = Call { caller: self.caller.clone(), ..request.clone().into() };
+            let (caller, token) = (self.caller.clone(), self.token.clone());
+            let call = Call { caller, token, ..request.clone().into() };
             json_line(&if self.trial { call.on_trial() } else { call })
         };
         let line = line.map_err(|e| ClientError::garbled(&self.path, e))?;
-        self.lines.write(&line).map_err(|e| ClientError::io(&self.path, e))
+        let Err(e) = self.lines.write(&line) else { return Ok(()) };
+        // A service that hangs up before it has read all says why first.
+        let failure = ClientError::io(&self.path, e);
+        if matches!(failure, ClientError::Closed { .. })
+            && let Ok(Reply::Error(refusal)) = self.receive()
+        {
+            return Err(ClientError::Refused(refusal));
+        }
+        Err(failure)
     }
 
     fn receive(&mut self) -> Result<Reply, ClientError> {

@@ -155,6 +155,14 @@ pub(crate) fn translate(
         | Request::MirrorChoose { .. }
         | Request::MirrorSet { .. }
         | Request::MirrorRemove { .. }
+        | Request::AccessCheck
+        | Request::AccessLogIn { .. }
+        | Request::AccessLogOut
+        | Request::AccessSession { .. }
+        | Request::AccessLink { .. }
+        | Request::ApiKeys
+        | Request::ApiReport { .. }
+        | Request::ApiRefused { .. }
         | Request::NetworkDriver
         | Request::WhatIf(_)
         | Request::ConfigApply { .. }

@@ -18,6 +18,7 @@ use wolfpack_types::{ClusterId, codec};
 
 use crate::database::Database;
 
+pub use crate::database::access::keep_access;
 pub use crate::database::newer_nodes::evict_newer;
 
 /// Format of the file.

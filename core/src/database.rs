@@ -9,6 +9,7 @@
 //! Invariant: every resource's group and dependencies exist, and dependencies stay within the group
 //! and form no cycle. Volatile state is part of no row and no digest.
 
+pub(crate) mod access;
 mod apply;
 mod check;
 mod circle;

@@ -63,6 +63,7 @@ impl Core {
                 return None;
             }
             Request::ResourceControl { resource, code, input } if !trial => {
+                let input = input.expose();
                 return self.control(id, resource, *code, input).err().map(|why| refuse(&why));
             }
             Request::NodeDiscard if trial => return Some(judged(self.may_discard(now))),

@@ -163,6 +163,7 @@ pub(crate) fn cluster(facts: &Facts<'_>, database: &Database) -> ClusterStatus {
             .collect(),
         mirrors: mirrors::all(facts, database),
         damaged_mirrors: database.mirrors().filter_map(|m| m.as_ref().err().cloned()).collect(),
+        api: database.api_status(),
         nodes: nodes(facts),
         groups: groups_of(facts, database, database.groups.values()),
         resources: resources_of(facts, database, database.resources.values()),

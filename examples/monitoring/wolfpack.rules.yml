@@ -2,6 +2,13 @@
 groups:
   - name: wolfpack
     rules:
+      - alert: WolfpackSilent
+        expr: absent(wolfpack_info)
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: No node answers, so no other alert can fire
+          description: "The nodes are down, or the token or certificate has expired. See 'wolfpack api status'."
       - alert: WolfpackNoQuorum
         expr: max by (job) (wolfpack_quorate) == 0
         for: 30s

@@ -9,7 +9,7 @@ use std::time::Duration;
 pub use wolfpack_types::config::EventLoop;
 use wolfpack_types::event::Proof;
 use wolfpack_types::heartbeat::HeartbeatNotice;
-use wolfpack_types::security::{Cipher, PublicKey, SecurityLevel};
+use wolfpack_types::security::{Cipher, PublicKey};
 use wolfpack_types::{Incarnation, NetworkId, NodeId, NodeInc, Rules, Times};
 
 use crate::{ClusterKey, NodeKey};
@@ -37,7 +37,6 @@ pub struct DriverConfig {
 /// How the traffic is protected; the default is the safest that the cluster key alone allows.
 #[derive(Clone, Debug, Default)]
 pub struct Security {
-    pub level: SecurityLevel,
     pub cipher: Cipher,
     /// This machine's static key; None where none is configured: then a key stands in that
     /// everyone with the cluster key can compute.

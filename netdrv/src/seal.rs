@@ -2,7 +2,7 @@
 //!
 //! The ciphers come from RustCrypto; this module defines how they are applied. `encrypt` encrypts
 //! the body and authenticates the header. `sign` authenticates header and body, and leaves both
-//! readable.
+//! readable; only captures of earlier releases have it.
 
 use std::fmt;
 

@@ -136,7 +136,11 @@ impl Sessions {
             psks: Vec::new(),
             key: key.clone(),
             fixed,
-            suite: Suite { level: security.level, cipher: security.cipher },
+            // The stronger level of two nodes applies, so a peer of an earlier release that asks for `sign` encrypts too.
+            suite: Suite {
+                level: wolfpack_types::security::SecurityLevel::Encrypt,
+                cipher: security.cipher,
+            },
             entropy,
             peers,
             key_log: security.key_log.is_some().then(VecDeque::new),

@@ -7,6 +7,9 @@ mod clock;
 mod device;
 mod file;
 pub mod mountinfo;
+pub mod net;
+mod ration;
+mod shares;
 
 use std::io::{self, Write};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -16,6 +19,8 @@ use serde::Serialize;
 pub use clock::boottime;
 pub use device::DeviceNumber;
 pub use file::{replace_file, update_file};
+pub use ration::Ration;
+pub use shares::{Share, Shares};
 
 /// Locks a mutex even if a thread panicked while it held it, so that one panic does not spread to
 /// the threads that must still stop resources or report it.

@@ -132,6 +132,12 @@ impl Browser {
         self.ask("POST", "/url", &json!({ "url": address }));
     }
 
+    /// How many cookies it has for this page, also those that scripts do not see.
+    pub fn cookies(&self) -> usize {
+        let all = self.ask("GET", "/cookie", &Value::Null);
+        all.as_array().expect("a list of cookies").len()
+    }
+
     /// What an expression of the page comes to.
     pub fn run(&self, expression: &str) -> Value {
         let script = format!("return ({expression})");

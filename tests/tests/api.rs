@@ -91,6 +91,15 @@ fn one_command_opens_the_api_on_all_nodes_and_a_token_moves_a_group() {
         other => Err(format!("{other:?}")),
     };
     wait_for("the token to be refused", PATIENCE, refused).unwrap();
+    let only = stage.command("a", &["api", "enable", "--listen", "private"]).unwrap();
+    assert!(only.contains("only on private"), "{only}");
+    let lab = &stage.lab;
+    let closed = || ask(lab, "b", &token, &["/v1/openapi.json"]).err().ok_or_else(String::new);
+    wait_for("the API to leave the public network", PATIENCE, closed).unwrap();
+    stage.command("a", &["api", "enable", "--listen", "public"]).unwrap();
+    let lab = &stage.lab;
+    let open = || ask(lab, "b", &token, &["/v1/openapi.json"]).map_err(|e| e.to_string());
+    wait_for("the API to return", PATIENCE, open).unwrap();
     stage.command("a", &["api", "disable"]).unwrap();
     let lab = &stage.lab;
     let closed = || match ask(lab, "b", &token, &["/v1/openapi.json"]) {
@@ -160,7 +169,12 @@ fn moves(lab: &Lab, far: &dyn Fn(&[&str]) -> Result<String>) -> Result<()> {
     far(&["cluster", "set", "--address", &place, "--network", "public", "--name", name])?;
     let (known, url) =
         (format!("{name}:3344:{address}"), format!("https://{name}:3344/v1/openapi.json"));
+    // Only a node can give the authority a new name. The login goes on with the certificate that it knows.
+    ensure!(far(&["status"])?.contains("lack the names cluster.example.com"));
+    lab.wolfpack("a", &["api", "enable"])?;
+    ensure!(!far(&["status"])?.contains("lack the names"));
     let pem = lab.dir().join("api.pem").display().to_string();
+    std::fs::write(&pem, far(&["api", "certificate"])?)?;
     let curl = ["-sSf", "--max-time", "5", "--cacert", &pem, "--resolve", &known, &url];
     let answers = || at_client(lab, "curl", &curl).map_err(|e| format!("{e:#}"));
     for _ in 0..2 {
@@ -183,7 +197,8 @@ fn ansible(lab: &Lab, url: &str, token: &str) -> Result<()> {
     let book = lab.dir().join("play.yml").display().to_string();
     let module = serde_json::json!({
         "url": url, "token": token, "ca_path": lab.dir().join("api.pem"),
-        "text": "[group.web]\npriority = 3000\n[group.db]\n",
+        "text": "[group.web]\npriority = 3000\n[group.db]\n[resource.app]\ngroup = 'web'\n\
+                 type = 'generic-application'\ncommand = '/bin/sleep 100000'\nenvironment = 'P=hunter2'\n",
     });
     let play = serde_json::json!([{
         "hosts": "localhost", "gather_facts": false, "connection": "local",
@@ -193,6 +208,7 @@ fn ansible(lab: &Lab, url: &str, token: &str) -> Result<()> {
     let groups = || lab.status("a").map(|status| status.groups.len());
     let tried = at_client(lab, "ansible-playbook", &["--check", "--diff", &book])?;
     ensure!(tried.contains("changed=1") && tried.contains("3000") && groups()? == 1, "{tried}");
+    ensure!(tried.contains("environment") && !tried.contains("hunter2"), "{tried}");
     let made = at_client(lab, "ansible-playbook", &[&book])?;
     ensure!(made.contains("changed=1") && groups()? == 2, "{made}");
     let again = at_client(lab, "ansible-playbook", &[&book])?;

@@ -1,22 +1,27 @@
 //! Access control for the Cluster API, stored in the tree below the key [`ACCESS_KEY`]:
 //!
 //! ```text
-//! Access/Api           enabled, port, names
-//! Access/Authority     certificate, key, fingerprint: the CA that signs the nodes' certificates
-//! Access/Certificate   certificate, key, fingerprint: the administrator's own; overrides those
+//! Access/Api           enabled, port, names, listen
+//! Access/Authority     certificate, key, fingerprint, scope, earlier, sessions: the CA that signs the nodes' certificates
+//! Access/Certificate   certificate, key, fingerprint, ends: the administrator's own; overrides those
 //! Access/Tokens/NAME   hash, right, made, ends: one per token; the token itself is never stored
 //! Access/Sessions      by identity: the original expiry time of each revoked session
 //! Access/Users         by name: the time up to which the user's sessions are revoked
 //! ```
 //!
-//! The command line writes these keys, and the Cluster API reads them.
+//! The command line writes these keys. The service checks tokens against them, and the Cluster API follows them.
+
+mod scope;
+mod session;
 
 use std::collections::BTreeMap;
-use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
+pub use self::scope::Scope;
+pub use self::session::Session;
 use crate::caller::Right;
+use crate::secrets::Secret;
 use crate::tree::{Bytes, TreeEntry, TreeKey, TreeOp, TreeValue};
 
 /// The key that all of it is below.
@@ -43,6 +48,14 @@ pub const API_PORT: u16 = 3344;
 pub const TOKENS_MAX: usize = 1000;
 /// What a token begins with, so that people and scanners know one when they see it.
 pub const TOKEN_PREFIX: &str = "wolfpack_";
+/// The values of [`AUTHORITY_KEY`] and [`CERTIFICATE_KEY`] that are private keys.
+pub const PRIVATE_VALUES: [&str; 2] = ["key", "sessions"];
+/// The value of a node's readiness with the port of its API, and after it why the API cannot listen there.
+pub const LISTENING_VALUE: &str = "Api";
+/// Seconds between two reports of a node's API to its service.
+pub const REPORT_S: u64 = 5;
+/// `status` warns so many seconds before a token or certificate expires.
+pub const NOTICE_S: u64 = 14 * 86_400;
 
 const NAME_BYTES_MAX: usize = 64;
 
@@ -53,51 +66,80 @@ pub struct ApiSettings {
     pub port: u16,
     /// DNS names that its certificates have beside those of the nodes.
     pub names: Vec<String>,
+    /// The addresses, and names of networks, on which it listens. Empty: all.
+    pub listen: Vec<String>,
 }
 
 impl Default for ApiSettings {
     fn default() -> Self {
-        Self { enabled: false, port: API_PORT, names: Vec::new() }
+        Self { enabled: false, port: API_PORT, names: Vec::new(), listen: Vec::new() }
     }
 }
 
 /// The question whether a user of this node has this password: one line of JSON to `wolfpack-login`.
-#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Login {
     pub user: String,
-    pub password: String,
+    pub password: Secret,
     /// The address that the user asks from, for the log of the machine.
     pub from: String,
 }
 
-impl fmt::Debug for Login {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Login").field("user", &self.user).finish_non_exhaustive()
-    }
-}
-
 /// Its answer.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
 pub struct LoginReply {
     /// What the user may do. None: another password, no such user, or one without any right.
     pub right: Option<Right>,
+    /// The token of the user's new session.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub session: Option<Secret>,
+    /// Why there is none, although the password is right.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub why: Option<String>,
 }
 
 /// A certificate with its key: above all what vouches for the certificates of all nodes.
-#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
 pub struct Authority {
     /// In PEM: what clients are told to trust.
     pub certificate: String,
     /// In PEM.
-    pub key: String,
+    pub key: Secret,
     /// SHA-256 of the certificate, in hexadecimal digits.
     pub fingerprint: String,
+    /// When an administrator's own certificate expires, in seconds since 1970.
+    pub ends_s: Option<u64>,
+    /// What the authority may vouch for. None: any site, as those that were made below functional level 3.
+    pub scope: Option<Scope>,
+    /// The certificates that the same key had with a narrower scope, in PEM. Clients still trust them.
+    pub earlier: Vec<String>,
+    /// The key that signs sessions and links, which only the service reads. None: `key` signs them.
+    pub sessions: Option<Secret>,
 }
 
-impl fmt::Debug for Authority {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Authority").field("fingerprint", &self.fingerprint).finish_non_exhaustive()
-    }
+/// The private keys that the API needs for TLS.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub struct TlsKeys {
+    pub authority: Option<Secret>,
+    pub certificate: Option<Secret>,
+}
+
+/// What of the API everybody may see.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ApiStatus {
+    /// By node: empty if its API listens, else why it cannot. Nodes whose API does not run are left out.
+    pub nodes: BTreeMap<String, String>,
+    /// By name: when each token expires, in seconds since 1970.
+    pub tokens_end_s: BTreeMap<String, u64>,
+    /// Tokens that were made for less than twice [`NOTICE_S`]. Their end is no news.
+    pub short_lived: Vec<String>,
+    /// When the administrator's own certificate expires.
+    pub certificate_ends_s: Option<u64>,
+    /// Names of nodes and of the API for which the authority cannot vouch.
+    pub uncovered: Vec<String>,
 }
 
 /// Something that a program shows to be let in.
@@ -153,6 +195,15 @@ impl Access {
         }
         access
     }
+
+    /// Puts in the keys that a reply of the tree hides.
+    pub fn unlock(&mut self, keys: TlsKeys) {
+        let pairs =
+            [(&mut self.authority, keys.authority), (&mut self.certificate, keys.certificate)];
+        for (owner, key) in pairs {
+            *owner = owner.take().zip(key).map(|(owner, key)| Authority { key, ..owner });
+        }
+    }
 }
 
 impl ApiSettings {
@@ -161,10 +212,8 @@ impl ApiSettings {
         Self {
             enabled: number(values, "enabled") == Some(1),
             port: port.filter(|port| *port > 0).unwrap_or(API_PORT),
-            names: match value(values, "names") {
-                Some(TreeValue::MultiSz(names)) => names.clone(),
-                _ => Vec::new(),
-            },
+            names: list(values, "names"),
+            listen: list(values, "listen"),
         }
     }
 
@@ -175,28 +224,50 @@ impl ApiSettings {
             set(API_KEY, "enabled", TreeValue::Dword(self.enabled.into())),
             set(API_KEY, "port", TreeValue::Dword(self.port.into())),
             set(API_KEY, "names", TreeValue::MultiSz(self.names.clone())),
+            set(API_KEY, "listen", TreeValue::MultiSz(self.listen.clone())),
         ]
     }
 }
 
 impl Authority {
     fn read(values: &[TreeEntry]) -> Option<Self> {
+        let scope = list(values, "scope");
         Some(Self {
             certificate: text(values, "certificate")?,
-            key: text(values, "key")?,
+            key: text(values, "key")?.into(),
             fingerprint: text(values, "fingerprint")?,
+            ends_s: number(values, "ends"),
+            scope: (!scope.is_empty()).then(|| Scope::from(scope)),
+            earlier: list(values, "earlier"),
+            sessions: text(values, "sessions").map(Secret::from),
         })
     }
 
-    /// The changes that make it the one of this key.
+    /// The changes that make it the one of this key, in place of any other.
     #[must_use]
     pub fn ops(&self, key: &str) -> Vec<TreeOp> {
-        let all = [
-            ("certificate", &self.certificate),
-            ("key", &self.key),
-            ("fingerprint", &self.fingerprint),
+        let mut ops = vec![
+            TreeOp::CreateKey { key: key.into() },
+            TreeOp::DeleteKey { key: key.into(), subkeys: true },
         ];
-        all.map(|(name, value)| set(key, name, TreeValue::Sz(value.clone()))).into()
+        let private = [Some(&self.key), self.sessions.as_ref()];
+        for (name, secret) in PRIVATE_VALUES.into_iter().zip(private) {
+            ops.extend(secret.map(|s| set(key, name, TreeValue::Sz(s.expose().into()))));
+        }
+        [ops, self.public_ops(key)].concat()
+    }
+
+    /// The changes that replace its certificate, and keep its keys.
+    #[must_use]
+    pub fn public_ops(&self, key: &str) -> Vec<TreeOp> {
+        let all = [
+            ("certificate", Some(TreeValue::Sz(self.certificate.clone()))),
+            ("fingerprint", Some(TreeValue::Sz(self.fingerprint.clone()))),
+            ("ends", self.ends_s.map(TreeValue::Qword)),
+            ("scope", self.scope.clone().map(|scope| TreeValue::MultiSz(scope.into()))),
+            ("earlier", self.scope.as_ref().map(|_| TreeValue::MultiSz(self.earlier.clone()))),
+        ];
+        all.into_iter().filter_map(|(name, value)| Some(set(key, name, value?))).collect()
     }
 }
 
@@ -239,6 +310,12 @@ impl Token {
     #[must_use]
     pub const fn is_valid(&self, now_s: u64) -> bool {
         now_s < self.ends_s
+    }
+
+    /// Tells it from a later token of the same name.
+    #[must_use]
+    pub fn id(&self) -> String {
+        Bytes(self.hash.iter().take(8).copied().collect()).to_string()
     }
 }
 
@@ -311,6 +388,13 @@ fn text(values: &[TreeEntry], name: &str) -> Option<String> {
     }
 }
 
+fn list(values: &[TreeEntry], name: &str) -> Vec<String> {
+    match value(values, name) {
+        Some(TreeValue::MultiSz(all)) => all.clone(),
+        _ => Vec::new(),
+    }
+}
+
 fn number(values: &[TreeEntry], name: &str) -> Option<u64> {
     match value(values, name)? {
         TreeValue::Dword(n) => Some((*n).into()),
@@ -327,7 +411,7 @@ mod tests {
     fn kept(ops: Vec<TreeOp>) -> Vec<TreeKey> {
         let mut keys: BTreeMap<String, Vec<TreeEntry>> = BTreeMap::new();
         for op in ops {
-            let TreeOp::SetValue { key, name, value } = op else { panic!("{op:?}") };
+            let TreeOp::SetValue { key, name, value } = op else { continue };
             keys.entry(key).or_default().push(TreeEntry { name, value, changed: 1 });
         }
         let key = |(key, values)| TreeKey {
@@ -348,11 +432,20 @@ mod tests {
     #[test]
     fn what_is_kept_is_read_back() {
         let access = Access {
-            api: ApiSettings { enabled: true, port: 8443, names: vec!["c.example.com".into()] },
+            api: ApiSettings {
+                enabled: true,
+                port: 8443,
+                names: vec!["c.example.com".into()],
+                listen: vec!["public".into()],
+            },
             authority: Some(Authority {
                 certificate: "c".into(),
                 key: "k".into(),
                 fingerprint: "f".into(),
+                ends_s: Some(9),
+                scope: Some(Scope::from(vec!["a".to_owned(), "10.0.0.0/24".to_owned()])),
+                earlier: vec!["e".into()],
+                sessions: Some("k".into()),
             }),
             certificate: None,
             tokens: vec![token()],

@@ -1,10 +1,14 @@
 //! A request in transit, together with its caller and whether it is a dry run.
 
+mod words;
+
+use serde::de::Error as _;
 use serde::{Deserialize, Serialize};
 
-use crate::api::{ErrorKind, Reply, Request};
+use crate::api::{ErrorKind, LINE_BYTES_MAX, Reply, Request};
 use crate::caller::{Caller, Right};
 use crate::event::{Event, EventKind, Severity};
+use crate::secrets::Secret;
 
 /// Characters of a reason in the event log.
 const WHY_MAX: usize = 400;
@@ -16,6 +20,9 @@ pub struct Call {
     /// None: the service itself asks. On the socket only a front end says it; others are known by their connection.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub caller: Option<Caller>,
+    /// What the client of a front end has shown. The connection checks it, and takes it out.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub token: Option<Secret>,
     /// Only say what the answer would be, and change nothing. `ConfigApply` has it in itself: see [`Self::is_trial`].
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub dry_run: bool,
@@ -29,22 +36,57 @@ struct Written {
     #[serde(default)]
     caller: Option<Caller>,
     #[serde(default)]
+    token: Option<Secret>,
+    #[serde(default)]
     dry_run: bool,
     #[serde(flatten)]
     request: Request,
 }
 
+/// A `config-apply` of many megabytes. [`Written`] would buffer all of it twice, at thirty times its size.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Large {
+    #[serde(rename = "verb")]
+    _verb: serde::de::IgnoredAny,
+    caller: Option<Caller>,
+    token: Option<Secret>,
+    #[serde(default)]
+    dry_run: bool,
+    changes: Vec<Request>,
+    text: Option<String>,
+}
+
+/// The same for `tree-apply`.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct LargeTree {
+    #[serde(rename = "verb")]
+    _verb: serde::de::IgnoredAny,
+    caller: Option<Caller>,
+    token: Option<Secret>,
+    #[serde(default)]
+    dry_run: bool,
+    transaction: crate::tree::Transaction,
+}
+
+/// What is read of a large request first.
+#[derive(Deserialize)]
+struct Head {
+    verb: String,
+}
+
 impl From<Written> for Call {
     fn from(written: Written) -> Self {
-        let Written { caller, dry_run, request } = written;
-        let call = Self { caller, ..request.into() };
+        let Written { caller, token, dry_run, request } = written;
+        let call = Self { caller, token, ..request.into() };
         if dry_run { call.on_trial() } else { call }
     }
 }
 
 impl From<Request> for Call {
     fn from(request: Request) -> Self {
-        Self { caller: None, dry_run: false, request }
+        Self { caller: None, token: None, dry_run: false, request }
     }
 }
 
@@ -64,7 +106,28 @@ impl Call {
     /// # Errors
     /// The line is not a call.
     pub fn from_json(line: &[u8]) -> serde_json::Result<Self> {
-        serde_json::from_slice(line)
+        if line.len() <= LINE_BYTES_MAX {
+            return serde_json::from_slice(line);
+        }
+        let Head { verb } = serde_json::from_slice(line)?;
+        if verb == "config-apply" {
+            let Large { caller, token, dry_run, changes, text, .. } = serde_json::from_slice(line)?;
+            let request = Request::ConfigApply { changes, dry_run, text };
+            return Ok(Self { caller, token, ..request.into() });
+        }
+        if verb == "tree-apply" {
+            let LargeTree { caller, token, dry_run, transaction, .. } =
+                serde_json::from_slice(line)?;
+            return Ok(Self {
+                caller,
+                token,
+                dry_run,
+                request: Request::TreeApply { transaction },
+            });
+        }
+        Err(serde_json::Error::custom(format!(
+            "only 'config-apply' and 'tree-apply' may have more than {LINE_BYTES_MAX} bytes"
+        )))
     }
 
     /// The same request, of which only the answer is wanted.
@@ -87,7 +150,8 @@ impl Call {
     /// there may be thousands of changes a second.
     #[must_use]
     pub fn is_logged(&self) -> bool {
-        let data = matches!(self.request, Request::TreeApply { .. });
+        let data = matches!(&self.request, Request::TreeApply { transaction }
+            if self.caller.is_none() || !transaction.ops.iter().any(words::administers));
         self.request.changes() && !self.is_trial() && !data
     }
 
@@ -125,6 +189,13 @@ pub struct Entry {
 }
 
 impl Entry {
+    /// Of a request that the API has refused itself.
+    #[must_use]
+    pub fn of_api(request: &str, by: Option<Caller>) -> Self {
+        let request = format!("{request:.WHY_MAX$}").replace(char::is_control, " ");
+        Self { request, by, values: false }
+    }
+
     fn event(&self, severity: Severity, what: &str, error: Option<String>) -> Event {
         let (request, by) = (self.request.clone(), self.by.clone());
         let who = match &by {
@@ -138,14 +209,18 @@ impl Entry {
         Event { kind: EventKind::AdministratorAsked { request, by, error }, severity, text }
     }
 
-    /// The user lacks the right. `more`: requests of the same user that were refused since the last such event.
+    /// The user lacks the right that is `needed`; none: a valid token or password. `more`: requests of the same user
+    /// that were refused since the last such event.
     #[must_use]
-    pub fn lacks(&self, needed: Right, more: u64) -> Event {
+    pub fn lacks(&self, needed: Option<Right>, more: u64) -> Event {
         let more = match more {
             0 => String::new(),
             more => format!(" ({more} more refused requests of this user are not listed)"),
         };
-        let why = format!("it needs the right '{needed}'{more}");
+        let why = needed.map_or_else(
+            || format!("the token or password is wrong, expired or revoked{more}"),
+            |needed| format!("it needs the right '{needed}'{more}"),
+        );
         self.event(Severity::Warning, "request refused", Some(why))
     }
 
@@ -210,6 +285,29 @@ mod tests {
     }
 
     #[test]
+    fn a_large_request_reads_like_a_small_one_or_is_refused_unread() {
+        let changes = vec![online(); LINE_BYTES_MAX / 30];
+        let ops = vec![crate::tree::TreeOp::CreateKey { key: "k".repeat(LINE_BYTES_MAX) }];
+        let transaction = crate::tree::Transaction { preconditions: Vec::new(), ops };
+        let apply = Request::ConfigApply { changes, dry_run: false, text: Some("t".into()) };
+        for request in [apply, Request::TreeApply { transaction }] {
+            let call = Call { token: Some("t".into()), ..request.into() }.on_trial();
+            let line = serde_json::to_vec(&call).unwrap();
+            assert!(line.len() > LINE_BYTES_MAX && Call::from_json(&line).unwrap() == call);
+        }
+        let numbers = "1,".repeat(LINE_BYTES_MAX);
+        for (head, why) in [
+            ("", "missing field `verb`"),
+            (r#""verb":"group-online","#, "only 'config-apply'"),
+            (r#""verb":"config-apply","#, "unknown field `samples`"),
+        ] {
+            let line = format!(r#"{{{head}"samples":[{numbers}1]}}"#);
+            let e = Call::from_json(line.as_bytes()).unwrap_err();
+            assert!(e.to_string().contains(why), "{e}");
+        }
+    }
+
+    #[test]
     fn the_event_names_who_is_not_root_at_the_node() {
         let said = |caller| Call { caller, ..online().into() }.event().unwrap().text;
         let plain = "administrator's request: group-online group=web";
@@ -228,10 +326,10 @@ mod tests {
         let entry = Call { caller: anna, ..online().into() }.entry();
         let plain = "group-online group=web (user anna, local)";
         assert_eq!(
-            entry.lacks(Right::Operator, 0).text,
+            entry.lacks(Some(Right::Operator), 0).text,
             format!("request refused: {plain}: it needs the right 'operator'")
         );
-        assert!(entry.lacks(Right::Operator, 7).text.contains("7 more"));
+        assert!(entry.lacks(Some(Right::Operator), 7).text.contains("7 more"));
         let failed = entry.failed(&error(ErrorKind::Unknown, "group 'web' does not exist"));
         let text = format!("request failed: {plain}: group 'web' does not exist");
         assert_eq!(failed.unwrap().text, text);

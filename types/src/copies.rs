@@ -309,7 +309,7 @@ mod tests {
                 minor: MINOR_FIRST,
                 bytes: 100 << 30,
                 rate_bytes: 100 << 20,
-                secret: secret.clone(),
+                secret: secret.clone().into(),
                 copies: [copy(1), copy(2)],
                 comparisons: 0,
                 wait_s: None,

@@ -122,7 +122,7 @@ pub enum WitnessKind {
 }
 
 /// A witness: which register, where, and how others are kept out of it.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WitnessSpec {
     /// `iscsi://host:port/iqn/lun`, a device path, `file:/path`, `share:/directory`, or the line of
     /// `wolfpack-witness invite`. Where a node's own file names another path to the register of the
@@ -137,6 +137,14 @@ pub struct WitnessSpec {
     /// Bytes of the database and the updates behind it that it keeps for each node, as it was found
     /// when it was prepared; 0: not known, so [`CHECKPOINT_BYTES_MIN`]. Without meaning for a share.
     pub checkpoint_bytes: u64,
+}
+
+impl std::fmt::Debug for WitnessSpec {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let Self { place, kind, exclusion, id, checkpoint_bytes } = self;
+        let all = (shown_place(place), kind, exclusion, id, checkpoint_bytes);
+        write!(f, "WitnessSpec{all:?}")
+    }
 }
 
 /// Nodes that a witness, disk or share, is prepared for: those with the numbers 1 to this. A larger
@@ -179,11 +187,8 @@ pub fn is_newer_witness(place: &str) -> bool {
 #[must_use]
 pub fn shown_place(place: &str) -> &str {
     match place.rsplit_once('-') {
-        Some((shown, secret))
-            if is_remote_witness(place) && secret.len() == REMOTE_SECRET_CHARS =>
-        {
-            shown
-        }
+        // Longer than any port: also most of a secret is too much.
+        Some((shown, secret)) if is_remote_witness(place) && secret.len() > 5 => shown,
         _ => place,
     }
 }

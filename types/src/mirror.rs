@@ -53,7 +53,7 @@ pub struct Plan {
     /// The limit of a resynchronisation.
     pub rate_bytes: u64,
     /// By which the copies know each other; 32 hexadecimal digits. New with each new copy.
-    pub secret: String,
+    pub secret: crate::secrets::Secret,
     /// The first one makes the first synchronisation and the file system.
     pub copies: [Replica; 2],
     /// Counts the comparisons of the copies that were asked for.
@@ -427,7 +427,7 @@ mod tests {
             minor: MINOR_FIRST,
             bytes: 1 << 30,
             rate_bytes: 1 << 20,
-            secret: "00".repeat(16),
+            secret: "00".repeat(16).into(),
             copies: [copy(1), copy(2)],
             comparisons: 0,
             wait_s: None,

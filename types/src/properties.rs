@@ -10,6 +10,7 @@ use std::time::Duration;
 
 pub use crate::checkpoints;
 use crate::schema::{PropertySchema, ValueKind, common, parse_bytes};
+use crate::secrets;
 
 pub use crate::schema::{PropertyError, VALUE_BYTES_MAX};
 
@@ -142,7 +143,7 @@ impl CommonProperties {
 }
 
 /// Checked properties of a resource's processes.
-#[derive(Clone, PartialEq, Eq, Debug, Default)]
+#[derive(Clone, PartialEq, Eq, Debug, Default, serde::Serialize, serde::Deserialize)]
 pub struct ProcessProperties {
     /// Bytes.
     pub memory_max: Option<u64>,
@@ -171,6 +172,12 @@ impl ProcessProperties {
             read_only_system: flag("read_only_system"),
         }
     }
+
+    /// The same user and sandbox, without limits.
+    #[must_use]
+    pub fn unlimited(self) -> Self {
+        Self { memory_max: None, cpu_max: None, pids_max: None, ..self }
+    }
 }
 
 pub(crate) fn bad(name: &str, why: impl Into<String>) -> PropertyError {
@@ -180,16 +187,18 @@ pub(crate) fn bad(name: &str, why: impl Into<String>) -> PropertyError {
 /// Reads environment variables: NAME=VALUE, separated by semicolons.
 pub(crate) fn variables(text: &str) -> Result<Vec<(String, String)>, PropertyError> {
     let mut out = Vec::new();
-    for part in text.split(';').filter(|p| !p.trim().is_empty()) {
-        let (name, value) = part
-            .split_once('=')
-            .ok_or_else(|| bad("environment", format!("'{part}' is not NAME=VALUE")))?;
+    for (number, part) in (1..).zip(text.split(';')).filter(|(_, part)| !part.trim().is_empty()) {
+        // The part is not quoted: it may be the rest of a password.
+        let (name, value) = part.split_once('=').ok_or_else(|| {
+            let advice = format!("for a value with ';', use NAME={}/PATH", secrets::FILE_PREFIX);
+            bad("environment", format!("part {number} is not NAME=VALUE; {advice}"))
+        })?;
         let name = name.trim();
         let good = !name.is_empty()
             && !name.starts_with(|c: char| c.is_ascii_digit())
             && name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_');
         if !good {
-            return Err(bad("environment", format!("'{name}' is not a valid variable name")));
+            return Err(bad("environment", format!("part {number} has no valid variable name")));
         }
         if name.starts_with("WOLFPACK_") {
             return Err(bad(

@@ -2,12 +2,11 @@
 //! it to a Cluster API (`wolfpack-api connect`), one JSON line in each direction. Requests and
 //! replies then follow as on a node's socket.
 
-use std::fmt;
-
 use serde::{Deserialize, Serialize};
 
 use crate::api::ErrorReply;
 use crate::caller::Right;
+use crate::secrets::Secret;
 
 /// Where to, and as whom.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -16,8 +15,21 @@ pub struct Opening {
     pub url: String,
     /// SHA-256 of the certificate that the cluster is known by, in hexadecimal digits. None: only tell it.
     pub fingerprint: Option<String>,
+    /// Another certificate is accepted too if these authorities vouch for it.
+    #[serde(default)]
+    pub authorities: Option<Authorities>,
     pub credentials: Credentials,
     pub first: First,
+}
+
+/// Who may vouch for an administrator's own certificate.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Authorities {
+    /// Those that this machine trusts.
+    System,
+    /// Those in this PEM file.
+    File(std::path::PathBuf),
 }
 
 /// What is to be done before requests come.
@@ -33,47 +45,37 @@ pub enum First {
 }
 
 /// What somebody shows to log in: a token, or name and password of a user of the node that is asked.
-#[derive(Clone, PartialEq, Eq, Serialize, Deserialize, Default)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, Default)]
 #[serde(deny_unknown_fields, default)]
 pub struct Credentials {
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub token: Option<String>,
+    pub token: Option<Secret>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub user: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub password: Option<String>,
-}
-
-impl fmt::Debug for Credentials {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Credentials").field("user", &self.user).finish_non_exhaustive()
-    }
+    pub password: Option<Secret>,
 }
 
 /// Who is logged in.
-#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct LoggedIn {
     pub user: String,
     pub right: Right,
     pub ends_ms: u64,
     /// Only in the answer to who logs in.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub token: Option<String>,
-}
-
-impl fmt::Debug for LoggedIn {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let mut all = f.debug_struct("LoggedIn");
-        all.field("user", &self.user).field("right", &self.right).finish_non_exhaustive()
-    }
+    pub token: Option<Secret>,
+    /// Likewise: what a browser keeps in place of `token`, with which it ends at the latest.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub session: Option<Secret>,
 }
 
 /// What has come of it.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Opened {
-    /// The connection is there.
-    Open { fingerprint: String, login: Option<LoggedIn> },
+    /// The connection is there. `vouched`: the authorities vouch for the certificate.
+    Open { fingerprint: String, vouched: bool, login: Option<LoggedIn> },
     /// Nobody answers there, or not the cluster that is meant.
     Unreachable { what: String, advice: String },
     /// The cluster does not let this user in.

@@ -1,26 +1,115 @@
-//! Redaction: hides values that may contain passwords from users who may not change the
-//! configuration.
+//! Secrets: a type for them, and the redaction of those that are values of properties or of the tree.
 
+use std::cell::Cell;
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+use crate::access::{AUTHORITY_KEY, CERTIFICATE_KEY, PRIVATE_VALUES};
 use crate::api::{Reply, ResourceStatus};
+use crate::caller::Right;
 use crate::kinds;
+use crate::mirror::{MIRRORS_KEY, PLAN_VALUE};
+use crate::tree::{TreeChangeKind, TreeKey, TreeValue};
 
 /// In place of what is hidden.
 pub const HIDDEN: &str = "(hidden)";
+/// A value that begins so stands for the content of this file of the node.
+pub const FILE_PREFIX: &str = "secret-file:";
 
-/// Takes out of an answer what may be secret. Of types that are not built in nobody knows which property
-/// is, so all are.
-pub fn hide(reply: &mut Reply) {
+/// A text that cannot be printed: it has no `Display`, and `Debug` hides it. In messages it is a plain string.
+#[derive(Clone, PartialEq, Eq, Default, Deserialize)]
+#[serde(transparent)]
+pub struct Secret(String);
+
+thread_local! {
+    /// Serde passes no context to a value.
+    static REDACTING: Cell<bool> = const { Cell::new(false) };
+}
+
+impl Secret {
+    /// The text, for the code that needs it. Search for this name to audit them.
+    #[must_use]
+    pub fn expose(&self) -> &str {
+        &self.0
+    }
+}
+
+impl<T: Into<String>> From<T> for Secret {
+    fn from(text: T) -> Self {
+        Self(text.into())
+    }
+}
+
+impl fmt::Debug for Secret {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(HIDDEN)
+    }
+}
+
+impl Serialize for Secret {
+    fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_str(if REDACTING.get() { HIDDEN } else { &self.0 })
+    }
+}
+
+/// A message as JSON for people, with every [`Secret`] in it hidden.
+pub(crate) fn redacted(message: &impl Serialize) -> serde_json::Value {
+    REDACTING.set(true);
+    let value = serde_json::to_value(message);
+    REDACTING.set(false);
+    value.unwrap_or_default()
+}
+
+/// Whether a private property of this type may contain a password. Any may, unless the type is built in.
+#[must_use]
+pub fn is_secret_property(kind: &str, name: &str) -> bool {
+    kinds::built_in(kind).is_none_or(|schema| schema.traits.secret.iter().any(|s| s == name))
+}
+
+/// Whether a value of the tree is a private key, which no reply of the tree contains.
+fn is_private_key(key: &str, name: &str) -> bool {
+    [AUTHORITY_KEY, CERTIFICATE_KEY].contains(&key) && PRIVATE_VALUES.contains(&name)
+}
+
+/// Whether a value of the tree has a secret of the cluster's own, which no refusal quotes.
+#[must_use]
+pub fn is_secret_value(key: &str, name: &str) -> bool {
+    is_private_key(key, name) || (key.starts_with(MIRRORS_KEY) && name == PLAN_VALUE)
+}
+
+/// Takes out of the reply to a request what a caller with this right may not see. `key`: of the tree, if the request
+/// names one.
+pub fn hide(reply: &mut Reply, right: Right, key: &str) {
     match reply {
+        Reply::TreeKey(key) => hide_in_key(key),
+        Reply::TreeKeys { keys, .. } => keys.iter_mut().for_each(hide_in_key),
+        Reply::TreeValue(entry) => hide_value(key, &entry.name, &mut entry.value),
+        Reply::TreeChange(change) => {
+            if let TreeChangeKind::ValueSet { name, value } = &mut change.what {
+                hide_value(&change.key, name, value);
+            }
+        }
+        _ if right >= Right::Administrator => {}
         Reply::Cluster(status) => status.resources.iter_mut().for_each(hide_in),
         Reply::Resources { resources } => resources.iter_mut().for_each(hide_in),
         _ => {}
     }
 }
 
+fn hide_in_key(key: &mut TreeKey) {
+    key.values.iter_mut().for_each(|entry| hide_value(&key.key, &entry.name, &mut entry.value));
+}
+
+fn hide_value(key: &str, name: &str, value: &mut TreeValue) {
+    if is_private_key(key, name) {
+        *value = TreeValue::Sz(HIDDEN.into());
+    }
+}
+
 fn hide_in(resource: &mut ResourceStatus) {
-    let built_in = kinds::built_in(&resource.kind);
     for (name, value) in &mut resource.properties {
-        if built_in.is_none_or(|schema| schema.traits.secret.iter().any(|secret| secret == name)) {
+        if is_secret_property(&resource.kind, name) {
             HIDDEN.clone_into(value);
         }
     }
@@ -38,6 +127,14 @@ mod tests {
 
     use super::*;
     use crate::objects::ResourceState;
+
+    #[test]
+    fn a_secret_travels_as_text_and_is_shown_to_none() {
+        let secret = Secret::from("hunter2");
+        assert_eq!((format!("{secret:#?}"), redacted(&secret)), (HIDDEN.into(), HIDDEN.into()));
+        let line = serde_json::to_string(&secret).unwrap();
+        assert_eq!((&*line, serde_json::from_str(&line).unwrap()), ("\"hunter2\"", secret));
+    }
 
     #[test]
     fn addresses_are_shown_and_commands_are_not() {
@@ -63,7 +160,7 @@ mod tests {
             resource("ocf:heartbeat:mysql", "binary"),
         ];
         let mut reply = Reply::Resources { resources };
-        hide(&mut reply);
+        hide(&mut reply, Right::Operator, "");
         let Reply::Resources { resources } = reply else { panic!("another answer") };
         assert_eq!(resources.iter().map(is_hidden).collect::<Vec<_>>(), [false, true, true]);
     }

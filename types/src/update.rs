@@ -240,6 +240,15 @@ pub enum Refusal {
     Precondition { what: String, wanted: String, found: String },
 }
 
+impl Refusal {
+    /// A failed precondition on a secret, which quotes neither value.
+    #[must_use]
+    pub fn other_secret(what: String) -> Self {
+        let (wanted, found) = ("another value".into(), crate::secrets::HIDDEN.into());
+        Self::Precondition { what, wanted, found }
+    }
+}
+
 /// What is waited for.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]

@@ -4,16 +4,21 @@
 
 use std::collections::BTreeMap;
 
+use crate::access::{API_KEY, AUTHORITY_KEY, CERTIFICATE_KEY};
 use crate::api::Request;
 use crate::caller::Right;
 use crate::disks::DISKS_KEY;
 use crate::tree::NOTES_KEY;
+
+const MAINTENANCE: &str = "maintenance";
 
 /// The part of the cluster service that a request goes to first.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Server {
     /// The event log, which the connection reads itself.
     Journal,
+    /// The connection itself, which checks and signs tokens.
+    Access,
     /// The core.
     Core,
     /// The core, which answers again and again until the client hangs up.
@@ -51,7 +56,7 @@ impl Request {
     pub fn verb(&self) -> Verb {
         use Effect::{Act, Change, Question};
         use Right::{Administrator, Operator, Superuser, Viewer};
-        use Server::{Core, Journal, Service, Watch};
+        use Server::{Access, Core, Journal, Service, Watch};
         match self {
             Self::ClusterCreate { .. } => row(Administrator, Service, Change),
             Self::ClusterShutdown => row(Administrator, Core, Change),
@@ -80,6 +85,10 @@ impl Request {
 
             Self::ResourceStatus { .. } => row(Viewer, Core, Question),
             Self::ResourceCreate { .. } => row(Administrator, Core, Change),
+            // Whether a hidden value is the expected one tells that value.
+            Self::ResourceSet { expect, .. } if expect.keys().any(|name| name != MAINTENANCE) => {
+                row(Administrator, Core, Change)
+            }
             Self::ResourceSet { set, .. } => row(to_set(set), Core, Change),
             Self::ResourceRename { .. } => row(Administrator, Core, Change),
             Self::ResourceMove { .. } => row(Administrator, Core, Change),
@@ -129,6 +138,14 @@ impl Request {
             Self::StopForRestore { .. } => row(Superuser, Service, Act),
             Self::KeyReload => row(Superuser, Service, Act),
             Self::KeyRotate { .. } => row(Superuser, Service, Act),
+
+            Self::AccessCheck => row(Viewer, Access, Question),
+            Self::AccessLogIn { .. } | Self::AccessLogOut => row(Viewer, Access, Act),
+            Self::AccessLink { .. } => row(Administrator, Access, Act),
+            Self::AccessSession { .. } => row(Superuser, Access, Act),
+            // The API's process may send these three for itself.
+            Self::ApiKeys => row(Superuser, Access, Question),
+            Self::ApiReport { .. } | Self::ApiRefused { .. } => row(Superuser, Access, Act),
         }
     }
 
@@ -141,16 +158,18 @@ impl Request {
 
 /// Maintenance is for those who keep the cluster running; other properties are configuration.
 fn to_set(set: &BTreeMap<String, String>) -> Right {
-    let maintenance = !set.is_empty() && set.keys().all(|name| name == "maintenance");
+    let maintenance = !set.is_empty() && set.keys().all(|name| name == MAINTENANCE);
     if maintenance { Right::Operator } else { Right::Administrator }
 }
 
-/// What programs keep in the tree may be secret; the cluster's disks, and who changed what, are not.
+/// What programs keep in the tree may be secret; the cluster's disks, who changed what, and the settings and
+/// certificates of the API are not.
 fn to_read(key: &str) -> Right {
     let below = |known: &str| {
         key.strip_prefix(known).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
     };
-    if below(DISKS_KEY) || below(NOTES_KEY) { Right::Viewer } else { Right::Administrator }
+    let public = [DISKS_KEY, NOTES_KEY, API_KEY, AUTHORITY_KEY, CERTIFICATE_KEY];
+    if public.into_iter().any(below) { Right::Viewer } else { Right::Administrator }
 }
 
 #[cfg(test)]

@@ -13,7 +13,7 @@ use wolfpack_netdrv::join::TokenName;
 use wolfpack_os::lock;
 
 use crate::link::write_all;
-use crate::sockets::{SESSION_SILENCE, WAITING_SILENCE, end_after, listen_everywhere};
+use crate::sockets::{SESSION_SILENCE, WAITING_SILENCE, end_after};
 
 /// First bytes of a witness that connects; behind them the name of its line.
 const MAGIC: [u8; 8] = *b"WPWITC\0\x01";
@@ -47,7 +47,7 @@ fn listen(port: u16) -> io::Result<Arc<Port>> {
     if let Some(open) = ports.get(&port) {
         return Ok(Arc::clone(open));
     }
-    let listener = listen_everywhere(port)?;
+    let listener = wolfpack_os::net::listen_everywhere(port)?;
     let open = Arc::new(Port::default());
     let mine = Arc::clone(&open);
     thread::Builder::new().name("witness-calls".into()).spawn(move || {

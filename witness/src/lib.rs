@@ -27,6 +27,7 @@ mod seen;
 pub mod server;
 mod sockets;
 mod store;
+mod strangers;
 pub mod wire;
 
 pub use memory::{Mark, Memory};

@@ -5,26 +5,26 @@ use std::io;
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::os::unix::net::UnixListener;
 use std::path::PathBuf;
-use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::thread::{self, JoinHandle};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use socket2::SockRef;
 use wolfpack_netdrv::join::TokenSecret;
-use wolfpack_os::lock;
+use wolfpack_os::net::listen_everywhere;
+use wolfpack_os::{Ration, lock};
 
 use crate::caller::Callers;
 use crate::control;
 use crate::link::Link;
 use crate::registers::{Registers, check_calls};
-use crate::sockets::{SESSION_SILENCE, end_after, listen_everywhere};
+use crate::sockets::{SESSION_SILENCE, end_after};
+use crate::strangers::{STRANGERS_MAX, Strangers};
 use crate::wire::Request;
 
 /// Connections at once. A cluster of two nodes has three or four, of sixteen about twenty.
 const CONNECTIONS_MAX: usize = 4096;
-/// Connections at once that have not shown yet that they have a line.
-const STRANGERS_MAX: usize = 128;
 /// For a stranger.
 const GREETING: Duration = Duration::from_secs(10);
 /// A node asks twice a second. One that says nothing for so long is gone.
@@ -52,7 +52,8 @@ pub(crate) struct Shared {
     pub(crate) port: u16,
     pub(crate) callers: Callers,
     stopping: AtomicBool,
-    strangers: AtomicUsize,
+    strangers: Mutex<Strangers>,
+    complaints: Mutex<Ration>,
     connections: Mutex<BTreeMap<u64, TcpStream>>,
     serial: AtomicU64,
 }
@@ -67,11 +68,11 @@ pub struct Server {
 }
 
 /// A connection that has not shown yet who it is.
-struct Stranger<'a>(&'a AtomicUsize);
+struct Stranger<'a>(&'a Mutex<Strangers>, u64);
 
 impl Drop for Stranger<'_> {
     fn drop(&mut self) {
-        self.0.fetch_sub(1, Ordering::Relaxed);
+        lock(self.0).leave(self.1);
     }
 }
 
@@ -98,7 +99,8 @@ impl Server {
             port: address.port(),
             callers: Callers::default(),
             stopping: AtomicBool::new(false),
-            strangers: AtomicUsize::new(0),
+            strangers: Mutex::default(),
+            complaints: Mutex::new(Ration::new(1, Duration::from_mins(10))),
             connections: Mutex::default(),
             serial: AtomicU64::new(0),
         });
@@ -239,22 +241,32 @@ impl Shared {
         }
     }
 
+    fn complain(&self, from: std::net::IpAddr, why: &str) {
+        let from = from.to_canonical().to_string();
+        if let Some(more) = lock(&self.complaints).one_more(Instant::now(), &from) {
+            tracing::warn!("a connection from {from} is dropped: {why} ({more} not logged)");
+        }
+    }
+
     /// Gives a connection a thread, if there is room.
     pub(crate) fn welcome(self: &Arc<Self>, stream: TcpStream) -> io::Result<()> {
-        if self.strangers.load(Ordering::Relaxed) >= STRANGERS_MAX {
-            return Err(io::Error::other("too many others have not said who they are"));
-        }
+        let from = stream.peer_addr()?.ip();
         stream.set_nodelay(true)?;
         end_after(&stream, SESSION_SILENCE)?;
         let serial = self.serial.fetch_add(1, Ordering::Relaxed);
         {
             let mut connections = self.lock();
             if connections.len() >= CONNECTIONS_MAX {
+                self.complain(from, &format!("the witness has {CONNECTIONS_MAX} connections"));
                 return Err(io::Error::other("there are too many"));
             }
             connections.insert(serial, stream.try_clone()?);
         }
-        self.strangers.fetch_add(1, Ordering::Relaxed);
+        let displaced = lock(&self.strangers).enter(from, serial);
+        if let Some((address, connection)) = displaced {
+            self.hang_up(connection);
+            self.complain(address, &format!("over {STRANGERS_MAX} connections have shown no line"));
+        }
         let shared = Arc::clone(self);
         let serve = move || {
             if let Err(e) = shared.serve(stream, serial) {
@@ -264,14 +276,14 @@ impl Shared {
         };
         let begun = thread::Builder::new().name("node".into()).stack_size(STACK_BYTES).spawn(serve);
         if begun.is_err() {
-            self.strangers.fetch_sub(1, Ordering::Relaxed);
+            lock(&self.strangers).leave(serial);
             self.lock().remove(&serial);
         }
         begun.map(drop)
     }
 
     fn serve(&self, stream: TcpStream, serial: u64) -> io::Result<()> {
-        let stranger = Stranger(&self.strangers);
+        let stranger = Stranger(&self.strangers, serial);
         let found = Link::answer(stream, GREETING, |name| self.registers.find(name))?;
         let Some((register, mut link)) = found else { return Ok(()) };
         let Some(first) = link.receive(GREETING)? else { return Ok(()) };

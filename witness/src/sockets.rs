@@ -1,7 +1,7 @@
-//! TCP sockets: listening on all addresses, and noticing that a connection is dead.
+//! TCP sockets: noticing that a connection is dead.
 
-use std::io::{self, ErrorKind};
-use std::net::{Ipv4Addr, Ipv6Addr, TcpListener, TcpStream};
+use std::io;
+use std::net::TcpStream;
 use std::time::Duration;
 
 use socket2::{SockRef, TcpKeepalive};
@@ -13,15 +13,6 @@ const PROBE: Duration = Duration::from_secs(1);
 pub(crate) const WAITING_SILENCE: Duration = Duration::from_secs(3);
 /// The silence that ends a session. Nodes give up sooner, by their own deadlines.
 pub(crate) const SESSION_SILENCE: Duration = Duration::from_secs(10);
-
-/// Listens on a port of all addresses.
-pub(crate) fn listen_everywhere(port: u16) -> io::Result<TcpListener> {
-    // The first takes IPv4 too. Some machines have no IPv6.
-    TcpListener::bind((Ipv6Addr::UNSPECIFIED, port)).or_else(|e| match e.kind() {
-        ErrorKind::AddrInUse | ErrorKind::PermissionDenied => Err(e),
-        _ => TcpListener::bind((Ipv4Addr::UNSPECIFIED, port)),
-    })
-}
 
 /// Makes the kernel end the connection when the other end has acknowledged nothing for `silence`,
 /// whether or not data is under way. The probes also keep routers from forgetting it.

@@ -183,11 +183,13 @@ impl Stage<'_> {
         let api = format!("```\n{}```\n{}", help("wolfpack-api")?, page("api.md")?);
         let mirror = help("wolfpack-mirror")?;
         let mirror = format!("```\n{mirror}```\n{}", page("mirror.md")?);
+        let monitor = format!("```\n{}```\n", help("wolfpack-resmon")?);
         let keys = page("configuration.md")?;
         for (name, section, about, text) in [
             ("wolfpackd", 8, "cluster service of a Wolfpack node", service),
             ("wolfpack-api", 8, "Cluster API of a Wolfpack node", api),
             ("wolfpack-mirror", 8, "mirrored disks of a Wolfpack node", mirror),
+            ("wolfpack-resmon", 8, "guard and resource monitors of a Wolfpack node", monitor),
             ("wolfpack.toml", 5, "configuration of a Wolfpack node", keys),
         ] {
             let place = format!("usr/share/man/man{section}/{name}.{section}");

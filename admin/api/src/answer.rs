@@ -116,7 +116,7 @@ pub(crate) fn forbidden(has: Right, needs: Right) -> Problem {
         Right::Superuser => "no token has it: run the command as root on a node",
         _ => "use a token with that right ('wolfpack access create')",
     };
-    Problem::new(Kind::Forbidden, what, advice)
+    Problem { needs: Some(needs), ..Problem::new(Kind::Forbidden, what, advice) }
 }
 
 /// The service has answered something else than was asked.

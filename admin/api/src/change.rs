@@ -7,6 +7,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 use wolfpack_insight::config::{Plan, Stopped};
 use wolfpack_insight::goal::{Goal, Target};
+use wolfpack_types::Seq;
 use wolfpack_types::api::{ErrorKind, ErrorReply, Mistake, Reply, Request};
 use wolfpack_types::disks::{Disk, DiskSpec};
 use wolfpack_types::membership::QuorumType;
@@ -76,12 +77,7 @@ fn guarded(
     };
     let check = || {
         let (tag, values) = read()?;
-        let same = wanted.split(',').map(str::trim).any(|one| one == "*" || one == tag);
-        let what = "another user has changed it since it was read";
-        let changed = || {
-            Problem::new(Kind::Changed, what, "read it again, then retry with the current values")
-        };
-        if same { Ok(values) } else { Err(changed()) }
+        matches(wanted, &tag).map(|()| values)
     };
     let made = context.change(call, &request(&check()?));
     match made {
@@ -89,6 +85,17 @@ fn guarded(
         Err(problem) if problem.kind == Kind::Busy => check().and(Err(problem)),
         made => made,
     }
+}
+
+/// Whether the header `If-Match` names this tag.
+fn matches(wanted: &str, tag: &str) -> Result<(), Problem> {
+    let same = wanted.split(',').map(str::trim).any(|one| one == "*" || one == tag);
+    if same { Ok(()) } else { Err(changed()) }
+}
+
+fn changed() -> Problem {
+    let what = "another user has changed it since it was read";
+    Problem::new(Kind::Changed, what, "read it again, then retry with the current values")
 }
 
 /// What of these values a change is about.
@@ -410,7 +417,7 @@ pub(crate) fn remove_disk(context: &Context, call: &Call) -> Answered {
 pub(crate) struct SetQuorum {
     #[serde(rename = "type")]
     kind: Option<QuorumType>,
-    witness: Option<String>,
+    witness: Option<wolfpack_types::secrets::Secret>,
     exclusion: Option<Exclusion>,
     /// By node.
     votes: BTreeMap<String, u8>,
@@ -424,6 +431,9 @@ pub(crate) fn set_quorum(context: &Context, call: &Call) -> Answered {
     let room = None;
     let request =
         Request::QuorumSet { kind, witness, exclusion, weights, dynamic, overwrite, room };
+    if let Some(wanted) = &call.if_match {
+        matches(wanted, &crate::read::quorum(context, call)?.tag.unwrap_or_default())?;
+    }
     context.change(call, &request)
 }
 
@@ -433,7 +443,21 @@ pub(crate) fn move_quorum(context: &Context, call: &Call) -> Answered {
 }
 
 pub(crate) fn change_tree(context: &Context, call: &Call) -> Answered {
-    let transaction: Transaction = call.body()?;
+    let mut transaction: Transaction = call.body()?;
+    if let Some(wanted) = &call.if_match {
+        // The tag is of one key, which must stay so until the change is made.
+        let mut keys = transaction.ops.iter().map(TreeOp::key);
+        let key = keys.next().filter(|first| keys.all(|key| key == *first)).map(str::to_owned);
+        let key =
+            key.ok_or_else(|| malformed("with If-Match, all operations must be on one key"))?;
+        let found = match context.ask(&Request::TreeGet { key: key.clone(), name: None }) {
+            Ok(Reply::TreeKey(found)) => found,
+            Err(problem) if problem.kind != Kind::Unknown => return Err(problem),
+            _ => return Err(changed()),
+        };
+        matches(wanted, &tag(&found.values))?;
+        transaction.preconditions.push(Precondition::Unchanged { key, since: Seq(found.changed) });
+    }
     context.change(call, &Request::TreeApply { transaction })
 }
 

@@ -7,7 +7,6 @@
 mod check;
 mod create;
 mod files;
-pub(crate) mod link;
 mod losses;
 mod screen;
 mod validate;
@@ -20,7 +19,6 @@ use crate::problem::Problem;
 use crate::routes::{Act, Parameter, Route};
 
 pub(crate) use files::file;
-pub(crate) use link::log_in;
 
 const fn get(
     path: &'static str,

@@ -1,18 +1,18 @@
-//! Rate limits: connections and invalid tokens per source address, and requests per user. Pure.
+//! Rate limits: connections and wrong passwords per source address. Pure.
 
 use std::collections::HashMap;
-use std::net::{IpAddr, Ipv6Addr};
+use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
+use wolfpack_os::net::party;
+
 /// Connections at a time.
-const OPEN_MAX: usize = 2000;
+pub(crate) const OPEN_MAX: usize = 2000;
 /// Of one address, as long as they have not shown a valid token.
 const STRANGERS_MAX: usize = 32;
-/// Wrong tokens of one address within [`WINDOW`], before it has to wait for the window's end.
+/// Wrong passwords of one address within [`WINDOW`], before it has to wait for the window's end.
 const TRIES_MAX: u32 = 10;
 const WINDOW: Duration = Duration::from_secs(60);
-/// Requests of one user that are worked on or wait: half of all, so that the others get in.
-pub(crate) const ASKED_MAX: usize = 128;
 /// Addresses that are remembered.
 const ADDRESSES_MAX: usize = 10_000;
 
@@ -20,19 +20,8 @@ const ADDRESSES_MAX: usize = 10_000;
 pub(crate) struct Gate {
     open: usize,
     strangers: HashMap<IpAddr, usize>,
-    /// Wrong tokens, and the end of the window that they count in.
+    /// Wrong passwords, and the end of the window that they count in.
     tries: HashMap<IpAddr, (u32, Instant)>,
-    asked: HashMap<String, usize>,
-}
-
-/// One party, as far as addresses tell: who has one IPv6 address has its whole network.
-fn party(from: IpAddr) -> IpAddr {
-    match from.to_canonical() {
-        IpAddr::V6(address) => {
-            Ipv6Addr::from_bits(address.to_bits() & !u128::from(u64::MAX)).into()
-        }
-        v4 => v4,
-    }
 }
 
 impl Gate {
@@ -65,25 +54,7 @@ impl Gate {
         }
     }
 
-    /// A request of a user: whether it may wait for its turn.
-    pub(crate) fn ask(&mut self, user: &str) -> bool {
-        let asked = self.asked.entry(user.to_owned()).or_default();
-        let may = *asked < ASKED_MAX;
-        *asked += usize::from(may);
-        may
-    }
-
-    /// It has its answer.
-    pub(crate) fn answered(&mut self, user: &str) {
-        if let Some(asked) = self.asked.get_mut(user) {
-            *asked -= 1;
-            if *asked == 0 {
-                self.asked.remove(user);
-            }
-        }
-    }
-
-    /// Whether this address has to wait before it may show another token.
+    /// Whether this address has to wait before it may show another password.
     pub(crate) fn is_shut(&self, now: Instant, from: IpAddr) -> bool {
         self.tries.get(&party(from)).is_some_and(|(tries, end)| *tries >= TRIES_MAX && now < *end)
     }
@@ -95,13 +66,13 @@ impl Gate {
         }
     }
 
-    /// It has shown a token that is none.
+    /// It has shown a wrong password.
     pub(crate) fn wrong(&mut self, now: Instant, from: IpAddr) {
         if self.tries.len() >= ADDRESSES_MAX {
             self.tries.retain(|_, (_, end)| now < *end);
         }
         if self.tries.len() >= ADDRESSES_MAX {
-            // So many parties at once guess in vain: tokens are long.
+            // PAM still delays each of them, and only a few are checked at a time.
             self.tries.clear();
         }
         let tries = self.tries.entry(party(from)).or_insert((0, now + WINDOW));
@@ -146,18 +117,6 @@ mod tests {
         }
         assert!(!gate.enter(ip("192.0.2.2")));
         assert!(gate.strangers.is_empty());
-    }
-
-    #[test]
-    fn one_user_does_not_keep_the_others_out() {
-        let mut gate = Gate::default();
-        assert!((0..ASKED_MAX).all(|_| gate.ask("busy")));
-        assert!(!gate.ask("busy") && gate.ask("other"));
-        gate.answered("busy");
-        assert!(gate.ask("busy") && !gate.ask("busy"));
-        (0..ASKED_MAX).for_each(|_| gate.answered("busy"));
-        gate.answered("other");
-        assert!(gate.asked.is_empty());
     }
 
     #[test]

@@ -1,10 +1,9 @@
 //! The listener: accepts TLS connections and applies their limits while the API is enabled.
 
 use std::io;
-use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::{Duration, Instant};
+use std::net::{IpAddr, SocketAddr};
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
@@ -12,6 +11,9 @@ use hyper_util::rt::{TokioIo, TokioTimer};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
+use tokio_rustls::LazyConfigAcceptor;
+use tokio_rustls::rustls::server::Acceptor;
+use wolfpack_os::net::{listen_everywhere, listen_on};
 
 use crate::server::{Peer, Server};
 use crate::stall::Impatient;
@@ -25,15 +27,24 @@ const STALL: Duration = Duration::from_secs(30);
 /// Bytes of a head at most.
 const HEAD_BYTES: usize = 32 << 10;
 
-/// Listens on all addresses of the node, those too that come later.
-pub(crate) async fn bind(port: u16) -> io::Result<TcpListener> {
-    match TcpListener::bind(SocketAddr::from((Ipv6Addr::UNSPECIFIED, port))).await {
-        // A machine without IPv6.
-        Err(e) if e.kind() != io::ErrorKind::AddrInUse => {
-            TcpListener::bind(SocketAddr::from((Ipv4Addr::UNSPECIFIED, port))).await
+/// Listens on these addresses, or on all of the node; also on those that come later.
+pub(crate) fn bind(addresses: Option<&[IpAddr]>, port: u16) -> io::Result<Vec<TcpListener>> {
+    let one = |address| {
+        let address = SocketAddr::new(address, port);
+        listen_on(address).map_err(|e| io::Error::other(format!("{address}: {e}")))
+    };
+    let all = match addresses {
+        Some(addresses) => addresses.iter().copied().map(one).collect(),
+        None => {
+            vec![listen_everywhere(port).map_err(|e| io::Error::other(format!("port {port}: {e}")))]
         }
-        bound => bound,
-    }
+    };
+    let for_tokio = |listener: io::Result<std::net::TcpListener>| {
+        let listener = listener?;
+        listener.set_nonblocking(true)?;
+        TcpListener::from_std(listener)
+    };
+    all.into_iter().map(for_tokio).collect()
 }
 
 /// Serves connections until it is dropped, which ends them all.
@@ -51,9 +62,11 @@ pub(crate) async fn serve(listener: &TcpListener, server: &Arc<Server>, tls: &Ar
             }
         };
         if server.gate().enter(from.ip()) {
-            let peer = Arc::new(Peer { from: from.ip(), known: AtomicBool::new(false) });
+            let peer = Arc::new(Peer { from: from.ip(), known: OnceLock::new() });
             let visit = Visit { server: Arc::clone(server), peer };
             open.spawn(connection(stream, visit, Arc::clone(tls)));
+        } else {
+            server.refusals.connection(from.ip());
         }
     }
 }
@@ -66,20 +79,22 @@ struct Visit {
 
 impl Drop for Visit {
     fn drop(&mut self) {
-        self.server.gate().leave(self.peer.from, self.peer.known.load(Ordering::Relaxed));
+        self.server.gate().leave(self.peer.from, self.peer.known.get().is_some());
     }
 }
 
 async fn connection(stream: TcpStream, visit: Visit, tls: Arc<Certificates>) {
     let Ok(own) = stream.local_addr() else { return };
-    let acceptor = match tls.acceptor(own.ip(), Instant::now()) {
-        Ok(acceptor) => acceptor,
-        Err(e) => return tracing::warn!("there is no certificate for {}: {e}", own.ip()),
-    };
     // Answers are whole: nothing is gained by waiting for more.
     let _ = stream.set_nodelay(true);
-    let stream = Impatient::new(stream, STALL);
-    let Ok(Ok(stream)) = timeout(HANDSHAKE, acceptor.accept(stream)).await else { return };
+    let shake = async {
+        let begun = LazyConfigAcceptor::new(Acceptor::default(), Impatient::new(stream, STALL));
+        let begun = begun.await.ok()?;
+        let config = tls.config(own.ip(), begun.client_hello().server_name());
+        let config = config.map_err(|e| tracing::warn!("there is no certificate for {own}: {e}"));
+        begun.into_stream(config.ok()?).await.ok()
+    };
+    let Ok(Some(stream)) = timeout(HANDSHAKE, shake).await else { return };
     let service =
         service_fn(|request| Arc::clone(&visit.server).serve(Arc::clone(&visit.peer), request));
     // How a connection ends is the client's business.

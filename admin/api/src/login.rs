@@ -1,36 +1,37 @@
-//! Authentication: programs present a token, people a session. A browser stores either in a cookie
-//! and also attaches it to requests made by pages of other sites, so a change that is authenticated
-//! by cookie must come from a page of this API.
+//! Logging in and out. Programs show a token, people a session.
+//!
+//! Browsers get no cookie, because they would send it to every port of the node, and so to the cluster's own web
+//! applications. Scripts with a cookie jar get a session in it, never their token. A change that is authenticated by
+//! cookie must name this API as its origin.
 
-use std::sync::Arc;
+use std::time::Instant;
 
 use hyper::body::Incoming;
 use hyper::header::{self, HeaderValue};
 use hyper::{HeaderMap, Method, Request, Response};
-use sha2::{Digest, Sha256};
-use wolfpack_insight::clock;
-use wolfpack_types::access::{Access, Login};
-use wolfpack_types::api::Request as Question;
-use wolfpack_types::caller::{Caller, Right};
-use wolfpack_types::remote::{Credentials, LoggedIn};
-use wolfpack_types::tree::{Transaction, TreeOp};
+use serde::Deserialize;
+use wolfpack_types::access::{Login, SESSION_S};
+use wolfpack_types::api::{Reply, Request as Question};
+use wolfpack_types::remote::Credentials;
+use wolfpack_types::secrets::Secret;
 
-use crate::answer::Answer;
+use crate::answer::{Answer, unexpected};
+use crate::body::body;
 use crate::call::{Call, malformed};
 use crate::password;
 use crate::problem::{Kind, Problem};
-use crate::server::{Body, Peer, Server, body, sent};
-use crate::session::Session;
+use crate::server::{Body, Peer, Server, sent};
+use crate::visitors::Visitor;
 
 /// The name of the cookie. By its beginning browsers take it from this very host over TLS alone, and from no neighbour.
 pub(crate) const COOKIE: &str = "__Host-wolfpack";
 /// Bytes of what somebody shows to log in.
 const CREDENTIALS_MAX: usize = 4096;
 
-/// What a request shows of who sends it. It has no text for logs.
-#[derive(Clone, PartialEq, Eq)]
+/// What a request shows of who sends it.
+#[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Shown {
-    pub(crate) token: String,
+    pub(crate) token: Secret,
     by_cookie: bool,
 }
 
@@ -38,7 +39,7 @@ impl Shown {
     pub(crate) fn by(headers: &HeaderMap) -> Option<Self> {
         let bearer = |value: &HeaderValue| {
             let (scheme, token) = value.to_str().ok()?.split_once(' ')?;
-            scheme.eq_ignore_ascii_case("bearer").then(|| token.trim().to_owned())
+            scheme.eq_ignore_ascii_case("bearer").then(|| token.trim().into())
         };
         if let Some(token) = headers.get(header::AUTHORIZATION).and_then(bearer) {
             return Some(Self { token, by_cookie: false });
@@ -47,7 +48,7 @@ impl Shown {
         let mut pairs =
             cookies.flat_map(|all| all.split(';')).filter_map(|one| one.split_once('='));
         let (_, token) = pairs.find(|(name, value)| name.trim() == COOKIE && !value.is_empty())?;
-        Some(Self { token: token.trim().to_owned(), by_cookie: true })
+        Some(Self { token: token.trim().into(), by_cookie: true })
     }
 
     /// Whether the request may change something.
@@ -68,7 +69,7 @@ fn is_of_own_page(headers: &HeaderMap) -> Option<bool> {
 }
 
 /// Whether somebody may log in by this request.
-pub(crate) fn check_page(headers: &HeaderMap) -> Result<(), Problem> {
+fn check_page(headers: &HeaderMap) -> Result<(), Problem> {
     if is_of_own_page(headers) == Some(false) { Err(from_elsewhere()) } else { Ok(()) }
 }
 
@@ -78,39 +79,9 @@ fn from_elsewhere() -> Problem {
     Problem::new(Kind::Forbidden, what, advice)
 }
 
-/// Who has shown a valid token.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) struct Visitor {
-    pub(crate) caller: Caller,
-    ends_s: u64,
-    /// None: a program.
-    session: Option<Session>,
-}
-
-impl Visitor {
-    pub(crate) fn known(access: &Access, token: &str, now_s: u64) -> Option<Self> {
-        let caller = |user: &str, right| Caller { user: user.into(), right, way: "api".into() };
-        if let Some(session) = Session::read(token, access, now_s) {
-            let (caller, ends_s) = (caller(&session.user, session.right), session.ends_s);
-            return Some(Self { caller, ends_s, session: Some(session) });
-        }
-        let hash = Sha256::digest(token);
-        // A hash tells nothing of the token, however long it is compared.
-        let mut valid = access.tokens.iter().filter(|token| token.is_valid(now_s));
-        let token = valid.find(|token| token.hash == hash.as_slice())?;
-        let caller = caller(&token.name, token.right);
-        Some(Self { caller, ends_s: token.ends_s, session: None })
-    }
-
-    fn told(&self, token: Option<&str>) -> LoggedIn {
-        let Caller { user, right, .. } = self.caller.clone();
-        let ends_ms = self.ends_s.saturating_mul(1000);
-        LoggedIn { user, right, ends_ms, token: token.map(ToOwned::to_owned) }
-    }
-}
-
-/// What has a browser show the token from now on, for so long.
-pub(crate) fn cookie(token: &str, lasts_s: u64) -> HeaderValue {
+/// Has a client show this session from now on; none: forget what it has.
+pub(crate) fn cookie(session: Option<&Secret>) -> HeaderValue {
+    let (token, lasts_s) = session.map_or(("", 0), |session| (session.expose(), SESSION_S));
     let text =
         format!("{COOKIE}={token}; Path=/; Max-Age={lasts_s}; HttpOnly; Secure; SameSite=Strict");
     // A token that was accepted has nothing else; without a cookie nobody is logged in.
@@ -119,88 +90,95 @@ pub(crate) fn cookie(token: &str, lasts_s: u64) -> HeaderValue {
 
 /// `POST /v1/login`.
 pub(crate) async fn log_in(
-    server: &Arc<Server>,
+    server: &Server,
     peer: &Peer,
     request: Request<Incoming>,
 ) -> Result<Response<Body>, Problem> {
     check_page(request.headers())?;
-    let body = body(request.into_body(), CREDENTIALS_MAX).await?;
+    let of_browser = request.headers().contains_key("sec-fetch-site");
+    let body = body(request, CREDENTIALS_MAX).await?;
     let token = match (Call { body, ..Call::default() }).body()? {
         Credentials { token: Some(token), user: None, password: None } => token,
         Credentials { token: None, user: Some(user), password: Some(password) } => {
-            server.check_gate(peer)?;
             let from = peer.from.to_canonical().to_string();
-            let login = Login { user: user.clone(), password, from };
-            // It counts from the beginning: many could come at once, or hang up before the answer.
-            let refused = server.wrong(peer, password::REFUSED, password::ADVICE);
-            let checked = password::right(server, login).await;
-            if !matches!(checked, Ok(None)) {
-                server.gate().forgive(peer.from);
-            }
-            let Some(right) = checked? else { return Err(refused) };
-            begin(server, &user, right)?
+            by_password(server, peer, Login { user, password, from }).await?
         }
         _ => return Err(malformed("the body has 'token', or 'user' and 'password'")),
     };
-    welcome(server, peer, &token)
+    welcome(server, peer, &token, of_browser).await
 }
 
-/// The answer to who has logged in.
-pub(crate) fn welcome(
+async fn by_password(server: &Server, peer: &Peer, login: Login) -> Result<Secret, Problem> {
+    if server.gate().is_shut(Instant::now(), peer.from) {
+        let what = "too many wrong passwords came from this address";
+        return Err(Problem::new(Kind::TooMany, what, "wait a minute, or use a token"));
+    }
+    // It counts from the beginning: many could come at once, or hang up before the answer.
+    server.gate().wrong(Instant::now(), peer.from);
+    let session = password::session(server, login).await;
+    if !session.as_ref().is_err_and(|problem| problem.kind == Kind::NotLoggedIn) {
+        server.gate().forgive(peer.from);
+    }
+    session
+}
+
+#[derive(Deserialize, Debug)]
+#[serde(deny_unknown_fields)]
+struct Link {
+    code: Secret,
+}
+
+/// `POST /console/login`, with the code of a link of `wolfpack console`.
+pub(crate) async fn by_link(
     server: &Server,
     peer: &Peer,
-    token: &str,
+    request: Request<Incoming>,
 ) -> Result<Response<Body>, Problem> {
-    let visitor = server.visitor(peer, Some(token))?;
-    let (user, right) = (&visitor.caller.user, visitor.caller.right);
-    tracing::info!("{user} at {} has logged in: {right}", peer.from.to_canonical());
-    let lasts_s = visitor.ends_s.saturating_sub(now_s());
-    let mut response = sent(Answer::json(&visitor.told(Some(token)))?);
-    response.headers_mut().insert(header::SET_COOKIE, cookie(token, lasts_s));
+    check_page(request.headers())?;
+    let body = body(request, CREDENTIALS_MAX).await?;
+    let Link { code } = Call { body, ..Call::default() }.body()?;
+    let session = password::in_turn(server, {
+        let (service, request) =
+            (server.service().clone(), Question::AccessLogIn { link: Some(code) });
+        move || Ok(service.ask(&request)?)
+    });
+    match session.await {
+        Ok(Reply::LoggedIn(login)) => {
+            welcome(server, peer, &login.session.unwrap_or_default(), true).await
+        }
+        Ok(other) => Err(unexpected(&other)),
+        Err(e) if e.kind == Kind::Invalid => {
+            Err(Problem::new(Kind::NotLoggedIn, e.detail, e.advice))
+        }
+        Err(e) => Err(e),
+    }
+}
+
+/// The answer to a login.
+async fn welcome(
+    server: &Server,
+    peer: &Peer,
+    token: &Secret,
+    of_browser: bool,
+) -> Result<Response<Body>, Problem> {
+    let service = server.visitor(peer, token).await?.at(server.service());
+    let login = match server.request(service, Question::AccessLogIn { link: None }).await? {
+        Reply::LoggedIn(login) => login,
+        other => return Err(unexpected(&other)),
+    };
+    tracing::info!("{} at {} has logged in: {}", login.user, peer.from.to_canonical(), login.right);
+    let mut response = sent(Answer::json(&login)?);
+    let cookie = cookie(login.session.as_ref().filter(|_| !of_browser));
+    response.headers_mut().insert(header::SET_COOKIE, cookie);
     Ok(response)
-}
-
-/// The token of a new session.
-pub(crate) fn begin(server: &Server, user: &str, right: Right) -> Result<String, Problem> {
-    let internal = |why: String| Problem::new(Kind::Internal, why, "");
-    let session = Session::begin(user, right, now_s()).map_err(|e| internal(e.to_string()))?;
-    let access = server.access();
-    let authority = access.as_ref().and_then(|access| access.authority.as_ref());
-    let authority = authority.ok_or_else(|| internal("the cluster has no authority".into()))?;
-    Ok(session.token(authority))
-}
-
-/// `GET /v1/login`.
-pub(crate) fn who(visitor: &Visitor) -> Result<Response<Body>, Problem> {
-    Ok(sent(Answer::json(&visitor.told(None))?))
 }
 
 /// `DELETE /v1/login`. A program's token stays valid: it may be used elsewhere.
-pub(crate) async fn log_out(
-    server: &Arc<Server>,
-    visitor: &Visitor,
-) -> Result<Response<Body>, Problem> {
-    if let (Some(session), Some(access)) = (&visitor.session, server.access()) {
-        let ops = access.ended.session(&session.id, session.ends_s, now_s());
-        // Another node may forget the same old ones at this moment; then this one alone.
-        let alone: Vec<TreeOp> = ops.last().cloned().into_iter().collect();
-        server
-            .own(move |service| {
-                let end = |ops| {
-                    let transaction = Transaction { preconditions: Vec::new(), ops };
-                    service.ask(&Question::TreeApply { transaction })
-                };
-                end(ops).or_else(|_| end(alone))
-            })
-            .await?;
-    }
-    let mut response = sent(Answer::json(&visitor.told(None))?);
-    response.headers_mut().insert(header::SET_COOKIE, cookie("", 0));
+pub(crate) async fn log_out(server: &Server, visitor: &Visitor) -> Result<Response<Body>, Problem> {
+    server.request(visitor.at(server.service()), Question::AccessLogOut).await?;
+    let mut response = sent(Answer::json(&visitor.told())?);
+    response.headers_mut().insert(header::SET_COOKIE, cookie(None));
     Ok(response)
-}
-
-fn now_s() -> u64 {
-    clock::now_us() / clock::SECOND
 }
 
 #[cfg(test)]
@@ -254,10 +232,10 @@ mod tests {
 
     #[test]
     fn cookies_are_for_this_api_alone() {
-        let cookie = cookie("wolfpack_00", 60);
+        let cookie = cookie(Some(&"wolfpack_00".into()));
         let text = cookie.to_str().unwrap();
         assert!(text.starts_with("__Host-wolfpack=wolfpack_00; Path=/;"), "{text}");
-        for word in ["HttpOnly", "Secure", "SameSite=Strict", "=60;"] {
+        for word in ["HttpOnly", "Secure", "SameSite=Strict", "=43200;"] {
             assert!(text.contains(word), "{text}");
         }
     }

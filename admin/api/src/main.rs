@@ -9,6 +9,8 @@
 #![forbid(unsafe_code)]
 
 mod answer;
+mod authority;
+mod body;
 mod call;
 mod change;
 mod change_mirror;
@@ -25,14 +27,15 @@ mod metrics;
 mod openapi;
 mod operations;
 mod password;
+mod pinned;
 mod problem;
 mod read;
+mod refusals;
 mod relay;
 mod remote;
 mod router;
 mod routes;
 mod server;
-mod session;
 mod settings;
 mod stall;
 mod stream;
@@ -40,8 +43,10 @@ mod strict;
 #[cfg(test)]
 mod tests;
 mod tls;
+mod visitors;
 
 use std::io;
+use std::net::IpAddr;
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::sync::Arc;
@@ -49,10 +54,10 @@ use std::time::Duration;
 
 use clap::{Parser, Subcommand};
 use tokio::sync::watch;
+use tokio::task::JoinSet;
 use wolfpack_insight::Service;
-use wolfpack_types::access::{Access, ApiSettings, Authority};
-use wolfpack_types::api::ClusterStatus;
-use wolfpack_types::caller::{Caller, Right};
+use wolfpack_types::access::{Access, ApiSettings, Authority, REPORT_S};
+use wolfpack_types::api::{ClusterStatus, Reply, Request};
 
 use crate::feed::Feed;
 use crate::server::Server;
@@ -78,15 +83,12 @@ struct Args {
 
 #[derive(Subcommand, Debug)]
 enum Command {
-    /// Print a new authority for the certificates of a cluster, with its key, as JSON
+    /// Print the authority that is described on standard input with a new certificate, as JSON
     #[command(hide = true)]
     Authority { cluster: String },
-    /// Check a certificate with its key, as JSON on standard input, and add its fingerprint
+    /// Check a certificate with its key, as JSON on standard input, and add its fingerprint and end
     #[command(hide = true)]
     Certificate,
-    /// Print the code of a link for 'wolfpack console'; for whom is on standard input, as JSON
-    #[command(hide = true)]
-    Link,
     /// Connect standard input, a socket, to the API of a cluster, for 'wolfpack' after 'wolfpack login'
     #[command(hide = true)]
     Connect,
@@ -97,14 +99,8 @@ enum Command {
 fn main() -> ExitCode {
     let args = Args::parse();
     let done = match args.command {
-        Some(Command::Authority { cluster }) => {
-            tls::authority(&cluster).map_err(io::Error::other).and_then(|authority| {
-                println!("{}", serde_json::to_string(&authority)?);
-                Ok(())
-            })
-        }
-        Some(Command::Certificate) => certificate(),
-        Some(Command::Link) => link(),
+        Some(Command::Authority { cluster }) => filter(|wanted| authority::make(&cluster, wanted)),
+        Some(Command::Certificate) => filter(authority::check),
         Some(Command::Connect) => remote::connect(),
         Some(Command::Openapi) => {
             print!("{}", routes::DESCRIPTION);
@@ -117,13 +113,7 @@ fn main() -> ExitCode {
                 .without_time()
                 .with_target(false)
                 .init();
-            // Its own questions are about the settings, which are for administrators.
-            let own = Caller {
-                user: "wolfpack-api".to_owned(),
-                right: Right::Administrator,
-                way: "api".to_owned(),
-            };
-            serve(&Service::new(args.socket, PATIENCE).on_behalf(own))
+            serve(&Service::new(args.socket, PATIENCE))
         }
     };
     match done {
@@ -135,17 +125,10 @@ fn main() -> ExitCode {
     }
 }
 
-fn link() -> io::Result<()> {
-    let wanted = serde_json::from_reader(io::stdin().lock())?;
-    println!("{}", console::link::make(&wanted)?);
-    Ok(())
-}
-
-fn certificate() -> io::Result<()> {
-    let own: Authority = serde_json::from_reader(io::stdin().lock())?;
-    let own = tls::check(own).map_err(io::Error::other)?;
-    println!("{}", serde_json::to_string(&own)?);
-    Ok(())
+/// From standard input to standard output.
+fn filter(change: impl FnOnce(Authority) -> Result<Authority, tls::TlsError>) -> io::Result<()> {
+    let changed = change(serde_json::from_reader(io::stdin().lock())?).map_err(io::Error::other)?;
+    wolfpack_os::write_json_line(io::stdout(), &changed)
 }
 
 fn serve(service: &Service) -> io::Result<()> {
@@ -154,10 +137,10 @@ fn serve(service: &Service) -> io::Result<()> {
     runtime.block_on(async {
         let mut access = settings::follow(service.clone())?;
         loop {
-            let port = wanted(&mut access).await?.0.port;
+            let api = wanted(&mut access).await?.0;
             tokio::select! {
-                done = on(service, access.clone(), port) => done?,
-                () = elsewhere(access.clone(), port) => {}
+                done = on(service, access.clone(), &api) => done?,
+                () = elsewhere(access.clone(), &api) => {}
             }
         }
     })
@@ -182,10 +165,11 @@ async fn wanted(access: &mut Settings) -> io::Result<Wanted> {
     read(on.as_ref()).ok_or_else(|| ended(()))
 }
 
-/// Waits until it is to be off, or at another port.
-async fn elsewhere(mut access: Settings, port: u16) {
+/// Waits until it is to be off, or at another port or other addresses.
+async fn elsewhere(mut access: Settings, now: &ApiSettings) {
     let stays = |access: &Option<Arc<Access>>| {
-        read(access.as_ref()).is_some_and(|(api, ..)| api.port == port)
+        read(access.as_ref())
+            .is_some_and(|(api, ..)| api.port == now.port && api.listen == now.listen)
     };
     // An error ends the process by the next wait.
     let _ = access.wait_for(|access| !stays(access)).await;
@@ -194,7 +178,7 @@ async fn elsewhere(mut access: Settings, port: u16) {
 }
 
 /// Serves the API until this is dropped.
-async fn on(service: &Service, mut access: Settings, port: u16) -> io::Result<()> {
+async fn on(service: &Service, mut access: Settings, api: &ApiSettings) -> io::Result<()> {
     let status = loop {
         let service = service.clone();
         match tokio::task::spawn_blocking(move || service.summary()).await {
@@ -217,30 +201,62 @@ async fn on(service: &Service, mut access: Settings, port: u16) -> io::Result<()
         }
     };
     tokio::select! {
-        () = listening(port, &server, &tls) => Ok(()),
+        () = listening(api, &server, &tls) => Ok(()),
         failed = renewing => failed,
     }
 }
 
-/// Listens, however often that fails.
-async fn listening(port: u16, server: &Arc<Server>, tls: &Arc<Certificates>) {
-    let mut said = String::new();
+/// Listens, however often that fails, and tells the service how it goes.
+async fn listening(api: &ApiSettings, server: &Arc<Server>, tls: &Arc<Certificates>) {
+    let (port, mut said) = (api.port, None);
+    let mut listeners = JoinSet::new();
     loop {
-        match listen::bind(port).await {
-            Ok(listener) => {
-                tracing::info!("the Cluster API listens on port {port}");
-                listen::serve(&listener, server, tls).await;
+        let trouble = if listeners.is_empty() {
+            let bound =
+                addresses(api, server).await.and_then(|at| listen::bind(at.as_deref(), port));
+            let trouble = bound.as_ref().err().map(ToString::to_string);
+            for listener in bound.into_iter().flatten() {
+                let (server, tls) = (Arc::clone(server), Arc::clone(tls));
+                listeners.spawn(async move { listen::serve(&listener, &server, &tls).await });
             }
-            Err(e) if e.to_string() != said => {
-                tracing::error!(
-                    "the Cluster API cannot listen on port {port}: {e}; 'wolfpack api enable --port' takes another"
-                );
-                said = e.to_string();
+            trouble
+        } else {
+            None
+        };
+        if said.replace(trouble.clone()).as_ref() != Some(&trouble) {
+            match &trouble {
+                Some(why) => tracing::error!("the Cluster API cannot listen: {why}"),
+                None => tracing::info!("the Cluster API listens on port {port}"),
             }
-            Err(_) => {}
         }
-        tokio::time::sleep(PAUSE).await;
+        let pause = if trouble.is_some() { PAUSE } else { Duration::from_secs(REPORT_S) };
+        // A service that restarts hears the next one.
+        let _ =
+            server.request(server.service().clone(), Request::ApiReport { port, trouble }).await;
+        tokio::time::sleep(pause).await;
     }
+}
+
+/// Where it is to listen; none: everywhere. A network stands for this node's address in it.
+async fn addresses(api: &ApiSettings, server: &Server) -> io::Result<Option<Vec<IpAddr>>> {
+    if api.listen.is_empty() {
+        return Ok(None);
+    }
+    let ask = |request| server.request(server.service().clone(), request);
+    let (Ok(Reply::NetworkDriver(driver)), Ok(Reply::Cluster(status))) =
+        (ask(Request::NetworkDriver).await, ask(Request::ClusterSummary).await)
+    else {
+        return Err(io::Error::other("the cluster service does not answer"));
+    };
+    let of = |place: &String| {
+        let network = driver.networks.iter().find(|network| network.name == *place);
+        place.parse().ok().or_else(|| network?.addresses.get(&status.node).copied())
+    };
+    let all: std::collections::BTreeSet<IpAddr> = api.listen.iter().filter_map(of).collect();
+    if all.is_empty() {
+        return Err(io::Error::other(format!("it has no address in {}", api.listen.join(", "))));
+    }
+    Ok(Some(all.into_iter().collect()))
 }
 
 /// The names that clients may know this node by.

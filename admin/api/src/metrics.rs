@@ -86,6 +86,7 @@ pub(crate) fn page(
     // A node without quorum knows of them only what once was.
     mirrors(&mut page, if s.quorum.has_quorum { &s.mirrors } else { &[] });
     paths(&mut page, networks);
+    s.api.iter().for_each(|api| expiries(&mut page, api));
     if let Some(last) = last {
         failover(&mut page, last);
     }
@@ -113,6 +114,19 @@ fn quorum(page: &mut Page, s: &ClusterStatus) {
             let reached = !q.witness_fails && !q.without_witness.contains(&node.name);
             page.sample("witness_reachable", &[("node", &node.name)], u8::from(reached));
         }
+    }
+}
+
+fn expiries(page: &mut Page, api: &wolfpack_types::access::ApiStatus) {
+    let name = "token_expiry_timestamp_seconds";
+    page.gauge(name, "When a token of the API expires.");
+    api.tokens_end_s.iter().for_each(|(token, end)| page.sample(name, &[("token", token)], end));
+    if let Some(end) = api.certificate_ends_s {
+        page.one(
+            "certificate_expiry_timestamp_seconds",
+            "When the API's own certificate expires.",
+            end,
+        );
     }
 }
 

@@ -9,42 +9,52 @@ use std::time::Duration;
 
 use wolfpack_os::write_json_line;
 use wolfpack_types::access::{LOGIN_SOCKET, Login, LoginReply};
-use wolfpack_types::caller::Right;
+use wolfpack_types::secrets::Secret;
 
 use crate::problem::{Kind, Problem};
 use crate::server::Server;
 
 /// The same words for all reasons: who guesses learns nothing from them.
-pub(crate) const REFUSED: &str =
-    "the user name or the password is wrong, or this user has no right";
-pub(crate) const ADVICE: &str = "members of the groups wolfpack-viewer, wolfpack-operator and wolfpack-admin of \
+const REFUSED: &str = "the user name or the password is wrong, or this user has no right";
+const ADVICE: &str = "members of the groups wolfpack-viewer, wolfpack-operator and wolfpack-admin of \
                                  this node can log in";
 /// A wrong password is answered late on purpose.
 const PATIENCE: Duration = Duration::from_secs(30);
 const REPLY_MAX: u64 = 4096;
 
-/// What a user may do, if the password is right.
-pub(crate) async fn right(server: &Server, login: Login) -> Result<Option<Right>, Problem> {
-    // Who waits here holds up nobody who has logged in.
+/// The token of a new session, if the password is right.
+pub(crate) async fn session(server: &Server, login: Login) -> Result<Secret, Problem> {
+    let socket = server.service().socket().with_file_name(LOGIN_SOCKET);
+    let ask = move || {
+        ask(&socket, &login).map_err(|e| {
+            let what = format!("this node cannot check passwords: {e}");
+            let advice = "use a token ('wolfpack access create'), or start wolfpack-login.socket";
+            Problem::new(Kind::NotRunning, what, advice)
+        })
+    };
+    match in_turn(server, ask).await? {
+        LoginReply { session: Some(session), .. } => Ok(session),
+        LoginReply { right: Some(_), why, .. } => Err(Problem::new(
+            Kind::NotRunning,
+            why.unwrap_or_default(),
+            "try again, or ask another node",
+        )),
+        LoginReply { why: Some(why), .. } => Err(Problem::new(Kind::NotLoggedIn, why, "")),
+        LoginReply { .. } => Err(Problem::new(Kind::NotLoggedIn, REFUSED, ADVICE)),
+    }
+}
+
+/// Runs a check for a client that has not logged in. It holds up none that has.
+pub(crate) async fn in_turn<T: Send + 'static>(
+    server: &Server,
+    check: impl FnOnce() -> Result<T, Problem> + Send + 'static,
+) -> Result<T, Problem> {
     let Ok(turn) = Arc::clone(&server.passwords).try_acquire_owned() else {
         let what = "too many users are logging in on this node";
         return Err(Problem::new(Kind::Busy, what, "try again in a moment"));
     };
-    let socket = server.service().socket().with_file_name(LOGIN_SOCKET);
-    let ask = move || {
-        let reply = ask(&socket, &login);
-        drop(turn);
-        reply
-    };
-    let asked = tokio::task::spawn_blocking(ask).await;
-    match asked.unwrap_or_else(|e| Err(std::io::Error::other(e))) {
-        Ok(LoginReply { right }) => Ok(right),
-        Err(e) => {
-            let what = format!("this node cannot check passwords: {e}");
-            let advice = "use a token ('wolfpack access create'), or start wolfpack-login.socket";
-            Err(Problem::new(Kind::NotRunning, what, advice))
-        }
-    }
+    let checked = tokio::task::spawn_blocking(move || (check(), turn).0).await;
+    checked.unwrap_or_else(|e| Err(Problem::new(Kind::Internal, e.to_string(), "")))
 }
 
 fn ask(socket: &Path, login: &Login) -> std::io::Result<LoginReply> {
@@ -60,6 +70,8 @@ fn ask(socket: &Path, login: &Login) -> std::io::Result<LoginReply> {
 mod tests {
     use std::io::Write;
     use std::os::unix::net::UnixListener;
+
+    use wolfpack_types::caller::Right;
 
     use super::*;
 
@@ -78,11 +90,11 @@ mod tests {
                 line
             })
         });
-        let (user, password) = ("anna".to_owned(), "a\n\"b".to_owned());
+        let (user, password) = ("anna".to_owned(), "a\n\"b".into());
         let login = Login { user, password, from: "192.0.2.7".into() };
         let said = answers.map(|_| ask(&socket, &login).ok().map(|reply| reply.right));
         assert_eq!(said, [Some(Some(Right::Operator)), Some(None), None, None]);
         let asked = helper.join().unwrap();
-        assert_eq!(serde_json::from_str::<Login>(&asked[0]).unwrap().password, "a\n\"b");
+        assert_eq!(serde_json::from_str::<Login>(&asked[0]).unwrap().password.expose(), "a\n\"b");
     }
 }

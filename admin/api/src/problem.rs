@@ -25,6 +25,9 @@ pub(crate) struct Problem {
     /// All that is wrong with a change of several parts.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) mistakes: Vec<Mistake>,
+    /// The right that the caller lacks, for the event log.
+    #[serde(skip)]
+    pub(crate) needs: Option<wolfpack_types::caller::Right>,
 }
 
 /// What kind of problem it is.
@@ -111,7 +114,7 @@ impl Problem {
     pub(crate) fn new(kind: Kind, detail: impl Into<String>, advice: impl Into<String>) -> Self {
         let (_, status, exit, title) = kind.about();
         let (detail, advice) = (detail.into(), advice.into());
-        Self { kind, title, status, detail, advice, exit, mistakes: Vec::new() }
+        Self { kind, title, status, detail, advice, exit, mistakes: Vec::new(), needs: None }
     }
 
     /// Of a change of several parts.

@@ -211,7 +211,10 @@ pub(crate) fn networks(context: &Context, call: &Call) -> Answered {
 
 pub(crate) fn quorum(context: &Context, _: &Call) -> Answered {
     match context.ask(&Request::QuorumExplain)? {
-        Reply::Explanation(told) => Answer::json(&told),
+        Reply::Explanation(told) => {
+            let q = &told.quorum;
+            Ok(Answer::json(&told)?.tagged(tag(&(q.kind, &q.witness, &q.exclusion, &q.votes))))
+        }
         other => Err(unexpected(&other)),
     }
 }

@@ -7,30 +7,27 @@
 
 use std::io;
 use std::path::Path;
-use std::sync::Arc;
 use std::time::Duration;
 
 use http_body_util::channel::{Channel, Sender};
 use hyper::body::Bytes;
 use tokio::net::UnixStream;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
-use tokio::time::timeout;
+use tokio::time::{Instant, sleep, timeout};
 use wolfpack_client::ClientError;
-use wolfpack_os::json_line;
+use wolfpack_os::{Share, Shares, json_line};
 use wolfpack_types::api::Request;
 use wolfpack_types::call::Call;
-use wolfpack_types::caller::Caller;
 use wolfpack_types::verbs::Server as Part;
 
 use crate::answer::forbidden;
 use crate::call::malformed;
 use crate::problem::{Kind, Problem};
 use crate::server::Server;
+use crate::visitors::Visitor;
 
-/// Connections to the service at a time, of the 48 that it has for others than root: for single answers, and for those
-/// that follow something.
+/// Connections to the service at a time: for single answers, and for those that follow something. One user has half.
 const ASKING: usize = 8;
-const FOLLOWING: usize = 16;
+const FOLLOWING: usize = 32;
 /// A request waits so long for its turn.
 const TURN: Duration = Duration::from_secs(10);
 /// After so long without an answer a client hears that the connection lives. (Its token is looked at with each part too.)
@@ -41,45 +38,49 @@ const WAITING: usize = 16;
 
 #[derive(Debug)]
 pub(crate) struct Relays {
-    asking: Arc<Semaphore>,
-    following: Arc<Semaphore>,
+    asking: Shares,
+    following: Shares,
 }
 
 impl Default for Relays {
     fn default() -> Self {
-        let turns = |count| Arc::new(Semaphore::new(count));
+        let turns = |count| Shares::new(count / 2, count);
         Self { asking: turns(ASKING), following: turns(FOLLOWING) }
     }
 }
 
 impl Relays {
-    async fn turn(&self, follows: bool) -> Result<OwnedSemaphorePermit, Problem> {
-        let turn = if follows {
-            Arc::clone(&self.following).try_acquire_owned().ok()
-        } else {
-            let turn = timeout(TURN, Arc::clone(&self.asking).acquire_owned()).await;
-            turn.ok().and_then(Result::ok)
-        };
-        turn.ok_or_else(|| {
-            let what = "too many commands ask the cluster service over this node's API";
-            Problem::new(Kind::Busy, what, "try again in a moment, or ask another node")
-        })
+    async fn turn(&self, user: &str, follows: bool) -> Result<Share, Problem> {
+        let (turns, patience) =
+            if follows { (&self.following, Duration::ZERO) } else { (&self.asking, TURN) };
+        let end = Instant::now() + patience;
+        loop {
+            if let Some(turn) = turns.take(user, 1) {
+                return Ok(turn);
+            }
+            if Instant::now() >= end {
+                let what = "too many commands ask the cluster service over this node's API";
+                let advice = "try again in a moment, or ask another node";
+                return Err(Problem::new(Kind::Busy, what, advice));
+            }
+            sleep(Duration::from_millis(20)).await;
+        }
     }
 }
 
 /// Hands a request to the service; its answers. `valid`: whether the client may still hear them.
 pub(crate) async fn relay(
     server: &Server,
-    caller: Caller,
+    visitor: &Visitor,
     request: &[u8],
     valid: impl Fn() -> bool + Send + 'static,
 ) -> Result<Channel<Bytes>, Problem> {
     let call = Call::from_json(request)
         .map_err(|e| malformed(format!("this is not a valid request: {e}")))?;
-    if call.caller.is_some() {
-        return Err(malformed("'caller' is whom the token belongs to: leave it out"));
+    if call.caller.is_some() || call.token.is_some() {
+        return Err(malformed("'caller' and 'token' come from the header: leave them out"));
     }
-    let verb = call.request.verb();
+    let (verb, caller) = (call.request.verb(), visitor.caller.clone());
     if caller.right < verb.right {
         return Err(forbidden(caller.right, verb.right));
     }
@@ -89,9 +90,10 @@ pub(crate) async fn relay(
     // The service takes the end of what is said to it for the end of who follows.
     let follows =
         verb.server == Part::Watch || matches!(&call.request, Request::Events(q) if q.follow);
-    let call = Call { caller: Some(caller), ..call };
+    let call = Call { caller: Some(caller), token: Some(visitor.token.clone()), ..call };
     let line = json_line(&call).map_err(|e| malformed(e.to_string()))?;
-    let turn = server.relays.turn(follows).await?;
+    drop(call);
+    let turn = server.relays.turn(&visitor.caller.user, follows).await?;
     let path = server.service().socket();
     let lost = |source| ClientError::NotRunning { path: path.to_owned(), source };
     let stream = ask(path, &line, follows).await.map_err(lost)?;

@@ -1,9 +1,6 @@
 //! The Cluster API client that `wolfpack`, which has no TLS of its own, uses after
 //! `wolfpack login`. It is started for each connection and communicates over standard input, which
 //! is a socket: first [`Opening`] and [`Opened`], then requests and replies as on a node's socket.
-//!
-//! A cluster is identified by the fingerprint of its certificate authority, as ssh identifies a
-//! host. All its nodes are trusted equally, under whatever name or address they are reached.
 
 use std::io::{self, BufRead, BufReader, Write};
 use std::net::Shutdown;
@@ -24,21 +21,13 @@ use tokio::net::TcpStream;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
-use tokio_rustls::rustls::client::WebPkiServerVerifier;
-use tokio_rustls::rustls::client::danger::{
-    HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier,
-};
-use tokio_rustls::rustls::crypto::{verify_tls12_signature, verify_tls13_signature};
-use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName, UnixTime};
-use tokio_rustls::rustls::{
-    CertificateError, ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme,
-};
+use tokio_rustls::rustls::pki_types::ServerName;
 use wolfpack_os::{lock, write_json_line};
 use wolfpack_types::access::API_PORT;
 use wolfpack_types::api::{ErrorKind, ErrorReply, Reply};
 use wolfpack_types::remote::{Credentials, First, LoggedIn, Opened, Opening};
 
-use crate::tls::{AUTHORITY, fingerprint, provider};
+use crate::pinned::{Pinned, Seen};
 
 /// Until there is a connection.
 const CONNECTING: Duration = Duration::from_secs(10);
@@ -80,7 +69,7 @@ pub(crate) fn serve(user: &UnixStream) -> io::Result<()> {
 struct Far {
     sender: SendRequest<Full<Bytes>>,
     host: String,
-    token: Option<String>,
+    token: Option<wolfpack_types::secrets::Secret>,
 }
 
 /// `https://host:port`, or less of it.
@@ -116,15 +105,17 @@ async fn open(opening: &Opening) -> Result<(Far, Opened), Opened> {
     let stream = connected.map_err(|_| late())?.map_err(|e| lost(e.to_string()))?;
     let _ = stream.set_nodelay(true);
     let seen = Arc::new(Mutex::default());
-    let pinned = Pinned { expected: opening.fingerprint.clone(), seen: Arc::clone(&seen) };
+    let (expected, authorities) = (opening.fingerprint.clone(), opening.authorities.clone());
+    let pinned = Pinned { expected, authorities, seen: Arc::clone(&seen) };
     let name = ServerName::try_from(plain).map_err(|e| lost(e.to_string()))?;
     let config = pinned.config().map_err(|e| lost(e.to_string()))?;
     let shaken = timeout(CONNECTING, TlsConnector::from(config).connect(name, stream)).await;
     let shaken = shaken.map_err(|_| late())?;
-    let seen: String = lock(&seen).clone();
+    let Seen { fingerprint: seen, vouched } = lock(&seen).clone();
     if let Some(expected) = &opening.fingerprint
         && !seen.is_empty()
         && seen != *expected
+        && !vouched
     {
         let what = format!(
             "{url} does not have the certificate that it had at the login.\n  now:    {seen}\n  before: {expected}"
@@ -148,7 +139,7 @@ async fn open(opening: &Opening) -> Result<(Far, Opened), Opened> {
     };
     let login = login.transpose().map_err(|e| lost(e.to_string()))?;
     let login = login.transpose().map_err(Opened::Refused)?;
-    Ok((far, Opened::Open { fingerprint: seen, login }))
+    Ok((far, Opened::Open { fingerprint: seen, vouched, login }))
 }
 
 /// What is read of a problem.
@@ -189,7 +180,7 @@ impl Far {
     ) -> io::Result<Response<Incoming>> {
         let mut request = Request::builder().method(method).uri(path).header(HOST, &self.host);
         if let Some(token) = &self.token {
-            request = request.header(AUTHORIZATION, format!("Bearer {token}"));
+            request = request.header(AUTHORIZATION, format!("Bearer {}", token.expose()));
         }
         let request = request.body(Full::new(body.into())).map_err(io::Error::other)?;
         // After the answer before it.
@@ -262,81 +253,6 @@ impl Far {
                 .collect();
             user.write_all(&data)?;
         }
-    }
-}
-
-/// Trusts one cluster; or, at first contact, whom it meets, and tells who that is.
-#[derive(Debug)]
-struct Pinned {
-    expected: Option<String>,
-    seen: Arc<Mutex<String>>,
-}
-
-impl Pinned {
-    fn config(self) -> Result<Arc<ClientConfig>, Error> {
-        let config = ClientConfig::builder_with_provider(provider());
-        let config = config.with_safe_default_protocol_versions()?;
-        let config = config.dangerous().with_custom_certificate_verifier(Arc::new(self));
-        Ok(Arc::new(config.with_no_client_auth()))
-    }
-}
-
-/// Whether it is the authority of a cluster of ours. (Who else says so has another fingerprint.)
-fn is_of_cluster(certificate: &CertificateDer<'_>) -> bool {
-    certificate.windows(AUTHORITY.len()).any(|part| part == AUTHORITY.as_bytes())
-}
-
-impl ServerCertVerifier for Pinned {
-    fn verify_server_cert(
-        &self,
-        node: &CertificateDer<'_>,
-        others: &[CertificateDer<'_>],
-        name: &ServerName<'_>,
-        ocsp: &[u8],
-        now: UnixTime,
-    ) -> Result<ServerCertVerified, Error> {
-        // A certificate of the administrator's own is known by itself.
-        let authority = others.last().filter(|last| is_of_cluster(last));
-        let shown = fingerprint(authority.unwrap_or(node));
-        lock(&self.seen).clone_from(&shown);
-        if self.expected.as_ref().is_some_and(|expected| *expected != shown) {
-            return Err(CertificateError::UnknownIssuer.into());
-        }
-        let Some(authority) = authority else { return Ok(ServerCertVerified::assertion()) };
-        let mut roots = RootCertStore::empty();
-        roots.add(authority.clone().into_owned())?;
-        let verifier = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider());
-        let verifier = verifier.build().map_err(|e| Error::General(e.to_string()))?;
-        match verifier.verify_server_cert(node, &[], name, ocsp, now) {
-            Err(Error::InvalidCertificate(
-                CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. },
-            )) => Ok(ServerCertVerified::assertion()),
-            verified => verified,
-        }
-    }
-
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        let algorithms = provider().signature_verification_algorithms;
-        verify_tls12_signature(message, certificate, signature, &algorithms)
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        let algorithms = provider().signature_verification_algorithms;
-        verify_tls13_signature(message, certificate, signature, &algorithms)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        provider().signature_verification_algorithms.supported_schemes()
     }
 }
 

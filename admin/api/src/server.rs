@@ -7,48 +7,49 @@
 use std::collections::HashMap;
 use std::convert::Infallible;
 use std::net::IpAddr;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard};
-use std::time::{Duration, Instant};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
+use std::time::Duration;
 
 use http_body_util::channel::Channel;
-use http_body_util::{BodyExt, Either, Full};
+use http_body_util::{Either, Full};
 use hyper::body::{Bytes, Incoming};
 use hyper::header::{self, HeaderName, HeaderValue};
 use hyper::{HeaderMap, Request, Response, StatusCode, Uri};
 use tokio::sync::{Semaphore, watch};
-use wolfpack_client::ClientError;
-use wolfpack_insight::{Service, clock};
-use wolfpack_os::lock;
+use wolfpack_insight::Service;
+use wolfpack_os::{Share, Shares, lock};
 use wolfpack_types::access::Access;
-use wolfpack_types::api::Reply;
-use wolfpack_types::caller::Caller;
+use wolfpack_types::api::{Reply, Request as Question, SMALL_BYTES_MAX};
+use wolfpack_types::caller::Right;
+use wolfpack_types::secrets::Secret;
 
 use crate::answer::{Answer, Context, JSON, forbidden};
+use crate::body::Room;
 use crate::call::{Call, malformed};
 use crate::feed::Feed;
-use crate::gate::{ASKED_MAX, Gate};
-use crate::login::{self, Shown, Visitor};
+use crate::gate::{Gate, OPEN_MAX};
+use crate::login::{self, Shown};
 use crate::operations::{Operations, State, ended};
 use crate::problem::{Kind, Problem};
+use crate::refusals::Refusals;
 use crate::relay::{self, Relays};
-use crate::routes::{Act, DESCRIPTION};
+use crate::routes::{Act, DESCRIPTION, Route};
+use crate::visitors::{Visitor, Visitors};
 use crate::{console, router, stream};
 
 /// Passwords that are looked at at a time: each takes a process, and a wrong one some seconds.
 const PASSWORDS: usize = 4;
-/// Questions to the service at a time. It has 64 connections, for all that is on the node.
+/// Questions to the service at a time. It has 64 connections for this process.
 const AT_ONCE: usize = 8;
-/// Requests that may wait for their turn.
+/// Requests of one user that are worked on or wait: half of all, so that the others get in.
+const ASKED_MAX: usize = 128;
 const WAITING_MAX: usize = 2 * ASKED_MAX;
-/// Bytes of a body; and of a text with the configuration of a large cluster.
+/// Bytes of an administrator's body; and of a text with the configuration of a large cluster.
 const BODY_MAX: usize = 1 << 20;
 const CONFIG_MAX: usize = 15 << 20;
-/// Bytes beyond that are read, and forgotten.
-const DRAINED_MAX: usize = 16 << 20;
-/// A body has to be there after this time.
-const BODY_PATIENCE: Duration = Duration::from_secs(30);
 pub(crate) const WAIT_MAX: u32 = 600;
+const NEW_TOKEN: &str =
+    "create one with 'wolfpack access create', and send it as 'Authorization: Bearer TOKEN'";
 const PROBLEM: &str = "application/problem+json";
 
 pub(crate) type Body = Either<Full<Bytes>, Channel<Bytes>>;
@@ -59,17 +60,8 @@ type Shared = watch::Receiver<Option<Answered>>;
 #[derive(Debug)]
 pub(crate) struct Peer {
     pub(crate) from: IpAddr,
-    /// It has shown a valid token.
-    pub(crate) known: AtomicBool,
-}
-
-/// A request that counts until it is answered, however that ends.
-struct Asked<'a>(&'a Server, &'a str);
-
-impl Drop for Asked<'_> {
-    fn drop(&mut self) {
-        self.0.gate().answered(self.1);
-    }
+    /// Since it has shown a valid token, it counts among the connections of that user.
+    pub(crate) known: OnceLock<Share>,
 }
 
 #[derive(Debug)]
@@ -79,6 +71,11 @@ pub(crate) struct Server {
     pub(crate) feed: Arc<Feed>,
     operations: Operations,
     gate: Mutex<Gate>,
+    visitors: Visitors,
+    pub(crate) refusals: Refusals,
+    connections: Shares,
+    asked: Shares,
+    room: Room,
     slots: Arc<Semaphore>,
     waiting: Semaphore,
     pub(crate) passwords: Arc<Semaphore>,
@@ -94,6 +91,11 @@ impl Server {
         feed: Arc<Feed>,
     ) -> Self {
         Self {
+            refusals: Refusals::new(service.clone()),
+            visitors: Visitors::new(),
+            connections: Shares::new(OPEN_MAX / 2, OPEN_MAX),
+            asked: Shares::new(ASKED_MAX, OPEN_MAX),
+            room: Room::new(),
             service,
             access,
             feed,
@@ -154,19 +156,42 @@ impl Server {
         if matches!(route.act, Act::Describe) {
             return Ok(sent(Answer::text(JSON, DESCRIPTION)));
         }
-        if matches!(route.act, Act::LogIn) {
-            return login::log_in(self, peer, request).await;
+        let method = request.method().clone();
+        let (answered, visitor) = match route.act {
+            Act::LogIn => (login::log_in(self, peer, request).await, None),
+            Act::ByLink => (login::by_link(self, peer, request).await, None),
+            _ => {
+                let Some(shown) = Shown::by(request.headers()) else {
+                    return Err(Problem::new(Kind::NotLoggedIn, "no token was given", NEW_TOKEN));
+                };
+                shown.check(&method, request.headers())?;
+                match self.visitor(peer, &shown.token).await {
+                    Ok(one) => (self.serve_visitor(&one, (route, names), request).await, Some(one)),
+                    Err(problem) => (Err(problem), None),
+                }
+            }
+        };
+        match (&answered, visitor) {
+            (Err(Problem { needs: Some(needs), .. }), Some(visitor)) => {
+                let request = format!("{method} {:.200}", uri.path());
+                self.refusals.forbidden(&visitor.caller, request, *needs);
+            }
+            // Not the path itself: that is any text of any machine.
+            (Err(Problem { kind: Kind::NotLoggedIn, .. }), None) => {
+                self.refusals.wrong(peer.from, format!("{} {}", route.method, route.path));
+            }
+            _ => {}
         }
-        if matches!(route.act, Act::ByLink) {
-            return console::log_in(self, peer, request).await;
-        }
-        let shown = Shown::by(request.headers());
-        let token = shown.as_ref().map(|shown| shown.token.clone());
-        let visitor = self.visitor(peer, token.as_deref())?;
-        if let Some(shown) = &shown {
-            shown.check(request.method(), request.headers())?;
-        }
-        let caller = visitor.caller.clone();
+        answered
+    }
+
+    async fn serve_visitor(
+        self: &Arc<Self>,
+        visitor: &Visitor,
+        (route, names): (&Route, Vec<String>),
+        request: Request<Incoming>,
+    ) -> Result<Response<Body>, Problem> {
+        let (caller, uri) = (&visitor.caller, request.uri().clone());
         if caller.right < route.right {
             return Err(forbidden(caller.right, route.right));
         }
@@ -174,13 +199,17 @@ impl Server {
         let query = Call::parameters(uri.query().unwrap_or_default(), known)?;
         let if_match = text(request.headers(), &header::IF_MATCH)?;
         let place = text(request.headers(), &HeaderName::from_static("last-event-id"))?;
-        let large = route.path == "/v1/config" || matches!(route.act, Act::Relay);
-        let limit = if large { CONFIG_MAX } else { BODY_MAX };
-        let body = body(request.into_body(), limit).await?;
+        let limit = match route.act {
+            _ if caller.right < Right::Administrator => SMALL_BYTES_MAX,
+            Act::Relay => CONFIG_MAX,
+            _ if route.path == "/v1/config" => CONFIG_MAX,
+            _ => BODY_MAX,
+        };
+        let body = self.room.body(&caller.user, request, limit).await?;
         let call = Call { names, query, body, if_match };
         let valid = {
-            let server = Arc::clone(self);
-            move || server.known(token.as_deref()).is_some()
+            let (server, visitor) = (Arc::clone(self), visitor.clone());
+            move || server.access().is_some_and(|access| visitor.lasts(&access))
         };
         match route.act {
             Act::Listen => {
@@ -188,12 +217,12 @@ impl Server {
                 Ok(streamed("text/event-stream", body))
             }
             Act::Relay => {
-                let body = relay::relay(self, caller, &call.body, valid).await?;
+                let body = relay::relay(self, visitor, &call.body, valid).await?;
                 Ok(streamed("application/x-ndjson", body))
             }
-            Act::Who => login::who(&visitor),
-            Act::LogOut => login::log_out(self, &visitor).await,
-            act => self.act(act, &caller, call, &uri).await,
+            Act::Who => Ok(sent(Answer::json(&visitor.told())?)),
+            Act::LogOut => login::log_out(self, visitor).await,
+            act => self.act(act, visitor, call, &uri).await,
         }
     }
 
@@ -201,10 +230,11 @@ impl Server {
     async fn act(
         self: &Arc<Self>,
         act: Act,
-        caller: &Caller,
+        visitor: &Visitor,
         call: Call,
         uri: &Uri,
     ) -> Result<Response<Body>, Problem> {
+        let caller = &visitor.caller;
         match act {
             Act::Operations => {
                 let all = serde_json::json!({ "operations": self.operations.list() });
@@ -216,13 +246,13 @@ impl Server {
             }
             Act::Read(handler) => {
                 let key = format!("{} {uri}", caller.right);
-                let context = self.context(caller);
+                let context = self.context(visitor);
                 let _asked = self.ask(&caller.user)?;
                 let answer = self.read(key, move || handler(&context, &call)).await?;
-                Ok(sent(answer))
+                Ok(sent(Answer { body: self.room.answer(&caller.user, answer.body)?, ..answer }))
             }
             Act::Change(handler) => {
-                let done = self.change(caller, call, handler).await;
+                let done = self.change(visitor, call, handler).await;
                 let status = done.as_ref().map_or_else(|e| e.status, Response::status);
                 tracing::info!("{} ({}): {uri}: {status}", caller.user, caller.way);
                 done
@@ -231,72 +261,54 @@ impl Server {
         }
     }
 
-    fn context(&self, caller: &Caller) -> Context {
-        let service = self.service.on_behalf(caller.clone());
-        Context { service, right: caller.right, feed: Arc::clone(&self.feed) }
+    fn context(&self, visitor: &Visitor) -> Context {
+        let (service, feed) = (visitor.at(&self.service), Arc::clone(&self.feed));
+        Context { service, right: visitor.caller.right, feed }
     }
 
-    /// Who has this token.
-    fn known(&self, token: Option<&str>) -> Option<Visitor> {
-        Visitor::known(self.access()?.as_ref(), token?, clock::now_us() / clock::SECOND)
-    }
-
-    /// Whether anybody may show something from there now.
-    pub(crate) fn check_gate(&self, peer: &Peer) -> Result<(), Problem> {
-        if self.gate().is_shut(Instant::now(), peer.from) {
-            let what = "too many wrong tokens or passwords came from this address";
-            return Err(Problem::new(Kind::TooMany, what, "wait a minute"));
+    /// The owner of a token. A wrong one shuts no address out: 128 bits cannot be guessed.
+    pub(crate) async fn visitor(&self, peer: &Peer, token: &Secret) -> Result<Visitor, Problem> {
+        let access = self.access().unwrap_or_default();
+        let Some(mut visitor) = self.visitors.known(&self.service, &access, token).await? else {
+            let what = "the token is wrong, expired or revoked";
+            return Err(Problem::new(Kind::NotLoggedIn, what, NEW_TOKEN));
+        };
+        let user = &visitor.caller.user;
+        if peer.known.get().is_none() {
+            let share = self.connections.take(user, 1).ok_or_else(|| {
+                let what = format!("'{user}' has {} connections to this node", OPEN_MAX / 2);
+                Problem::new(Kind::Busy, what, "close some of them first")
+            })?;
+            peer.known.get_or_init(|| share);
+            self.gate().known(peer.from);
         }
-        Ok(())
-    }
-
-    /// Something wrong was shown.
-    pub(crate) fn wrong(&self, peer: &Peer, what: &str, advice: &str) -> Problem {
-        self.gate().wrong(Instant::now(), peer.from);
-        Problem::new(Kind::NotLoggedIn, what, advice)
-    }
-
-    pub(crate) fn visitor(&self, peer: &Peer, token: Option<&str>) -> Result<Visitor, Problem> {
-        self.check_gate(peer)?;
-        if let Some(mut visitor) = self.known(token) {
-            if !peer.known.swap(true, Ordering::Relaxed) {
-                self.gate().known(peer.from);
-            }
-            visitor.caller.way += &format!(" {}", peer.from.to_canonical());
-            return Ok(visitor);
-        }
-        let advice = "create one with 'wolfpack access create', and send it as 'Authorization: Bearer \
-             TOKEN'";
-        match token {
-            Some(_) => Err(self.wrong(peer, "the token is wrong, expired or revoked", advice)),
-            None => Err(Problem::new(Kind::NotLoggedIn, "no token was given", advice)),
-        }
+        visitor.caller.way += &format!(" {}", peer.from.to_canonical());
+        Ok(visitor)
     }
 
     /// A place among the requests that wait, as long as this user has not too many there.
-    fn ask<'a>(&'a self, user: &'a str) -> Result<Asked<'a>, Problem> {
-        if self.gate().ask(user) {
-            return Ok(Asked(self, user));
-        }
-        let what = format!("more than {ASKED_MAX} requests of '{user}' wait for their answers");
-        Err(Problem::new(Kind::Busy, what, "wait for some of them first"))
+    fn ask(&self, user: &str) -> Result<Share, Problem> {
+        self.asked.take(user, 1).ok_or_else(|| {
+            let what = format!("more than {ASKED_MAX} requests of '{user}' wait for their answers");
+            Problem::new(Kind::Busy, what, "wait for some of them first")
+        })
     }
 
-    /// Asks the service something of its own.
-    pub(crate) async fn own(
+    /// Sends one request to the service, when it is its turn.
+    pub(crate) async fn request(
         &self,
-        ask: impl FnOnce(&Service) -> Result<Reply, ClientError> + Send + 'static,
-    ) -> Result<(), Problem> {
-        let service = self.service.clone();
-        self.run(|| {}, move || Answer::json(&ask(&service)?)).await.map(drop)
+        service: Service,
+        request: Question,
+    ) -> Result<Reply, Problem> {
+        self.run(|| {}, move || Ok(service.ask(&request)?)).await
     }
 
     /// Runs a handler when it is its turn. `begun` is called then.
-    async fn run(
+    async fn run<T: Send + 'static>(
         &self,
         begun: impl FnOnce(),
-        handler: impl FnOnce() -> Answered + Send + 'static,
-    ) -> Answered {
+        handler: impl FnOnce() -> Result<T, Problem> + Send + 'static,
+    ) -> Result<T, Problem> {
         // A client that hangs up drops this future, and its place with it.
         let turn = match self.waiting.try_acquire() {
             Ok(_place) => Arc::clone(&self.slots).acquire_owned().await.ok(),
@@ -345,12 +357,12 @@ impl Server {
 
     async fn change(
         &self,
-        caller: &Caller,
+        visitor: &Visitor,
         call: Call,
         handler: fn(&Context, &Call) -> Answered,
     ) -> Result<Response<Body>, Problem> {
-        let patience = patience(&call)?;
-        let context = self.context(caller);
+        let (patience, caller) = (patience(&call)?, &visitor.caller);
+        let context = self.context(visitor);
         let asked = self.ask(&caller.user)?;
         let answer = self.run(|| {}, move || handler(&context, &call)).await?;
         drop(asked);
@@ -378,31 +390,6 @@ fn text(headers: &HeaderMap, name: &HeaderName) -> Result<Option<String>, Proble
         Ok(text) => Ok(Some(text.to_owned())),
         Err(_) => Err(malformed(format!("the header {name} is not ASCII"))),
     }
-}
-
-/// The whole body, if it is not too large and comes in time. What is too large is read to its end where that is near: a
-/// client that still sends does not hear why it is refused.
-pub(crate) async fn body(mut body: Incoming, limit: usize) -> Result<Bytes, Problem> {
-    let read = async {
-        let (mut all, mut size) = (Vec::new(), 0);
-        while let Some(frame) = body.frame().await {
-            let frame = frame.map_err(|e| malformed(format!("the body is incomplete: {e}")))?;
-            let Ok(data) = frame.into_data() else { continue };
-            size += data.len();
-            if size <= limit {
-                all.extend_from_slice(&data);
-            } else if size > limit + DRAINED_MAX {
-                break;
-            }
-        }
-        if size > limit {
-            let what = format!("the body is too large: the limit is {limit} bytes");
-            return Err(Problem::new(Kind::TooLarge, what, "divide it"));
-        }
-        Ok(all.into())
-    };
-    let read = tokio::time::timeout(BODY_PATIENCE, read).await;
-    read.unwrap_or_else(|_| Err(malformed("the body did not arrive in time")))
 }
 
 fn streamed(kind: &'static str, body: Channel<Bytes>) -> Response<Body> {
@@ -447,7 +434,7 @@ fn refused(problem: &Problem, path: &str) -> Response<Body> {
 mod tests {
     use super::*;
     use crate::answer::JSON;
-    use std::sync::atomic::AtomicUsize;
+    use std::sync::atomic::{AtomicUsize, Ordering};
 
     #[tokio::test]
     async fn what_many_ask_at_once_is_asked_once() {

@@ -27,10 +27,20 @@ pub(crate) fn follow(service: Service) -> std::io::Result<watch::Receiver<Option
                     said = why;
                 }
             }
+            if is_replaced() {
+                tracing::info!("the package was upgraded: this process ends for the new one");
+                std::process::exit(0);
+            }
             thread::sleep(PAUSE);
         }
     })?;
     Ok(settings)
+}
+
+/// Whether this program's file was replaced. A service that has restarted is then of the new release too.
+fn is_replaced() -> bool {
+    let own = std::fs::read_link("/proc/self/exe");
+    own.is_ok_and(|path| path.to_string_lossy().ends_with(" (deleted)"))
 }
 
 /// Reads the settings, and again after each change.
@@ -47,7 +57,7 @@ fn listen(service: &Service, news: &watch::Sender<Option<Arc<Access>>>) -> Resul
 }
 
 fn tell(service: &Service, news: &watch::Sender<Option<Arc<Access>>>) -> Result<(), ClientError> {
-    let access = Arc::new(access::read(service)?);
+    let access = Arc::new(access::read_with_keys(service)?);
     news.send_if_modified(|known| {
         let is_new = known.as_ref() != Some(&access);
         *known = Some(access);

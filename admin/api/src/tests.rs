@@ -7,13 +7,16 @@ mod lab;
 mod nonsense;
 mod people;
 mod remote;
+mod sessions;
+mod trust;
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use serde_json::{Value, json};
-use wolfpack_types::api::{ErrorKind, ErrorReply, Reply, Request};
+use wolfpack_types::api::{ErrorKind, ErrorReply, QuorumExplanation, Reply, Request};
 use wolfpack_types::caller::Right;
 use wolfpack_types::objects::GroupState;
+use wolfpack_types::tree::{Precondition, Transaction, TreeKey, TreeOp};
 
 use crate::feed::tests::event;
 use crate::fixtures;
@@ -70,15 +73,66 @@ fn only_who_has_a_valid_token_is_answered_and_only_what_he_may() {
 }
 
 #[test]
-fn who_guesses_tokens_has_to_wait() {
+fn a_wrong_token_shuts_no_valid_one_out_and_refusals_reach_the_event_log() {
     let lab = Lab::new(one_group);
-    let guesses =
-        (0..20).map(|_| lab.get("/v1/groups").token(Some("wolfpack_guess")).send().status);
-    let statuses: Vec<u16> = guesses.collect();
-    assert_eq!((statuses[0], statuses[9], statuses[10]), (401, 401, 429));
-    // Here all come from one address.
-    let shut = lab.get("/v1/groups").send();
-    assert_eq!((shut.status, shut.header("retry-after")), (429, Some("60".into())));
+    lab.token(Right::Viewer, u64::MAX);
+    let forged = sessions::token("anna", Right::Administrator, false);
+    for token in ["wolfpack_old", forged.expose()].repeat(10) {
+        assert_eq!(lab.get("/v1/groups/web").token(Some(token)).send().status, 401);
+    }
+    assert_eq!(lab.get("/v1/groups").send().status, 200);
+    assert_eq!(lab.post("/v1/groups/web/offline", "").send().status, 403);
+    let told = |lab: &Lab| -> Vec<_> {
+        let asked = lab.sessions.asked.lock().unwrap().clone();
+        let refused = |request| match request {
+            Request::ApiRefused { request, by, needs, .. } => Some((request, by.user, needs)),
+            _ => None,
+        };
+        asked.into_iter().filter_map(refused).collect()
+    };
+    lab.eventually(|lab| told(lab).len() >= 2);
+    let wrong = ("GET /v1/groups/{group}".into(), "(unknown)".into(), None);
+    let lacks = ("POST /v1/groups/web/offline".into(), "ci".into(), Some(Right::Operator));
+    assert_eq!(told(&lab), [wrong, lacks]);
+}
+
+#[test]
+fn a_large_body_is_refused_before_it_is_sent_or_decoded() {
+    let lab = Lab::new(one_group);
+    let huge = lab.post("/v1/socket", &" ".repeat(150 << 20)).header("Expect", "100-continue");
+    assert_eq!(huge.send().status, 413);
+    lab.token(Right::Operator, u64::MAX);
+    let refused = lab.post("/v1/socket", &" ".repeat(640 << 10)).send();
+    assert!(refused.status == 413 && refused.text.contains("65536"), "{refused:?}");
+    assert!(lab.asked().is_empty());
+}
+
+#[test]
+fn a_stale_tag_changes_neither_tree_nor_quorum() {
+    let lab = Lab::new(|request| match request {
+        Request::TreeGet { key, .. } => {
+            let (key, values, subkeys) = (key.clone(), Vec::new(), Vec::new());
+            Reply::TreeKey(TreeKey { key, changed: 7, values, subkeys, of_object: false })
+        }
+        Request::QuorumExplain => {
+            let (quorum, lines) = (fixtures::status().quorum, Vec::new());
+            Reply::Explanation(QuorumExplanation { quorum, lines })
+        }
+        other => one_group(other),
+    });
+    let (preconditions, ops) = (Vec::new(), vec![TreeOp::CreateKey { key: "App".into() }]);
+    let tree = serde_json::to_string(&Transaction { preconditions, ops }).unwrap();
+    let tags =
+        ["/v1/quorum", "/v1/tree?key=App"].map(|p| lab.get(p).send().header("etag").unwrap());
+    let change = |[of_quorum, of_tree]: [&str; 2]| {
+        let quorum = lab.patch("/v1/quorum", r#"{"dynamic":true}"#).header("If-Match", of_quorum);
+        [quorum, lab.post("/v1/tree", &tree).header("If-Match", of_tree)].map(|c| c.send().status)
+    };
+    assert_eq!(change(["\"stale\""; 2]), [412; 2]);
+    assert!(lab.asked().iter().all(|request| !request.changes()));
+    assert_eq!(change([&tags[0], &tags[1]]), [200; 2]);
+    let Some(Request::TreeApply { transaction }) = lab.asked().pop() else { panic!("no change") };
+    assert!(matches!(transaction.preconditions[..], [Precondition::Unchanged { .. }]));
 }
 
 #[test]
@@ -161,7 +215,8 @@ fn a_dry_run_answers_as_the_change_would() {
     assert_eq!((answer.status, answer.json()), (200, json!({ "seq": 8, "dry_run": true })));
     let call = lab.calls().pop().unwrap();
     assert!(call.dry_run);
-    // The service hears on whose behalf it is asked.
+    // The service hears on whose behalf it is asked, and can check that.
+    assert_eq!(call.token, Some(TOKEN.into()));
     let caller = call.caller.unwrap();
     assert_eq!(
         (&*caller.user, caller.right, &*caller.way),

@@ -72,7 +72,11 @@ fn create(
         let advice = format!("choose another name, or run 'wolfpack access revoke {name}' first");
         return Err(Failure::new(Exit::Invalid, what, advice));
     }
-    if tokens.len() >= TOKENS_MAX {
+    let made_s = clock::now_us() / clock::SECOND;
+    // At the limit, the token that has expired first makes room.
+    let expired = tokens.iter().filter(|t| tokens.len() >= TOKENS_MAX && !t.is_valid(made_s));
+    let expired = expired.min_by_key(|token| token.ends_s);
+    if tokens.len() >= TOKENS_MAX && expired.is_none() {
         let what = format!("there are {TOKENS_MAX} tokens, which is the limit");
         return Err(Failure::new(Exit::Invalid, what, "revoke some (see 'wolfpack access list')"));
     }
@@ -82,12 +86,13 @@ fn create(
     })?;
     let digits: String = secret.iter().map(|byte| format!("{byte:02x}")).collect();
     let secret = format!("{TOKEN_PREFIX}{digits}");
-    let made_s = clock::now_us() / clock::SECOND;
     let ends_s = made_s + days * DAY_S;
     let hash = Sha256::digest(&secret).to_vec();
     let token = Token { name: name.to_owned(), right, hash, made_s, ends_s };
     let preconditions = vec![Precondition::KeyAbsent { key: Token::key(name) }];
-    let transaction = Transaction { preconditions, ops: token.ops() };
+    let forget = expired.map(|old| TreeOp::DeleteKey { key: Token::key(&old.name), subkeys: true });
+    let transaction =
+        Transaction { preconditions, ops: token.ops().into_iter().chain(forget).collect() };
     session.service().ask(&Request::TreeApply { transaction })?;
     let ends = clock::date(ends_s * clock::SECOND);
     let text = format!(

@@ -21,7 +21,7 @@ use crate::session::{CONFIG, Session};
 use crate::wait::{Goal, Target, change_and_wait};
 
 const GROUP: &str = "cluster";
-const RESOURCE: &str = "cluster-address";
+pub(crate) const RESOURCE: &str = "cluster-address";
 const PATIENCE: Duration = Duration::from_secs(60);
 
 #[derive(Args, Debug)]
@@ -61,7 +61,7 @@ pub(crate) fn set(session: &Session, output: &mut Output, place: &Place) -> Resu
         let transaction = Transaction { preconditions: Vec::new(), ops };
         session.change(output, &Request::TreeApply { transaction }, &format!("names: {shown}"))?;
     }
-    Ok(())
+    crate::api::cover(session, output)
 }
 
 fn set_address(

@@ -1,14 +1,12 @@
 //! `wolfpack console`: prints a one-time link that opens the console in a browser.
 
-use std::io::Write as _;
 use std::net::IpAddr;
-use std::process::{Command, Stdio};
 
 use clap::Args;
 use serde_json::json;
 use wolfpack_client::ClientError;
 use wolfpack_insight::access;
-use wolfpack_types::access::Access;
+use wolfpack_types::api::{ErrorKind, Reply, Request};
 use wolfpack_types::caller::Right;
 
 use crate::access::right;
@@ -28,7 +26,7 @@ pub(crate) struct Console {
 
 /// Carries out the command.
 pub(crate) fn run(session: &Session, output: &mut Output, wanted: &Console) -> Result<(), Failure> {
-    let access = access::read(&session.service()).map_err(explained)?;
+    let access = access::read_public(&session.service()).map_err(explained)?;
     if !access.api.enabled {
         let what = "the console is part of the Cluster API, which is off";
         return Err(Failure::new(
@@ -39,8 +37,13 @@ pub(crate) fn run(session: &Session, output: &mut Output, wanted: &Console) -> R
     }
     let own = session.service().status()?.node;
     let host = wanted.host.clone().or_else(|| access.api.names.first().cloned()).unwrap_or(own);
-    let code = code(&access, wanted.right)?;
-    let link = format!("https://{host}:{}/console#login={code}", access.api.port);
+    let user = ["SUDO_USER", "LOGNAME", "USER"].iter().find_map(|name| std::env::var(name).ok());
+    let request =
+        Request::AccessLink { user: user.unwrap_or_else(|| "root".into()), right: wanted.right };
+    let Reply::Link { code } = session.service().ask(&request).map_err(explained)? else {
+        return Err(Failure::new(Exit::Internal, "the service has made no link", ""));
+    };
+    let link = format!("https://{host}:{}/console#login={}", access.api.port, code.expose());
     let text = format!(
         "Open this link within 5 minutes; it works once, with the right {}:\n\n  {link}\n\n\
          If your browser does not find '{host}', add '--host ADDRESS' with an address of this node.\n\
@@ -65,42 +68,15 @@ fn in_link(host: &str) -> Result<String, String> {
 /// Who may not make links can log in all the same.
 fn explained(error: ClientError) -> Failure {
     match error {
-        ClientError::Refused(refusal) => {
+        ClientError::Refused(refusal)
+            if refusal.kind == ErrorKind::Invalid && refusal.what.contains("right") =>
+        {
             let advice = "ask an administrator for a link ('wolfpack console --right operator'), or open \
                           the console of a node and log in with your password";
             Failure::new(Exit::Invalid, refusal.what, advice)
         }
         other => other.into(),
     }
-}
-
-/// Has the program of the API make the code: cryptography is its business.
-fn code(access: &Access, right: Right) -> Result<String, Failure> {
-    let program = crate::api::program(None);
-    let failed = |why: String| {
-        let what = format!("{} made no link: {why}", program.display());
-        Failure::new(Exit::Internal, what, "install wolfpack-api of the same release on this node")
-    };
-    let user = ["SUDO_USER", "LOGNAME", "USER"].iter().find_map(|name| std::env::var(name).ok());
-    let user = user.unwrap_or_else(|| "root".to_owned());
-    let question = json!({ "authority": access.authority, "user": user, "right": right });
-    let run = || {
-        let mut child = Command::new(&program)
-            .arg("link")
-            .stdin(Stdio::piped())
-            .stdout(Stdio::piped())
-            .stderr(Stdio::piped())
-            .spawn()?;
-        if let Some(mut stdin) = child.stdin.take() {
-            stdin.write_all(question.to_string().as_bytes())?;
-        }
-        child.wait_with_output()
-    };
-    let out = run().map_err(|e: std::io::Error| failed(e.to_string()))?;
-    if !out.status.success() {
-        return Err(failed(String::from_utf8_lossy(&out.stderr).trim().to_owned()));
-    }
-    Ok(String::from_utf8_lossy(&out.stdout).trim().to_owned())
 }
 
 #[cfg(test)]

@@ -9,6 +9,9 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use serde_json::{Value, json};
 use wolfpack_types::api::Request;
+use wolfpack_types::caller::Right;
+use wolfpack_types::membership::{REMOTE_WITNESS, shown_place};
+use wolfpack_types::secrets;
 
 use crate::exit::{Exit, Failure};
 use crate::output::Output;
@@ -110,7 +113,10 @@ fn collect(session: &Session, output: &mut Output, place: &Path) -> Result<(), F
         ("objects.json", Request::ObjectLog),
     ] {
         let said = match session.ask(&request) {
-            Ok(reply) => serde_json::to_value(&reply).unwrap_or_default(),
+            Ok(mut reply) => {
+                secrets::hide(&mut reply, Right::Viewer, "");
+                serde_json::to_value(&reply).unwrap_or_default()
+            }
             Err(e) => json!({ "failure": e.what }),
         };
         keep(file, &serde_json::to_string_pretty(&without_secrets(said)).unwrap_or_default())?;
@@ -227,6 +233,13 @@ fn scrubbed_line(line: &str) -> String {
     let mut out = String::with_capacity(line.len());
     let mut rest = line;
     while let Some(first) = rest.chars().next() {
+        // Earlier releases have logged it whole.
+        if rest.starts_with(REMOTE_WITNESS) {
+            let end = rest.find(|c| !is_of_name(c) && c != ':').unwrap_or(rest.len());
+            out.push_str(shown_place(&rest[..end]));
+            rest = &rest[end..];
+            continue;
+        }
         let name = rest.find(|c| !is_of_name(c)).unwrap_or(rest.len());
         if name == 0 {
             let taken = out_of_url(rest, &mut out).unwrap_or_else(|| {
@@ -365,6 +378,8 @@ mod tests {
         let text = without_secrets(said).to_string();
         assert!(!text.contains("hunter2") && !text.contains('5'), "{text}");
         assert!(text.contains("--port 80 --password (removed) x") && text.contains("ab"), "{text}");
+        let line = "witness=wolfpack-witness1-fd00::9-3345-SECRET0 x";
+        assert_eq!(scrubbed(line), "witness=wolfpack-witness1-fd00::9-3345 x");
         let log = "a: started with PASSWORD=hunter2 and secret: hunter2\nthe lease of b\n";
         let clean = scrubbed(log);
         assert_eq!(

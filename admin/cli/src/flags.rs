@@ -36,6 +36,16 @@ pub(crate) fn properties(set: &[(String, String)]) -> Result<BTreeMap<String, St
     Ok(map)
 }
 
+/// The place of a witness. An argument would show the secret of a line to all users of the machine.
+pub(crate) fn witness(place: &str) -> Result<String, String> {
+    if place != "-" {
+        return Ok(place.to_owned());
+    }
+    let line = crate::login::read_secret("-".as_ref()).map_err(|failure| failure.what)?;
+    let line = line.trim_start_matches('\u{feff}').trim();
+    if line.is_empty() { Err("standard input is empty".into()) } else { Ok(line.to_owned()) }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

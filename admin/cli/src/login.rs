@@ -12,7 +12,7 @@ use std::time::Duration;
 use clap::Args;
 use serde_json::json;
 use wolfpack_insight::{Service, clock};
-use wolfpack_types::remote::{Credentials, First, Opening};
+use wolfpack_types::remote::{Authorities, Credentials, First, Opening};
 
 use crate::exit::{Exit, Failure};
 use crate::output::Output;
@@ -33,6 +33,9 @@ pub(crate) struct Login {
     /// SHA-256 fingerprint that 'wolfpack api status' shows on a node; without it you are asked
     #[arg(long, value_name = "SHA256", requires = "url")]
     fingerprint: Option<String>,
+    /// Authorities that vouch for the cluster's own certificate, so that it can be renewed; default: the system's
+    #[arg(long, value_name = "FILE", requires = "url")]
+    ca_file: Option<PathBuf>,
     /// File with a token, '-' for standard input; without it you are asked
     #[arg(long, value_name = "FILE", requires = "url", conflicts_with = "user")]
     token_file: Option<PathBuf>,
@@ -52,19 +55,37 @@ fn usage(what: impl Into<String>, advice: &str) -> Failure {
 pub(crate) fn login(session: &Session, output: &mut Output, login: &Login) -> Result<(), Failure> {
     let Some(url) = &login.url else { return list(session, output) };
     let credentials = Credentials::default();
-    let first = Opening { url: url.clone(), fingerprint: None, credentials, first: First::Nothing };
-    let (_, (shown, _)) = dial(&first, PATIENCE)?;
-    confirm(url, &shown, login.fingerprint.as_deref())?;
-    let credentials = credentials_of(login)?;
-    let opening =
-        Opening { fingerprint: Some(shown.clone()), credentials, first: First::LogIn, ..first };
-    let (_, (_, logged_in)) = dial(&opening, PATIENCE)?;
+    let authorities = Some(match &login.ca_file {
+        Some(file) => Authorities::File(fs::canonicalize(file).map_err(|e| {
+            Failure::new(Exit::Unknown, format!("cannot read {}: {e}", file.display()), "")
+        })?),
+        None => Authorities::System,
+    });
+    let (fingerprint, first) = (None, First::Nothing);
+    let first = Opening { url: url.clone(), fingerprint, authorities, credentials, first };
+    let (_, (shown, vouched, _)) = dial(&first, PATIENCE)?;
+    if login.ca_file.is_some() && !vouched {
+        let what = format!("the authorities of --ca-file do not vouch for {url}");
+        let advice =
+            "use a name that its certificate has; the cluster's own authority needs no --ca-file";
+        return Err(Failure::new(Exit::Invalid, what, advice));
+    }
+    if !vouched || login.fingerprint.is_some() {
+        confirm(url, &shown, login.fingerprint.as_deref())?;
+    }
+    let (credentials, authorities) =
+        (credentials_of(login)?, first.authorities.filter(|_| vouched));
+    let fingerprint = Some(shown.clone());
+    let opening = Opening { fingerprint, authorities, credentials, first: First::LogIn, ..first };
+    let (_, (.., logged_in)) = dial(&opening, PATIENCE)?;
     let unexpected =
         || Failure::new(Exit::Internal, format!("{url} did not say who has logged in"), "");
     let logged_in = logged_in.ok_or_else(unexpected)?;
     let token = logged_in.token.ok_or_else(unexpected)?;
     let (user, ends_ms) = (logged_in.user, logged_in.ends_ms);
-    let known = Known { url: url.clone(), fingerprint: shown, user: user.clone(), ends_ms, token };
+    let (fingerprint, authorities) = (shown, opening.authorities);
+    let known =
+        Known { url: url.clone(), fingerprint, user: user.clone(), ends_ms, token, authorities };
     let name = match &login.name {
         Some(name) => name.clone(),
         None => cluster(session, &known)?,
@@ -135,7 +156,11 @@ fn credentials_of(login: &Login) -> Result<Credentials, Failure> {
             Some(file) => read_secret(file)?.trim_end_matches(['\r', '\n']).to_owned(),
             None => ask("Password")?,
         };
-        return Ok(Credentials { token: None, user: Some(user.clone()), password: Some(password) });
+        return Ok(Credentials {
+            token: None,
+            user: Some(user.clone()),
+            password: Some(password.into()),
+        });
     }
     let token = match &login.token_file {
         Some(file) => read_secret(file)?,
@@ -145,10 +170,10 @@ fn credentials_of(login: &Login) -> Result<Credentials, Failure> {
     if token.is_empty() || !token.bytes().all(|byte| byte.is_ascii_graphic()) {
         return Err(usage("this is no token", "'wolfpack access create' on a node shows one"));
     }
-    Ok(Credentials { token: Some(token), ..Credentials::default() })
+    Ok(Credentials { token: Some(token.into()), ..Credentials::default() })
 }
 
-fn read_secret(file: &Path) -> Result<String, Failure> {
+pub(crate) fn read_secret(file: &Path) -> Result<String, Failure> {
     let mut text = String::new();
     let most = SECRET_MAX as u64 + 1;
     let read = if file == Path::new("-") {
@@ -212,11 +237,8 @@ pub(crate) fn logout(output: &mut Output, name: Option<&str>) -> Result<(), Fail
         book.last = None;
     }
     book.save()?;
-    let credentials = Credentials { token: Some(known.token), ..Credentials::default() };
-    let (url, fingerprint) = (known.url, Some(known.fingerprint));
-    let opening = Opening { url, fingerprint, credentials, first: First::LogOut };
     // A token ends by 'access revoke', a session with this; or by itself soon.
-    if let Err(e) = dial(&opening, PATIENCE) {
+    if let Err(e) = dial(&known.opening(First::LogOut), PATIENCE) {
         output.progress(&format!("note: the cluster was not told: {e}"));
     }
     let text = format!("logged out of cluster '{}'", clean(&name));

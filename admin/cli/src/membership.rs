@@ -27,8 +27,8 @@ pub(crate) enum Quorum {
               value_parser = PossibleValuesParser::new(QuorumType::ALL.map(QuorumType::name)))]
         kind: Option<String>,
         /// The witness: iscsi://host:port/iqn/lun, /dev/sdX, share:/directory, file:/path, or the line of
-        /// 'wolfpack-witness invite' on another machine
-        #[arg(long, value_name = "PLACE")]
+        /// 'wolfpack-witness invite' on another machine; '-' reads it from standard input
+        #[arg(long, value_name = "PLACE", value_parser = crate::flags::witness)]
         witness: Option<String>,
         /// How other nodes are kept away from the witness disk
         #[arg(long, value_enum, value_name = "HOW")]
@@ -208,7 +208,7 @@ fn set_request(command: &Quorum) -> Result<Request, String> {
     }
     Ok(Request::QuorumSet {
         kind: kind.as_deref().and_then(QuorumType::parse),
-        witness: witness.clone(),
+        witness: witness.clone().map(Into::into),
         exclusion: exclusion.map(Into::into),
         weights,
         dynamic: *dynamic,

@@ -2,7 +2,6 @@
 //! TLS, so `wolfpack-api connect` makes each connection; the result behaves like a node's socket.
 
 use std::collections::BTreeMap;
-use std::fmt;
 use std::fs;
 use std::io::{self, BufRead, BufReader};
 use std::os::fd::OwnedFd;
@@ -17,7 +16,8 @@ use wolfpack_client::ClientError;
 use wolfpack_insight::Door;
 use wolfpack_os::{replace_file, write_json_line};
 use wolfpack_types::api::{ErrorKind, ErrorReply};
-use wolfpack_types::remote::{Credentials, First, LoggedIn, Opened, Opening};
+use wolfpack_types::remote::{Authorities, Credentials, First, LoggedIn, Opened, Opening};
+use wolfpack_types::secrets::Secret;
 
 use crate::exit::{Exit, Failure};
 
@@ -25,18 +25,23 @@ use crate::exit::{Exit, Failure};
 pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
 
 /// A cluster that this user has logged in to.
-#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct Known {
     pub(crate) url: String,
     pub(crate) fingerprint: String,
     pub(crate) user: String,
     pub(crate) ends_ms: u64,
-    pub(crate) token: String,
+    pub(crate) token: Secret,
+    /// They have vouched for the cluster's certificate at the login, and may for its successors.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) authorities: Option<Authorities>,
 }
 
-impl fmt::Debug for Known {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Known").field("url", &self.url).finish_non_exhaustive()
+impl Known {
+    pub(crate) fn opening(self, first: First) -> Opening {
+        let Self { url, fingerprint, token, authorities, .. } = self;
+        let credentials = Credentials { token: Some(token), ..Credentials::default() };
+        Opening { url, fingerprint: Some(fingerprint), authorities, credentials, first }
     }
 }
 
@@ -156,15 +161,12 @@ impl Door for Far {
             };
             ClientError::Refused(ErrorReply { kind, what: failure.what, advice: failure.advice })
         })?;
-        let credentials = Credentials { token: Some(known.token), ..Credentials::default() };
-        let (url, fingerprint) = (known.url, Some(known.fingerprint));
-        let opening = Opening { url, fingerprint, credentials, first: First::Nothing };
-        Ok(dial(&opening, self.patience)?.0)
+        Ok(dial(&known.opening(First::Nothing), self.patience)?.0)
     }
 }
 
-/// What a connection has begun with: the fingerprint of the cluster, and who has logged in.
-pub(crate) type Greeting = (String, Option<LoggedIn>);
+/// What a connection has begun with: the fingerprint of the cluster, whether authorities vouch for it, and who has logged in.
+pub(crate) type Greeting = (String, bool, Option<LoggedIn>);
 
 /// Connects to a cluster.
 ///
@@ -203,7 +205,7 @@ pub(crate) fn dial(
         _ => failed(e),
     });
     match greeted? {
-        Opened::Open { fingerprint, login } => Ok((ours, (fingerprint, login))),
+        Opened::Open { fingerprint, vouched, login } => Ok((ours, (fingerprint, vouched, login))),
         Opened::Unreachable { what, advice } => Err(ClientError::Unreachable { what, advice }),
         Opened::Refused(refusal) => Err(refusal.into()),
     }

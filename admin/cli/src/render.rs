@@ -57,7 +57,9 @@ pub(crate) fn reply(reply: &Reply) -> String {
         Reply::Disks { disks, mirrors } => crate::disk::tables(disks, mirrors),
         Reply::LocalDisks { disks } => crate::disk::local(disks),
         Reply::ResourceTypes { types } => kinds::types(types),
-        Reply::Forecast(_) => String::new(),
+        Reply::Forecast(_) | Reply::LoggedIn(_) | Reply::Link { .. } | Reply::ApiKeys(_) => {
+            String::new()
+        }
         Reply::Mistakes { mistakes } => {
             mistakes.iter().map(|m| clean(&m.error.to_string()) + "\n").collect()
         }

@@ -1,12 +1,12 @@
 //! `wolfpack database restore`: restarts the cluster from a backup, first stopping the running
 //! cluster if necessary.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::thread;
 use std::time::{Duration, Instant};
 
 use clap::Args;
-use wolfpack_insight::clock;
+use wolfpack_insight::{access, clock};
 use wolfpack_types::api::{Reply, Request, ServiceState};
 
 use crate::database::absolute;
@@ -25,7 +25,7 @@ const RESTORE_PATIENCE: Duration = Duration::from_secs(60);
 const RESTORE_RISK: &str = "\
 This restarts the cluster on this node with the database of the backup. Later changes are lost on all
 nodes: groups, resources, settings and nodes are as they were at the time of the backup. Nodes that have
-joined since are evicted.
+joined since are evicted. With --stop-cluster, tokens and settings of the API stay as they are now.
 The data on the groups' disks is not changed. Groups that should be online start here immediately. The
 other nodes get the restored database when they start.
 A group on a mirrored disk waits until the two copies have met, or for 'wolfpack disk choose'.
@@ -61,10 +61,15 @@ impl Restore {
             ));
         }
         let (file, session) = (absolute(&self.file)?, session.patient(RESTORE_PATIENCE));
-        let request =
-            Request::Restore { file: file.clone(), dead: self.dead.clone(), foreign: self.foreign };
+        let restore = |access_from| Request::Restore {
+            file: file.clone(),
+            dead: self.dead.clone(),
+            foreign: self.foreign,
+            access_from,
+        };
         let reply = if self.stop_cluster && session.service().status()?.view.is_some() {
-            let saved = self.stop(&session, output, file)?;
+            let saved = self.stop(&session, output, file.clone())?;
+            let request = restore(Some(saved.clone()));
             when_all_are_back(&session, &request).map_err(|failure| {
                 let advice = format!(
                     "the cluster is stopped. Repeat this command when all nodes run, or name those \
@@ -73,7 +78,14 @@ impl Restore {
                 Failure { advice, ..failure }
             })?
         } else {
-            session.ask(&request)?
+            // After an attempt that has stopped the cluster.
+            let saved = self.stop_cluster.then(|| last_saved(Path::new(&file))).flatten();
+            let revives = saved.is_none();
+            let reply = session.ask(&restore(saved))?;
+            if revives {
+                tell_of_tokens(&session, output);
+            }
+            reply
         };
         output.reply(&reply, || "the cluster restarts from the backup".to_owned())
     }
@@ -106,6 +118,29 @@ impl Restore {
             thread::sleep(PAUSE);
         }
         Ok(saved)
+    }
+}
+
+/// The newest database that was saved before a restore of this file.
+fn last_saved(file: &Path) -> Option<String> {
+    let start = format!("{}.replaced-", file.to_str()?);
+    let beside = std::fs::read_dir(file.parent()?).ok()?.flatten();
+    let times = beside.filter_map(|e| e.path().to_str()?.strip_prefix(&start)?.parse::<u64>().ok());
+    times.max().map(|time| format!("{start}{time}"))
+}
+
+/// Without the former database nothing says which of them were revoked after the backup.
+fn tell_of_tokens(session: &Session, output: &mut Output) {
+    let now_s = clock::now_us() / clock::SECOND;
+    let tokens = access::read(&session.service()).map(|access| access.tokens).unwrap_or_default();
+    let valid: Vec<_> =
+        tokens.iter().filter(|t| t.is_valid(now_s)).map(|t| t.name.as_str()).collect();
+    if !valid.is_empty() {
+        output.progress(&format!(
+            "warning: the tokens of the backup are valid, also those that were revoked since: {}. \
+             Check them with 'wolfpack access list'",
+            valid.join(", ")
+        ));
     }
 }
 

@@ -202,7 +202,11 @@ fn resource(session: &Session, output: &mut Output, command: &Resource) -> Resul
         }
         Resource::Control { name, code, input } => {
             let (resource, input) = (name.clone(), input.clone());
-            show(session, output, &Request::ResourceControl { resource, code: *code, input })
+            show(
+                session,
+                output,
+                &Request::ResourceControl { resource, code: *code, input: input.into() },
+            )
         }
         Resource::Move { name, group } => {
             let request = Request::ResourceMove { resource: name.clone(), group: group.clone() };

@@ -45,8 +45,8 @@ pub(crate) struct SetupOptions {
     #[arg(long = "network", value_name = "[NAME=]INTERFACE")]
     networks: Vec<String>,
     /// The witness: /dev/disk/by-id/..., iscsi://host:port/iqn/lun, share:/directory, file:/path, or the line of
-    /// 'wolfpack-witness invite' on another machine
-    #[arg(long, value_name = "PLACE")]
+    /// 'wolfpack-witness invite' on another machine; '-' reads it from standard input
+    #[arg(long, value_name = "PLACE", value_parser = crate::flags::witness)]
     witness: Option<String>,
     /// More settings for all nodes ([times], [security], profile = ...): a TOML file
     #[arg(long, value_name = "FILE")]

@@ -182,7 +182,7 @@ fn steps(s: &ClusterStatus, wanted: &Declared, delete: bool) -> Result<Vec<Step>
         let is = groups.get(name.as_str()).copied().unwrap_or(&none);
         let what = format!("group '{name}'");
         let set = |set, expect| Request::GroupSet { group: name.clone(), set, expect };
-        steps.extend(changed(&what, object, is, |_| true, set));
+        steps.extend(changed(&what, object, is, |_| Some(false), set));
     }
     let resources: BTreeMap<&str, &ResourceStatus> =
         s.resources.iter().map(|r| (r.name.as_str(), r)).collect();
@@ -193,7 +193,7 @@ fn steps(s: &ClusterStatus, wanted: &Declared, delete: bool) -> Result<Vec<Step>
         let what = format!("resource '{name}'");
         let set = |set, expect| Request::ResourceSet { resource: name.clone(), set, expect };
         let Some(is) = resources.get(name.as_str()) else {
-            let common = |key: &str| RESOURCE.contains(&key);
+            let common = |key: &str| RESOURCE.contains(&key).then_some(false);
             steps.extend(changed(&what, object, &Pairs::new(), common, set));
             continue;
         };
@@ -217,7 +217,11 @@ fn steps(s: &ClusterStatus, wanted: &Declared, delete: bool) -> Result<Vec<Step>
         let mut all: Pairs =
             is.properties.iter().chain(&is.policy).map(|(k, v)| (k.clone(), v.clone())).collect();
         all.insert("depends_on".into(), is.depends_on.join(","));
-        let own = |key: &str| identity.iter().all(|(of_it, _)| *of_it != key);
+        let own = |key: &str| {
+            let private = key != "depends_on" && !RESOURCE.contains(&key);
+            let secret = private && secrets::is_secret_property(&is.kind, key);
+            identity.iter().all(|(of_it, _)| *of_it != key).then_some(secret)
+        };
         steps.extend(changed(&what, &object, &all, own, set));
     }
     if delete {
@@ -226,16 +230,17 @@ fn steps(s: &ClusterStatus, wanted: &Declared, delete: bool) -> Result<Vec<Step>
     if wrong.is_empty() { Ok(steps) } else { Err(wrong) }
 }
 
-/// The properties that are others than now.
+/// The properties that are others than now. `is_secret` gives none for a key that is no property.
 fn changed(
     what: &str,
     object: &Object,
     is: &Pairs,
-    mine: impl Fn(&str) -> bool,
+    is_secret: impl Fn(&str) -> Option<bool>,
     request: impl FnOnce(Pairs, Pairs) -> Request,
 ) -> Option<Step> {
     let (mut set, mut expect, mut words, mut line) = (Pairs::new(), Pairs::new(), Vec::new(), 0);
-    for (key, field) in object.fields.iter().filter(|(key, _)| mine(key)) {
+    for (key, field) in &object.fields {
+        let Some(is_secret) = is_secret(key) else { continue };
         let now = is.get(key).map_or("", String::as_str);
         if now == field.value {
             continue;
@@ -245,7 +250,11 @@ fn changed(
         if !is.is_empty() {
             expect.insert(key.clone(), now.to_owned());
         }
-        words.push(format!("~ {what}: {key} = '{}' (now '{now}')", field.value));
+        // These words end up in the logs of Ansible and of pipelines.
+        words.push(match is_secret {
+            true => format!("~ {what}: {key} = {}", secrets::HIDDEN),
+            false => format!("~ {what}: {key} = '{}' (now '{now}')", field.value),
+        });
         line = if line == 0 { field.line } else { line };
     }
     (!set.is_empty()).then(|| Step { request: request(set, expect), line, words })

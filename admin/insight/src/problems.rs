@@ -69,6 +69,8 @@ pub fn present(s: &ClusterStatus) -> Vec<Problem> {
         out.extend(nodes(s));
         out.extend(s.joining.iter().filter(|j| j.since_ms >= JOINING_MS).map(joining));
         out.extend(witness(s));
+        let now_s = clock::now_us() / clock::SECOND;
+        out.extend(s.api.iter().flat_map(|api| crate::access::problems(api, now_s)));
     }
     out.extend(updates(s));
     if let Some(WatchdogState::Failed { device, why }) = &s.watchdog {

@@ -11,6 +11,7 @@ use wolfpack_client::{Client, ClientError, Events};
 use wolfpack_types::api::{ClusterStatus, ErrorKind, ErrorReply, Reply, Request};
 use wolfpack_types::caller::Caller;
 use wolfpack_types::event::{EventFilter, EventQuery};
+use wolfpack_types::secrets::Secret;
 
 use crate::overview::Overview;
 use crate::story::Story;
@@ -33,7 +34,7 @@ pub struct Service {
     socket: PathBuf,
     door: Option<Arc<dyn Door>>,
     timeout: Duration,
-    caller: Option<Caller>,
+    caller: Option<(Caller, Option<Secret>)>,
     trial: bool,
 }
 
@@ -55,8 +56,8 @@ impl Service {
 
     /// The same service, asked for somebody else ([`Client::on_behalf`]).
     #[must_use]
-    pub fn on_behalf(&self, caller: Caller) -> Self {
-        Self { caller: Some(caller), ..self.clone() }
+    pub fn on_behalf(&self, caller: Caller, token: Option<Secret>) -> Self {
+        Self { caller: Some((caller, token)), ..self.clone() }
     }
 
     /// The same service, of which only the answers are wanted ([`Client::dry_run`]).
@@ -72,8 +73,8 @@ impl Service {
             Some(door) => Client::over(door.open()?, &self.socket, self.timeout)?,
             None => Client::connect(&self.socket, self.timeout)?,
         };
-        if let Some(caller) = &self.caller {
-            client = client.on_behalf(caller.clone());
+        if let Some((caller, token)) = self.caller.clone() {
+            client = client.on_behalf(caller, token);
         }
         Ok(if self.trial { client.dry_run() } else { client })
     }

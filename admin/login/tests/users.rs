@@ -1,7 +1,8 @@
 //! The real program and the real PAM, for users that only this test has.
 
 use std::fs;
-use std::io::Write;
+use std::io::{BufRead, BufReader, Write};
+use std::os::unix::net::UnixListener;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
@@ -23,34 +24,34 @@ fn machine(dir: &Path) {
         "auth required pam_unix.so nodelay nullok\naccount required pam_unix.so\n",
     );
     let user = |name: &str, id: u32| format!("{name}:x:{id}:{id}::/:/bin/sh\n");
-    let users = ["anna", "berta", "carl", "dora"];
+    let users = ["anna", "berta", "carl", "dora", "emil"];
     let all: String = users.iter().zip(1001..).map(|(name, id)| user(name, id)).collect();
     write("passwd", &format!("root:x:0:0::/:/bin/sh\n{all}"));
     write(
         "group",
-        "root:x:0:\nwolfpack-viewer:x:901:anna,dora\nwolfpack-operator:x:902:anna\nwolfpack-admin:x:903:\n",
+        "root:x:0:\nwolfpack-viewer:x:901:anna,berta,dora,emil\nwolfpack-operator:x:902:anna\nwolfpack-admin:x:903:\n",
     );
-    // Carl is in no group, dora has no password, berta's account has expired.
+    // Carl is in no group, dora has no password, berta's account has expired, and emil must change his password.
     write(
         "shadow",
         &format!(
-            "root:*:1::::::\nanna:{SECRET}:1::::::\nberta:{SECRET}:1:::::2:\ncarl:{SECRET}:1::::::\ndora::1::::::\n"
+            "root:*:1::::::\nanna:{SECRET}:1::::::\nberta:{SECRET}:1:::::2:\ncarl:{SECRET}:1::::::\ndora::1::::::\nemil:{SECRET}:0::::::\n"
         ),
     );
 }
 
-fn ask(dir: &Path, user: &str, password: &str) -> Option<Right> {
+fn ask(dir: &Path, user: &str, password: &str) -> LoginReply {
     let mut program = Command::new("unshare");
     program.args(["--mount", "--", "sh", "-ec", SCRIPT, "sh"]).arg(dir);
     program.arg(env!("CARGO_BIN_EXE_wolfpack-login")).stdin(Stdio::piped()).stdout(Stdio::piped());
-    let mut program = program.spawn().unwrap();
-    let (user, password) = (user.to_owned(), password.to_owned());
+    let mut program = program.env("WOLFPACK_SOCKET", dir.join("api.sock")).spawn().unwrap();
+    let (user, password) = (user.to_owned(), password.into());
     let login = Login { user, password, from: "192.0.2.7".into() };
     let line = serde_json::to_string(&login).unwrap() + "\n";
     program.stdin.take().unwrap().write_all(line.as_bytes()).unwrap();
     let out = program.wait_with_output().unwrap();
     assert!(out.status.success(), "{out:?}");
-    serde_json::from_slice::<LoginReply>(&out.stdout).unwrap().right
+    serde_json::from_slice::<LoginReply>(&out.stdout).unwrap()
 }
 
 #[test]
@@ -64,12 +65,29 @@ fn a_password_and_a_group_let_a_user_in() {
     let dir = tempfile::tempdir().unwrap();
     machine(dir.path());
     let ask = |user, password| ask(dir.path(), user, password);
-    assert_eq!(ask("anna", "secret"), Some(Right::Operator));
+    let service = UnixListener::bind(dir.path().join("api.sock")).unwrap();
+    let asked = std::thread::spawn(move || {
+        let (stream, mut line) = (service.accept().unwrap().0, String::new());
+        BufReader::new(&stream).read_line(&mut line).unwrap();
+        let login = r#""user":"anna","right":"operator","ends_ms":1,"session":"s""#;
+        writeln!(&stream, r#"{{"reply":"logged-in",{login}}}"#).unwrap();
+        line
+    });
+    let anna = ask("anna", "secret");
+    assert_eq!((anna.right, anna.session), (Some(Right::Operator), Some("s".into())));
+    assert!(asked.join().unwrap().contains(r#""access-session","user":"anna","right":"operator""#));
+    for (user, why) in [("berta", "refuses the account"), ("emil", "must be changed")] {
+        let refused = ask(user, "secret");
+        assert!(
+            refused.right.is_none() && refused.why.as_ref().unwrap().contains(why),
+            "{refused:?}"
+        );
+    }
     for (user, password) in [
         ("anna", "Secret"),
         ("anna", ""),
         ("anna", "secret\0"),
-        ("berta", "secret"),
+        ("berta", "guess"),
         ("carl", "secret"),
         ("dora", ""),
         ("dora", "secret"),
@@ -78,6 +96,6 @@ fn a_password_and_a_group_let_a_user_in() {
         ("", "secret"),
         ("anna\n", "secret"),
     ] {
-        assert_eq!(ask(user, password), None, "{user:?} {password:?}");
+        assert_eq!(ask(user, password), LoginReply::default(), "{user:?} {password:?}");
     }
 }

@@ -68,7 +68,8 @@ fn set_quorum(database: &Database, request: &Request, entropy: u128) -> Result<U
         set.insert(database.node_by_name(name)?.id, *votes);
     }
     set.retain(|_, votes| *votes != 1);
-    let named = (witness.as_ref(), *room);
+    let place = witness.as_ref().map(|place| place.expose().to_owned());
+    let named = (place.as_ref(), *room);
     let witness = wanted_witness(present, kind.witness_kind(), named, *exclusion, entropy);
     Ok(Update::SetQuorum(QuorumConfig {
         kind,

@@ -15,6 +15,7 @@ use wolfpack_types::objects::{
 };
 use wolfpack_types::properties::{SECOND_LEVEL, outside};
 use wolfpack_types::schema::{Origin, TypeSchema, check_properties};
+use wolfpack_types::secrets;
 use wolfpack_types::tree::{
     Transaction, TreeOp, check_key, check_name as check_name_of_value, check_value,
 };
@@ -157,6 +158,11 @@ impl Database {
             && let Some(what) = too_new(schema, &properties)
         {
             return Err(refuse(format!("{what} {UPGRADE_FIRST}")));
+        }
+        if self.functional_level() < VersionRange::THIRD
+            && properties.values().any(|value| value.contains(secrets::FILE_PREFIX))
+        {
+            return Err(refuse(format!("'{}' {UPGRADE_FIRST}", secrets::FILE_PREFIX)));
         }
         // What brings an address can stand for any other type that does.
         let address = |name: &str| {

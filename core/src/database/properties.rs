@@ -306,6 +306,16 @@ impl Database {
         })
     }
 
+    /// Whether a property of an object may contain a password.
+    fn is_secret(&self, object: Object, name: &str) -> bool {
+        let Object::Resource(id) = object else { return false };
+        self.resources.get(&id).is_some_and(|resource| {
+            let common =
+                name == "depends_on" || self.resource_properties(resource).contains_key(name);
+            !common && wolfpack_types::secrets::is_secret_property(&resource.kind.to_string(), name)
+        })
+    }
+
     /// The object as it would be after these changes.
     ///
     /// # Errors
@@ -333,11 +343,12 @@ impl Database {
         for PropertyChange { name, was, value } in changes {
             let found = now.get(name).map_or("", String::as_str);
             if found != was && found != value {
-                return Err(Refusal::Precondition {
-                    what: format!("'{name}' of {what}"),
-                    wanted: format!("'{was}' (to become '{value}')"),
-                    found: format!("'{found}'"),
-                });
+                let what = format!("'{name}' of {what}");
+                if self.is_secret(object, name) {
+                    return Err(Refusal::other_secret(what));
+                }
+                let wanted = format!("'{was}' (to become '{value}')");
+                return Err(Refusal::Precondition { what, wanted, found: format!("'{found}'") });
             }
             if name.len() > STRING_BYTES_MAX || value.len() > STRING_BYTES_MAX {
                 return Err(invalid(format!("a property has at most {STRING_BYTES_MAX} bytes")));

@@ -72,6 +72,11 @@ impl Tree {
         self.keys.range((from, to))
     }
 
+    /// The paths of all keys below one.
+    pub(super) fn paths_below(&self, key: &str) -> impl Iterator<Item = &String> {
+        self.below(key).map(|(path, _)| path)
+    }
+
     /// Names of the keys directly below, in order. Jumps over what is below those.
     pub(super) fn subkeys(&self, key: &str) -> Vec<String> {
         let prefix = if key.is_empty() { String::new() } else { format!("{key}/") };
@@ -109,22 +114,27 @@ impl Tree {
             Precondition::KeyAbsent { key } if self.keys.contains_key(key) => {
                 failed(format!("key '{key}'"), "present".into(), absent())
             }
+            Precondition::ValueEquals { key, name, value }
+                if self.value(key, name).is_some_and(|found| found.value == *value) =>
+            {
+                Ok(())
+            }
+            Precondition::ValueAbsent { key, name } if self.value(key, name).is_none() => Ok(()),
+            Precondition::ValueEquals { key, name, .. }
+            | Precondition::ValueAbsent { key, name }
+                if wolfpack_types::secrets::is_secret_value(key, name) =>
+            {
+                Err(Refusal::other_secret(format!("value '{name}' of key '{key}'")))
+            }
             Precondition::ValueEquals { key, name, value } => {
                 let found = self.value(key, name).map(|v| &v.value);
-                if found == Some(value) {
-                    return Ok(());
-                }
                 let found = found.map_or_else(absent, ToString::to_string);
                 failed(format!("value '{name}' of key '{key}'"), found, value.to_string())
             }
-            Precondition::ValueAbsent { key, name } => match self.value(key, name) {
-                None => Ok(()),
-                Some(found) => failed(
-                    format!("value '{name}' of key '{key}'"),
-                    found.value.to_string(),
-                    absent(),
-                ),
-            },
+            Precondition::ValueAbsent { key, name } => {
+                let found = self.value(key, name).map_or_else(absent, |v| v.value.to_string());
+                failed(format!("value '{name}' of key '{key}'"), found, absent())
+            }
             Precondition::Unchanged { key, since } => match self.keys.get(key) {
                 Some(node) if node.changed <= *since => Ok(()),
                 Some(node) => failed(

@@ -78,7 +78,7 @@ fn what_others_serve_is_refused_and_never_answered_with_the_status() {
         Request::KeyReload,
         Request::KeyRotate { without: Vec::new() },
         Request::Backup { file: file() },
-        Request::Restore { file: file(), dead: Vec::new(), foreign: false },
+        Request::Restore { file: file(), dead: Vec::new(), foreign: false, access_from: None },
         Request::ClusterCreate { name: "x".into(), overwrite: false },
     ] {
         let Reply::Error(e) = rig.ask(1, request.clone()) else { panic!("{request:?}") };

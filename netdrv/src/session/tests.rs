@@ -344,24 +344,21 @@ fn a_node_key_tells_machines_apart() {
 }
 
 #[test]
-fn the_stronger_level_is_taken_and_the_lower_nodes_cipher() {
+fn a_peer_that_asks_for_sign_encrypts_too_and_the_lower_nodes_cipher_is_taken() {
     let key = ClusterKey::from_bytes([1; 32]);
-    let all = [SecurityLevel::Sign, SecurityLevel::Encrypt];
     let both = [Cipher::Aes256Gcm, Cipher::ChaCha20Poly1305];
-    for (level, cipher) in all.into_iter().flat_map(|l| both.map(|c| (l, c))) {
-        for (other_level, other_cipher) in all.into_iter().flat_map(|l| both.map(|c| (l, c))) {
-            let first = Security { level, cipher, ..Security::default() };
-            let second =
-                Security { level: other_level, cipher: other_cipher, ..Security::default() };
-            let mut one = side_with(instance(1, 5), 10, &key, &first);
-            let mut two = side_with(instance(2, 8), 20, &key, &second);
-            let bytes = hello(&mut one, 2);
-            exchange(&mut one, &mut two, bytes);
-            let bytes = data(&mut one, 2, NET);
-            let protection = Datagram::parse(&bytes).unwrap().header.protection;
-            assert_eq!(protection, Protection::Sealed(level.max(other_level), cipher));
-            assert_eq!(open(&mut two, NET, &bytes), Ok(instance(1, 5)));
-        }
+    for (cipher, other) in both.into_iter().flat_map(|c| both.map(|other| (c, other))) {
+        let [first, second] =
+            [cipher, other].map(|cipher| Security { cipher, ..Security::default() });
+        let mut one = side_with(instance(1, 5), 10, &key, &first);
+        let mut two = side_with(instance(2, 8), 20, &key, &second);
+        two.suite.level = SecurityLevel::Sign;
+        let bytes = hello(&mut one, 2);
+        exchange(&mut one, &mut two, bytes);
+        let bytes = data(&mut two, 1, NET);
+        let protection = Datagram::parse(&bytes).unwrap().header.protection;
+        assert_eq!(protection, Protection::Sealed(SecurityLevel::Encrypt, cipher));
+        assert_eq!(open(&mut one, NET, &bytes), Ok(instance(2, 8)));
     }
 }
 

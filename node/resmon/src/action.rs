@@ -22,7 +22,7 @@ use wolfpack_resource::kind::Fault;
 use wolfpack_types::properties::ProcessProperties;
 
 use crate::cgroup::Cgroup;
-use crate::{launch, sys, tree};
+use crate::{launch, secret_files, sys, tree};
 
 /// How often it is asked whether somebody still wants it.
 const LOOK: Duration = Duration::from_millis(50);
@@ -44,6 +44,9 @@ pub(crate) struct Action {
     pub(crate) timeout: Duration,
     /// Whether it runs in the resource's control group, with what it starts.
     pub(crate) inside: bool,
+    /// Its user, sandbox and limits, whichever process runs it.
+    #[serde(default)]
+    pub(crate) process: ProcessProperties,
 }
 
 /// How it ended.
@@ -101,6 +104,13 @@ impl Action {
         action
     }
 
+    /// The same for ending a resource, which neither a limit nor a missing secret file may prevent.
+    pub(crate) fn for_ending(mut self) -> Self {
+        self.process = self.process.unlimited();
+        self.environment.retain(|_, value| secret_files::resolve(value).is_ok());
+        self
+    }
+
     /// The same with force from the beginning, if it is an agent's.
     pub(crate) fn with_force(mut self) -> Self {
         if self.environment.contains_key(TIMEOUT) {
@@ -117,21 +127,23 @@ impl Action {
     pub(crate) fn run(
         &self,
         cgroup: Option<&Cgroup>,
-        properties: &ProcessProperties,
         keep: Keep,
         go_on: &dyn Fn() -> Result<(), Fault>,
     ) -> Result<Outcome, Fault> {
         go_on()?;
         let (hear, speak) = pipe2(nix::fcntl::OFlag::O_CLOEXEC).map_err(|e| Fault::of(&e))?;
         let mut command = Command::new(&self.program);
-        command.args(&self.arguments).env_clear().envs(&self.environment).current_dir("/");
+        command.args(&self.arguments).env_clear().current_dir("/");
+        for (name, value) in &self.environment {
+            command.env(name, secret_files::resolve(value)?.expose());
+        }
         let copy = speak.try_clone().map_err(|e| Fault::of(&e))?;
         command.stdin(Stdio::null()).stdout(copy);
         match keep {
             Keep::End => command.stderr(speak),
             Keep::Output(_) => command.stderr(Stdio::null()),
         };
-        let mut child = launch::start(&mut command, cgroup.filter(|_| self.inside), properties)?;
+        let mut child = launch::start(&mut command, cgroup.filter(|_| self.inside), &self.process)?;
         // With it this process's copies of the pipe's other end.
         drop(command);
         let ended = self.listen(child.id(), hear, keep, go_on);
@@ -264,13 +276,14 @@ mod tests {
             environment: BTreeMap::from([("PATH".into(), PATH.into())]),
             timeout,
             inside: true,
+            process: ProcessProperties::default(),
         }
     }
 
     const LONG: Duration = Duration::from_secs(60);
 
     fn run(action: &Action, keep: Keep) -> Result<Outcome, Fault> {
-        action.run(None, &ProcessProperties::default(), keep, &|| Ok(()))
+        action.run(None, keep, &|| Ok(()))
     }
 
     #[test]
@@ -320,7 +333,7 @@ mod tests {
             if asked.get() > 3 { Err(Fault("enough".into())) } else { Ok(()) }
         };
         let action = shell("sleep 600", LONG);
-        let err = action.run(None, &ProcessProperties::default(), Keep::End, &go_on).unwrap_err();
+        let err = action.run(None, Keep::End, &go_on).unwrap_err();
         assert_eq!(err.0, "'sh -c' was killed: enough");
     }
 }

@@ -30,6 +30,7 @@ mod node;
 mod own;
 pub mod plugin;
 mod processes;
+mod secret_files;
 mod share;
 mod storage;
 mod sys;

@@ -193,7 +193,8 @@ fn start(
     missing_equipment::start(config.clone(), changed, calls_tx.clone()).map_err(thread)?;
     crate::strain::start(me.node, calls_tx.clone()).map_err(thread)?;
     crate::interfaces::start(config.networks.clone(), errands_tx.clone()).map_err(thread)?;
-    let posts = (calls_tx.clone(), errands_tx.clone());
+    let listening = crate::api::listening::start(me.node, calls_tx.clone()).map_err(thread)?;
+    let posts = (calls_tx.clone(), errands_tx.clone(), listening);
     let api =
         Api::start(&socket, posts, journal.clone(), Limits::STANDARD, Accounts::of_machine())?;
     let core_config = core_config(&config, cluster, me, stored.loaded, journal.start());

@@ -361,15 +361,15 @@ impl Effects {
             | Request::MirrorRemove { .. } => self.change_mirror(id, call),
             Request::DiskScan => self.scan_disks(id),
             Request::Backup { file } => self.backup(id, &file),
-            Request::Restore { file, dead, foreign } => {
+            Request::Restore { file, dead, foreign, access_from } => {
                 let known = self.config.known_nodes();
-                self.restore(id, &file, &dead, move |mut backup, dead| {
+                self.restore(id, (&file, access_from.as_deref()), &dead, move |mut backup, dead| {
                     wolfpack_core::backup::evict_newer(&mut backup.snapshot, known);
                     Input::Restore { id, backup, dead, foreign }
                 })
             }
             Request::StopForRestore { file, dead, foreign } => {
-                self.restore(id, &file, &dead, move |backup, dead| Input::StopForRestore {
+                self.restore(id, (&file, None), &dead, move |backup, dead| Input::StopForRestore {
                     id,
                     backup,
                     dead,

@@ -165,8 +165,8 @@ impl Effects {
             self.keeps_witness(&call.request)?;
             return Ok(Some(Input::Request { id, entropy: register, call }));
         };
-        let asked = exclusion.unwrap_or_default();
-        if let Some(open) = self.witness.spec().filter(|open| open.place == *place) {
+        let (asked, place) = (exclusion.unwrap_or_default(), place.expose());
+        if let Some(open) = self.witness.spec().filter(|open| open.place == place) {
             if exclusion.is_some_and(|e| e != open.exclusion) {
                 return Err(refusal(
                     ErrorKind::Invalid,
@@ -202,7 +202,7 @@ impl Effects {
             // Nothing is written to the new place, nor is it looked at.
             return Ok(Some(Input::Request { id, entropy: register, call }));
         }
-        let place = (place.clone(), asked, ClusterId(Guid(register)));
+        let place = (place.to_owned(), asked, ClusterId(Guid(register)));
         let overwrite = *overwrite;
         self.prepare(place, overwrite, Waiting::Set { id, register, call })
     }
@@ -212,12 +212,12 @@ impl Effects {
         let Request::QuorumSet { witness: Some(place), .. } = request else {
             return Ok(());
         };
-        if !is_newer_witness(place) {
+        if !is_newer_witness(place.expose()) {
             return Ok(());
         }
-        if let Some(open) = self.witness.spec().filter(|open| open.shown() == *place) {
+        if let Some(open) = self.witness.spec().filter(|open| open.shown() == place.expose()) {
             // As 'status' shows it.
-            place.clone_from(&open.place);
+            *place = open.place.as_str().into();
         }
         if self.in_cluster && self.level < VersionRange::SECOND {
             return Err(refusal(
@@ -393,22 +393,30 @@ impl Effects {
         }
     }
 
-    /// A restore is asked for: the file is read and checked by a thread, before anything is changed.
+    /// A restore is asked for: the file is read and checked by a thread, before anything is changed. It gets the
+    /// tokens and revocations of the backup `access_from`.
     pub(crate) fn restore(
         &mut self,
         id: u64,
-        file: &str,
+        (file, access_from): (&str, Option<&str>),
         dead: &[String],
         input: impl FnOnce(Box<Backup>, BTreeSet<NodeId>) -> Input + Send + 'static,
     ) -> Result<Option<Input>, ErrorReply> {
         let path = absolute(file)?;
+        let newer = access_from.map(absolute).transpose()?;
         let dead = self.nodes_named(dead)?;
         let done = self.jobs.clone();
+        let read = move || {
+            let mut backup = read_backup(&path)?;
+            if let Some(newer) = newer {
+                backup::keep_access(&mut backup.snapshot, read_backup(&newer)?.snapshot);
+            }
+            Ok(Box::new(backup))
+        };
         thread::Builder::new()
             .name("wolfpack-restore".into())
             .spawn(move || {
-                let input =
-                    read_backup(&path).map(|backup| Box::new(input(Box::new(backup), dead)));
+                let input = read().map(|backup| Box::new(input(backup, dead)));
                 // The service may have ended meanwhile.
                 let _ = done.send(Done::Read { id, input });
             })
@@ -495,7 +503,7 @@ impl Effects {
             }
             Waiting::Set { id, register, mut call } => {
                 if let Request::QuorumSet { room, witness, .. } = &mut call.request {
-                    (*room, *witness) = (found.room, Some(found.place));
+                    (*room, *witness) = (found.room, Some(found.place.into()));
                 }
                 Input::Request { id, entropy: register, call }
             }

@@ -139,7 +139,6 @@ pub(crate) fn driver(
         event_loop: config.event_loop,
         rules: Rules::ALL,
         security: Security {
-            level: config.security.level,
             cipher: config.security.cipher,
             node_key,
             peer_keys: config.peers().filter_map(|p| Some((p.id, p.public_key?))).collect(),

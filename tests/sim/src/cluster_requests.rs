@@ -75,7 +75,7 @@ impl Cluster {
         };
         Request::QuorumSet {
             kind: Some(kind),
-            witness: (another && kind.has_witness()).then_some(place),
+            witness: (another && kind.has_witness()).then(|| place.into()),
             exclusion: (another && kind.has_witness()).then_some(exclusion),
             weights: BTreeMap::new(),
             dynamic: None,

@@ -160,7 +160,7 @@ mod tests {
         assert!(app("command", " ").contains("contains no program"));
         assert!(app("command", "bin/x").contains("relative"));
         assert!(app("stop_timeout_ms", "-1").contains("outside"));
-        assert!(app("environment", "1A=x").contains("not a valid variable name"));
+        assert!(app("environment", "1A=x").contains("no valid variable name"));
         assert!(app("environment", "WOLFPACK_NODE=x").contains("are reserved"));
         assert!(app("environment", "A").contains("NAME=VALUE"));
         assert!(app("directory", "tmp").contains("absolute"));

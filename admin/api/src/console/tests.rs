@@ -16,7 +16,6 @@ use wolfpack_types::objects::{GroupState, ResourceState};
 use wolfpack_types::{NodeId, kinds};
 
 use super::lab::Lab;
-use crate::console::link::{self, Wanted};
 use crate::feed::tests::event;
 use crate::fixtures;
 
@@ -104,16 +103,6 @@ fn forecast(supposed: &Supposition) -> Forecast {
     Forecast { quorum_holds: true, moves: vec![one], ..Forecast::default() }
 }
 
-/// The code of a link for Anna.
-fn link(lab: &Lab, right: Right) -> String {
-    let mut wanted = None;
-    lab.settings(|access| {
-        let authority = access.authority.clone().unwrap();
-        wanted = Some(Wanted { authority, user: "anna".into(), right });
-    });
-    link::make(&wanted.unwrap()).unwrap()
-}
-
 /// Something has changed: every open page hears it.
 fn news(lab: &Lab, number: u64) {
     lab.feed.add(event(1, number));
@@ -125,7 +114,7 @@ fn a_person_logs_in_by_a_link_sees_a_loss_live_and_moves_a_group() {
     let world = World::new();
     let played = world.clone();
     let lab = Lab::new(move |request| played.answer(request));
-    let link = format!("{}/console#login={}", lab.url(), link(&lab, Right::Operator));
+    let link = format!("{}/console#login={}", lab.url(), Right::Operator);
     browser.go(&link);
     browser.shows("Everything is served");
     assert!(!browser.run("location.href").as_str().unwrap().contains("login"));
@@ -175,7 +164,8 @@ fn a_person_logs_in_by_a_link_sees_a_loss_live_and_moves_a_group() {
     assert_eq!(browser.run("window.here"), 1);
 
     // The link was good once.
-    browser.run("sessionStorage.clear()");
+    assert_eq!(browser.cookies(), 0);
+    browser.run("localStorage.clear()");
     browser.go("about:blank");
     browser.go(&link);
     browser.shows("this link is used or too old");
@@ -189,7 +179,7 @@ fn a_group_is_made_of_parts_that_are_checked_while_one_types() {
     let lab = Lab::new(move |request| played.answer(request));
     let log_in = |right| {
         browser.go("about:blank");
-        browser.go(&format!("{}/console#login={}", lab.url(), link(&lab, right)));
+        browser.go(&format!("{}/console#login={}", lab.url(), right));
         browser.shows("Everything is served");
     };
     log_in(Right::Administrator);
@@ -241,7 +231,7 @@ fn a_mirror_shows_which_copies_can_serve() {
     let world = World::new();
     let played = world.clone();
     let lab = Lab::new(move |request| played.answer(request));
-    browser.go(&format!("{}/console#login={}", lab.url(), link(&lab, Right::Viewer)));
+    browser.go(&format!("{}/console#login={}", lab.url(), Right::Viewer));
     browser.shows("Everything is served");
     let only_a = Good::Only(NodeId::new(1).unwrap());
     let mut behind = fixtures::mirror(only_a, [CopyState::Sending, CopyState::Receiving]);

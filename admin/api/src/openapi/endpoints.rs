@@ -245,7 +245,7 @@ pub(super) static ENDPOINTS: &[(&str, &str, Shape, Shape)] = &[
     ("GET /v1/operations/{operation}", "One of them", Nothing, Hand(operation)),
     (
         "POST /v1/login",
-        "Log in by a token, or as a user of this node; browsers get a cookie",
+        "Log in by a token, or as a user of this node; the answer has a session",
         One(of::<Credentials>),
         One(of::<LoggedIn>),
     ),

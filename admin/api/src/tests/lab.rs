@@ -15,10 +15,12 @@ use tokio_rustls::rustls::pki_types::pem::PemObject;
 use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName};
 use tokio_rustls::rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
 use wolfpack_insight::Service;
-use wolfpack_types::access::{Access, Authority, LOGIN_SOCKET, Token};
+use wolfpack_types::access::{Access, Authority, LOGIN_SOCKET, Scope, Token};
 use wolfpack_types::api::{Reply, Request};
 use wolfpack_types::caller::Right;
 
+use super::sessions::Sessions;
+use crate::authority;
 use crate::feed::Feed;
 use crate::server::Server;
 use crate::tls::{self, Basis, Certificates};
@@ -33,8 +35,10 @@ type Tls = StreamOwned<ClientConnection, TcpStream>;
 pub(super) struct Lab {
     pub(super) feed: Arc<Feed>,
     access: watch::Sender<Option<Arc<Access>>>,
-    authority: Authority,
-    port: u16,
+    pub(super) authority: Authority,
+    pub(super) sessions: Arc<Sessions>,
+    tls: Arc<Certificates>,
+    pub(super) port: u16,
     asked: Asked,
     socket: PathBuf,
     _dir: tempfile::TempDir,
@@ -48,22 +52,25 @@ impl Lab {
         let socket = dir.path().join("s");
         let listener = UnixListener::bind(&socket).unwrap();
         let asked = Asked::default();
-        let (seen, answer) = (Arc::clone(&asked), Arc::new(answer));
+        let sessions = Arc::new(Sessions::default());
+        let (seen, answer, own) = (Arc::clone(&asked), Arc::new(answer), Arc::clone(&sessions));
         thread::spawn(move || {
             for stream in listener.incoming() {
                 let (seen, answer) = (Arc::clone(&seen), Arc::clone(&answer));
-                thread::spawn(move || play(&stream.unwrap(), &seen, &*answer));
+                let own = Arc::clone(&own);
+                thread::spawn(move || play(&stream.unwrap(), &seen, &own, &*answer));
             }
         });
-        let authority = tls::authority("demo").unwrap();
+        let scope =
+            Some(Scope::from(["localhost", "127.0.0.1", "::1", "a"].map(String::from).to_vec()));
+        let authority =
+            authority::make("demo", Authority { scope, ..Authority::default() }).unwrap();
         let access = watch::Sender::new(None);
         let feed = Arc::new(Feed::new());
         let service = Service::new(&socket, PATIENCE);
         let server = Arc::new(Server::new(service, access.subscribe(), Arc::clone(&feed)));
-        let names = vec!["localhost".to_owned()];
-        let (cluster, own) = ("demo".to_owned(), None);
-        let basis = Basis { cluster, authority: authority.clone(), own, names };
-        let tls = Arc::new(Certificates::new(basis));
+        let tls = Arc::new(Certificates::new(basis(authority.clone(), None)));
+        let served = Arc::clone(&tls);
         let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         listener.set_nonblocking(true).unwrap();
         let port = listener.local_addr().unwrap().port();
@@ -74,15 +81,25 @@ impl Lab {
             runtime.block_on(async {
                 let listener = tokio::net::TcpListener::from_std(listener).unwrap();
                 tokio::select! {
-                    () = crate::listen::serve(&listener, &server, &tls) => {}
+                    () = crate::listen::serve(&listener, &server, &served) => {}
                     _ = end => {}
                 }
             });
             // What waits for the service ends with it.
             runtime.shutdown_background();
         });
-        let lab =
-            Self { feed, access, authority, port, asked, socket, _dir: dir, _running: running };
+        let lab = Self {
+            feed,
+            access,
+            authority,
+            sessions,
+            tls,
+            port,
+            asked,
+            socket,
+            _dir: dir,
+            _running: running,
+        };
         lab.token(Right::Administrator, u64::MAX);
         lab
     }
@@ -103,6 +120,11 @@ impl Lab {
         let mut access = Access { authority: Some(self.authority.clone()), ..Access::default() };
         change(&mut access);
         self.access.send_replace(Some(Arc::new(access)));
+    }
+
+    /// The API shows other certificates from now on.
+    pub(super) fn certify(&self, authority: Authority, own: Option<Authority>) {
+        self.tls.change(basis(authority, own));
     }
 
     pub(super) fn url(&self) -> String {
@@ -176,15 +198,27 @@ impl Lab {
     }
 }
 
+fn basis(authority: Authority, own: Option<Authority>) -> Basis {
+    let names = ["a", "localhost", "new.example.com", "www.a"].map(String::from).to_vec();
+    Basis { cluster: "demo".into(), authority, own, names }
+}
+
 /// Serves one connection as the cluster service does.
-fn play(stream: &UnixStream, asked: &Asked, answer: &dyn Fn(&Request) -> Reply) {
+fn play(
+    stream: &UnixStream,
+    asked: &Asked,
+    sessions: &Sessions,
+    answer: &dyn Fn(&Request) -> Reply,
+) {
     for line in BufReader::new(stream).lines().map_while(Result::ok) {
         let call: wolfpack_types::call::Call = serde_json::from_str(&line).unwrap();
         let request = call.request.clone();
         let trial = call.dry_run && request.changes();
-        asked.lock().unwrap().push(call);
-        // What is only tried changes nothing.
-        let reply = if trial { Reply::Done { seq: 8 } } else { answer(&request) };
+        let reply = sessions.answer(&call).unwrap_or_else(|| {
+            asked.lock().unwrap().push(call);
+            // What is only tried changes nothing.
+            if trial { Reply::Done { seq: 8 } } else { answer(&request) }
+        });
         let mut reply = serde_json::to_vec(&reply).unwrap();
         reply.push(b'\n');
         if { stream }.write_all(&reply).is_err() {
@@ -278,7 +312,9 @@ impl Call<'_> {
             self.line
         )?;
         // Who is refused before he has said all is told all the same.
-        let _ = stream.write_all(self.body.as_bytes());
+        if !headers.contains("Expect") {
+            let _ = stream.write_all(self.body.as_bytes());
+        }
         Ok(stream)
     }
 

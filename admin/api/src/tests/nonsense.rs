@@ -7,8 +7,9 @@ use wolfpack_types::access::{Access, Authority};
 
 use crate::call::Call;
 use crate::feed::Cursor;
-use crate::login::{Shown, Visitor};
+use crate::login::Shown;
 use crate::router;
+use crate::visitors::Visitor;
 
 proptest! {
     #[test]
@@ -26,14 +27,13 @@ proptest! {
     fn nobody_is_let_in_by_nonsense(
         shown in prop_oneof![".{0,80}", "(Bearer |__Host-wolfpack=)wolfpack_(session_)?[0-9a-f_]{0,200}"],
     ) {
-        let key = || "key".to_owned();
-        let authority = Authority { certificate: key(), key: key(), fingerprint: key() };
+        let authority = Authority { key: "key".into(), ..Authority::default() };
         let access = Access { authority: Some(authority), ..Access::default() };
         for header in [AUTHORIZATION, COOKIE] {
             let Ok(value) = HeaderValue::from_str(&shown) else { continue };
             let headers = HeaderMap::from_iter([(header, value)]);
-            let visitor = Shown::by(&headers).and_then(|s| Visitor::known(&access, &s.token, 1));
-            prop_assert_eq!(visitor, None);
+            let visitor = Shown::by(&headers).and_then(|s| Visitor::claimed(&access, &s.token));
+            prop_assert!(visitor.is_none());
         }
     }
 }

@@ -1,16 +1,16 @@
-//! Tests of login by password or token, and of the session cookie that a browser keeps.
+//! Tests of login by password or token, and of the cookie that scripts get.
 
-use std::io::{BufRead, BufReader, Write};
+use std::io::{BufRead, BufReader};
 use std::os::unix::net::UnixListener;
 use std::thread;
 
 use serde_json::Value;
-use wolfpack_types::access::{Login, SESSIONS_KEY};
+use wolfpack_types::access::{Login, LoginReply};
 use wolfpack_types::api::Request;
-use wolfpack_types::tree::TreeOp;
+use wolfpack_types::caller::Right;
 
 use super::lab::{Lab, TOKEN};
-use super::one_group;
+use super::{one_group, sessions};
 
 /// Knows one password: `secret`.
 pub(super) fn passwords(lab: &Lab) {
@@ -22,8 +22,11 @@ pub(super) fn passwords(lab: &Lab) {
             BufReader::new(&stream).read_line(&mut line).unwrap();
             let login: Login = serde_json::from_str(&line).unwrap();
             assert_eq!(login.from, "127.0.0.1");
-            let right = if login.password == "secret" { "\"operator\"" } else { "null" };
-            writeln!(&stream, "{{\"right\":{right}}}").unwrap();
+            let session = sessions::token(&login.user, Right::Operator, true);
+            let session = (login.password.expose() == "secret").then_some(session);
+            let right = session.as_ref().map(|_| Right::Operator);
+            wolfpack_os::write_json_line(&stream, &LoginReply { right, session, why: None })
+                .unwrap();
         }
     });
 }
@@ -53,12 +56,8 @@ fn a_session_begins_with_a_password_and_ends_when_it_is_ended() {
     assert_eq!(lab.post("/v1/groups", "{}").token(Some(&token)).send().status, 403);
 
     assert_eq!(lab.delete("/v1/login").token(Some(&token)).send().status, 200);
-    let Some(Request::TreeApply { transaction }) = lab.asked().pop() else { panic!("no change") };
-    let [TreeOp::SetValue { key, name, .. }] = &transaction.ops[..] else {
-        panic!("{transaction:?}")
-    };
-    assert_eq!(key, SESSIONS_KEY);
-    lab.settings(|access| access.ended.sessions.extend([(name.clone(), u64::MAX)]));
+    assert!(lab.sessions.asked.lock().unwrap().contains(&Request::AccessLogOut));
+    lab.settings(|access| access.ended.sessions.extend([("of-anna".into(), u64::MAX)]));
     assert_eq!(lab.get("/v1/groups").token(Some(&token)).send().status, 401);
 }
 
@@ -79,7 +78,12 @@ fn a_cookie_is_as_good_as_a_token_for_own_pages_alone() {
     let lab = Lab::new(one_group);
     let here = lab.post("/v1/login", &format!("{{\"token\":\"{TOKEN}\"}}")).without_token().send();
     assert_eq!((here.status, &here.json()["user"]), (200, &"ci".into()));
-    let cookie = format!("__Host-wolfpack={TOKEN}");
+    let cookie = here.header("set-cookie").unwrap().split(';').next().unwrap().to_owned();
+    assert!(cookie.contains("session") && !cookie.contains(TOKEN), "{cookie}");
+    assert_eq!(here.json()["token"], TOKEN);
+    let browser = lab.post("/v1/login", &format!("{{\"token\":\"{TOKEN}\"}}"));
+    let none = browser.header("Sec-Fetch-Site", "same-origin").send().header("set-cookie").unwrap();
+    assert!(none.starts_with("__Host-wolfpack=;"), "{none}");
     let read = lab.get("/v1/groups").without_token().header("Cookie", &cookie).send();
     assert_eq!(read.status, 200);
     let create = |origin: Option<&str>| {

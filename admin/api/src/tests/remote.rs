@@ -18,12 +18,18 @@ use crate::feed::tests::event;
 
 const PATIENCE: Duration = Duration::from_secs(60);
 
-fn opening(lab: &Lab, first: First) -> Opening {
+pub(super) fn opening(lab: &Lab, first: First) -> Opening {
     let credentials = Credentials { token: Some(TOKEN.into()), ..Credentials::default() };
-    Opening { url: lab.url(), fingerprint: Some(lab.fingerprint()), credentials, first }
+    Opening {
+        url: lab.url(),
+        fingerprint: Some(lab.fingerprint()),
+        authorities: None,
+        credentials,
+        first,
+    }
 }
 
-fn dial(opening: &Opening) -> (UnixStream, Opened, JoinHandle<io::Result<()>>) {
+pub(super) fn dial(opening: &Opening) -> (UnixStream, Opened, JoinHandle<io::Result<()>>) {
     let (ours, theirs) = UnixStream::pair().unwrap();
     let serving = thread::spawn(move || crate::remote::serve(&theirs));
     writeln!(&ours, "{}", serde_json::to_string(opening).unwrap()).unwrap();
@@ -42,7 +48,7 @@ fn client(lab: &Lab) -> Client {
 fn a_cluster_is_known_by_its_fingerprint() {
     let lab = Lab::new(one_group);
     let first = Opening { fingerprint: None, ..opening(&lab, First::LogIn) };
-    let Opened::Open { fingerprint, login: None } = dial(&first).1 else { panic!("not open") };
+    let Opened::Open { fingerprint, login: None, .. } = dial(&first).1 else { panic!("not open") };
     assert_eq!(fingerprint, lab.fingerprint());
     let Opened::Open { login: Some(login), .. } = dial(&opening(&lab, First::LogIn)).1 else {
         panic!("not logged in")
@@ -105,7 +111,9 @@ fn nobody_speaks_for_others() {
     let call =
         r#"{"caller":{"user":"root","right":"superuser","way":"local"},"verb":"cluster-status"}"#;
     assert_eq!(lab.post("/v1/socket", call).send().status, 400);
-    assert_eq!(lab.post("/v1/socket", r#"{"verb":"key-reload"}"#).send().status, 403);
+    for verb in ["key-reload", "api-keys"] {
+        assert_eq!(lab.post("/v1/socket", &format!(r#"{{"verb":"{verb}"}}"#)).send().status, 403);
+    }
     for wrong in ["", "{}", "[]", r#"{"verb":"eclipse"}"#] {
         assert_eq!(lab.post("/v1/socket", wrong).send().status, 400, "{wrong}");
     }

@@ -257,7 +257,7 @@ impl Worker {
         let plan = &self.mirror.plan;
         let [own, peer] = [self.own, 1 - self.own].map(|place| plan.copies[place].address);
         let silence = self.config.times.detect();
-        Line { own, peer, secret: &plan.secret, silence, rate_bytes: plan.rate_bytes }
+        Line { own, peer, secret: plan.secret.expose(), silence, rate_bytes: plan.rate_bytes }
     }
 
     fn want(&self) -> Want {

@@ -127,10 +127,9 @@ impl Agent {
             environment,
             timeout: DESCRIBE_TIMEOUT,
             inside: true,
+            process: ProcessProperties::default(),
         };
-        let no_limits = ProcessProperties::default();
-        let outcome =
-            ask.run(None, &no_limits, Keep::Output(metadata::BYTES_MAX + 1), &|| Ok(()))?;
+        let outcome = ask.run(None, Keep::Output(metadata::BYTES_MAX + 1), &|| Ok(()))?;
         let of_it = |why: String| Fault(format!("the agent {}: {why}", path.display()));
         // Some agents describe themselves and end with another status all the same.
         let text = String::from_utf8_lossy(&outcome.words);
@@ -192,7 +191,11 @@ impl Agent {
             environment.extend(abilities::roles());
         }
         let (program, arguments) = (self.path.clone(), vec![action.into()]);
-        Action { program, arguments, environment, timeout, inside: true }
+        // An agent may have a parameter `user` of its own.
+        let ours = |name: &str| self.schema.properties.iter().any(|p| p.name == name && !p.private);
+        let common = instance.properties.iter().filter(|(name, _)| ours(name));
+        let process = ProcessProperties::of(&common.map(|(k, v)| (k.clone(), v.clone())).collect());
+        Action { program, arguments, environment, timeout, inside: true, process }
     }
 }
 
@@ -268,7 +271,13 @@ pub fn validate(kind: &str, properties: &BTreeMap<String, String>) -> Result<Val
     let mut action = agent.action("validate-all", VALIDATE_TIMEOUT, 0, instance);
     // The words alone, as far as the agent can tell them from what is there (API 1.1).
     action.environment.insert("OCF_CHECK_LEVEL".into(), "0".into());
-    let outcome = action.run(None, &ProcessProperties::default(), Keep::End, &|| Ok(()))?;
+    action.process = action.process.unlimited();
+    if let Some(name) = &action.process.user {
+        let (uid, gid, _) = crate::launch::user(name)?;
+        std::os::unix::fs::chown(state_dir.path(), Some(uid), Some(gid))
+            .map_err(|e| Fault::of(&e).while_doing(format_args!("asking it as user '{name}'")))?;
+    }
+    let outcome = action.run(None, Keep::End, &|| Ok(()))?;
     // Agents take a file on a disk that is elsewhere for a mistake (6).
     let mut values = agent.schema.properties.iter().filter(|p| p.private);
     let elsewhere = values.any(|p| {

@@ -31,7 +31,6 @@ pub(super) struct AgentResource {
     context: Arc<Context>,
     end: Arc<End>,
     state_dir: PathBuf,
-    process: ProcessProperties,
     check_level: String,
     promoted: bool,
     unfit: bool,
@@ -53,25 +52,9 @@ impl AgentResource {
         let value = |name| agent.schema.value(&spec.properties, name);
         let check_level = value("check_level").unwrap_or("0").to_owned();
         // Only what is ours: a parameter of the agent may have the same name.
-        let ours =
-            |name: &String| agent.schema.properties.iter().any(|p| p.name == **name && !p.private);
-        let common = spec.properties.iter().filter(|(name, _)| ours(name));
-        let common = common.map(|(name, value)| (name.clone(), value.clone())).collect();
-        let process = ProcessProperties::of(&common);
         let (end, load) = (Arc::new(End::new(spec.id)), Cell::new(None));
         let (promoted, unfit) = (agent.is_promoted(&spec.properties), false);
-        Ok(Self {
-            spec,
-            agent,
-            context,
-            end,
-            state_dir,
-            process,
-            check_level,
-            promoted,
-            unfit,
-            load,
-        })
+        Ok(Self { spec, agent, context, end, state_dir, check_level, promoted, unfit, load })
     }
 
     fn time(&self, name: &str) -> Duration {
@@ -97,7 +80,7 @@ impl AgentResource {
         timeout: Duration,
         go_on: &dyn Fn() -> Result<(), Fault>,
     ) -> Result<Verdict, Fault> {
-        let outcome = self.end.act(&self.action(name, timeout, 0), &self.process, go_on)?;
+        let outcome = self.end.act(&self.action(name, timeout, 0), go_on)?;
         tracing::debug!(resource = self.spec.name, "{name}: {}", outcome.line());
         Ok(Verdict::of(name, &outcome))
     }
@@ -106,7 +89,7 @@ impl AgentResource {
         let timeout = self.time("monitor_timeout_ms").min(MONITOR_MAX);
         let mut action = self.action("monitor", timeout, interval_ms);
         action.environment.insert("OCF_CHECK_LEVEL".into(), level.into());
-        let outcome = self.end.act(&action, &self.process, &|| Ok(()))?;
+        let outcome = self.end.act(&action, &|| Ok(()))?;
         self.load.set(outcome.load().or_else(|| self.load.get()));
         let promoted = matches!(outcome.status, Some(8 | 191));
         Ok(match Verdict::of("monitor", &outcome) {

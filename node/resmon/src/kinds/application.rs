@@ -165,7 +165,7 @@ impl GenericApplication {
         self.end.set(None, cgroup.clone());
         self.record(None, cgroup.clone())?;
         authority.remaining()?;
-        let mut command = self.command();
+        let mut command = self.command()?;
         let child = launch::start(&mut command, cgroup.as_ref(), &self.properties.process)?;
         let pid = child.id();
         // Not reaped before `child` is asked, so the number is its own until then.
@@ -181,7 +181,7 @@ impl GenericApplication {
         Ok(())
     }
 
-    fn command(&self) -> Command {
+    fn command(&self) -> Result<Command, Fault> {
         let p = &self.properties;
         let mut command = Command::new(&p.program);
         command
@@ -190,14 +190,16 @@ impl GenericApplication {
             .env_clear()
             .env("PATH", PATH)
             .env("HOME", "/root")
-            .envs(p.environment.iter().map(|(k, v)| (k, v)))
             .envs(self.context.marks(&self.spec))
             .stdin(Stdio::null());
+        for (name, value) in &p.environment {
+            command.env(name, crate::secret_files::resolve(value)?.expose());
+        }
         let disks = lock(&self.context.disks);
         for (name, place) in disks.get(&self.spec.group).into_iter().flatten() {
             command.env(super::disk::variable(name), place);
         }
-        command
+        Ok(command)
     }
 
     /// How the first process ended, if it has.

@@ -91,7 +91,10 @@ impl PluginResource {
         let named = named.filter_map(|name| Some((name.clone(), value(&name)?)));
         let added = spec.properties.iter().filter(|(name, _)| resolved::is_resolved(name));
         let added = added.map(|(name, value)| (name.clone(), value.clone()));
-        let properties = named.chain(added).collect();
+        let mut properties: std::collections::BTreeMap<_, _> = named.chain(added).collect();
+        for value in properties.values_mut() {
+            *value = crate::secret_files::resolve(value)?.expose().to_owned();
+        }
         let lease_of = Arc::clone(&context);
         let lease =
             Box::new(move || lease_of.lease.remaining(boottime()).unwrap_or(Duration::ZERO));

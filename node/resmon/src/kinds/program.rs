@@ -13,7 +13,6 @@ use std::time::Duration;
 use wolfpack_os::boottime;
 use wolfpack_resource::kind::{Fault, Terminator};
 use wolfpack_types::monitor::ResourceSpec;
-use wolfpack_types::properties::ProcessProperties;
 use wolfpack_types::{Instant, ResourceId};
 
 use super::{Context, KILL_PATIENCE, lock};
@@ -117,12 +116,11 @@ impl End {
     pub(super) fn act(
         &self,
         action: &Action,
-        properties: &ProcessProperties,
         go_on: &dyn Fn() -> Result<(), Fault>,
     ) -> Result<Outcome, Fault> {
         let cgroup = lock(&self.how).cgroup.clone();
         self.busy.store(true, Ordering::SeqCst);
-        let outcome = action.run(cgroup.as_ref(), properties, Keep::End, go_on);
+        let outcome = action.run(cgroup.as_ref(), Keep::End, go_on);
         self.busy.store(false, Ordering::SeqCst);
         outcome
     }
@@ -204,11 +202,11 @@ impl From<Fault> for Failure {
 fn end_with(how: &How, limit: Duration, force: bool) -> Result<(), Failure> {
     let Some(action) = &how.action else { return Ok(()) };
     launch::startable(&action.program).map_err(Failure::NotRun)?;
-    let action = action.within(limit);
+    action.process.user.as_deref().map(launch::user).transpose().map_err(Failure::NotRun)?;
+    let action = action.within(limit).for_ending();
     let action = if force { action.with_force() } else { action };
     let cgroup = how.cgroup.as_ref();
-    let run =
-        |action: &Action| action.run(cgroup, &ProcessProperties::default(), Keep::End, &|| Ok(()));
+    let run = |action: &Action| action.run(cgroup, Keep::End, &|| Ok(()));
     let mut outcome = run(&action)?;
     // An agent that does not stop what is promoted (OCF) wants it demoted first.
     if outcome.status == Some(8) {
@@ -253,6 +251,7 @@ mod tests {
             ]),
             timeout: Duration::from_secs(90),
             inside: false,
+            process: Default::default(),
         };
         let instance = NodeInc::new(NodeId::new(1).unwrap(), Incarnation(1));
         let resource = ResourceId(Guid(u128::from(std::process::id()) << 64 | 0xf0_4ce));

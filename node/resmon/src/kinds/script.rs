@@ -54,7 +54,8 @@ impl GenericScript {
         environment.extend(p.environment.iter().cloned());
         let verb = if p.init { init_verb(verb) } else { verb };
         let arguments = vec![verb.to_owned()];
-        Action { program: p.script.clone(), arguments, environment, timeout, inside: true }
+        let (program, process) = (p.script.clone(), p.process.clone());
+        Action { program, arguments, environment, timeout, inside: true, process }
     }
 
     /// For `terminate`, which the guard may run when there is no monitor; zero means no limit.
@@ -70,7 +71,7 @@ impl GenericScript {
         go_on: &dyn Fn() -> Result<(), Fault>,
     ) -> Result<Outcome, Fault> {
         runnable(&self.properties.script)?;
-        let outcome = self.end.act(&self.action(verb, timeout), &self.properties.process, go_on)?;
+        let outcome = self.end.act(&self.action(verb, timeout), go_on)?;
         let said = outcome.line();
         match outcome.status {
             Some(0) => Ok(outcome),

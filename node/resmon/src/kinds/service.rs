@@ -164,6 +164,7 @@ impl GenericService {
             environment: std::env::var(BUS).into_iter().map(|at| (BUS.into(), at)).collect(),
             timeout: Duration::from_mins(2),
             inside: false,
+            process: wolfpack_types::properties::ProcessProperties::default(),
         };
         // The group has the unit's own name, whatever it was asked for by.
         let cgroup = self.started.clone().or_else(|| Cgroup::of_unit(&state.cgroup, &state.id));

@@ -40,6 +40,7 @@ impl Published {
             environment: BTreeMap::from([("PATH".into(), PATH.into())]),
             timeout: PATIENCE + Duration::from_secs(5),
             inside: false,
+            process: wolfpack_types::properties::ProcessProperties::default(),
         }
     }
 

@@ -6,25 +6,23 @@ use std::io::{self, BufRead, BufReader, Read, Write};
 use std::os::fd::{AsFd, AsRawFd};
 use std::os::unix::net::UnixStream;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use crossbeam_channel::{RecvTimeoutError, SendTimeoutError};
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::socket::{MsgFlags, recv};
-use wolfpack_os::{json_line, lock};
-use wolfpack_types::api::{
-    ErrorKind, ErrorReply, REPLY_BYTES_MAX, REQUEST_BYTES_MAX, Reply, Request,
-};
+use wolfpack_os::json_line;
+use wolfpack_types::api::{ErrorKind, ErrorReply, REPLY_BYTES_MAX, Reply, Request};
 use wolfpack_types::call::Call;
 use wolfpack_types::caller::Right;
 use wolfpack_types::event::{EventFilter, EventId, EventQuery, StampedEvent, chain, timeline};
 use wolfpack_types::secrets;
 use wolfpack_types::verbs::Server;
 
+use super::credentials::Visitor;
 use super::peer::{self, Peer};
-use super::{ApiCall, CONNECTIONS_MAX, Context, FOR_ROOT};
-use crate::jobs::Done;
+use super::{ApiCall, Context, access};
+use crate::effects::refusal;
 use crate::journal::{Cursor, NotYet};
 use crate::post;
 
@@ -65,70 +63,72 @@ fn serve_lines(stream: &UnixStream, context: &Context) -> io::Result<()> {
         Ok(peer) => peer,
         Err(refusal) => return say(stream, &Reply::Error(refusal)),
     };
-    // Whoever may only look cannot keep root from acting.
-    let crowded = context.open.load(Ordering::SeqCst) > CONNECTIONS_MAX - FOR_ROOT;
-    if crowded && peer.caller.right < Right::Superuser {
-        let what = "too many connections to the local API at once";
-        return say(stream, &error(ErrorKind::Busy, what, "try again in a moment"));
-    }
+    let _place = match context.places.take(&peer) {
+        Ok(place) => place,
+        Err(refusal) => return say(stream, &Reply::Error(refusal)),
+    };
     let mut reader = BufReader::new(Patient { stream, patience: context.limits.idle });
-    let mut line = Vec::new();
+    let limit = peer.line_limit();
     loop {
-        line.clear();
-        let limit = REQUEST_BYTES_MAX as u64 + 1;
-        (&mut reader).take(limit).read_until(b'\n', &mut line)?;
+        let mut line = Vec::new();
+        (&mut reader).take(limit as u64 + 1).read_until(b'\n', &mut line)?;
         if line.last() != Some(&b'\n') {
-            if line.len() > REQUEST_BYTES_MAX {
-                let what =
-                    format!("the request is too long: the limit is {REQUEST_BYTES_MAX} bytes");
+            if line.len() > limit {
+                let what = format!("the request is too long: the limit is {limit} bytes");
                 say(stream, &error(ErrorKind::Invalid, &what, "divide it"))?;
             }
             // The end, or half a request that will never be whole.
             return Ok(());
         }
-        match Call::from_json(&line).map(|call| peer.name(call)) {
-            Ok(Ok(call)) => match peer::admit(&call) {
-                Ok(()) => serve_call(stream, context, call)?,
-                Err(refusal) => {
-                    tell_of_refusal(context, &call);
-                    say(stream, &Reply::Error(refusal))?;
-                }
-            },
-            Ok(Err(refusal)) => say(stream, &Reply::Error(refusal))?,
-            Err(e) => {
-                let what = format!("this is not a valid request: {e}");
-                let advice = "use the 'wolfpack' command of the same version as the service";
-                say(stream, &error(ErrorKind::Invalid, &what, advice))?;
-            }
+        match admitted(context, &peer, &line) {
+            Ok((call, visitor)) => serve_call(stream, context, call, visitor.as_ref())?,
+            Err(refusal) => say(stream, &Reply::Error(refusal))?,
         }
     }
 }
 
-/// The event log has who asked for what without having the right.
-fn tell_of_refusal(context: &Context, call: &Call) {
-    let (Some(caller), Some(needed)) = (&call.caller, peer::missing_right(call)) else { return };
-    let mut refusals = lock(&context.refusals);
-    if let Some(more) = refusals.one_more(Instant::now(), &caller.user) {
-        // Where there is no room for it, the service has more to do than to tell of refusals.
-        let _ = context.news.try_send(Done::Happened(call.entry().lacks(needed, more)));
+/// The call in a line, if its caller may send it; and the owner of its token.
+fn admitted(
+    context: &Context,
+    peer: &Peer,
+    line: &[u8],
+) -> Result<(Call, Option<Visitor>), ErrorReply> {
+    let call = Call::from_json(line).map_err(|e| {
+        let advice = "use the 'wolfpack' command of the same version as the service";
+        refusal(ErrorKind::Invalid, format!("this is not a valid request: {e}"), advice)
+    })?;
+    let mut call = peer.name(call)?;
+    let visitor = access::identify(context, &mut call)?;
+    if let (Some(caller), Some(needed)) = (&call.caller, peer::missing_right(&call)) {
+        access::tell_of_refusal(context, caller, call.entry(), Some(needed), 0);
     }
+    peer::admit(&call).map(|()| (call, visitor))
 }
 
-/// Has a request answered by who serves it.
-fn serve_call(stream: &UnixStream, context: &Context, call: Call) -> io::Result<()> {
-    let sees_all = call.caller.as_ref().is_none_or(|c| c.right >= Right::Administrator);
-    let server = call.request.verb().server;
-    if let (Server::Journal, Request::Events(query)) = (server, &call.request) {
-        return events(stream, context, query);
+/// Has a request answered by the part that serves it. Every reply of the core passes [`secrets::hide`].
+fn serve_call(
+    stream: &UnixStream,
+    context: &Context,
+    call: Call,
+    visitor: Option<&Visitor>,
+) -> io::Result<()> {
+    let right = call.caller.as_ref().map_or(Right::Viewer, |caller| caller.right);
+    let key = match &call.request {
+        Request::Events(query) => return events(stream, context, query),
+        Request::TreeGet { key, .. } => key.clone(),
+        _ => String::new(),
+    };
+    let pass_on = |mut reply: Reply| {
+        secrets::hide(&mut reply, right, &key);
+        say(stream, &reply)
+    };
+    match call.request.verb().server {
+        Server::Watch => watch(stream, context, call, pass_on),
+        Server::Access => {
+            pass_on(access::serve(context, call, visitor).unwrap_or_else(Reply::Error))
+        }
+        Server::Journal | Server::Core | Server::Service => pass_on(ask(context, call)),
     }
-    if server == Server::Watch {
-        return watch(stream, context, call);
-    }
-    let mut reply = ask(context, call);
-    if !sees_all {
-        secrets::hide(&mut reply);
-    }
-    say(stream, &reply)
 }
 
 /// Reads what is there, or waits for it so long. A poll, because the kernel also wakes a blocked read
@@ -150,7 +150,7 @@ impl Read for Patient<'_> {
 }
 
 /// Asks the core.
-fn ask(context: &Context, call: Call) -> Reply {
+pub(super) fn ask(context: &Context, call: Call) -> Reply {
     let (reply, answer) = post::queue(1);
     if let Err(refusal) = hand_over(context, ApiCall { call, reply, watch: None }) {
         return *refusal;
@@ -178,7 +178,12 @@ fn hand_over(context: &Context, call: ApiCall) -> Result<(), Box<Reply>> {
 }
 
 /// Sends one answer after the other, until the client hangs up or is too slow to hear them all.
-fn watch(stream: &UnixStream, context: &Context, call: Call) -> io::Result<()> {
+fn watch(
+    stream: &UnixStream,
+    context: &Context,
+    call: Call,
+    pass_on: impl Fn(Reply) -> io::Result<()>,
+) -> io::Result<()> {
     let (reply, answers) = post::queue(WATCH_QUEUE);
     let alive = Arc::new(());
     let call = ApiCall { call, reply, watch: Some(Arc::downgrade(&alive)) };
@@ -187,12 +192,8 @@ fn watch(stream: &UnixStream, context: &Context, call: Call) -> io::Result<()> {
     }
     loop {
         match post::recv_timeout(&answers, HANG_UP_CHECK) {
-            Ok(reply) => {
-                say(stream, &reply)?;
-                if matches!(reply, Reply::Error(_)) {
-                    return Ok(());
-                }
-            }
+            Ok(reply @ Reply::Error(_)) => return pass_on(reply),
+            Ok(reply) => pass_on(reply)?,
             Err(RecvTimeoutError::Timeout) if hung_up(stream) => {
                 return Err(io::ErrorKind::BrokenPipe.into());
             }

@@ -3,12 +3,15 @@
 //! Each connection has its own thread, so a slow reader blocks no other. The thread passes requests
 //! to the core through a bounded channel and contains no cluster logic.
 
+mod access;
 mod connection;
+mod credentials;
+pub(crate) mod listening;
 mod peer;
-mod refusals;
 #[cfg(test)]
 mod tests;
 
+use std::collections::BTreeMap;
 use std::fs;
 use std::io;
 use std::os::unix::fs::PermissionsExt;
@@ -19,6 +22,8 @@ use std::sync::{Arc, Mutex, Weak};
 use std::thread;
 use std::time::Duration;
 
+use crossbeam_channel::Sender;
+use wolfpack_os::Ration;
 use wolfpack_types::api::Reply;
 use wolfpack_types::call::Call;
 
@@ -27,12 +32,12 @@ use crate::jobs::Done;
 use crate::journal::Journal;
 use crate::post::Post;
 pub(crate) use peer::Accounts;
-use refusals::Refusals;
+use peer::Places;
 
-/// Connections at once.
-const CONNECTIONS_MAX: usize = 64;
-/// Of these, those that are kept for root.
-const FOR_ROOT: usize = 16;
+/// Connections at once. All but root together have [`Places`] for 160 of them.
+const CONNECTIONS_MAX: usize = 192;
+/// Refused requests of one user that the event log has in a minute.
+const REFUSALS: Ration = Ration::new(5, Duration::from_secs(60));
 
 /// A request for the core.
 #[derive(Debug)]
@@ -61,7 +66,12 @@ struct Context {
     accounts: Accounts,
     /// Connections that are open.
     open: Arc<AtomicUsize>,
-    refusals: Arc<Mutex<Refusals>>,
+    places: Places,
+    refusals: Arc<Mutex<Ration>>,
+    /// The links that this instance has accepted, and when they expire.
+    used_links: Arc<Mutex<BTreeMap<String, u64>>>,
+    /// Takes the reports of the Cluster API.
+    listening: Sender<Vec<String>>,
 }
 
 /// How long anybody is waited for.
@@ -89,7 +99,7 @@ impl Api {
     /// lock of the store, so no other service of this node lives.
     pub(crate) fn start(
         path: &Path,
-        (calls, news): (Post<ApiCall>, Post<Done>),
+        (calls, news, listening): (Post<ApiCall>, Post<Done>, Sender<Vec<String>>),
         journal: Journal,
         limits: Limits,
         accounts: Accounts,
@@ -108,8 +118,18 @@ impl Api {
         {
             tracing::warn!("only root can use {}, not the groups of Wolfpack: {e}", path.display());
         }
-        let (open, refusals) = Default::default();
-        let context = Context { calls, news, journal, limits, accounts, open, refusals };
+        let context = Context {
+            calls,
+            news,
+            journal,
+            limits,
+            accounts,
+            open: Arc::default(),
+            places: Places::new(),
+            refusals: Arc::new(Mutex::new(REFUSALS)),
+            used_links: Arc::default(),
+            listening,
+        };
         thread::Builder::new()
             .name("wolfpack-api".into())
             .stack_size(128 * 1024)

@@ -11,14 +11,16 @@ use std::path::PathBuf;
 
 use nix::sys::socket::getsockopt;
 use nix::sys::socket::sockopt::PeerCredentials;
-use wolfpack_types::api::{ErrorKind, ErrorReply};
+use wolfpack_os::{Share, Shares};
+use wolfpack_types::access::ACCESS_KEY;
+use wolfpack_types::api::{ErrorKind, ErrorReply, REQUEST_BYTES_MAX, Request, SMALL_BYTES_MAX};
 use wolfpack_types::call::Call;
 use wolfpack_types::caller::{Caller, GROUPS, Right};
 use wolfpack_types::verbs::Effect;
 
 use crate::effects::refusal;
 
-/// The group of the program that asks for others, after it has found out who they are.
+/// The group of the program that asks for others, with their tokens.
 const FRONT_END: &str = "wolfpack-api";
 
 /// Where the machine keeps users and groups. They are read without its name service: that may ask a server, and this
@@ -68,8 +70,39 @@ impl Accounts {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) struct Peer {
     pub(super) caller: Caller,
-    /// It may say for whom it asks, and this is the most that they may do. None: it asks for itself.
-    for_others: Option<Right>,
+    /// It may say for whom it asks. Without their token, they have at most its own right.
+    for_others: bool,
+}
+
+/// Connections at once, so that no user keeps another out, and none keeps out root.
+#[derive(Clone, Debug)]
+pub(super) struct Places {
+    viewers: Shares,
+    operators: Shares,
+    front_end: Shares,
+}
+
+impl Places {
+    pub(super) fn new() -> Self {
+        let users = || Shares::new(32, 48);
+        Self { viewers: users(), operators: users(), front_end: Shares::new(64, 64) }
+    }
+
+    /// None: the peer needs none.
+    pub(super) fn take(&self, peer: &Peer) -> Result<Option<Share>, ErrorReply> {
+        let Caller { user, right, .. } = &peer.caller;
+        let shares = match right {
+            Right::Administrator | Right::Superuser => return Ok(None),
+            _ if peer.for_others => &self.front_end,
+            Right::Operator => &self.operators,
+            Right::Viewer => &self.viewers,
+        };
+        shares.take(user, 1).map(Some).ok_or_else(|| {
+            let what =
+                format!("user {user}, or all with the right '{right}', have too many connections");
+            refusal(ErrorKind::Busy, what, "end some commands that follow events or watch keys")
+        })
+    }
 }
 
 impl Peer {
@@ -82,7 +115,7 @@ impl Peer {
         let own = nix::unistd::geteuid().as_raw();
         if who.uid() == 0 || who.uid() == own {
             let caller = Caller::local(accounts.user(who.uid()), Right::Superuser);
-            return Ok(Ok(Self { caller, for_others: Some(Right::Superuser) }));
+            return Ok(Ok(Self { caller, for_others: true }));
         }
         let mut groups = wolfpack_resource::peer_groups(stream.as_fd())?;
         groups.push(who.gid());
@@ -101,23 +134,41 @@ impl Peer {
         // By itself a front end may look.
         let right = mine.iter().flatten().copied().max().unwrap_or(Right::Viewer);
         let caller = Caller::local(accounts.user(uid), right);
-        // What needs a shell on a node is not to be had from the network, whatever becomes of the front end.
-        let for_others = mine.contains(&None).then_some(right.max(Right::Administrator));
-        Ok(Self { caller, for_others })
+        Ok(Self { caller, for_others: mine.contains(&None) })
+    }
+
+    /// Bytes of a request. Decoding takes many times its size, so only those who need it may send much.
+    pub(super) fn line_limit(&self) -> usize {
+        let large = self.for_others || self.caller.right >= Right::Administrator;
+        if large { REQUEST_BYTES_MAX } else { SMALL_BYTES_MAX }
     }
 
     /// A request with the one who asks.
     pub(super) fn name(&self, mut call: Call) -> Result<Call, ErrorReply> {
         let caller = match (call.caller.take(), self.for_others) {
+            (None, true) if call.token.is_none() && serves_the_api(&call.request) => {
+                Caller { right: Right::Superuser, ..self.caller.clone() }
+            }
             (None, _) => self.caller.clone(),
-            (Some(other), Some(most)) => Caller { right: other.right.min(most), ..other.cleaned() },
-            (Some(_), None) => {
+            (Some(other), true) => {
+                Caller { right: other.right.min(self.caller.right), ..other.cleaned() }
+            }
+            (Some(_), false) => {
                 let what = format!("user {} may not ask for others", self.caller.user);
                 return Err(refusal(ErrorKind::Invalid, what, "leave 'caller' out"));
             }
         };
         call.caller = Some(caller);
         Ok(call)
+    }
+}
+
+/// What a front end needs to run. None of it changes the database or gives a right.
+fn serves_the_api(request: &Request) -> bool {
+    match request {
+        Request::TreeList { key, .. } | Request::TreeWatch { key, .. } => key == ACCESS_KEY,
+        Request::ApiKeys | Request::ApiReport { .. } | Request::ApiRefused { .. } => true,
+        _ => false,
     }
 }
 
@@ -155,8 +206,6 @@ fn lacking(caller: &Caller, needed: Right, call: &Call) -> ErrorReply {
 
 #[cfg(test)]
 mod tests {
-    use wolfpack_types::api::Request;
-
     use super::*;
 
     fn accounts() -> (tempfile::TempDir, Accounts) {
@@ -204,21 +253,42 @@ mod tests {
     }
 
     #[test]
-    fn a_front_end_gets_the_right_of_whom_it_asks_for() {
+    fn a_front_end_has_no_right_to_give() {
         let (_dir, accounts) = accounts();
         let front = Peer::by_groups(&accounts, 999, &[904]).unwrap();
         front.admit(move_web()).unwrap_err();
-        let berta = Caller { way: "api\u{1b}".into(), ..Caller::local("berta", Right::Operator) };
-        let call = Call { caller: Some(berta), ..move_web() };
-        let admitted = front.admit(call.clone()).unwrap().caller.unwrap();
-        assert_eq!((admitted.user.as_str(), admitted.way.as_str()), ("berta", "api "));
-        let shut = Call { request: Request::ClusterShutdown, ..call.clone() };
-        front.admit(shut).unwrap_err();
-        let root = Caller { way: "api".into(), ..Caller::local("root", Right::Superuser) };
-        let keys = Call { caller: Some(root), ..Request::KeyReload.into() };
-        assert!(front.admit(keys).unwrap_err().what.contains("administrator"));
+        let berta = Caller { way: "api\u{1b}".into(), ..Caller::local("berta", Right::Superuser) };
+        let of_berta = |call: Call| Call { caller: Some(berta.clone()), ..call };
+        let named = front.admit(of_berta(Request::ClusterStatus.into())).unwrap().caller.unwrap();
+        assert_eq!((&*named.user, named.right, &*named.way), ("berta", Right::Viewer, "api "));
+        front.admit(of_berta(move_web())).unwrap_err();
+        let list = |key: &str| Request::TreeList { key: key.into(), recursive: true, after: None };
+        for own in [Request::ApiKeys, list(ACCESS_KEY)] {
+            front.admit(own.clone().into()).unwrap();
+            front.admit(of_berta(own.into())).unwrap_err();
+        }
+        let (user, right) = ("berta".to_owned(), Right::Viewer);
+        for other in [list(""), Request::AccessSession { user, right }] {
+            front.admit(other.into()).unwrap_err();
+        }
         let operator = Peer::by_groups(&accounts, 1001, &[902]).unwrap();
-        assert!(operator.admit(call).unwrap_err().what.contains("for others"));
+        assert!(operator.admit(of_berta(move_web())).unwrap_err().what.contains("for others"));
+        operator.admit(Request::ApiKeys.into()).unwrap_err();
+    }
+
+    #[test]
+    fn viewers_keep_neither_each_other_nor_operators_and_the_api_out() {
+        let (_dir, accounts) = accounts();
+        let places = Places::new();
+        let flood = |uid, group| -> Vec<_> {
+            let peer = Peer::by_groups(&accounts, uid, &[group]).unwrap();
+            (0..1000).map_while(|_| places.take(&peer).ok()).collect()
+        };
+        let all = [(1, 901), (2, 901), (3, 902), (4, 902), (5, 904)].map(|(uid, g)| flood(uid, g));
+        assert_eq!(all.each_ref().map(Vec::len), [32, 16, 32, 16, 64]);
+        assert!(all.iter().map(Vec::len).sum::<usize>() < super::super::CONNECTIONS_MAX);
+        let viewer = Peer::by_groups(&accounts, 1, &[901]).unwrap();
+        assert_eq!(viewer.line_limit(), SMALL_BYTES_MAX);
     }
 
     #[test]

@@ -46,7 +46,14 @@ fn fixture_for(limits: Limits, groups: &str) -> Fixture {
     let (news_tx, news) = crate::post::queue(64);
     let accounts = Accounts { users: "/none".into(), groups: dir.path().join("group") };
     std::fs::write(&accounts.groups, groups).unwrap();
-    let api = Api::start(&path, (sender, news_tx), journal.clone(), limits, accounts).unwrap();
+    let api = Api::start(
+        &path,
+        (sender, news_tx, crossbeam_channel::bounded(1).0),
+        journal.clone(),
+        limits,
+        accounts,
+    )
+    .unwrap();
     Fixture { _dir: dir, _api: api, path, calls, news, journal }
 }
 

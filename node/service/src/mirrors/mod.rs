@@ -48,10 +48,11 @@ fn serve(
 ) -> Result<Reply, ErrorReply> {
     let id = || u64::try_from(entropy() >> 64).unwrap_or(0).max(1);
     let wall_s = std::time::UNIX_EPOCH.elapsed().map_or(0, |since| since.as_secs());
-    let fresh = Fresh { secret: format!("{:032x}", entropy()), ids: [id(), id()], wall_s };
+    let fresh = Fresh { secret: format!("{:032x}", entropy()).into(), ids: [id(), id()], wall_s };
     let transaction = transaction(&Seen::read(calls, networks)?, &call.request, fresh)?;
-    ask(calls, Call { request: Request::TreeApply { transaction }, ..call }).map_err(|e| {
-        // The core's own words would quote the plan, which has the secret.
+    // Without a caller: the event log has the request itself.
+    let call = Call { caller: None, request: Request::TreeApply { transaction }, ..call };
+    ask(calls, call).map_err(|e| {
         if e.kind == ErrorKind::Busy && e.what.contains(&format!("key '{MIRRORS_KEY}")) {
             let what = "nothing was done: a mirrored disk has changed meanwhile";
             return refusal(ErrorKind::Busy, what, "look at 'wolfpack disk list', then try again");

@@ -18,7 +18,7 @@ use crate::post::Post;
 /// What is random about new copies, and the time.
 #[derive(Clone, Debug)]
 pub(super) struct Fresh {
-    pub(super) secret: String,
+    pub(super) secret: wolfpack_types::secrets::Secret,
     pub(super) ids: [u64; 2],
     pub(super) wall_s: u64,
 }

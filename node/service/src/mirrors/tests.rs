@@ -42,7 +42,7 @@ fn seen(mirror: &Mirror, up: &[u8]) -> Seen {
 
 fn asked(seen: &Seen, request: &Value) -> Result<Transaction, String> {
     let call = Call::from_json(request.to_string().as_bytes()).map_err(|e| e.to_string())?;
-    let fresh = Fresh { secret: "ab".repeat(16), ids: [71, 72], wall_s: 9 };
+    let fresh = Fresh { secret: "ab".repeat(16).into(), ids: [71, 72], wall_s: 9 };
     super::transaction(seen, &call.request, fresh).map_err(|e| format!("{}; {}", e.what, e.advice))
 }
 

@@ -16,6 +16,14 @@ export class Problem extends Error {
  * @type {{stranger: () => void, contact: (there: boolean) => void}} */
 export const on = { stranger: () => {}, contact: () => {} };
 
+/** The token of the session. Unlike a cookie, this storage is for one port alone. */
+export const session = {
+  get: () => localStorage.getItem("session"),
+  set: (token) => localStorage.setItem("session", token),
+  clear: () => localStorage.removeItem("session"),
+};
+const shown = () => (session.get() ? { Authorization: `Bearer ${session.get()}` } : {});
+
 const PATIENCE_MS = 8000;
 /** For what the cluster looks at from all sides. */
 export const LONG_MS = 30_000;
@@ -40,6 +48,7 @@ export const within = (ms) => AbortSignal.timeout(ms);
  */
 async function tagged(method, path, body, { patience_ms = PATIENCE_MS, tag } = {}) {
   const headers = {
+    ...shown(),
     ...(body !== undefined && { "Content-Type": "application/json" }),
     ...(tag && { "If-Match": tag }),
   };
@@ -55,7 +64,11 @@ async function tagged(method, path, body, { patience_ms = PATIENCE_MS, tag } = {
     throw new Problem(0, { detail: "this node does not answer", advice: "the page tries again by itself" });
   }
   const value = await answer.json().catch(() => ({}));
-  if (answer.status === 401) on.stranger();
+  if (answer.status === 401) {
+    // A wrong link or password does not end the session that there is.
+    if (method !== "POST" || !path.endsWith("/login")) session.clear();
+    on.stranger();
+  }
   if (!answer.ok) throw new Problem(answer.status, value);
   return { value, tag: answer.headers.get("ETag") };
 }
@@ -88,25 +101,48 @@ export function listen(listener) {
 const tell = (event) => listeners.forEach((listener) => listener(event));
 
 export function follow() {
-  stream?.close();
-  stream = new EventSource("/v1/events/stream");
-  stream.onmessage = (message) => {
-    last = Date.now();
-    tell(JSON.parse(message.data));
-  };
-  // After an answer that is none the browser gives up: the pulse begins anew.
-  stream.onopen = () => tell(null);
+  stream?.abort();
+  stream = new AbortController();
+  read(stream.signal);
+}
+
+/** Reads server-sent events until `signal` ends it. An `EventSource` cannot send the token. */
+async function read(signal) {
+  let place = "";
+  while (!signal.aborted) {
+    try {
+      const headers = { ...shown(), ...(place && { "Last-Event-ID": place }) };
+      const answer = await fetch("/v1/events/stream", { headers, signal });
+      if (!answer.ok || !answer.body) throw new Problem(answer.status, {});
+      tell(null);
+      const reader = answer.body.pipeThrough(new TextDecoderStream()).getReader();
+      let rest = "";
+      for (let piece = await reader.read(); !piece.done; piece = await reader.read()) {
+        const messages = (rest + piece.value).split("\n\n");
+        rest = messages.pop() ?? "";
+        for (const message of messages) {
+          const field = (name) => message.split("\n").find((l) => l.startsWith(name))?.slice(name.length);
+          place = field("id: ") ?? place;
+          const data = field("data: ");
+          if (!data || field("event: ")) continue;
+          last = Date.now();
+          tell(JSON.parse(data));
+        }
+      }
+    } catch {
+      // The pulse notices what is wrong, and says it.
+    }
+    await new Promise((resolve) => setTimeout(resolve, 1000));
+  }
 }
 
 setInterval(() => {
-  if (!stream || document.hidden) return;
-  if (stream.readyState === EventSource.CLOSED) follow();
-  if (Date.now() - last > PULSE_MS - 500) tell(null);
+  if (stream && !document.hidden && Date.now() - last > PULSE_MS - 500) tell(null);
 }, PULSE_MS);
 // A page that nobody sees keeps none of the few connections that a browser has.
 document.addEventListener("visibilitychange", () => {
   if (!stream) return;
-  if (document.hidden) stream.close();
+  if (document.hidden) stream.abort();
   else follow();
 });
 
@@ -124,6 +160,6 @@ export async function screen() {
 }
 
 export function stop() {
-  stream?.close();
+  stream?.abort();
   stream = undefined;
 }

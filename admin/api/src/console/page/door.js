@@ -1,6 +1,6 @@
 // The door: for who has no session, or whose session is over.
 
-import { ask, LONG_MS } from "./api.js";
+import { ask, LONG_MS, session } from "./api.js";
 import { command, fill, h, note, words } from "./dom.js";
 
 /** `enter`: called by who has logged in. `problem`: why somebody stands here who has tried to get in. */
@@ -67,7 +67,5 @@ export function door(app, enter, problem) {
 
 /** Begins a session. */
 export async function login(path, body) {
-  const { token } = await ask("POST", path, body, { patience_ms: LONG_MS });
-  // Another node knows it too: see elsewhere.js.
-  sessionStorage.setItem("token", token);
+  session.set((await ask("POST", path, body, { patience_ms: LONG_MS })).session);
 }

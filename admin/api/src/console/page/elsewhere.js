@@ -1,6 +1,6 @@
 // The consoles of the other nodes, where the address of this page has this node's name.
 
-import { within } from "./api.js";
+import { session, within } from "./api.js";
 import { h } from "./dom.js";
 
 /** Those that may answer, with the address of each. */
@@ -19,7 +19,7 @@ function others(screen) {
 
 /** Opens the console there; who is logged in here stays so. */
 function go(address) {
-  const token = sessionStorage.getItem("token");
+  const token = session.get();
   location.assign(`${address}/console${token ? `#session=${token}` : ""}`);
 }
 
@@ -41,7 +41,7 @@ export async function leave(screen, wanted) {
     } catch {
       continue;
     }
-    if (wanted() && sessionStorage.getItem("token")) go(address);
+    if (wanted() && session.get()) go(address);
     return;
   }
 }

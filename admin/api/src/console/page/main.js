@@ -1,6 +1,6 @@
 // The frame: who is there, which page is shown, and whether there is contact with a node.
 
-import { ask, follow, get, listen, on, screen, stop } from "./api.js";
+import { ask, follow, get, listen, on, screen, session, stop } from "./api.js";
 import { check } from "./check.js";
 import { create } from "./create.js";
 import { fill, h, icon, note, words } from "./dom.js";
@@ -83,7 +83,7 @@ function account() {
   const end = async () => {
     try {
       await ask("DELETE", "/v1/login");
-      sessionStorage.clear();
+      session.clear();
       stranger();
     } catch (problem) {
       if (problem.status !== 401) about.append(note("error", words(problem.message), words(problem.advice)));

@@ -1,0 +1,308 @@
+//! The states of the cluster and of its objects, as replies have them.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use crate::access::ApiStatus;
+use crate::copies::MirrorStatus;
+use crate::disks::DiskId;
+use crate::forecast::DecisionStatus;
+use crate::heartbeat::Reach;
+use crate::membership::{Illegal, NodeState, QuorumType, Stage};
+use crate::objects::{GroupState, ResourceState, Wanted};
+use crate::update::WaitingFor;
+use crate::{Guid, millis};
+
+/// The cluster at a glance.
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+pub struct ClusterStatus {
+    pub name: Option<String>,
+    pub cluster: String,
+    pub node: String,
+    pub incarnation: u64,
+    pub state: ServiceState,
+    /// What it waits for, in words, when it is not `member`.
+    pub waiting_for: Option<String>,
+    pub view: Option<ViewStatus>,
+    /// A regroup under way.
+    pub stage: Option<Stage>,
+    pub lease_ms: Option<u64>,
+    pub commit_seq: u64,
+    /// The version of the protocol that the cluster speaks: its functional level.
+    #[serde(default)]
+    pub protocol: u16,
+    /// A newer one that all members know too: 'cluster upgrade' goes over to it.
+    #[serde(default)]
+    pub next_protocol: Option<u16>,
+    /// Nodes that updates wait for, as the locker sees it (empty elsewhere).
+    #[serde(default)]
+    pub stuck: Vec<StuckNode>,
+    /// Nodes that are heard, and are not members yet.
+    #[serde(default)]
+    pub joining: Vec<JoiningNode>,
+    /// Messages of other nodes that this instance did not act upon, by reason. A few of those that are
+    /// late belong to every regroup.
+    #[serde(default)]
+    pub refused: BTreeMap<Illegal, u64>,
+    /// The watchdog timer of this node, where it has one.
+    #[serde(default)]
+    pub watchdog: Option<crate::monitor::WatchdogState>,
+    /// For how long this node's resources have been frozen, if they are: it has no lease.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub held_ms: Option<u64>,
+    /// What the configured times allow a failover to take.
+    #[serde(default)]
+    pub budget: Option<BudgetStatus>,
+    /// Its properties, as 'cluster set' takes them.
+    #[serde(default)]
+    pub policy: BTreeMap<String, String>,
+    /// What only a failover would show, one clause each: a member that could not take a group.
+    #[serde(default)]
+    pub unready: Vec<String>,
+    /// The mirrored disks.
+    #[serde(default)]
+    pub mirrors: Vec<MirrorStatus>,
+    /// Why others cannot be read from the database.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub damaged_mirrors: Vec<String>,
+    /// The Cluster API, if it is enabled.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub api: Option<ApiStatus>,
+    pub nodes: Vec<NodeStatus>,
+    pub groups: Vec<GroupStatus>,
+    pub resources: Vec<ResourceStatus>,
+    pub quorum: QuorumStatus,
+}
+
+/// The time budget of a failover after a power cut, from the cut on ([`crate::times::Budget`]).
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct BudgetStatus {
+    /// Until the silence is reported.
+    pub detect_ms: u64,
+    /// From then until the survivors have a view, without a challenge at the witness.
+    pub regroup_ms: u64,
+    /// Until the lost node's groups may start elsewhere.
+    pub failover_ms: u64,
+}
+
+impl From<crate::times::Budget> for BudgetStatus {
+    fn from(budget: crate::times::Budget) -> Self {
+        Self {
+            detect_ms: millis(budget.detect),
+            regroup_ms: millis(budget.regroup),
+            failover_ms: millis(budget.failover),
+        }
+    }
+}
+
+/// A node that an update waits for.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct StuckNode {
+    pub node: String,
+    pub waiting_for: WaitingFor,
+    pub since_ms: u64,
+    /// The update.
+    pub seq: u64,
+}
+
+/// A node that is heard, and is not a member yet.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct JoiningNode {
+    pub node: String,
+    pub since_ms: u64,
+    /// In words.
+    pub waiting_for: String,
+}
+
+/// Identity and name of an object.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct ObjectName {
+    pub id: String,
+    /// `group`, `resource` or `node`.
+    pub kind: String,
+    pub name: String,
+    /// The update that deleted it.
+    pub deleted: Option<u64>,
+}
+
+/// What this node's service is.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum ServiceState {
+    /// No cluster was created or joined yet.
+    Empty,
+    /// Looks for the others, or for quorum.
+    Waiting,
+    Regrouping,
+    Member,
+    Leaving,
+}
+
+/// The installed view.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct ViewStatus {
+    pub ballot: String,
+    pub leader: String,
+    pub members: Vec<String>,
+    pub witness_in: bool,
+}
+
+/// One node as seen from here.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct NodeStatus {
+    pub id: u8,
+    pub name: String,
+    pub state: NodeState,
+    pub reach: Option<Reach>,
+    pub incarnation: Option<u64>,
+    /// What its machine is known by; of one that joined a running cluster.
+    #[serde(default)]
+    pub machine: Option<Guid>,
+    pub paths: Vec<PathStatus>,
+    /// It was lost too often, and is avoided as an owner of groups for so much longer.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub avoided_ms: Option<u64>,
+    /// Its properties, as 'node set' takes them.
+    #[serde(default)]
+    pub policy: BTreeMap<String, String>,
+}
+
+/// One path to a node.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct PathStatus {
+    pub network: String,
+    pub up: bool,
+}
+
+/// One group.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct GroupStatus {
+    pub name: String,
+    pub id: String,
+    pub state: GroupState,
+    pub wanted: Wanted,
+    pub owner: Option<String>,
+    pub moving_to: Option<String>,
+    pub preferred: Vec<String>,
+    /// Why the owner is the owner, or why it failed.
+    pub because: String,
+    /// How the owner was chosen among the nodes.
+    #[serde(default)]
+    pub decision: DecisionStatus,
+    /// How well its disks are protected against a second writer.
+    pub protection: Protection,
+    /// When failures moved it, wall clock in milliseconds: those within the failover period count
+    /// for the failover threshold.
+    #[serde(default)]
+    pub failovers_wall_ms: Vec<u64>,
+    /// It is wanted online, and so is everything in it that is wanted online: the rest was taken offline
+    /// on purpose.
+    #[serde(default)]
+    pub as_wanted: bool,
+    /// Its properties, as 'group set' takes them.
+    #[serde(default)]
+    pub policy: BTreeMap<String, String>,
+    /// The resource for which the group would stay with its owner if that were lost now: another daemon does
+    /// its work, and neither a watchdog nor a fencing agent would prove that it has ended.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub unproven: Option<String>,
+    /// Why it stays failed until its next attempt. What can run without what has failed does.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub failed: Option<String>,
+    /// It stays failed, and when it is tried again at the latest; none: not by itself.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub retries_in_ms: Option<u64>,
+}
+
+/// P7: computed and shown.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Protection {
+    /// All its disks are reserved (SCSI-2); `reserve` is exclusion, not a full fence.
+    Reserved,
+    /// It has no disk: leases alone.
+    Lease,
+}
+
+/// One resource.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct ResourceStatus {
+    pub name: String,
+    pub id: String,
+    pub group: String,
+    pub kind: String,
+    pub state: ResourceState,
+    pub node: Option<String>,
+    pub why: String,
+    pub depends_on: Vec<String>,
+    pub properties: BTreeMap<String, String>,
+    /// For how long it is in this state, as far as the node that is asked has seen it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub since_ms: Option<u64>,
+    /// It has failed, and when it is restarted; none: not by itself.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub restarts_in_ms: Option<u64>,
+    /// It has failed and could not be ended: something of it may still run there.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub not_ended: bool,
+    /// The load that it reports.
+    #[serde(default)]
+    pub reported_load: Option<u32>,
+    /// Its common properties, as 'resource set' takes them.
+    #[serde(default)]
+    pub policy: BTreeMap<String, String>,
+}
+
+/// Who counts, who is there, and what it takes.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct QuorumStatus {
+    pub kind: Option<QuorumType>,
+    pub witness: Option<String>,
+    pub exclusion: Option<String>,
+    pub votes: BTreeMap<String, u8>,
+    pub witness_votes: u8,
+    pub have: u32,
+    pub total: u32,
+    pub has_quorum: bool,
+    /// The witness does not answer, as far as this node or the leader knows.
+    #[serde(default)]
+    pub witness_fails: bool,
+    /// It is on another machine, and answers so late that a node which takes over would end its own groups first.
+    #[serde(default)]
+    pub witness_slow: bool,
+    /// It is on another machine, whose disk lacks room for what a takeover writes.
+    #[serde(default)]
+    pub witness_full: bool,
+    /// Members whose own way to the witness is broken.
+    #[serde(default)]
+    pub without_witness: Vec<String>,
+    /// Whether the witness is sealed: only the cluster's nodes can read and change it. None without a witness.
+    #[serde(default)]
+    pub witness_sealed: Option<bool>,
+    /// Nodes, or `(witness)`, whose loss alone would end the quorum that holds now.
+    #[serde(default)]
+    pub critical: Vec<String>,
+    /// In plain words: what holds, and what can still fail.
+    pub explanation: String,
+}
+
+/// A disk as this node sees it.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct LocalDisk {
+    /// The kernel's name at this moment.
+    pub name: String,
+    /// None: it says nothing of itself, and can be no disk of the cluster.
+    pub id: Option<DiskId>,
+    pub bytes: u64,
+    pub model: String,
+    /// The kernel made it of several paths.
+    pub multipath: bool,
+}
+
+/// The quorum explained: one plain sentence per line.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct QuorumExplanation {
+    pub quorum: QuorumStatus,
+    pub lines: Vec<String>,
+}
