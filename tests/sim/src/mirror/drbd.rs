@@ -217,6 +217,8 @@ impl World {
         self.change(n, |d| {
             *d = Drbd { exists: true, disk, crashed, peer_disk, epoch, ..Drbd::NONE }
         });
+        // An attach writes the metadata, which flushes the cache.
+        self.nodes[n].volume.flush();
         true
     }
 
