@@ -16,6 +16,7 @@ mod session;
 
 use std::collections::BTreeMap;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 pub use self::scope::Scope;
@@ -127,7 +128,7 @@ pub struct TlsKeys {
 }
 
 /// What of the API everybody may see.
-#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct ApiStatus {
     /// By node: empty if its API listens, else why it cannot. Nodes whose API does not run are left out.

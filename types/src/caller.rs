@@ -1,6 +1,7 @@
 //! The caller of a request and the channel that it used. Part of every request, and of the event
 //! that records it.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// Characters of a name, or of a way in.
@@ -16,7 +17,9 @@ pub const GROUPS: [(&str, Right); 3] = [
 ];
 
 /// What a caller may do. Each right includes those before it.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
+#[derive(
+    Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize, JsonSchema,
+)]
 #[serde(rename_all = "kebab-case")]
 pub enum Right {
     /// Look at everything but what programs keep in the tree of keys.

@@ -5,6 +5,7 @@
 
 use std::net::SocketAddr;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::NodeId;
@@ -17,7 +18,7 @@ pub const POOL_FULL: f64 = 90.0;
 pub const STAYS: &str = "it cannot go yet to node";
 
 /// How many copies protect the data now.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum Health {
     /// The copies have not met yet.
@@ -36,7 +37,7 @@ pub enum Health {
 }
 
 /// One mirrored disk.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct MirrorStatus {
     pub name: String,
     pub health: Health,
@@ -70,7 +71,7 @@ pub struct MirrorStatus {
 }
 
 /// One copy. What its node has reported stays while that is down.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct CopyStatus {
     pub node: String,
     /// Its node is a member.

@@ -1,10 +1,11 @@
 //! Disk commands as data: the requests that the pure state machines of `diskarb` send to a disk
 //! thread (or to the simulator's device), and their results.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// How the disk keeps others out, beside the register.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum Exclusion {
     /// SCSI-2 RESERVE(6) with challenge and defence.

@@ -6,6 +6,7 @@
 
 use std::fmt;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::api::ResourceStatus;
@@ -30,7 +31,8 @@ pub fn readiness_key(node: NodeId) -> String {
 }
 
 /// A disk as an administrator names it.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, JsonSchema)]
+#[schemars(with = "String")]
 pub enum DiskSpec {
     /// `iscsi://host:port/target-iqn/lun`: reached in userspace, no device of the kernel.
     Iscsi(String),
@@ -150,7 +152,8 @@ impl IdKind {
 
 /// By what a disk is told from all others, wherever it is seen: `naa.60014051234`. Never a name
 /// such as `/dev/sdb`, which a node gives in the order of discovery.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, JsonSchema)]
+#[schemars(with = "String")]
 pub struct DiskId {
     kind: IdKind,
     text: String,
@@ -277,7 +280,7 @@ impl fmt::Debug for PrKey {
 }
 
 /// A disk of the cluster, as `wolfpack disk add` has put it into the database.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct Disk {
     pub name: String,
     /// How each node finds it: an identity, or `iscsi://...`.

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::NodeId;
@@ -19,7 +20,7 @@ pub enum Supposition {
 }
 
 /// What would follow.
-#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize, JsonSchema)]
 pub struct Forecast {
     /// Whether the others could go on.
     pub quorum_holds: bool,
@@ -41,7 +42,7 @@ pub struct Forecast {
 }
 
 /// A group that would go to another node.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct ForecastMove {
     pub group: String,
     pub from: Option<String>,
@@ -52,7 +53,7 @@ pub struct ForecastMove {
 }
 
 /// How a node was chosen, in words.
-#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize, JsonSchema)]
 pub struct DecisionStatus {
     /// A clause: "it is the highest preferred owner that can take the group".
     pub because: String,

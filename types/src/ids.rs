@@ -3,6 +3,7 @@
 use std::fmt;
 use std::str::FromStr;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
 /// A node's number: given once when the node is added, fixed for its instance (1 to 64).
@@ -104,7 +105,8 @@ impl fmt::Debug for NodeInc {
 }
 
 /// A 128-bit identity made once from entropy; shown as 32 hexadecimal digits.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, JsonSchema)]
+#[schemars(with = "String")]
 pub struct Guid(pub u128);
 
 impl Guid {
@@ -195,7 +197,18 @@ pub struct NetworkId(pub u8);
 
 /// Position of an update in the log of updates; the first update is 1.
 #[derive(
-    Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Debug, Serialize, Deserialize,
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    PartialOrd,
+    Ord,
+    Hash,
+    Default,
+    Debug,
+    Serialize,
+    Deserialize,
+    JsonSchema,
 )]
 pub struct Seq(pub u64);
 

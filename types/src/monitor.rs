@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::hold::{HeldResource, HoldCommand, HoldEvent};
@@ -305,7 +306,7 @@ pub enum GuardCommand {
 
 /// The watchdog timer that resets a machine whose guard does not come to its end (protection
 /// `self-fenced`, P7).
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum WatchdogState {
     /// Nothing is held that it would be needed for.

@@ -3,12 +3,13 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::networks::{InterfaceState, NetworkState};
 
 /// One network, as the leader judges it by all nodes' reports.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct NetworkStatus {
     pub name: String,
     /// None while no leader has judged it (no view, or the view is new).
@@ -21,7 +22,7 @@ pub struct NetworkStatus {
 }
 
 /// One node's interface on a network.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct InterfaceStatus {
     pub network: String,
     pub node: String,
@@ -30,7 +31,7 @@ pub struct InterfaceStatus {
 }
 
 /// What was measured on one path from the answering node.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct PathDetail {
     pub node: String,
     pub up: bool,
@@ -51,7 +52,7 @@ pub struct PathDetail {
 }
 
 /// Round trips in microseconds.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct RoundTripStatus {
     pub last_us: u64,
     pub smoothed_us: u64,
@@ -60,7 +61,7 @@ pub struct RoundTripStatus {
 }
 
 /// Heartbeats in a row that did not come.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct GapStatus {
     /// How long ago the next one came.
     pub ago_ms: u64,
@@ -69,7 +70,7 @@ pub struct GapStatus {
 }
 
 /// How late the network driver runs on this machine, in microseconds.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize, JsonSchema)]
 pub struct DelayStatus {
     pub worst_us: u64,
     pub worst_ever_us: u64,

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::{Instant, NetworkId, NodeId, NodeSet};
@@ -69,7 +70,9 @@ impl fmt::Debug for NetworkRows {
 }
 
 /// State of one node's interface on a network, by the reports of all nodes that are up.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
+#[derive(
+    Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize, JsonSchema,
+)]
 #[serde(rename_all = "kebab-case")]
 pub enum InterfaceState {
     /// It and every other working interface of the network hear each other.
@@ -83,7 +86,9 @@ pub enum InterfaceState {
 }
 
 /// State of a network, by the reports of all nodes that are up.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
+#[derive(
+    Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize, JsonSchema,
+)]
 #[serde(rename_all = "kebab-case")]
 pub enum NetworkState {
     /// All interfaces on it that have not failed hear each other.

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::str::FromStr;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::{GroupId, Incarnation, NodeId};
@@ -119,7 +120,7 @@ impl FromStr for Failback {
 }
 
 /// What follows when a resource has failed.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum RestartAction {
     /// It stays failed.
@@ -389,7 +390,7 @@ impl Rejection {
 }
 
 /// How a resource is watched and restarted. Defaults are those of the Windows cluster.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct Policy {
     pub looks_alive_ms: u32,
     pub is_alive_ms: u32,

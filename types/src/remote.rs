@@ -2,6 +2,7 @@
 //! it to a Cluster API (`wolfpack-api connect`), one JSON line in each direction. Requests and
 //! replies then follow as on a node's socket.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::api::ErrorReply;
@@ -45,7 +46,7 @@ pub enum First {
 }
 
 /// What somebody shows to log in: a token, or name and password of a user of the node that is asked.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, Default)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema, Default)]
 #[serde(deny_unknown_fields, default)]
 pub struct Credentials {
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -57,7 +58,7 @@ pub struct Credentials {
 }
 
 /// Who is logged in.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct LoggedIn {
     pub user: String,
     pub right: Right,

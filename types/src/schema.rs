@@ -12,6 +12,7 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::fmt;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::checkpoints;
@@ -50,7 +51,7 @@ pub const DOC_BYTES_MAX: usize = 2048;
 pub type Text = Cow<'static, str>;
 
 /// What values a property takes. A value is always given as text.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum ValueKind {
     /// Any text; the type itself says more when it refuses one.
@@ -70,7 +71,7 @@ pub enum ValueKind {
 }
 
 /// One property that a type knows.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct PropertySchema {
     pub name: Text,
     pub value: ValueKind,
@@ -85,7 +86,7 @@ pub struct PropertySchema {
 }
 
 /// Where a type's code comes from.
-#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum Origin {
     #[default]
@@ -111,7 +112,7 @@ struct Stored {
 }
 
 /// Everything that a type says of itself.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct TypeSchema {
     pub name: Text,
     pub doc: Text,

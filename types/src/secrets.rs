@@ -3,6 +3,7 @@
 use std::cell::Cell;
 use std::fmt;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::access::{AUTHORITY_KEY, CERTIFICATE_KEY, PRIVATE_VALUES};
@@ -18,7 +19,7 @@ pub const HIDDEN: &str = "(hidden)";
 pub const FILE_PREFIX: &str = "secret-file:";
 
 /// A text that cannot be printed: it has no `Display`, and `Debug` hides it. In messages it is a plain string.
-#[derive(Clone, PartialEq, Eq, Default, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Default, Deserialize, JsonSchema)]
 #[serde(transparent)]
 pub struct Secret(String);
 

@@ -7,6 +7,7 @@
 
 use std::fmt;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::Seq;
@@ -36,7 +37,7 @@ pub const ENTRIES_MAX: usize = 100_000;
 pub const TREE_BYTES_MAX: usize = 128 << 20;
 
 /// A typed value. The types are those of the registry that clusters keep (REG_DWORD and so on).
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum TreeValue {
     Dword(u32),
@@ -47,7 +48,8 @@ pub enum TreeValue {
 }
 
 /// Bytes; hexadecimal digits in people's formats (JSON).
-#[derive(Clone, PartialEq, Eq, Default)]
+#[derive(Clone, PartialEq, Eq, Default, JsonSchema)]
+#[schemars(with = "String")]
 pub struct Bytes(pub Vec<u8>);
 
 impl fmt::Debug for Bytes {
@@ -166,7 +168,7 @@ impl fmt::Display for TreeValue {
 }
 
 /// What must hold for a transaction to be carried out.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum Precondition {
     KeyExists {
@@ -193,7 +195,7 @@ pub enum Precondition {
 }
 
 /// One change of a transaction.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum TreeOp {
     /// Makes the key and all keys above it; one that exists stays as it is.
@@ -221,7 +223,7 @@ impl TreeOp {
 
 /// Several changes of the tree as one: all or nothing, and only if every precondition holds.
 /// The operations are carried out in order, each on what the ones before it left.
-#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize, JsonSchema)]
 pub struct Transaction {
     #[serde(default)]
     pub preconditions: Vec<Precondition>,
@@ -343,7 +345,7 @@ pub fn check_value(name: &str, value: &TreeValue) -> Result<(), String> {
 }
 
 /// A key as readers see it.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct TreeKey {
     /// Empty: the root.
     pub key: String,
@@ -358,7 +360,7 @@ pub struct TreeKey {
 }
 
 /// A value as readers see it.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct TreeEntry {
     pub name: String,
     pub value: TreeValue,

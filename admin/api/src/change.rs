@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use schemars::JsonSchema;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use wolfpack_insight::config::{Plan, Stopped};
@@ -181,7 +182,7 @@ pub(crate) fn set_node(context: &Context, call: &Call) -> Answered {
 }
 
 /// Whether the groups of a node leave it.
-#[derive(Deserialize, Debug)]
+#[derive(Deserialize, JsonSchema, Debug)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Pause {
     #[serde(default)]
@@ -207,7 +208,7 @@ pub(crate) fn add_node(context: &Context, call: &Call) -> Answered {
 }
 
 /// A group that is to be.
-#[derive(Deserialize, Debug)]
+#[derive(Deserialize, JsonSchema, Debug)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct NewGroup {
     name: String,
@@ -236,7 +237,7 @@ pub(crate) fn set_group(context: &Context, call: &Call) -> Answered {
 }
 
 /// Another name.
-#[derive(Deserialize, Debug)]
+#[derive(Deserialize, JsonSchema, Debug)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Rename {
     name: String,
@@ -266,7 +267,7 @@ pub(crate) fn group_offline(context: &Context, call: &Call) -> Answered {
 }
 
 /// Where to; without a node: to the best other one.
-#[derive(Deserialize, Debug)]
+#[derive(Deserialize, JsonSchema, Debug)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Move {
     #[serde(default)]
@@ -323,7 +324,7 @@ pub(crate) fn rename_resource(context: &Context, call: &Call) -> Answered {
 }
 
 /// Another group.
-#[derive(Deserialize, Debug)]
+#[derive(Deserialize, JsonSchema, Debug)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct ToGroup {
     group: String,
@@ -367,7 +368,7 @@ pub(crate) fn remove_type(context: &Context, call: &Call) -> Answered {
 }
 
 /// A disk that is to be one of the cluster's.
-#[derive(Deserialize, Debug)]
+#[derive(Deserialize, JsonSchema, Debug)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct NewDisk {
     name: String,
@@ -411,7 +412,7 @@ pub(crate) fn remove_disk(context: &Context, call: &Call) -> Answered {
 }
 
 /// What is to change of the quorum; what is not named stays.
-#[derive(Deserialize, Debug)]
+#[derive(Deserialize, JsonSchema, Debug)]
 #[serde(deny_unknown_fields, default)]
 #[derive(Default)]
 pub(crate) struct SetQuorum {

@@ -1,6 +1,7 @@
 //! Handlers for changes of mirrored disks. They answer when the plan is changed; `GET /v1/mirrors/{disk}` shows how
 //! far the nodes are with it.
 
+use schemars::JsonSchema;
 use serde::Deserialize;
 use wolfpack_types::api::Request;
 use wolfpack_types::mirror::asked::{Line, NewCopy};
@@ -15,7 +16,7 @@ pub(crate) fn create(context: &Context, call: &Call) -> Answered {
     context.change(call, &Request::MirrorCreate(call.body()?))
 }
 
-#[derive(Deserialize, Debug)]
+#[derive(Deserialize, JsonSchema, Debug)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct GrowMirror {
     bytes: u64,
@@ -28,7 +29,7 @@ pub(crate) fn grow(context: &Context, call: &Call) -> Answered {
     context.change(call, &Request::MirrorGrow { disk: call.name(0), bytes, device_only })
 }
 
-#[derive(Deserialize, Debug)]
+#[derive(Deserialize, JsonSchema, Debug)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct ReplaceCopy {
     node: String,
@@ -46,7 +47,7 @@ pub(crate) fn verify(context: &Context, call: &Call) -> Answered {
     context.change(call, &Request::MirrorVerify { disk: call.name(0) })
 }
 
-#[derive(Deserialize, Debug)]
+#[derive(Deserialize, JsonSchema, Debug)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct ChooseCopy {
     keep: String,
@@ -57,7 +58,7 @@ pub(crate) fn choose(context: &Context, call: &Call) -> Answered {
     context.change(call, &Request::MirrorChoose { disk: call.name(0), keep })
 }
 
-#[derive(Deserialize, Debug, Default)]
+#[derive(Deserialize, JsonSchema, Debug, Default)]
 #[serde(deny_unknown_fields, default)]
 pub(crate) struct SetMirror {
     rate_bytes: Option<u64>,

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use wolfpack_types::api::{
     ClusterStatus, GroupStatus, NodeState, NodeStatus, ResourceStatus, ServiceState,
@@ -16,7 +17,7 @@ use crate::problems::Problem;
 use crate::readiness::problems;
 
 /// What a person wants to see first.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct Overview {
     /// None: there is none yet.
     pub cluster: Option<String>,
@@ -33,7 +34,7 @@ pub struct Overview {
 }
 
 /// A node.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct NodeLine {
     pub name: String,
     pub state: NodeState,
@@ -47,7 +48,7 @@ pub struct NodeLine {
 }
 
 /// A group.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct GroupLine {
     pub name: String,
     pub state: GroupState,
@@ -61,7 +62,7 @@ pub struct GroupLine {
 }
 
 /// The quorum.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct QuorumLine {
     pub kind: Option<QuorumType>,
     pub have: u32,

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use wolfpack_types::api::{
     ClusterStatus, GroupStatus, JoiningNode, NodeState, NodeStatus, ResourceStatus, ServiceState,
@@ -24,7 +25,7 @@ const PENDING_MS: u64 = 60_000;
 const JOINING_MS: u64 = 10_000;
 
 /// Something that an administrator should look at.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct Problem {
     /// An error keeps something from being served; a warning may at the next failure.
     pub severity: Severity,

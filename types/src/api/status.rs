@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::access::ApiStatus;
@@ -15,7 +16,7 @@ use crate::update::WaitingFor;
 use crate::{Guid, millis};
 
 /// The cluster at a glance.
-#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct ClusterStatus {
     pub name: Option<String>,
     pub cluster: String,
@@ -76,7 +77,7 @@ pub struct ClusterStatus {
 }
 
 /// The time budget of a failover after a power cut, from the cut on ([`crate::times::Budget`]).
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct BudgetStatus {
     /// Until the silence is reported.
     pub detect_ms: u64,
@@ -97,7 +98,7 @@ impl From<crate::times::Budget> for BudgetStatus {
 }
 
 /// A node that an update waits for.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct StuckNode {
     pub node: String,
     pub waiting_for: WaitingFor,
@@ -107,7 +108,7 @@ pub struct StuckNode {
 }
 
 /// A node that is heard, and is not a member yet.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct JoiningNode {
     pub node: String,
     pub since_ms: u64,
@@ -127,7 +128,7 @@ pub struct ObjectName {
 }
 
 /// What this node's service is.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum ServiceState {
     /// No cluster was created or joined yet.
@@ -140,7 +141,7 @@ pub enum ServiceState {
 }
 
 /// The installed view.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct ViewStatus {
     pub ballot: String,
     pub leader: String,
@@ -149,7 +150,7 @@ pub struct ViewStatus {
 }
 
 /// One node as seen from here.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct NodeStatus {
     pub id: u8,
     pub name: String,
@@ -169,14 +170,14 @@ pub struct NodeStatus {
 }
 
 /// One path to a node.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct PathStatus {
     pub network: String,
     pub up: bool,
 }
 
 /// One group.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct GroupStatus {
     pub name: String,
     pub id: String,
@@ -216,7 +217,7 @@ pub struct GroupStatus {
 }
 
 /// P7: computed and shown.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum Protection {
     /// All its disks are reserved (SCSI-2); `reserve` is exclusion, not a full fence.
@@ -226,7 +227,7 @@ pub enum Protection {
 }
 
 /// One resource.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct ResourceStatus {
     pub name: String,
     pub id: String,
@@ -255,7 +256,7 @@ pub struct ResourceStatus {
 }
 
 /// Who counts, who is there, and what it takes.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct QuorumStatus {
     pub kind: Option<QuorumType>,
     pub witness: Option<String>,
@@ -288,7 +289,7 @@ pub struct QuorumStatus {
 }
 
 /// A disk as this node sees it.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct LocalDisk {
     /// The kernel's name at this moment.
     pub name: String,
@@ -301,7 +302,7 @@ pub struct LocalDisk {
 }
 
 /// The quorum explained: one plain sentence per line.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct QuorumExplanation {
     pub quorum: QuorumStatus,
     pub lines: Vec<String>,

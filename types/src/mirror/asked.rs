@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::ops::RangeInclusive;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// Sizes of a mirror, up to what DRBD 8.4 can have.
@@ -16,7 +17,7 @@ pub const BLOCK_BYTES: u64 = 4096;
 pub const WAIT_S_MAX: u64 = 7 * 86_400;
 
 /// A mirror that is to be made.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct NewMirror {
     pub disk: String,
@@ -42,7 +43,7 @@ pub struct NewMirror {
 }
 
 /// Where a copy is to be.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct NewCopy {
     pub node: String,
@@ -51,7 +52,7 @@ pub struct NewCopy {
 }
 
 /// Between which addresses the data is copied. Nothing: over an internal network, or as before.
-#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct Line {
     pub network: Option<String>,
@@ -60,7 +61,7 @@ pub struct Line {
 }
 
 /// What is made on a new mirror.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum Filesystem {
     Ext4,

@@ -4,6 +4,7 @@
 
 use std::collections::BTreeMap;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{Origin, Text, TypeSchema};
@@ -14,7 +15,7 @@ use crate::tree::{TreeOp, TreeValue};
 pub const TRAITS_VALUE: &str = "Traits";
 
 /// The traits of a type. A `Text` is the name of one of its properties.
-#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Traits {
     /// Names the disk that it reserves for its node. The group runs only where that disk is.
