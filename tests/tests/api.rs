@@ -209,8 +209,9 @@ fn ansible(lab: &Lab, url: &str, token: &str) -> Result<()> {
     let tried = at_client(lab, "ansible-playbook", &["--check", "--diff", &book])?;
     ensure!(tried.contains("changed=1") && tried.contains("3000") && groups()? == 1, "{tried}");
     ensure!(tried.contains("environment") && !tried.contains("hunter2"), "{tried}");
-    let made = at_client(lab, "ansible-playbook", &[&book])?;
+    let made = at_client(lab, "ansible-playbook", &["-vvv", &book])?;
     ensure!(made.contains("changed=1") && groups()? == 2, "{made}");
+    ensure!(!made.contains("hunter2") && !made.contains(token), "{made}");
     let again = at_client(lab, "ansible-playbook", &[&book])?;
     ensure!(again.contains("changed=0"), "{again}");
     Ok(())

@@ -70,6 +70,7 @@ fn requests(lab: &Lab, line: &str) -> Result<Vec<Value>> {
     let equals =
         json!({ "value-equals": { "key": "Access/Authority", "name": "key", "value": sz } });
     let absent = json!({ "value-absent": { "key": "Access/Authority", "name": "sessions" } });
+    let plan = json!({ "value-equals": { "key": "Mirrors/data", "name": "Plan", "value": sz } });
     let change = json!([{ "create-key": { "key": "App" } }]);
     let wrong = format!("P={PROPERTY};{PROPERTY}");
     let set = json!({ "verb": "resource-set", "resource": "db", "set": { "maintenance": "no" },
@@ -85,7 +86,7 @@ fn requests(lab: &Lab, line: &str) -> Result<Vec<Value>> {
         json!({ "verb": "tree-get", "key": "Resources/db" }),
         json!({ "verb": "what-if", "what": "node-fails", "node": "a" }),
     ];
-    for precondition in [equals, absent] {
+    for precondition in [equals, absent, plan] {
         let transaction = json!({ "preconditions": [precondition], "ops": change });
         all.push(json!({ "verb": "tree-apply", "transaction": transaction }));
     }
@@ -94,7 +95,7 @@ fn requests(lab: &Lab, line: &str) -> Result<Vec<Value>> {
     {
         all.push(json!({ "verb": "tree-get", "key": key, "name": "key" }));
     }
-    for key in ["", "Access", "Changes", "Resources"] {
+    for key in ["", "Access", "Changes", "Mirrors", "Resources"] {
         all.push(json!({ "verb": "tree-list", "key": key, "recursive": true }));
     }
     let fields = json!({
@@ -102,7 +103,7 @@ fn requests(lab: &Lab, line: &str) -> Result<Vec<Value>> {
         "kind": "generic-application", "properties": { "command": wrong }, "depends_on": [], "code": 1,
         "weights": {}, "dead": [], "node": "none", "drain": false, "after": 0, "follow": false,
         "key": "Access/Authority", "recursive": true, "file": "relative", "foreign": false, "paths": true,
-        "disk": "none", "changes": [], "without": [], "level": "debug", "bytes": 1, "keep": "a", "user": "u",
+        "disk": "data", "changes": [], "without": [], "level": "debug", "bytes": 1, "keep": "a", "user": "u",
         "right": "viewer", "port": 1, "request": "r", "more": 0,
     });
     let refusal = ask(lab, "a", &json!({ "verb": "none" }))?;
@@ -152,17 +153,24 @@ fn no_reply_event_log_or_datagram_has_a_secret() -> Result<()> {
         })?;
         let keys: Value = serde_json::from_str(&ask(lab, "a", &json!({ "verb": "api-keys" }))?)?;
         let key = keys["authority"].as_str().and_then(|pem| pem.lines().nth(2)).context("a key")?;
+        run(lab, "disk mirror data --size 1G --on a:vg0,b:vg0 --no-wait", &[])?;
+        let plan = run(lab, "--json database get Mirrors/data Plan", &[])?;
+        let plan: Value = serde_json::from_str(&plan)?;
+        let plan: Value = serde_json::from_str(plan["value"]["sz"].as_str().context("a plan")?)?;
+        let of_mirror = plan["secret"].as_str().context("a secret")?;
         let rights = ["viewer", "operator", "administrator"];
         let tokens = rights.iter().map(|right| token(lab, right)).collect::<Result<Vec<_>>>()?;
         let of_line = &line[line.len() - 30..line.len() - 2];
-        let mut all = vec![PROPERTY, INPUT, key, of_line];
+        let mut all = vec![PROPERTY, of_mirror, INPUT, key, of_line];
         all.extend(tokens.iter().map(String::as_str));
 
         for request in requests(lab, &line)? {
             for (right, token) in rights.into_iter().zip(&tokens) {
                 let reply = ask(lab, "a", &by(right, token, &request))?;
                 let reads = right == "administrator" && !reply.starts_with(r#"{"reply":"error""#);
-                ensure_none(&format!("{request} of {right}"), &reply, &all[usize::from(reads)..])?;
+                // An administrator may read properties and the plan of a mirror.
+                let hidden = if reads { &all[2..] } else { &all };
+                ensure_none(&format!("{request} of {right}"), &reply, hidden)?;
             }
         }
 

@@ -58,6 +58,22 @@ fn an_agent_is_started_watched_lost_and_found_again() {
 }
 
 #[test]
+fn an_agent_gets_a_parameter_from_a_secret_file() {
+    let Some((lab, _service, monitor)) = setup() else { return };
+    let (secret, state) = (lab.path("secret"), lab.path("state;of=it"));
+    let value = format!("secret-file:{}", secret.display());
+    let refused = monitor.online(&agent(1, "Dummy", &[("state", &value)])).unwrap_err();
+    assert!(refused.contains("cannot read the secret file"), "{refused}");
+    fs::write(&secret, format!("{}\n", state.display())).unwrap();
+    let dummy = agent(2, "Dummy", &[("state", &value)]);
+    monitor.online(&dummy).unwrap();
+    assert!(state.exists());
+    fs::remove_file(&secret).unwrap();
+    monitor.offline(&dummy).unwrap();
+    assert!(!state.exists());
+}
+
+#[test]
 fn what_can_never_run_here_says_so_at_once() {
     let Some((_lab, _service, monitor)) = setup() else { return };
     let cases = [

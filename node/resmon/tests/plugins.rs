@@ -367,6 +367,17 @@ fn what_is_taken_exclusively_is_released_after_a_pending_offline() {
 }
 
 #[test]
+fn a_plugin_gets_a_property_from_a_secret_file() {
+    let Some((lab, _service, monitor)) = setup() else { return };
+    fs::write(lab.path("secret"), "soon\n").unwrap();
+    let in_file = format!("secret-file:{}", lab.path("secret").display());
+    // Only one resource can be `soon`, so the second shows what both were given.
+    monitor.online(&sinner(1, &in_file, "offline")).unwrap();
+    let refused = monitor.online(&sinner(2, &in_file, "offline")).unwrap_err();
+    assert!(refused.contains("it was not released"), "{refused}");
+}
+
+#[test]
 fn other_sins_harm_only_their_monitor() {
     let Some((lab, service, mut monitor)) = setup() else { return };
     // An application in another monitor goes on through all of this.

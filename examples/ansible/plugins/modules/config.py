@@ -107,7 +107,8 @@ def main() -> None:
             "url": {"type": "str", "required": True},
             "token": {"type": "str", "required": True, "no_log": True},
             "ca_path": {"type": "path"},
-            "text": {"type": "str", "required": True},
+            # Properties may have passwords, and Ansible writes arguments to the system log.
+            "text": {"type": "str", "required": True, "no_log": True},
             "delete": {"type": "bool", "default": False},
             "force": {"type": "bool", "default": False},
             "timeout": {"type": "int", "default": 60},
