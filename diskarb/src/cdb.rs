@@ -130,7 +130,7 @@ impl Cdb {
     }
 
     /// READ or WRITE (SBC-3 sections 5.12 and following): the 10-byte form where it can name the
-    /// blocks, else the 16-byte form. Writes have FUA: done means on the medium.
+    /// blocks, else the 16-byte form. Writes have FUA.
     fn transfer(write: bool, lba: u64, blocks: u32, data: Data) -> Self {
         let fua = if write { 0x08 } else { 0 };
         if let (Ok(lba), Ok(blocks)) = (u32::try_from(lba), u16::try_from(blocks)) {

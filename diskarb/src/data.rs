@@ -268,7 +268,7 @@ impl DiskHandle {
         self.ask(Ask::Read { offset, length })
     }
 
-    /// Writes (at most [`REQUEST_MAX`] bytes) durably (FUA) at `offset`, any alignment.
+    /// Writes (at most [`REQUEST_MAX`] bytes) durably at `offset`, any alignment.
     ///
     /// # Errors
     /// Outside the disk, not held any more, or failing; then what was written is not known.

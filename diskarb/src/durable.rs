@@ -1,22 +1,18 @@
-//! Durable writes for the SCSI transports: data is on the medium when the write completes. Uses FUA
-//! if the unit supports it, otherwise SYNCHRONIZE CACHE after the write.
+//! Durable writes for the SCSI transports: data is on the medium when the write completes. A write has the FUA bit
+//! and is followed by SYNCHRONIZE CACHE, as far as the unit takes each.
 //!
-//! A unit without a volatile cache may reject the FUA bit, as LIO does without
-//! `emulate_write_cache`. Its writes are durable without the bit.
+//! FUA alone is not enough: LIO accepts the bit and drops it if its backing disk has a write cache but no FUA, as
+//! virtual disks and many SATA disks do. A unit without a volatile cache may refuse either.
 
 use wolfpack_types::disk::DiskOutcome;
 
 use crate::cdb::Cdb;
 
-/// How a unit's writes are made durable, as far as it is known.
+/// What a unit has refused so far.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub(crate) enum Durable {
-    #[default]
-    Fua,
-    /// It refuses FUA: SYNCHRONIZE CACHE after each write.
-    Synchronize,
-    /// It refuses both: it has no cache that could be lost.
-    Plain,
+pub(crate) struct Durable {
+    no_fua: bool,
+    no_synchronize: bool,
 }
 
 impl Durable {
@@ -32,21 +28,19 @@ impl Durable {
         let (Some(with), Some(without)) = (cdb(true), cdb(false)) else {
             return DiskOutcome::Transport("WRITE of a size that cannot be".to_owned());
         };
-        if *self == Self::Fua {
-            match send(&with, data.to_vec()) {
-                // INVALID FIELD IN CDB: nothing was written.
-                DiskOutcome::Sense { key: 5, asc: 0x24, .. } => *self = Self::Synchronize,
-                other => return other,
-            }
+        let mut written = send(if self.no_fua { &without } else { &with }, data.to_vec());
+        // INVALID FIELD IN CDB: nothing was written.
+        if !self.no_fua && matches!(written, DiskOutcome::Sense { key: 5, asc: 0x24, .. }) {
+            self.no_fua = true;
+            written = send(&without, data.to_vec());
         }
-        let written = send(&without, data.to_vec());
-        if *self == Self::Plain || !matches!(written, DiskOutcome::Good(_)) {
+        if self.no_synchronize || !matches!(written, DiskOutcome::Good(_)) {
             return written;
         }
         match send(&Cdb::synchronize_cache(), Vec::new()) {
-            // INVALID COMMAND OPERATION CODE.
-            DiskOutcome::Sense { key: 5, asc: 0x20, .. } => {
-                *self = Self::Plain;
+            // INVALID COMMAND OPERATION CODE, or any ILLEGAL REQUEST of a unit that has taken FUA.
+            DiskOutcome::Sense { key: 5, asc, .. } if asc == 0x20 || !self.no_fua => {
+                self.no_synchronize = true;
                 written
             }
             other => other,
@@ -77,7 +71,9 @@ mod tests {
     fn what_a_unit_refuses_is_remembered_and_the_write_is_durable_all_the_same() {
         let good = DiskOutcome::Good(vec![]);
         let mut knows = Durable::default();
-        assert_eq!(play(&mut knows, &[]), (good.clone(), vec![(0x2a, 8)]));
+        assert_eq!(play(&mut knows, &[]), (good.clone(), vec![(0x2a, 8), (0x35, 0)]));
+        assert_eq!(play(&mut knows, &[(0x35, 0)]).0, good);
+        assert_eq!(play(&mut knows, &[(0x35, 0)]), (good.clone(), vec![(0x2a, 8)]));
         let mut no_fua = Durable::default();
         let refused = [(0x2a, 8)];
         let all = vec![(0x2a, 8), (0x2a, 0), (0x35, 0)];
@@ -87,7 +83,7 @@ mod tests {
         assert_eq!(play(&mut no_fua, &neither).0, good);
         assert_eq!(play(&mut no_fua, &neither), (good, vec![(0x2a, 0)]));
         // A write that fails is not followed by anything.
-        let mut bad = Durable::Synchronize;
+        let mut bad = Durable { no_fua: true, no_synchronize: false };
         let (end, sent) = play(&mut bad, &[(0x2a, 0)]);
         assert!(matches!(end, DiskOutcome::Sense { .. }) && sent.len() == 1);
     }

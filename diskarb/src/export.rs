@@ -4,7 +4,7 @@
 //! A userspace iSCSI session provides no kernel block device, so the export takes the place of the
 //! gate. Applications talk to the disk's owner, never to the disk itself. As soon as the owner's
 //! authority ends, it answers EIO and closes the connection. Authority is checked immediately
-//! before each write command is sent. Every write is durable (FUA) before its reply, so FLUSH is a
+//! before each write command is sent. Every write is durable before its reply, so FLUSH is a
 //! no-op. `nbd-client -unix SOCKET /dev/nbd0` also works.
 //!
 //! One thread accepts connections. Each connection has a thread that serves its requests in order.
