@@ -81,6 +81,8 @@ pub enum Array {
     Tgt,
     /// The kernel of a machine.
     Lio,
+    /// The same with a write cache that its power cut loses. Watchers of its disks see only what was flushed.
+    CachingLio,
 }
 
 impl Default for Array {
@@ -180,6 +182,7 @@ impl Cluster {
         let lio = match options.array {
             Array::Tgt => None,
             Array::Lio => Some(Lio::add(&mut lab, &options.lab.luns)?),
+            Array::CachingLio => Some(Lio::with_cache(&mut lab, &options.lab.luns, true)?),
         };
         let client_ns = Netns::create(&format!("{}-client", lab.prefix()))?;
         lab.switch.plug(&client_ns, "client", Wire::Public, CLIENT_HOST)?;
@@ -292,14 +295,24 @@ impl Cluster {
         Ok(())
     }
 
+    /// Switches on the machine that is the array, and waits until it offers its disks.
+    ///
+    /// # Errors
+    /// The array is no machine, or does not come up.
+    pub fn power_on_array(&mut self) -> Result<()> {
+        let Some(array) = self.lio.clone() else { bail!("the array is no machine") };
+        crate::mirror::power_on(self, &[lio::NAME])?;
+        array.export(&self.lab)
+    }
+
     /// How the nodes name a logical unit.
     #[must_use]
     pub fn place(&self, path: Path, lun: u32) -> String {
         match (self.options.array, path) {
             (Array::Tgt, Path::Userspace) => Target::url(lun),
             (Array::Tgt, Path::Kernel) => Target::path(lun),
-            (Array::Lio, Path::Userspace) => Lio::url(lun),
-            (Array::Lio, Path::Kernel) => Lio::path(lun),
+            (Array::Lio | Array::CachingLio, Path::Userspace) => Lio::url(lun),
+            (Array::Lio | Array::CachingLio, Path::Kernel) => Lio::path(lun),
         }
     }
 

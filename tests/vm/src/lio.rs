@@ -40,6 +40,8 @@ for disk in "$@"; do
   serial=$(printf 'wplab-lio-%04d' $n)
   echo $serial > $store/wwn/vpd_unit_serial
   echo 1 > $store/enable
+  # LIO drops FUA on these disks. The witness must cope with that; a file system must be told.
+  [ $n = 1 ] || echo 0 > $store/attrib/emulate_fua_write
   # The kernel writes the keys, and is told them by whoever makes the target anew.
   kept=/var/target/pr/aptpl_$serial
   [ ! -s $kept ] || awk '/^PR_REG_START/ { line = ""; next } /^PR_REG_END/ { print line; next }
@@ -78,6 +80,10 @@ impl Lio {
     /// # Errors
     /// A file cannot be made, or the lab has such a machine.
     pub fn add(lab: &mut Lab, sizes: &[u64]) -> Result<Self> {
+        Self::with_cache(lab, sizes, false)
+    }
+
+    pub(crate) fn with_cache(lab: &mut Lab, sizes: &[u64], disks_cached: bool) -> Result<Self> {
         let mut images = Vec::new();
         for (n, bytes) in sizes.iter().enumerate() {
             let image = lab.memory().join(format!("lio{}", n + 1));
@@ -85,7 +91,8 @@ impl Lio {
             file.set_len(*bytes)?;
             images.push(image);
         }
-        let options = MachineOptions { disks: images.clone(), ..MachineOptions::default() };
+        let options =
+            MachineOptions { disks: images.clone(), disks_cached, ..MachineOptions::default() };
         lab.add(NAME, HOST, options)?;
         Ok(Self { images })
     }

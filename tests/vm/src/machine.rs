@@ -47,6 +47,8 @@ pub struct MachineOptions {
     pub memory: u32,
     /// Files that are its disks (raw), after the root and its own: `/dev/vdc`, `/dev/vdd` ...
     pub disks: Vec<PathBuf>,
+    /// Those have a write cache, so their files show only what was flushed.
+    pub disks_cached: bool,
     /// Bytes of an empty disk with a write cache that is this machine's alone, after those.
     pub local_disk: Option<u64>,
     /// Bytes of a sector of that disk.
@@ -62,6 +64,7 @@ impl Default for MachineOptions {
         Self {
             memory: 512,
             disks: Vec::new(),
+            disks_cached: false,
             local_disk: None,
             local_sector: 512,
             kernel: String::new(),
@@ -83,6 +86,8 @@ pub struct Machine {
     child: Option<Child>,
     own: Disk,
     local: Option<Disk>,
+    /// [`MachineOptions::disks`], if they have a write cache.
+    cached: Vec<Disk>,
     agent: Agent,
     /// How often it has been up before, by the console's words.
     ups: usize,
@@ -118,6 +123,8 @@ impl Machine {
             File::create(&local)?.set_len(bytes)?;
         }
         let local = options.local_disk.map(|_| Disk::new(local));
+        let cached = options.disks.iter().filter(|_| options.disks_cached);
+        let cached = cached.cloned().map(Disk::new).collect();
         Ok(Self {
             name: name.into(),
             host,
@@ -129,6 +136,7 @@ impl Machine {
             child: None,
             own: Disk::new(own),
             local,
+            cached,
             agent: Agent::new(&dir.join("agent")),
             ups: 0,
             new: true,
@@ -175,7 +183,7 @@ impl Machine {
     }
 
     fn cached_disks(&mut self) -> impl Iterator<Item = &mut Disk> {
-        std::iter::once(&mut self.own).chain(&mut self.local)
+        std::iter::once(&mut self.own).chain(&mut self.local).chain(&mut self.cached)
     }
 
     /// Whether it has power.
@@ -294,10 +302,12 @@ impl Machine {
         add(&["-drive", &format!("{options},id=own,file={}", self.own.url())]);
         add(&["-device", "virtio-blk-pci,drive=own,serial=own"]);
         for (n, disk) in self.options.disks.iter().enumerate() {
-            let disk = path(disk)?;
-            // Others read the file beside it: nothing of QEMU's may hold writes back.
-            let cache = "cache=writethrough,file.locking=off";
-            add(&["-drive", &format!("{options},id=disk{n},{cache},file={disk}")]);
+            let file = match self.cached.get(n) {
+                Some(cached) => format!("file={}", cached.url()),
+                // Others read the file beside it: nothing of QEMU's may hold writes back.
+                None => format!("cache=writethrough,file.locking=off,file={}", path(disk)?),
+            };
+            add(&["-drive", &format!("{options},id=disk{n},{file}")]);
             add(&["-device", &format!("virtio-blk-pci,drive=disk{n},serial=disk{n}")]);
         }
         if let Some(local) = &self.local {

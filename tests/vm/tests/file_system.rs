@@ -9,9 +9,10 @@ use std::path::Path as File;
 use anyhow::{Context, Result, ensure};
 use wolfpack_lab::network::Wire;
 use wolfpack_vmlab::cluster::{Array, DATA_LUN, GROUP, PATIENCE, Path, QUORUM_BYTES, wait_for};
+use wolfpack_vmlab::mirror::{Acknowledged, power_on};
 use wolfpack_vmlab::scenario::on_empty_cluster;
 use wolfpack_vmlab::stranger::{Stranger, Theft};
-use wolfpack_vmlab::{Cluster, ClusterOptions, LabOptions, Lio, Machine, draw};
+use wolfpack_vmlab::{Cluster, ClusterOptions, LabOptions, Lio, Machine, draw, lio};
 
 const MOUNT: &str = "/srv/data";
 const ACKNOWLEDGED: &str = "/run/acknowledged";
@@ -24,6 +25,30 @@ fn an_ext4_from_disk_add_through_faults() -> Result<()> {
 #[test]
 fn an_xfs_from_disk_add_through_faults() -> Result<()> {
     through_faults("xfs_faults", "xfs")
+}
+
+/// Array and nodes lose their power and their write caches at once. The witness is on that array too.
+#[test]
+fn an_ext4_through_a_blackout_of_array_and_nodes() -> Result<()> {
+    let (array, data, witness) = (Array::CachingLio, Path::Kernel, Path::Kernel);
+    let options = ClusterOptions { array, witness, data, ..ClusterOptions::default() };
+    on_empty_cluster("ext4_blackout", options, |cluster| {
+        let caches = cluster.lab.machine("a").sh("cat /sys/class/scsi_disk/*/cache_type")?;
+        ensure!(caches == "write back\nwrite back", "the array's caches: {caches}");
+        let heard = Acknowledged::listen(cluster)?;
+        set_up_writer(cluster, "ext4", &heard.writer())?;
+        heard.more(None)?;
+        cluster.wolfpack("a", "group create last-change")?;
+        for name in [lio::NAME, "a", "b"] {
+            cluster.lab.machine_mut(name).power_cut()?;
+        }
+        cluster.power_on_array()?;
+        // Alone, b has the newest database only if the witness or its own store has kept it.
+        power_on(cluster, &["b"])?;
+        heard.more(Some("b"))?;
+        cluster.wolfpack("b", "group delete last-change")?;
+        heard.check(cluster)
+    })
 }
 
 /// Makes the disk of a group refuse its owner, and sees that it is said.
@@ -195,11 +220,15 @@ fn through_faults(name: &str, filesystem: &str) -> Result<()> {
 
 /// The file system, and the application on it.
 fn set_up(cluster: &Cluster, filesystem: &str) -> Result<()> {
+    set_up_writer(cluster, filesystem, &format!("/share/wplab-append run data {ACKNOWLEDGED}"))
+}
+
+fn set_up_writer(cluster: &Cluster, filesystem: &str, writer: &str) -> Result<()> {
     cluster.make_file_system(filesystem, MOUNT)?;
     let say = |command: &str| cluster.wolfpack("a", command);
     say(&format!(
         "resource create lines --group {GROUP} --type generic-application --depends-on data \
-         --set 'command=/share/wplab-append run data {ACKNOWLEDGED}'"
+         --set 'command={writer}'"
     ))?;
     say(&format!("group online {GROUP}"))?;
     cluster.wait_online("a", GROUP)?;
