@@ -44,11 +44,15 @@ pub(crate) fn run(options: &Options) -> Result<()> {
     image::requirements()?;
     let more = ["wolfpack-mirror", "wolfpack-vmlab"];
     let mut machines = mirror::options(2);
-    machines.lab.binaries =
-        Some(xtask::programs::to_measure(&mut steps, options.binaries.as_deref(), &more)?);
+    let binaries = xtask::programs::to_measure(&mut steps, options.binaries.as_deref(), &more)?;
+    let scatter = binaries.join("wplab-scatter");
+    (machines.lab.binaries, machines.lab.machine.local_disk) = (Some(binaries), Some(2 << 30));
     (machines.lab.packages, machines.lab.machine.memory) = (pacemaker::PACKAGES, 1024);
     machines.default_times = true;
-    with_cluster("bench-mirror", machines, |cluster| measure(cluster, options, &mut steps))
+    with_cluster("bench-mirror", machines, |cluster| {
+        cluster.lab.share(&scatter)?;
+        measure(cluster, options, &mut steps)
+    })
 }
 
 fn measure(cluster: &mut Cluster, options: &Options, steps: &mut step::Steps) -> Result<()> {

@@ -2,9 +2,9 @@
 
 use anyhow::Result;
 use wolfpack_lab::network::Wire;
-use wolfpack_vmlab::Cluster;
 use wolfpack_vmlab::cluster::{PATIENCE, wait_for};
 use wolfpack_vmlab::mirror::{self, Acknowledged, MOUNT};
+use wolfpack_vmlab::{Cluster, Machine};
 
 use super::SIZE;
 
@@ -50,23 +50,19 @@ const CIB: &str = r#"<configuration>
 </configuration>"#;
 
 fn install(cluster: &Cluster, writer: &str) -> Result<()> {
-    let (mut nodes, mut copies) = (String::new(), String::new());
+    let mut nodes = String::new();
     for node in cluster.nodes() {
         let (name, id) = (node.name(), node.host());
         let [private, public] = [Wire::Private, Wire::Public].map(|wire| node.address(wire));
         nodes += &format!(
             "node {{\nname: {name}\nnodeid: {id}\nring0_addr: {private}\nring1_addr: {public}\n}}\n"
         );
-        copies += &format!("on {name} {{ address {private}:7789; }}\n");
     }
     let corosync = format!(
         "totem {{\nversion: 2\ncluster_name: peer\n}}\nlogging {{\nto_syslog: yes\n}}\n\
          quorum {{\nprovider: corosync_votequorum\ntwo_node: 1\n}}\nnodelist {{\n{nodes}}}\n"
     );
-    let drbd = format!(
-        "global {{ usage-count no; }}\n\
-         resource r0 {{ device minor 0; disk /dev/vg0/r0; meta-disk internal; disk {{ resync-rate 100M; }}\n{copies}}}\n"
-    );
+    let drbd = format!("global {{ usage-count no; }}\n{}", resource(cluster, 0));
     let only_if = format!("[Unit]\nConditionPathExists={ON}\n");
     let lines = format!("[Service]\nEnvironment=WOLFPACK_DISK_DATA={MOUNT}\nExecStart={writer}\n");
     [
@@ -80,7 +76,18 @@ fn install(cluster: &Cluster, writer: &str) -> Result<()> {
     .try_for_each(|(path, content)| cluster.lab.install(path, content))
 }
 
-fn everywhere(cluster: &Cluster, command: &str) -> Result<()> {
+/// The configuration of the DRBD resource `rN`, on the logical volume of that name.
+pub(super) fn resource(cluster: &Cluster, n: u16) -> String {
+    let copy = |node: &Machine| {
+        format!("on {} {{ address {}:{}; }}\n", node.name(), node.address(Wire::Private), 7789 + n)
+    };
+    let copies: String = cluster.nodes().map(copy).collect();
+    format!(
+        "resource r{n} {{ device minor {n}; disk /dev/vg0/r{n}; meta-disk internal; disk {{ resync-rate 100M; }}\n{copies}}}\n"
+    )
+}
+
+pub(super) fn everywhere(cluster: &Cluster, command: &str) -> Result<()> {
     let jobs = cluster.nodes().map(|node| node.start(command)).collect::<Result<Vec<_>>>()?;
     jobs.into_iter().try_for_each(|job| job.wait(PATIENCE)?.ok().map(drop))
 }
