@@ -11,6 +11,7 @@ use std::time::Duration;
 use serde::Deserialize;
 
 mod joined;
+mod lenient;
 
 pub use joined::joined_path;
 
@@ -327,7 +328,7 @@ impl Config {
 
     fn parse_all(text: &str, add: impl FnOnce(&mut File)) -> Result<Self, ConfigError> {
         let mut file: File =
-            toml::from_str(text).map_err(|e| ConfigError::Syntax(e.to_string().trim().into()))?;
+            lenient::read(text).map_err(|e| ConfigError::Syntax(e.to_string().trim().into()))?;
         // The quorum type is for the creation of the cluster, by the nodes that the file itself has.
         let creators = file.peer.len();
         let named = file.peer.iter().map(|p| (p.id, joined::Named::of(p))).collect();

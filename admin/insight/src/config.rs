@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 
 use wolfpack_client::ClientError;
 use wolfpack_types::api::{ClusterStatus, ErrorKind, Reply, Request, ResourceStatus};
-use wolfpack_types::secrets;
+use wolfpack_types::{kinds, secrets, values};
 
 use crate::Service;
 use crate::declared::{self, Declared, IDENTITY, Object, RESOURCE, Wrong};
@@ -182,7 +182,7 @@ fn steps(s: &ClusterStatus, wanted: &Declared, delete: bool) -> Result<Vec<Step>
         let is = groups.get(name.as_str()).copied().unwrap_or(&none);
         let what = format!("group '{name}'");
         let set = |set, expect| Request::GroupSet { group: name.clone(), set, expect };
-        steps.extend(changed(&what, object, is, |_| Some(false), set));
+        steps.extend(changed(&what, &as_stored(object, None), is, |_| Some(false), set));
     }
     let resources: BTreeMap<&str, &ResourceStatus> =
         s.resources.iter().map(|r| (r.name.as_str(), r)).collect();
@@ -208,7 +208,7 @@ fn steps(s: &ClusterStatus, wanted: &Declared, delete: bool) -> Result<Vec<Step>
                 wrong.push((field.line, why));
             }
         }
-        let mut object = object.clone();
+        let mut object = as_stored(object, Some(is));
         // A property of its type that the file does not name any more has its default again.
         for key in is.properties.keys() {
             let gone = declared::Field { value: String::new(), line: object.line };
@@ -228,6 +228,23 @@ fn steps(s: &ClusterStatus, wanted: &Declared, delete: bool) -> Result<Vec<Step>
         steps.extend(deletions(s, wanted));
     }
     if wrong.is_empty() { Ok(steps) } else { Err(wrong) }
+}
+
+/// With its values as the cluster would store them, so that `PREVENT` or `5s` is no change.
+fn as_stored(object: &Object, resource: Option<&ResourceStatus>) -> Object {
+    let schema = resource.and_then(|r| kinds::built_in(&r.kind));
+    let mut object = object.clone();
+    for (key, field) in &mut object.fields {
+        if resource.is_none() || RESOURCE.contains(&key.as_str()) {
+            field.value = values::policy(key, &field.value);
+        } else if let Some(known) =
+            schema.and_then(|s| s.properties.iter().find(|p| p.name == *key))
+            && resource.and_then(|r| r.properties.get(key)) != Some(&field.value)
+        {
+            field.value = values::property(key, &known.value, &field.value);
+        }
+    }
+    object
 }
 
 /// The properties that are others than now. `is_secret` gives none for a key that is no property.

@@ -78,6 +78,10 @@ pub type Wrong = (usize, String);
 /// # Errors
 /// All that is wrong with it, by line.
 pub fn parse(text: &str) -> Result<Declared, Vec<Wrong>> {
+    parse_strictly(text).or_else(|_| parse_strictly(&wolfpack_types::values::plain_blanks(text)))
+}
+
+fn parse_strictly(text: &str) -> Result<Declared, Vec<Wrong>> {
     let lines = Lines::new(text);
     let line = |at: usize| lines.of(at);
     let (table, errors) = DeTable::parse_recoverable(text);
