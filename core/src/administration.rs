@@ -129,6 +129,9 @@ pub(crate) fn translate(
             Some(update) => update,
             None => return Ok(None),
         },
+        Request::NotifyAdd { name, channel } => Ok(database.add_receiver(name, channel)?),
+        Request::NotifyRemove { name } => Ok(database.remove_receiver(name)?),
+        Request::NotifyTest { name } => Ok(database.test_receiver(name, up, entropy)?),
         Request::ClusterCreate { .. }
         | Request::TreeGet { .. }
         | Request::TreeList { .. }

@@ -8,7 +8,7 @@ use wolfpack_types::heartbeat::Reach;
 use wolfpack_types::membership::Stage;
 use wolfpack_types::register::is_sealed;
 use wolfpack_types::update::Refusal;
-use wolfpack_types::{Instant, NodeId};
+use wolfpack_types::{Instant, NodeId, Rule};
 
 use crate::administration::refused;
 use crate::status::{self, Facts};
@@ -77,7 +77,7 @@ impl Core {
                 [one] => format!(", or for node {one}"),
                 more => format!(", or for nodes {}", more.join(", ")),
             };
-            return Some(format!("the witness {witness}, which it cannot reach{nodes}; {tried}"));
+            return Some(format!("the witness {witness}, which it cannot use{nodes}; {tried}"));
         }
         if self.eligible(&set) {
             return Some(format!("a view of the reachable nodes; {tried}"));
@@ -170,8 +170,7 @@ impl Core {
                 lines: status::explain(&facts).into_iter().chain(self.witness_time()).collect(),
             })),
             Request::WhatIf(what) => {
-                let wait = self.config.times.budget().failover.as_millis();
-                let wait = u64::try_from(wait).unwrap_or(u64::MAX);
+                let wait = status::longest_wait(&facts, &self.config.times, &self.config.rules);
                 let holds = |f| status::holds::add(f, database, what, self.wall_ms(now));
                 status::forecast(&facts, database, what, wait).map(holds).map(Reply::Forecast)
             }
@@ -188,7 +187,14 @@ impl Core {
                 status.unready.extend(self.networks.interfaces.misplaced(&self.config, database));
                 let members = m.installed.iter().flat_map(|v| v.members.keys().copied());
                 let possible = self.versions.level(members);
-                status.next_protocol = Some(possible).filter(|next| *next > status.protocol);
+                // Nothing is known of the release of a node that is away.
+                let whole =
+                    facts.view.is_some_and(|v| database.active_nodes().all(|n| v.has_node(n.id)));
+                status.next_protocol =
+                    Some(possible).filter(|next| whole && *next > status.protocol);
+                if self.config.rules.holds(Rule::Exposure) {
+                    status.exposed = status::exposed(&facts, database);
+                }
                 status.refused.clone_from(self.nodes.illegal());
                 status.watchdog.clone_from(&self.watchdog);
                 status.held_ms =

@@ -21,6 +21,7 @@ mod large_tests;
 mod lookup;
 mod mirrors;
 pub(crate) mod newer_nodes;
+mod notifications;
 mod object_log;
 pub(crate) mod properties;
 #[cfg(test)]

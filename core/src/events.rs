@@ -268,7 +268,7 @@ pub(crate) fn about(
         EventKind::ViewInstalled { members, .. } => {
             about.nodes = members.iter().flat_map(node).collect();
         }
-        EventKind::GroupOwner { group, name, owner } => {
+        EventKind::GroupOwner { group, name, owner, .. } => {
             (about.nodes, about.group, id) = (node(&owner.node), Some(name.clone()), Some(*group));
         }
         EventKind::GroupMoving { group, name, to } => {

@@ -19,6 +19,7 @@
 //! ```
 
 mod aftermath;
+mod concerns;
 mod copies;
 mod desired;
 mod forget;
@@ -419,6 +420,10 @@ impl ResourceManager {
             MonitorEvent::Remark { resource, trouble, text } => {
                 self.on_remark(*resource, *trouble, text);
             }
+            MonitorEvent::Concern { resource, what } => self.on_concern(*resource, what.as_deref()),
+            MonitorEvent::Adopted { resource, properties } => {
+                self.on_adopted(here, *resource, properties)
+            }
             MonitorEvent::Restarted { monitor } => self.on_restarted(now, *monitor),
             MonitorEvent::Hung { monitor, blame, ms, evidence } => {
                 self.on_hang(*monitor, blame, *ms, evidence);
@@ -462,7 +467,8 @@ impl ResourceManager {
                 self.renew(here, id);
             }
             (Phase::Starting { .. }, Err(why)) => {
-                let why = format!("it failed to come online: {why}");
+                let concern = local.concern.as_ref().map(|concern| format!("; {concern}"));
+                let why = format!("it failed to come online: {why}{}", concern.unwrap_or_default());
                 // Restarts help against a crash. What cannot even be restarted here is better
                 // tried elsewhere, where there is an elsewhere.
                 let again =
@@ -567,6 +573,8 @@ impl ResourceManager {
         }
         local.phase = phase;
         local.why = why;
+        local.concern = None;
+        local.outdated.clear();
         let state = local.state();
         if state == before || quiet || local.is_probing() {
             return;

@@ -4,6 +4,7 @@
 //! Read-only. It also works without quorum, and then states what it cannot know.
 
 mod explain;
+mod exposure;
 mod forecast;
 pub(crate) mod holds;
 mod mirrors;
@@ -20,6 +21,7 @@ use wolfpack_types::api::{
     ClusterStatus, GroupStatus, NodeState, NodeStatus, PathStatus, Protection, ResourceStatus,
     ServiceState, ViewStatus,
 };
+use wolfpack_types::equipment::FULL_VALUE;
 use wolfpack_types::forecast::DecisionStatus;
 use wolfpack_types::heartbeat::Reach;
 use wolfpack_types::membership::{QuorumType, Stage};
@@ -113,6 +115,12 @@ impl Facts<'_> {
         self.view.filter(|_| self.lease_end > self.now)
     }
 
+    /// Why this node cannot know the states of others, if it cannot.
+    fn unknown(&self) -> Option<String> {
+        (self.living_view().is_none() && self.state != ServiceState::Empty)
+            .then(|| format!("node '{}' has no quorum", self.name(self.me.node)))
+    }
+
     /// Whether the witness would count for these nodes: one of them must reach it, and it must serve all.
     fn reach_witness(&self, nodes: impl IntoIterator<Item = NodeId>) -> bool {
         let nodes: BTreeSet<NodeId> = nodes.into_iter().collect();
@@ -161,6 +169,10 @@ pub(crate) fn cluster(facts: &Facts<'_>, database: &Database) -> ClusterStatus {
             .iter()
             .map(|m| m.words(facts, database))
             .collect(),
+        exposed: Vec::new(),
+        nearly_full: database.reporting(&facts.members(), FULL_VALUE),
+        notifications: database.notify_status(&facts.members()),
+        log_level: None,
         mirrors: mirrors::all(facts, database),
         damaged_mirrors: database.mirrors().filter_map(|m| m.as_ref().err().cloned()).collect(),
         api: database.api_status(),
@@ -172,7 +184,8 @@ pub(crate) fn cluster(facts: &Facts<'_>, database: &Database) -> ClusterStatus {
 }
 
 pub(crate) use explain::lines as explain;
-pub(crate) use forecast::forecast;
+pub(crate) use exposure::exposed;
+pub(crate) use forecast::{forecast, longest_wait};
 pub(crate) use quorum::status as quorum;
 
 /// All configured nodes.
@@ -196,6 +209,7 @@ fn node(facts: &Facts<'_>, id: NodeId) -> NodeStatus {
         id: id.get(),
         name: facts.name(id),
         state,
+        unknown: facts.unknown().filter(|_| !me && state != NodeState::Evicted),
         reach,
         incarnation: heard.max(member).map(|inc| inc.0),
         paths: paths
@@ -291,6 +305,7 @@ fn group(
         name: group.name.clone(),
         id: group.id.to_string(),
         state,
+        unknown: facts.unknown(),
         wanted: group.wanted,
         owner: group.owner.map(|o| facts.name(o.node)),
         moving_to: group.moving.as_ref().map(|m| facts.name(m.to)),
@@ -308,6 +323,7 @@ fn group(
         failed: group.failed.clone(),
         retries_in_ms: next_attempt(facts, members).filter(|_| known && group.failed.is_some()),
         as_wanted: known
+            && facts.living_view().is_some()
             && group.wanted == Wanted::Online
             && database.is_as_wanted(group)
             && members.iter().all(|r| words::shown(r) == r.state),
@@ -359,7 +375,7 @@ fn because(facts: &Facts<'_>, database: &Database, nodes: &Nodes<'_>, group: &Gr
     if group.released {
         return format!("node '{name}' has released it; the next owner is being chosen");
     }
-    if facts.view.is_none() {
+    if facts.living_view().is_none() {
         return format!(
             "node '{name}' was the last known owner; this node has no quorum and knows nothing \
              newer"
@@ -384,6 +400,12 @@ fn because(facts: &Facts<'_>, database: &Database, nodes: &Nodes<'_>, group: &Gr
             && group.because.is_failure()
         {
             why += "; its priority is 0, so it was not started";
+        }
+        if group.policy.preferred.first() != Some(&owner.node)
+            && !group.failbacks_wall_ms.is_empty()
+            && !database.has_failback_left(group, facts.wall_ms)
+        {
+            why += "; it does not fail back at present, because its failback limit is used up";
         }
         return why + &mirrors::stays(facts, database, group).unwrap_or_default();
     }
@@ -462,6 +484,7 @@ fn resource(facts: &Facts<'_>, database: &Database, resource: &Resource) -> Reso
     let (reason, _) = words::split(&why);
     let since = facts.since.of(resource.id, state).map(|since| facts.now - since);
     ResourceStatus {
+        unknown: facts.unknown(),
         since_ms: since.map(millis),
         restarts_in_ms: facts
             .since

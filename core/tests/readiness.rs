@@ -65,10 +65,7 @@ fn all_members_know_who_does_not_reach_the_witness() {
     let Reply::Cluster(status) = rig.ask(2, Request::ClusterStatus) else { panic!("no status") };
     let waits = status.waiting_for.unwrap_or_default();
     assert!(!status.quorum.has_quorum, "{waits}");
-    assert!(
-        waits.starts_with("the witness w1, which it cannot reach, or for node node1"),
-        "{waits}"
-    );
+    assert!(waits.starts_with("the witness w1, which it cannot use, or for node node1"), "{waits}");
     rig.papers.values_mut().for_each(|paper| paper.broken = false);
     say(&mut rig, 2, true);
     rig.until(LONG, "it goes on alone", |r| {

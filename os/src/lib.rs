@@ -10,6 +10,7 @@ pub mod mountinfo;
 pub mod net;
 mod ration;
 mod shares;
+mod user;
 
 use std::io::{self, Write};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -21,6 +22,7 @@ pub use device::DeviceNumber;
 pub use file::{replace_file, update_file};
 pub use ration::Ration;
 pub use shares::{Share, Shares};
+pub use user::drop_root;
 
 /// Locks a mutex even if a thread panicked while it held it, so that one panic does not spread to
 /// the threads that must still stop resources or report it.

@@ -137,6 +137,22 @@ pub trait ResourceType: Send {
         Ok(None)
     }
 
+    /// Asked after [`ResourceType::change`]: whether it runs with these properties now.
+    fn has_adopted(&self, _resource: &ResourceSpec) -> bool {
+        false
+    }
+
+    /// Asked after each check: what is wrong with it, although it has not failed. The text must stay
+    /// the same while the trouble does, because each new one is sent to all nodes.
+    fn concern(&self) -> Option<String> {
+        None
+    }
+
+    /// Asked when it has failed: the last lines that its program has written.
+    fn last_output(&self) -> Option<String> {
+        None
+    }
+
     /// The resource is no longer here: the last call.
     fn close(&mut self) {}
 

@@ -23,6 +23,7 @@ use crate::timeline::Timeline;
 use crate::watch::address::AddressWatcher;
 use crate::watch::client::{Client, PERIOD};
 use crate::watch::disk::DiskWatcher;
+use crate::watch::status::StatusWatcher;
 use crate::watch::verdict;
 
 /// How long anything may take before a scenario gives up. Generous: it only ends what hangs.
@@ -88,6 +89,7 @@ pub struct Lab {
     pub client: Client,
     pub address: AddressWatcher,
     pub disk: DiskWatcher,
+    status: Vec<StatusWatcher>,
     pub san: San,
     pub switch: Switch,
     pub client_ns: Netns,
@@ -135,6 +137,7 @@ impl Lab {
             client,
             address,
             disk,
+            status: Vec::new(),
             san,
             switch,
             client_ns,
@@ -361,6 +364,12 @@ impl Lab {
         waited.with_context(|| self.diagnosis())
     }
 
+    /// From now on compares each node's status with the answers of this application. Benchmarks do without, because
+    /// the questions cost the nodes time.
+    pub fn watch_status(&mut self, resource: &'static str) {
+        self.status = self.nodes.iter().map(|node| StatusWatcher::start(node, resource)).collect();
+    }
+
     /// Checks what the watchers have seen since the lab was made.
     ///
     /// # Errors
@@ -372,7 +381,8 @@ impl Lab {
     }
 
     fn breaches(&self) -> Vec<String> {
-        [self.address.breaches(), self.disk.breaches()].concat()
+        let untrue = self.status.iter().filter_map(|watcher| watcher.breach(&self.client));
+        [self.address.breaches(), self.disk.breaches(), untrue.collect()].concat()
     }
 
     /// The story of a fault, from all nodes' logs and the client.

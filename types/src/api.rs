@@ -11,9 +11,9 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 pub use self::status::{
-    BudgetStatus, ClusterStatus, GroupStatus, JoiningNode, LocalDisk, NodeStatus, ObjectName,
-    PathStatus, Protection, QuorumExplanation, QuorumStatus, ResourceStatus, ServiceState,
-    StuckNode, ViewStatus,
+    BudgetStatus, ClusterStatus, Exposure, GroupStatus, JoiningNode, LocalDisk, NodeStatus,
+    ObjectName, PathStatus, Protection, QuorumExplanation, QuorumStatus, ResourceStatus,
+    ServiceState, StuckNode, ViewStatus,
 };
 use crate::NodeId;
 use crate::access::TlsKeys;
@@ -32,6 +32,7 @@ pub use crate::netstatus::{
     AddressStatus, DelayStatus, DriverStatus, GapStatus, InterfaceStatus, LatenessStatus,
     NetworkStatus, PathDetail, RefusedStatus, RoundTripStatus,
 };
+use crate::notify::Channel;
 use crate::objects::Contact;
 use crate::remote::LoggedIn;
 use crate::schema::TypeSchema;
@@ -402,6 +403,18 @@ pub enum Request {
         /// The right that the caller lacks. None: the token or password was wrong.
         needs: Option<Right>,
         more: u64,
+    },
+    /// Adds a receiver of notifications.
+    NotifyAdd {
+        name: String,
+        channel: Channel,
+    },
+    NotifyRemove {
+        name: String,
+    },
+    /// Has every member send a test message. It is answered before they have.
+    NotifyTest {
+        name: String,
     },
 }
 

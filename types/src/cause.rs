@@ -66,6 +66,16 @@ impl Cause {
         )
     }
 
+    /// Whether anything has failed: a node, a resource, a network or a copy.
+    #[must_use]
+    pub const fn is_failover(&self) -> bool {
+        self.is_failure()
+            || matches!(
+                self,
+                Self::ResourceFailed { .. } | Self::NetworkLost { .. } | Self::NoGoodCopy { .. }
+            )
+    }
+
     /// The cause as a clause, with the nodes by name.
     #[must_use]
     pub fn in_words(&self, name: impl Fn(NodeId) -> String) -> String {

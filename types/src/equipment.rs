@@ -5,14 +5,19 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
+use crate::health::{Check, Probe};
 use crate::kinds;
+use crate::properties::variables;
 use crate::schema::{Origin, TypeSchema};
+use crate::secrets::FILE_PREFIX;
 
 /// The value under a node's [`crate::disks::readiness_key`]: for each resource that it could not run a string of its
 /// name, a blank, and what is missing in words.
 pub const LACKING_VALUE: &str = "Lacking";
 /// Beside it, of a node with a capacity: what its machine has been short of for minutes, in words.
 pub const SHORT_VALUE: &str = "Short";
+/// Beside it: the node's state directory, while that has little room left.
+pub const FULL_VALUE: &str = "NearlyFull";
 
 /// One thing.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -27,9 +32,33 @@ pub enum Equipment {
     Agent(String),
     /// Its file name.
     Plugin(String),
+    /// By name or number.
+    User(String),
+    /// Its path.
+    SecretFile(String),
 }
 
 impl Equipment {
+    /// Everything that a start needs: [`Self::of`], its user, its secret files and the program of its check.
+    #[must_use]
+    pub fn all(schema: &TypeSchema, properties: &BTreeMap<String, String>) -> Vec<Self> {
+        let mut all = Vec::from_iter(Self::of(schema, properties));
+        let file = |value: &str| Some(Self::SecretFile(value.strip_prefix(FILE_PREFIX)?.into()));
+        // To an agent or a plug-in, the names below may mean something else.
+        if !schema.is_built_in() {
+            all.extend(properties.values().filter_map(|value| file(value)));
+            return all;
+        }
+        all.extend(properties.get("user").filter(|user| !user.is_empty()).cloned().map(Self::User));
+        let environment = properties.get("environment").and_then(|text| variables(text).ok());
+        all.extend(environment.iter().flatten().filter_map(|(_, value)| file(value)));
+        if let Ok(Some(Check { probe: Probe::Command { program, .. }, .. })) = Check::of(properties)
+        {
+            all.push(Self::Program(program));
+        }
+        all
+    }
+
     /// What a resource of this type needs.
     #[must_use]
     pub fn of(schema: &TypeSchema, properties: &BTreeMap<String, String>) -> Option<Self> {
@@ -49,6 +78,8 @@ impl fmt::Display for Equipment {
             Self::Network(name) => ("network", name),
             Self::Agent(name) => ("agent", name),
             Self::Plugin(name) => ("plug-in", name),
+            Self::User(name) => ("user", name),
+            Self::SecretFile(name) => ("secret file", name),
         };
         write!(f, "{what} '{name:.100}'")
     }

@@ -132,6 +132,9 @@ pub enum EventKind {
         group: GroupId,
         name: String,
         owner: NodeInc,
+        /// A failure has moved it from another node.
+        #[serde(default)]
+        failover: bool,
     },
     GroupMoving {
         group: GroupId,

@@ -187,6 +187,17 @@ pub enum MonitorEvent {
         by: Obstacle,
         why: String,
     },
+    /// What is wrong with a resource that is starting or online, and has not failed. It holds until the
+    /// next one, or until the resource is in another state.
+    Concern {
+        resource: ResourceId,
+        what: Option<String>,
+    },
+    /// The properties of a [`MonitorCommand::Change`] are in force.
+    Adopted {
+        resource: ResourceId,
+        properties: BTreeMap<String, String>,
+    },
 }
 
 /// Where something outside a resource keeps it from starting.

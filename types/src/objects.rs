@@ -18,6 +18,9 @@ use crate::{ClusterId, GroupId, Guid, NodeId, NodeInc, ResourceId, Seq};
 /// Groups and resources of a cluster together. Far above any real one; it bounds every walk over them.
 pub const OBJECTS_MAX: usize = 16_000;
 
+/// In the reason of an online resource's state, if it runs with former properties.
+pub const UNTIL_RESTART: &str = "not in force until it restarts";
+
 /// The cluster itself.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Cluster {

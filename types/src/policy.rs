@@ -270,7 +270,7 @@ impl Choice {
     pub const fn in_words(self) -> &'static str {
         match self {
             Self::Named => "an administrator chose it",
-            Self::Only => "no other node can take the group",
+            Self::Only => "it is the only node that can take the group",
             Self::Preferred => "it is the highest preferred owner that can take the group",
             Self::NextPreferred => "it is the next preferred owner after the former one",
             Self::Home => "the group was there before",
@@ -280,6 +280,9 @@ impl Choice {
         }
     }
 }
+
+/// What `status` says of a group and a node that was rejected as [`Rejection::Unfit`].
+pub const UNTRIED: &str = "is not known to run there";
 
 /// Why a node was not taken.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]

@@ -158,11 +158,15 @@ pub enum Rule {
     HeirWaits,
     /// A loss while the leader was cut off too counts against no node (P13, H11).
     SharedLoss,
+    /// The status names a group that no other node could take (P10.35).
+    Exposure,
+    /// A forecast includes the wait for the witness's lease (P10.35).
+    ForecastWitness,
 }
 
 impl Rule {
     /// All of them, for the simulator's table of mutants.
-    pub const EVERY: [Self; 73] = [
+    pub const EVERY: [Self; 75] = [
         Self::Mask,
         Self::MaskBeforePromise,
         Self::Drift,
@@ -236,6 +240,8 @@ impl Rule {
         Self::EndFrozen,
         Self::HeirWaits,
         Self::SharedLoss,
+        Self::Exposure,
+        Self::ForecastWitness,
     ];
 }
 

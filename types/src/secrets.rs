@@ -11,6 +11,7 @@ use crate::api::{Reply, ResourceStatus};
 use crate::caller::Right;
 use crate::kinds;
 use crate::mirror::{MIRRORS_KEY, PLAN_VALUE};
+use crate::notify;
 use crate::tree::{TreeChangeKind, TreeKey, TreeValue};
 
 /// In place of what is hidden.
@@ -76,7 +77,9 @@ fn is_private_key(key: &str, name: &str) -> bool {
 /// Whether a value of the tree has a secret of the cluster's own, which no refusal quotes.
 #[must_use]
 pub fn is_secret_value(key: &str, name: &str) -> bool {
-    is_private_key(key, name) || (key.starts_with(MIRRORS_KEY) && name == PLAN_VALUE)
+    is_private_key(key, name)
+        || (key.starts_with(MIRRORS_KEY) && name == PLAN_VALUE)
+        || (key.starts_with(notify::KEY) && name == notify::CHANNEL_VALUE)
 }
 
 /// Takes out of the reply to a request what a caller with this right may not see. `key`: of the tree, if the request
@@ -145,6 +148,7 @@ mod tests {
             group: "g".into(),
             kind: kind.into(),
             state: ResourceState::Online,
+            unknown: None,
             node: None,
             why: String::new(),
             depends_on: Vec::new(),

@@ -359,6 +359,13 @@ pub struct TreeKey {
     pub of_object: bool,
 }
 
+impl TreeKey {
+    #[must_use]
+    pub fn value(&self, name: &str) -> Option<&TreeValue> {
+        self.values.iter().find(|entry| entry.name == name).map(|entry| &entry.value)
+    }
+}
+
 /// A value as readers see it.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct TreeEntry {

@@ -122,6 +122,10 @@ impl Request {
             | Self::MirrorSet { .. }
             | Self::MirrorRemove { .. } => row(Administrator, Service, Change),
 
+            Self::NotifyAdd { .. } | Self::NotifyRemove { .. } | Self::NotifyTest { .. } => {
+                row(Administrator, Core, Change)
+            }
+
             Self::Events(_) => row(Viewer, Journal, Question),
             Self::LogLevel { .. } => row(Administrator, Service, Act),
             Self::WhatIf(_) => row(Viewer, Core, Question),

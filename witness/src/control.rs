@@ -53,7 +53,9 @@ fn carry_out(shared: &Arc<Shared>, words: &[&str]) -> Result<String, String> {
         }
         ["call", name, calls @ ..] => shared.set_calls(name, owned(calls)).map(|()| String::new()),
         ["remove", name] => shared.remove(name).map(|()| String::new()),
-        ["trust", name] => registers.trust(name).map(|()| String::new()),
+        ["trust", name] => {
+            registers.trust(name).map(|()| format!("the witness serves '{name}' again\n"))
+        }
         ["status"] => Ok(report::status(registers)),
         ["metrics"] => Ok(report::metrics(registers, shared.connections())),
         _ => Err("this request is unknown: use the 'wolfpack-witness' of the same release".into()),

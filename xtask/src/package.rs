@@ -18,7 +18,7 @@ use crate::step::output;
 
 /// What the programs are linked with or start. `ip` is not needed, and util-linux is essential.
 const DEPENDS: &str = "libc6 (>= 2.36), libgcc-s1, libiscsi7, libpam0g, nftables, systemd, udev";
-const RECOMMENDS: &str = "lvm2, e2fsprogs, iputils-ping, bash-completion";
+const RECOMMENDS: &str = "lvm2, e2fsprogs, iputils-ping, bash-completion, ca-certificates";
 const SUGGESTS: &str = "drbd-utils, tgt, fence-agents, open-iscsi, multipath-tools, nfs-kernel-server, samba, \
      bind9-dnsutils";
 
@@ -184,11 +184,14 @@ impl Stage<'_> {
         let mirror = help("wolfpack-mirror")?;
         let mirror = format!("```\n{mirror}```\n{}", page("mirror.md")?);
         let monitor = format!("```\n{}```\n", help("wolfpack-resmon")?);
+        let notify = format!("```\n{}```\n{}", help("wolfpack-notify")?, page("notifications.md")?);
         let keys = page("configuration.md")?;
         for (name, section, about, text) in [
             ("wolfpackd", 8, "cluster service of a Wolfpack node", service),
             ("wolfpack-api", 8, "Cluster API of a Wolfpack node", api),
             ("wolfpack-mirror", 8, "mirrored disks of a Wolfpack node", mirror),
+            ("wolfpack-notify", 8, "notifications of a Wolfpack cluster", notify),
+            ("wolfpack-probe", 8, "health checks of Wolfpack", page("resources/checks.md")?),
             ("wolfpack-resmon", 8, "guard and resource monitors of a Wolfpack node", monitor),
             ("wolfpack.toml", 5, "configuration of a Wolfpack node", keys),
         ] {
@@ -313,16 +316,24 @@ fn work_dir(to: &Path) -> Result<PathBuf> {
 
 /// Everything that is installed.
 fn fill(stage: &Stage<'_>, programs: &Path, work: &Path, packing: Packing) -> Result<()> {
-    for name in
-        ["wolfpackd", "wolfpack-resmon", "wolfpack-api", "wolfpack-login", "wolfpack-mirror"]
-    {
+    for name in [
+        "wolfpackd",
+        "wolfpack-resmon",
+        "wolfpack-api",
+        "wolfpack-login",
+        "wolfpack-mirror",
+        "wolfpack-notify",
+        "wolfpack-probe",
+    ] {
         stage.program(&programs.join(name), "usr/sbin")?;
     }
     stage.program(&programs.join("wolfpack"), "usr/bin")?;
     stage.all("systemd", "service", "usr/lib/systemd/system")?;
-    // Runs beside the service and waits until it is switched on: nobody enables it.
-    let wants = "usr/lib/systemd/system/wolfpackd.service.wants/wolfpack-api.service";
-    symlink("../wolfpack-api.service", stage.place(wants)?)?;
+    // They run beside the service and wait until they are switched on: nobody enables them.
+    for unit in ["wolfpack-api.service", "wolfpack-notify.service"] {
+        let wants = format!("usr/lib/systemd/system/wolfpackd.service.wants/{unit}");
+        symlink(format!("../{unit}"), stage.place(&wants)?)?;
+    }
     stage.all("systemd", "socket", "usr/lib/systemd/system")?;
     stage.all("systemd", "slice", "usr/lib/systemd/system")?;
     stage.all("systemd", "timer", "usr/lib/systemd/system")?;

@@ -61,6 +61,8 @@ const TESTS: &[Package] = &[
     ("chromium", "a browser for the console"),
     ("chromium-driver", "what drives it (chromedriver)"),
     ("curl", "a client of the Cluster API"),
+    ("python3-aiosmtpd", "a mail server for notifications"),
+    ("openssl", "certificates of the servers in tests"),
     ("mypy", "the type checker for Python"),
     ("pyflakes3", "its linter"),
     ("shellcheck", "the linter for scripts"),

@@ -13,6 +13,7 @@ use tokio_rustls::rustls::client::danger::{
 use tokio_rustls::rustls::crypto::{verify_tls12_signature, verify_tls13_signature};
 use tokio_rustls::rustls::pki_types::pem::PemObject;
 use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use tokio_rustls::rustls::version::TLS13;
 use tokio_rustls::rustls::{
     CertificateError, ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme,
 };
@@ -41,7 +42,7 @@ pub(crate) struct Pinned {
 impl Pinned {
     pub(crate) fn config(self) -> Result<Arc<ClientConfig>, Error> {
         let config = ClientConfig::builder_with_provider(provider());
-        let config = config.with_safe_default_protocol_versions()?;
+        let config = config.with_protocol_versions(&[&TLS13])?;
         let config = config.dangerous().with_custom_certificate_verifier(Arc::new(self));
         Ok(Arc::new(config.with_no_client_auth()))
     }

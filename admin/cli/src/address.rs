@@ -4,20 +4,18 @@
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
-use std::path::Path;
 use std::time::Duration;
 
 use clap::Args;
 use wolfpack_insight::access;
-use wolfpack_types::api::{Reply, Request, ResourceStatus};
-use wolfpack_types::config::{Config, joined_path};
+use wolfpack_types::api::{AddressStatus, Reply, Request, ResourceStatus};
 use wolfpack_types::kinds;
 use wolfpack_types::objects::ResourceState;
 use wolfpack_types::tree::Transaction;
 
 use crate::exit::{Exit, Failure};
 use crate::output::Output;
-use crate::session::{CONFIG, Session};
+use crate::session::Session;
 use crate::wait::{Goal, Target, change_and_wait};
 
 const GROUP: &str = "cluster";
@@ -176,37 +174,24 @@ fn network_of(session: &Session, address: &str) -> Result<String, Failure> {
     if let [only] = names.as_slice() {
         return Ok(only.clone());
     }
-    let here = if session.is_afar() { None } else { own_config() };
-    here.and_then(|config| fitting(&config, address))
-        .or_else(|| only_with_heartbeats(session))
-        .ok_or_else(|| {
-            let what =
-                format!("no network is known to have addresses like '{}'", address.escape_debug());
-            Failure::new(
-                Exit::Usage,
-                what,
-                format!("add --network with one of: {}", names.join(", ")),
-            )
-        })
+    let networks = match session.ask(&Request::NetworkDriver)? {
+        Reply::NetworkDriver(status) => status.networks,
+        _ => Vec::new(),
+    };
+    fitting(&networks, address).or_else(|| only_with_heartbeats(networks)).ok_or_else(|| {
+        let what =
+            format!("no network is known to have addresses like '{}'", address.escape_debug());
+        Failure::new(Exit::Usage, what, format!("add --network with one of: {}", names.join(", ")))
+    })
 }
 
 /// The network with cluster traffic, if there is just one.
-fn only_with_heartbeats(session: &Session) -> Option<String> {
-    let Reply::NetworkDriver(status) = session.ask(&Request::NetworkDriver).ok()? else {
-        return None;
-    };
-    let mut all = status.networks.into_iter().filter(|network| network.cluster);
+fn only_with_heartbeats(networks: Vec<AddressStatus>) -> Option<String> {
+    let mut all = networks.into_iter().filter(|network| network.cluster);
     all.next().filter(|_| all.next().is_none()).map(|network| network.name)
 }
 
-fn own_config() -> Option<Config> {
-    let path = Path::new(CONFIG);
-    let text = std::fs::read_to_string(path).ok()?;
-    let joined = std::fs::read_to_string(joined_path(path)).unwrap_or_default();
-    Config::parse_with(&text, &joined).ok()
-}
-
-fn fitting(config: &Config, address: &str) -> Option<String> {
+fn fitting(networks: &[AddressStatus], address: &str) -> Option<String> {
     let (address, prefix) = address.split_once('/')?;
     let (address, prefix): (IpAddr, u32) = (address.parse().ok()?, prefix.parse().ok()?);
     let beside = |other: &IpAddr| match (address, other) {
@@ -218,9 +203,7 @@ fn fitting(config: &Config, address: &str) -> Option<String> {
         }
         _ => false,
     };
-    let nodes = || config.nodes.values();
-    let fits = |id| nodes().filter_map(|node| node.addresses.get(id)).any(beside);
-    config.networks.iter().find(|network| fits(&network.id)).map(|network| network.name.clone())
+    networks.iter().find(|n| n.addresses.values().any(beside)).map(|n| n.name.clone())
 }
 
 #[cfg(test)]
@@ -229,13 +212,13 @@ mod tests {
 
     #[test]
     fn an_address_finds_its_network() {
-        let text = "node = \"a\"\ncluster_key = \"/k\"\nquorum = \"local\"\n\
-                    [[network]]\nname = \"private\"\ninterface = \"eth1\"\n\
-                    [[network]]\nname = \"public\"\ninterface = \"eth0\"\n\
-                    [[peer]]\nid = 1\nname = \"a\"\n\
-                    addresses = { private = \"10.88.0.1\", public = \"10.77.0.1\" }\n";
-        let config = Config::parse_with(text, "").unwrap();
-        let fitting = |address| fitting(&config, address);
+        let networks = [("private", 88), ("public", 77)].map(|(name, net)| AddressStatus {
+            name: name.into(),
+            cluster: true,
+            clients: true,
+            addresses: [("a".into(), [10, net, 0, 1].into())].into(),
+        });
+        let fitting = |address| fitting(&networks, address);
         assert_eq!(fitting("10.77.0.40/24").as_deref(), Some("public"));
         assert_eq!(fitting("10.88.0.40/24").as_deref(), Some("private"));
         for none in ["10.77.0.40", "10.77.0.40/99", "10.99.0.1/24", "fd00::1/64", "x/24", ""] {

@@ -52,10 +52,10 @@ pub(crate) enum Command {
     WhatIf(WhatIf),
     /// Show the events of all nodes, or a single failover with its times
     Log(Log),
-    /// Change how much this node logs, until its cluster service restarts
+    /// Show or change how much this node logs, until its cluster service restarts
     LogLevel {
         #[arg(value_name = "info|debug")]
-        level: wolfpack_types::log::LogLevel,
+        level: Option<wolfpack_types::log::LogLevel>,
     },
     /// Show, add, pause and remove nodes
     #[command(subcommand)]
@@ -92,6 +92,9 @@ pub(crate) enum Command {
     /// Export and apply groups and resources as a file; check a node's file
     #[command(subcommand)]
     Config(Config),
+    /// Send incidents and problems to a webhook, a mail address or a program
+    #[command(subcommand)]
+    Notify(crate::notify::Notify),
     /// Switch the Cluster API (HTTPS) on and off
     #[command(subcommand)]
     Api(Api),
@@ -160,7 +163,11 @@ pub(crate) enum Cluster {
     Set(crate::policy::ClusterSet),
     /// After an upgrade of all nodes: use the new functional level; cannot be undone
     #[command(after_help = UPGRADE)]
-    Upgrade,
+    Upgrade {
+        /// End well if the cluster has this release's level already
+        #[arg(long)]
+        if_needed: bool,
+    },
     /// Take all groups offline and stop the cluster service on all nodes
     #[command(after_help = SHUTDOWN)]
     Shutdown {

@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
-use wolfpack_resource::equipment::is_missing;
+use wolfpack_resource::equipment::lack;
 use wolfpack_types::config::{Config, Network, Role};
 use wolfpack_types::equipment::Equipment;
 use wolfpack_types::kinds::built_in;
@@ -18,14 +18,12 @@ static NETWORKS: LazyLock<Option<Vec<Network>>> =
     LazyLock::new(|| Some(Config::parse(&std::fs::read_to_string(CONFIG).ok()?).ok()?.networks));
 
 pub(crate) fn warn(name: &str, kind: &str, properties: &BTreeMap<String, String>) {
-    let doubt = match built_in(kind).and_then(|schema| Equipment::of(schema, properties)) {
-        Some(Equipment::Network(name)) => NETWORKS.as_ref().and_then(|all| of_network(all, &name)),
-        Some(needed) if is_missing(&needed, None) => {
-            Some(format!("this node does not have {needed} at present"))
-        }
-        _ => None,
+    let doubt = |needed: Equipment| match needed {
+        Equipment::Network(name) => of_network(NETWORKS.as_ref()?, &name),
+        _ => Some(format!("this node does not have {} at present", lack(&needed, None)?)),
     };
-    if let Some(doubt) = doubt {
+    let needs = built_in(kind).into_iter().flat_map(|schema| Equipment::all(schema, properties));
+    for doubt in needs.filter_map(doubt) {
         eprintln!("note: resource '{}': {}", clean(name), clean(&doubt));
     }
 }

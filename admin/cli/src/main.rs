@@ -37,6 +37,7 @@ mod login;
 mod machine;
 mod membership;
 mod network;
+mod notify;
 mod output;
 mod overview;
 #[cfg(test)]

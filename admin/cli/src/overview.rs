@@ -11,6 +11,7 @@ use wolfpack_types::objects::{GroupState, Wanted};
 
 use crate::clock;
 use crate::problems::Problem;
+use crate::render::UNKNOWN;
 use crate::screen::{Screen, Tint};
 use crate::table::{Table, clean};
 
@@ -148,6 +149,7 @@ fn nodes(seen: &Overview, screen: Screen, rows: Option<usize>) -> String {
     let (shown, hidden) = fitting(&seen.nodes, rows, |n: &NodeLine| n.well);
     for n in shown {
         let (state, tint) = match n.state {
+            _ if n.unknown => (UNKNOWN, Tint::Warn),
             NodeState::Up => ("up", Tint::Good),
             NodeState::Down => ("DOWN", Tint::Bad),
             NodeState::Joining => ("joining", Tint::Warn),
@@ -179,6 +181,16 @@ fn groups(groups: &[GroupLine], screen: Screen, rows: Option<usize>) -> String {
     let mut table = Table::new(&["GROUP", "STATE", "NODE", "RESOURCES"]);
     let (shown, hidden) = fitting(groups, rows, |g| g.well);
     for g in shown {
+        if g.unknown {
+            let last = g.owner.as_ref().map(|owner| format!("was {owner}")).unwrap_or_default();
+            table.tinted(&[
+                (&g.name, Tint::Strong),
+                (UNKNOWN, Tint::Warn),
+                (&last, Tint::Plain),
+                ("", Tint::Plain),
+            ]);
+            continue;
+        }
         let tint = match g.state {
             GroupState::Online => Tint::Good,
             GroupState::Pending => Tint::Warn,

@@ -5,6 +5,8 @@ use std::collections::BTreeMap;
 
 use clap::Args as ClapArgs;
 use wolfpack_types::api::{Reply, Request};
+use wolfpack_types::objects::ResourceState;
+use wolfpack_types::schema::AGENT_PREFIX;
 
 use crate::address::Place;
 use crate::exit::{Exit, Failure};
@@ -227,7 +229,22 @@ pub(crate) fn resource(
     ]));
     let expect = properties(&flags.expect.expect).map_err(wrong)?;
     let request = Request::ResourceSet { resource: flags.name.clone(), set: pairs.clone(), expect };
-    set(session, output, &request, "resource", &pairs)
+    set(session, output, &request, "resource", &pairs)?;
+    let private =
+        |key: &String| key != "depends_on" && !crate::declared::RESOURCE.contains(&key.as_str());
+    if pairs.keys().any(private)
+        && let Ok(Reply::Resources { resources }) =
+            session.ask(&Request::ResourceStatus { resource: Some(flags.name.clone()) })
+        && resources
+            .iter()
+            .any(|r| r.state == ResourceState::Online && !r.kind.starts_with(AGENT_PREFIX))
+    {
+        let name = &flags.name;
+        output.progress(&format!(
+            "note: changed properties apply from its next start: 'wolfpack resource restart {name}'"
+        ));
+    }
+    Ok(())
 }
 
 /// As the resource would be then.

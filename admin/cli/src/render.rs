@@ -19,6 +19,9 @@ use crate::table::{Table, clean};
 use crate::tree;
 use crate::{clock, kinds, network, overview, policy};
 
+/// In place of a state that the node which was asked cannot know.
+pub(crate) const UNKNOWN: &str = "unknown";
+
 /// Asks for something that is only shown.
 pub(crate) fn show(
     session: &Session,
@@ -103,6 +106,7 @@ fn node_table(nodes: &[NodeStatus], indent: usize) -> String {
     let mut table = Table::new(&["NODE", "ID", "STATE", "HEARD", "INCARNATION", "PATHS"]);
     for n in nodes {
         let state = match n.state {
+            _ if n.unknown.is_some() => UNKNOWN,
             NodeState::Up => "up",
             NodeState::Down => "down",
             NodeState::Joining => "joining",
@@ -132,7 +136,7 @@ fn group_table(groups: &[GroupStatus], indent: usize) -> String {
     for g in groups {
         table.row(&[
             &g.name,
-            &g.state.to_string(),
+            &g.unknown.as_ref().map_or_else(|| g.state.to_string(), |_| UNKNOWN.into()),
             wanted(g.wanted),
             g.owner.as_deref().unwrap_or(""),
             g.moving_to.as_deref().unwrap_or(""),
@@ -179,7 +183,7 @@ fn resource_table(resources: &[ResourceStatus], indent: usize) -> String {
             &r.name,
             &r.group,
             &r.kind,
-            &r.state.to_string(),
+            &r.unknown.as_ref().map_or_else(|| r.state.to_string(), |_| UNKNOWN.into()),
             r.node.as_deref().unwrap_or(""),
             &r.depends_on.join(", "),
         ]);

@@ -2,7 +2,10 @@
 
 use std::time::Duration;
 
-use wolfpack_types::api::Request;
+use serde_json::json;
+use wolfpack_types::VersionRange;
+use wolfpack_types::api::{Reply, Request};
+use wolfpack_types::log::LogLevel;
 use wolfpack_types::schema::AGENT_PREFIX;
 
 use crate::args::{
@@ -33,17 +36,10 @@ pub(crate) fn run(args: &Args, output: &mut Output) -> Result<(), Failure> {
         }
         Command::Why(command) => why::why(session, output, command),
         Command::Log(wanted) => log::log(session, output, wanted),
-        Command::LogLevel { level } => {
-            let done = format!("the log level of this node is {level}");
-            session.change(output, &Request::LogLevel { level: *level }, &done)
-        }
+        Command::LogLevel { level } => log_level(session, output, *level),
         Command::WhatIf(what) => what_if::what_if(session, output, what),
         Command::Cluster(Cluster::Set(flags)) => policy::cluster(session, output, flags),
-        Command::Cluster(Cluster::Upgrade) => {
-            let done = "the cluster now uses the newest protocol version of its nodes; older releases are \
-                 refused";
-            session.change(output, &Request::ClusterUpgrade, done)
-        }
+        Command::Cluster(Cluster::Upgrade { if_needed }) => upgrade(session, output, *if_needed),
         Command::Cluster(Cluster::Shutdown { yes: false }) => {
             let what = "this stops all groups on all nodes";
             Err(Failure::new(Exit::Usage, what, "to continue, repeat it with --yes"))
@@ -102,6 +98,7 @@ pub(crate) fn run(args: &Args, output: &mut Output) -> Result<(), Failure> {
             let (delete, dry_run, unchecked, force) = (*delete, *dry_run, *unchecked, *force);
             config::apply(session, output, file, config::How { delete, dry_run, unchecked, force })
         }
+        Command::Notify(command) => crate::notify::run(session, output, command),
         Command::Api(command) => crate::api::run(session, output, command),
         Command::Access(command) => crate::access::run(session, output, command),
         Command::Console(wanted) => crate::console::run(session, output, wanted),
@@ -115,6 +112,31 @@ pub(crate) fn run(args: &Args, output: &mut Output) -> Result<(), Failure> {
         Command::Diagnose { file } => crate::diagnose::run(session, output, file.as_deref()),
         Command::Generate { directory } => generate::generate(directory, output),
     }
+}
+
+fn log_level(
+    session: &Session,
+    output: &mut Output,
+    level: Option<LogLevel>,
+) -> Result<(), Failure> {
+    let said = |level: &str| format!("the log level of this node is {level}");
+    if let Some(level) = level {
+        return session.change(output, &Request::LogLevel { level }, &said(&level.to_string()));
+    }
+    let level = session.service().summary()?.log_level;
+    output.local(
+        &json!({ "reply": "log-level", "level": level }),
+        &said(level.as_deref().unwrap_or("unknown")),
+    )
+}
+
+fn upgrade(session: &Session, output: &mut Output, if_needed: bool) -> Result<(), Failure> {
+    if if_needed && session.service().summary()?.protocol >= VersionRange::OWN.max {
+        return output.reply(&Reply::Done { seq: 0 }, || "there is nothing to do".into());
+    }
+    let done =
+        "the cluster now uses the newest protocol version of its nodes; older releases are refused";
+    session.change(output, &Request::ClusterUpgrade, done)
 }
 
 fn group(session: &Session, output: &mut Output, command: &Group) -> Result<(), Failure> {

@@ -89,7 +89,9 @@ pub(crate) fn run(session: &Session, output: &mut Output) -> Result<(), Failure>
 fn in_words(findings: &[Finding]) -> String {
     let mut text = String::new();
     let mut about = "";
-    for finding in findings {
+    let mut by_topic: Vec<&Finding> = findings.iter().collect();
+    by_topic.sort_by_cached_key(|f| findings.iter().position(|first| first.about == f.about));
+    for finding in by_topic {
         if finding.about != about {
             about = finding.about;
             text += &format!("{about}\n");

@@ -166,6 +166,7 @@ mod tests {
     fn group(state: GroupState, owner: &str, wanted: Wanted) -> Reply {
         Reply::Groups {
             groups: vec![GroupStatus {
+                unknown: None,
                 name: "web".into(),
                 id: String::new(),
                 state,

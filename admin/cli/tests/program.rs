@@ -119,6 +119,7 @@ fn json_is_the_answer_of_the_service_unchanged() {
 
 fn group(state: GroupState) -> Reply {
     let group = GroupStatus {
+        unknown: None,
         name: "web".into(),
         id: String::new(),
         state,

@@ -80,7 +80,7 @@ pub(crate) fn problems(api: &ApiStatus, now_s: u64) -> Vec<Problem> {
     if let Some(end) = api.certificate_ends_s.filter(|&end| end <= now_s + NOTICE_S) {
         let advice = "run 'wolfpack api enable' with a new --certificate, or --cluster-certificate";
         let what = format!("the certificate of the Cluster API {}", ends(end));
-        out.push(Problem::warning(what, advice));
+        out.push(Problem::warning(what, advice).about("certificate"));
     }
     // One that has long expired is missed by no program.
     let mut due: Vec<_> =
@@ -95,7 +95,10 @@ pub(crate) fn problems(api: &ApiStatus, now_s: u64) -> Vec<Problem> {
         let advice = format!(
             "give its program a new one ('wolfpack access create'), then run 'wolfpack access revoke {name}'"
         );
-        out.push(Problem::warning(format!("token '{name}' {}{more}", ends(**end)), advice));
+        out.push(
+            Problem::warning(format!("token '{name}' {}{more}", ends(**end)), advice)
+                .about(format!("token {name}")),
+        );
     }
     if !api.uncovered.is_empty() {
         let what = format!("the API's certificates lack the names {}", api.uncovered.join(", "));

@@ -22,6 +22,7 @@ pub(crate) fn node(id: u8, name: &str, state: NodeState) -> NodeStatus {
         id,
         name: name.into(),
         state,
+        unknown: None,
         reach: Some(if state == NodeState::Up { Reach::Up } else { Reach::Unreachable }),
         incarnation: Some(3),
         machine: None,
@@ -39,6 +40,7 @@ pub(crate) fn group(state: GroupState) -> GroupStatus {
         name: "web".into(),
         id: "0".repeat(32),
         state,
+        unknown: None,
         wanted: Wanted::Online,
         owner: Some("a".into()),
         moving_to: None,
@@ -62,6 +64,7 @@ pub(crate) fn resource(state: ResourceState, why: &str) -> ResourceStatus {
         group: "web".into(),
         kind: "ip-address".into(),
         state,
+        unknown: None,
         node: Some("a".into()),
         why: why.into(),
         depends_on: vec!["disk".into()],
@@ -158,6 +161,10 @@ pub(crate) fn status() -> ClusterStatus {
         budget: None,
         policy: BTreeMap::new(),
         unready: Vec::new(),
+        exposed: Vec::new(),
+        nearly_full: Vec::new(),
+        notifications: None,
+        log_level: None,
         mirrors: Vec::new(),
         damaged_mirrors: Vec::new(),
         api: None,
@@ -214,7 +221,12 @@ pub(crate) fn power_cut() -> Vec<StampedEvent> {
     let lost = |reach, ms| EventKind::NodeReach { node: node_id(1), reach, silent_ms: Some(ms) };
     let view = EventKind::ViewInstalled { ballot: ballot(), members: vec![], witness_in: true };
     let owner = NodeInc::new(node_id(2), Incarnation(1));
-    let owner = EventKind::GroupOwner { group: GroupId::default(), name: "web".into(), owner };
+    let owner = EventKind::GroupOwner {
+        group: GroupId::default(),
+        name: "web".into(),
+        owner,
+        failover: true,
+    };
     let down = EventKind::NodeState { node: node_id(1), state: NodeState::Down, was: None };
     let stage = EventKind::RegroupStage { stage: Stage::Activate, ballot: ballot() };
     vec![

@@ -7,6 +7,7 @@ use serde::{Serialize, Serializer};
 use wolfpack_types::api::BudgetStatus;
 use wolfpack_types::event::{EventId, EventKind, Severity, StampedEvent};
 use wolfpack_types::heartbeat::Reach;
+use wolfpack_types::objects::ResourceState;
 
 use crate::clock;
 use crate::story::Story;
@@ -112,13 +113,20 @@ fn incident(events: Vec<&StampedEvent>) -> Option<Incident<'_>> {
 }
 
 /// Whether a group changed hands, or something of it failed. (Its first owner is no change.)
-fn hits(e: &StampedEvent) -> bool {
+#[must_use]
+pub fn hits(e: &StampedEvent) -> bool {
     match &e.event.kind {
         EventKind::GroupOwner { .. } => !e.event.text.ends_with("it was created there"),
         EventKind::GroupMoving { .. } => true,
-        EventKind::ResourceState { .. } | EventKind::GroupState { .. } => {
-            e.event.severity > Severity::Info
-        }
+        _ => fails(e),
+    }
+}
+
+/// A warning about a resource that goes on is no failure.
+fn fails(e: &StampedEvent) -> bool {
+    match &e.event.kind {
+        EventKind::ResourceState { state, .. } => *state == ResourceState::Failed,
+        EventKind::GroupState { .. } => e.event.severity > Severity::Info,
         _ => false,
     }
 }
@@ -130,9 +138,33 @@ impl Incident<'_> {
         self.silence().or_else(|| self.events.first().map(|e| e.wall_us)).unwrap_or(0)
     }
 
+    /// When the last of its groups was online again, or was last hit. The return of a lost node is no part of it.
     #[must_use]
     pub fn ended_us(&self) -> u64 {
-        self.events.iter().map(|e| e.wall_us).max().unwrap_or(0)
+        self.ends().into_values().map(|(at_us, _)| at_us).max().unwrap_or(0)
+    }
+
+    /// When the last of those groups that came online again did.
+    #[must_use]
+    pub fn online_us(&self) -> Option<u64> {
+        self.ends().into_values().filter_map(|(at_us, online)| online.then_some(at_us)).max()
+    }
+
+    /// For each group its last event that counts, and whether it is online with that.
+    fn ends(&self) -> BTreeMap<&str, (u64, bool)> {
+        let mut ends = BTreeMap::new();
+        for e in &self.events {
+            let Some(group) = e.about.group.as_deref() else { continue };
+            let online =
+                matches!(&e.event.kind, EventKind::GroupState { state, .. } if state == "online");
+            if ends
+                .get(group)
+                .map_or_else(|| hits(e), |&(_, over): &(u64, bool)| !over && (online || hits(e)))
+            {
+                ends.insert(group, (e.wall_us, online));
+            }
+        }
+        ends
     }
 
     #[must_use]
@@ -140,7 +172,7 @@ impl Incident<'_> {
         self.events.first().copied()
     }
 
-    /// Whether somebody wanted it, if its beginning is known.
+    /// Whether somebody wanted it, if its beginning is known. Nobody wants a failure.
     #[must_use]
     pub fn planned(&self) -> Option<bool> {
         let asked = |e: &StampedEvent| {
@@ -150,7 +182,9 @@ impl Incident<'_> {
                     | EventKind::ServiceStopping { .. }
             )
         };
-        self.root().filter(|_| !self.torn).map(asked)
+        self.root()
+            .filter(|_| !self.torn)
+            .map(|root| asked(root) && !self.events.iter().any(|e| fails(e)))
     }
 
     fn silence(&self) -> Option<u64> {
@@ -171,8 +205,7 @@ impl Incident<'_> {
     #[must_use]
     pub fn stages(&self, budget: Option<BudgetStatus>) -> Vec<Stage> {
         let owner = self.when(|k| matches!(k, EventKind::GroupOwner { .. }));
-        let online = |e: &&&StampedEvent| matches!(&e.event.kind, EventKind::GroupState { state, .. } if state == "online");
-        let online = self.events.iter().rev().find(online).map(|e| e.wall_us);
+        let online = self.online_us();
         let mut ends = Vec::new();
         if self.silence().is_some() {
             let lost = |k: &EventKind| {
@@ -223,7 +256,12 @@ impl Incident<'_> {
     #[must_use]
     pub fn title(&self) -> String {
         let groups: Vec<String> = self.groups.iter().map(|g| format!("'{g}'")).collect();
-        let began = self.root().map_or("", |e| e.event.text.as_str());
+        // A request is not why something failed.
+        let asked = self
+            .root()
+            .is_some_and(|e| matches!(e.event.kind, EventKind::AdministratorAsked { .. }));
+        let failure = self.events.iter().copied().find(|e| asked && fails(e));
+        let began = failure.or_else(|| self.root()).map_or("", |e| e.event.text.as_str());
         let many = if groups.len() == 1 { "group" } else { "groups" };
         format!("{many} {}: {began}", groups.join(", "))
     }
@@ -304,5 +342,26 @@ mod tests {
         ));
         let story = Story::new(events);
         assert_eq!(incidents(&story)[0].ended_us(), START + 2_500_000);
+    }
+
+    #[test]
+    fn it_ends_when_its_groups_are_online_and_not_when_the_node_returns() {
+        let mut events = power_cut();
+        events.push(event((10, 2), 59_000, events[4].event.kind.clone(), "node a is joining"));
+        events.push(event((11, 10), 60_000, group_state("online"), "group 'web' is online"));
+        assert_eq!(incidents(&Story::new(events))[0].ended_us(), START + 2_500_000);
+    }
+
+    #[test]
+    fn a_failure_after_a_request_is_not_planned() {
+        let asked = EventKind::AdministratorAsked { request: String::new(), by: None, error: None };
+        let mut failed = event((2, 1), 5, group_state("failed"), "it has failed");
+        failed.event.severity = Severity::Error;
+        let story = Story::new(vec![event((1, 0), 0, asked, "group-online"), failed]);
+        let incident = &incidents(&story)[0];
+        assert_eq!(
+            (incident.planned(), &*incident.title()),
+            (Some(false), "group 'web': it has failed")
+        );
     }
 }

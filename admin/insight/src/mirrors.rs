@@ -56,7 +56,7 @@ pub fn problems_of(m: &MirrorStatus, now_us: u64) -> Vec<Problem> {
         Health::Unavailable => Some(unavailable(m, now_us)),
     };
     let of_copies = m.copies.iter().filter(|c| c.up).flat_map(|c| problems_of_copy(name, c));
-    main.into_iter().chain(of_copies).collect()
+    main.map(|p| p.about(format!("mirror {name}"))).into_iter().chain(of_copies).collect()
 }
 
 fn problems_of_copy(name: &str, c: &CopyStatus) -> Vec<Problem> {

@@ -38,6 +38,9 @@ pub struct Overview {
 pub struct NodeLine {
     pub name: String,
     pub state: NodeState,
+    /// The node that was asked cannot know its state.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub unknown: bool,
     pub leader: bool,
     /// Networks over which the node that was asked does not reach it.
     pub broken: Vec<String>,
@@ -52,6 +55,9 @@ pub struct NodeLine {
 pub struct GroupLine {
     pub name: String,
     pub state: GroupState,
+    /// The node that was asked cannot know its state.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub unknown: bool,
     pub wanted: Wanted,
     pub moving_to: Option<String>,
     pub owner: Option<String>,
@@ -86,12 +92,12 @@ impl Overview {
             members.entry(&r.group).or_default().push(r);
         }
         let mut runs: BTreeMap<&str, Vec<String>> = BTreeMap::new();
-        for g in s.groups.iter().filter(|g| g.state != GroupState::Offline) {
+        for g in s.groups.iter().filter(|g| g.state != GroupState::Offline && g.unknown.is_none()) {
             if let Some(owner) = &g.owner {
                 runs.entry(owner).or_default().push(g.name.clone());
             }
         }
-        let leader = s.view.as_ref().map(|v| v.leader.as_str());
+        let leader = s.view.as_ref().filter(|_| s.quorum.has_quorum).map(|v| v.leader.as_str());
         let node = |n: &NodeStatus| NodeLine {
             leader: leader == Some(&n.name) && n.state != NodeState::Down,
             runs: runs.remove(n.name.as_str()).unwrap_or_default(),
@@ -134,8 +140,9 @@ impl NodeLine {
         Self {
             name: n.name.clone(),
             state: n.state,
+            unknown: n.unknown.is_some(),
             leader: false,
-            well: n.state == NodeState::Up && broken.is_empty(),
+            well: n.state == NodeState::Up && broken.is_empty() && n.unknown.is_none(),
             broken,
             runs: Vec::new(),
         }
@@ -148,12 +155,14 @@ impl GroupLine {
         Self {
             name: g.name.clone(),
             state: g.state,
+            unknown: g.unknown.is_some(),
             wanted: g.wanted,
             moving_to: g.moving_to.clone(),
             owner: g.owner.clone(),
             resources: members.len(),
             not_online: others.map(|r| (r.name.clone(), r.state)).collect(),
             well: match g.wanted {
+                _ if g.unknown.is_some() => false,
                 Wanted::Online => g.state == GroupState::Online && g.moving_to.is_none(),
                 Wanted::Offline => g.state == GroupState::Offline,
             },

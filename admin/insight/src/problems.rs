@@ -10,8 +10,9 @@ use wolfpack_types::api::{
     WaitingFor,
 };
 use wolfpack_types::event::Severity;
+use wolfpack_types::heartbeat::Reach;
 use wolfpack_types::monitor::WatchdogState;
-use wolfpack_types::objects::{GroupState, ResourceState, Wanted};
+use wolfpack_types::objects::{GroupState, ResourceState, UNTIL_RESTART, Wanted};
 
 use crate::{clean, clock, mirrors};
 
@@ -19,9 +20,9 @@ use crate::{clean, clock, mirrors};
 const REASONS_MAX: usize = 3;
 /// A restart that comes so soon is waited for; before later ones somebody should act.
 const SOON_MS: u64 = 300_000;
-/// What is pending for longer is said: most applications start and stop in less.
+/// A resource that is pending for longer is named: most applications start and stop in less.
 const PENDING_MS: u64 = 60_000;
-/// A node that has been joining for longer is reported: joining usually takes less than a second.
+/// A node that has been joining for longer is stuck: joining usually takes less than a second.
 const JOINING_MS: u64 = 10_000;
 
 /// Something that an administrator should look at.
@@ -35,24 +36,38 @@ pub struct Problem {
     /// The node whose absence it is.
     #[serde(skip)]
     pub missing: Option<String>,
+    /// Stays the same while the problem lasts, although times and details in `what` change.
+    #[serde(skip)]
+    pub subject: String,
     /// From when on, in microseconds since 1970, where that is known ([`crate::overview::Overview`]).
     #[serde(skip_serializing_if = "Option::is_none")]
     pub since_us: Option<u64>,
 }
 
 impl Problem {
-    pub(crate) fn error(what: impl AsRef<str>, advice: impl AsRef<str>) -> Self {
+    pub fn error(what: impl AsRef<str>, advice: impl AsRef<str>) -> Self {
         Self { severity: Severity::Error, ..Self::warning(what, advice) }
     }
 
-    pub(crate) fn warning(what: impl AsRef<str>, advice: impl AsRef<str>) -> Self {
+    /// Its subject is the first clause of `what`.
+    pub fn warning(what: impl AsRef<str>, advice: impl AsRef<str>) -> Self {
+        let clause = [": ", ", "]
+            .iter()
+            .fold(what.as_ref(), |text, end| text.split(end).next().unwrap_or(text));
         Self {
+            subject: clean(clause),
             severity: Severity::Warning,
             what: clean(what.as_ref()),
             advice: clean(advice.as_ref()),
             missing: None,
             since_us: None,
         }
+    }
+
+    /// With another subject, where the first clause changes.
+    #[must_use]
+    pub fn about(self, subject: impl Into<String>) -> Self {
+        Self { subject: subject.into(), ..self }
     }
 }
 
@@ -64,9 +79,10 @@ pub fn present(s: &ClusterStatus) -> Vec<Problem> {
     // A node without quorum knows of groups and nodes only what once was.
     if s.quorum.has_quorum {
         out.extend(mirrors::problems(s, clock::now_us()));
-        out.extend(s.groups.iter().filter_map(|g| group(g, &s.resources)));
+        out.extend(of_groups(s));
         out.extend(s.groups.iter().filter_map(unproven));
         out.extend(s.resources.iter().filter_map(|r| resource(r, &s.groups)));
+        out.extend(s.resources.iter().filter_map(concern));
         out.extend(nodes(s));
         out.extend(s.joining.iter().filter(|j| j.since_ms >= JOINING_MS).map(joining));
         out.extend(witness(s));
@@ -90,6 +106,12 @@ pub fn present(s: &ClusterStatus) -> Vec<Problem> {
     out.sort_by_key(|p| std::cmp::Reverse(p.severity));
     // Before all others: it explains why nothing is done about them.
     maintenance(s).into_iter().chain(out).collect()
+}
+
+/// The groups that are known not to serve as they should.
+pub fn of_groups(s: &ClusterStatus) -> impl Iterator<Item = Problem> {
+    let known = s.groups.iter().filter(|g| g.unknown.is_none());
+    known.filter_map(|g| Some(group(g, &s.resources)?.about(format!("group {}", g.name))))
 }
 
 /// Where Wolfpack only looks on.
@@ -129,9 +151,14 @@ fn service(s: &ClusterStatus) -> Option<Problem> {
             let missing = waiting.unwrap_or(&s.quorum.explanation);
             let held = |ms| format!("has held its groups frozen for {} s", ms / 1000);
             let does = s.held_ms.map_or_else(|| "runs nothing".into(), held);
-            let what = format!("no quorum: node '{}' {does}; it is waiting for {missing}", s.node);
-            let advice = "repair the missing nodes or the witness; 'wolfpack quorum explain' shows which \
+            let usual = "repair the missing nodes or the witness; 'wolfpack quorum explain' shows which \
                  are enough, and the last resort";
+            // A witness machine that refuses names its own remedy, which is safer than a forced quorum.
+            let refusal = missing.split_once("; the last attempt failed: ");
+            let (missing, advice) = refusal
+                .filter(|(_, why)| why.contains("run 'wolfpack-witness "))
+                .unwrap_or((missing, usual));
+            let what = format!("no quorum: node '{}' {does}; it is waiting for {missing}", s.node);
             Some(Problem::error(what, advice))
         }
         ServiceState::Waiting | ServiceState::Regrouping | ServiceState::Leaving => {
@@ -175,11 +202,7 @@ fn remedy(g: &GroupStatus, resources: &[ResourceStatus]) -> Option<String> {
     let alone = g.failed.is_none()
         && !all.is_empty()
         && all.iter().all(|r| r.restarts_in_ms.is_some_and(|ms| ms < SOON_MS));
-    let first = all.first().filter(|_| g.state == GroupState::PartialOnline);
-    let back =
-        first.map_or_else(String::new, |r| format!(", or 'wolfpack resource delete {}'", r.name));
-    (!alone)
-        .then(|| format!("correct the cause, then run 'wolfpack group online {}'{back}", g.name))
+    (!alone).then(|| format!("correct the cause, then run 'wolfpack group online {}'", g.name))
 }
 
 /// When a group that stays failed is tried again.
@@ -216,7 +239,16 @@ fn group(g: &GroupStatus, resources: &[ResourceStatus]) -> Option<Problem> {
             };
             Some(Problem::error(format!("group '{name}' has failed{known}"), advice()))
         }
-        GroupState::Pending => pending(g, resources).map(|what| Problem::warning(what, why)),
+        GroupState::Pending => {
+            let on = g.owner.as_deref().unwrap_or("no node");
+            let unserved = g.wanted == Wanted::Online && !g.as_wanted;
+            let usual = || {
+                unserved.then(|| {
+                    format!("group '{name}' on {on} is pending, and does not serve meanwhile")
+                })
+            };
+            pending(g, resources).or_else(usual).map(|what| Problem::warning(what, why))
+        }
         _ if g.wanted == Wanted::Offline || g.as_wanted => None,
         _ if g.owner.is_none() => {
             let what = format!("group '{name}' has no node to run on: {}", g.because);
@@ -279,7 +311,7 @@ fn unproven(g: &GroupStatus) -> Option<Problem> {
          wolfpack.toml), or a watchdog on '{owner}' ([watchdog]). For a generic application that \
          uses a daemon, a watchdog is not enough"
     );
-    Some(Problem::warning(what, advice))
+    Some(Problem::warning(what, advice).about(format!("proof {}", g.name)))
 }
 
 fn said(r: &ResourceStatus) -> String {
@@ -300,6 +332,29 @@ fn resource(r: &ResourceStatus, groups: &[GroupStatus]) -> Option<Problem> {
         let advice = format!("'wolfpack why resource {}' has the details", r.name);
         Problem::error(said(r), advice)
     })
+}
+
+/// What is wrong with a resource that is online.
+fn concern(r: &ResourceStatus) -> Option<Problem> {
+    let on = r.node.as_deref().filter(|_| r.state == ResourceState::Online && !r.why.is_empty())?;
+    let name = &r.name;
+    let advice = match r.why.contains(UNTIL_RESTART) {
+        true => format!(
+            "run 'wolfpack resource restart {name}'; otherwise the next failover applies it untried"
+        ),
+        false => format!("correct it on {on}, before group '{}' fails", r.group),
+    };
+    Some(
+        Problem::warning(format!("resource '{name}' on {on}: {}", r.why), advice)
+            .about(format!("resource {name}")),
+    )
+}
+
+/// Whether a member has fallen silent. Until the others have a view without it, its groups still count as online.
+#[must_use]
+pub fn is_silent(n: &NodeStatus) -> bool {
+    matches!(n.state, NodeState::Up | NodeState::Paused)
+        && n.reach.is_some_and(|reach| reach != Reach::Up)
 }
 
 fn witness(s: &ClusterStatus) -> Option<Problem> {
@@ -341,16 +396,39 @@ fn nodes(s: &ClusterStatus) -> Vec<Problem> {
                 let what = format!("node '{name}' is paused: it gets no groups");
                 out.push(Problem::warning(what, format!("'wolfpack node resume {name}' ends it")));
             }
+            // A loss during a join takes longer than `what-if` says (P10.35).
+            NodeState::Joining
+                if !s.joining.iter().any(|j| j.node == *name && j.since_ms >= JOINING_MS) =>
+            {
+                let what = format!("node '{name}' is joining, and cannot take over yet");
+                out.push(
+                    Problem::warning(what, "this takes seconds: check again")
+                        .about(format!("joining '{name}'")),
+                );
+            }
             NodeState::Evicted => continue,
             NodeState::Up | NodeState::Joining => {}
         }
         out.extend(avoided(n));
+        if is_silent(n) {
+            let what = format!("node '{name}' does not answer: its groups may not be served");
+            out.push(Problem::warning(
+                what,
+                "they move within seconds unless it returns: check again",
+            ));
+            continue;
+        }
         for path in n.paths.iter().filter(|p| !p.up) {
             let what =
                 format!("network '{}' from '{}' to '{name}' is broken", path.network, s.node);
             let advice = "the nodes stay together while another network works; check cables and switch; \
                  'wolfpack network status' shows where";
-            out.push(Problem::warning(what, advice));
+            // The same for the node at the other end.
+            let (one, other) = (name.min(&s.node), name.max(&s.node));
+            out.push(
+                Problem::warning(what, advice)
+                    .about(format!("path {} '{one}' '{other}'", path.network)),
+            );
         }
     }
     out
@@ -378,7 +456,7 @@ fn joining(j: &JoiningNode) -> Problem {
     let advice = format!(
         "'wolfpack validate' finds networks that drop long packets; see also 'wolfpack status' on {name}"
     );
-    Problem::warning(what, advice)
+    Problem::warning(what, advice).about(format!("joining '{name}'"))
 }
 
 fn updates(s: &ClusterStatus) -> Vec<Problem> {
@@ -398,6 +476,7 @@ fn updates(s: &ClusterStatus) -> Vec<Problem> {
             format!("update {seq} has been waiting for {whom} for {seconds} s"),
             advice,
         )
+        .about(format!("update {node}"))
     });
     waits.collect()
 }

@@ -7,6 +7,7 @@ use wolfpack_types::api::{ClusterStatus, NodeState};
 use wolfpack_types::event::Severity;
 use wolfpack_types::interfaces::CUT_OFF;
 use wolfpack_types::membership::QuorumType;
+use wolfpack_types::policy::UNTRIED;
 
 use crate::problems::{Problem, present};
 
@@ -15,7 +16,65 @@ use crate::problems::{Problem, present};
 pub fn problems(s: &ClusterStatus) -> Vec<Problem> {
     let (grave, latent): (Vec<_>, Vec<_>) =
         unready(s).into_iter().partition(|p| p.severity == Severity::Error);
-    grave.into_iter().chain(present(s)).chain(pair(s)).chain(latent).collect()
+    let mut all: Vec<Problem> =
+        grave.into_iter().chain(present(s)).chain(pair(s)).chain(latent).collect();
+    if s.quorum.has_quorum {
+        all.extend(exposed(s).into_iter().chain(indispensable(s)).chain(upkeep(s)));
+    }
+    all
+}
+
+/// Groups that would not survive the loss of a node: one problem for each node.
+#[must_use]
+pub fn exposed(s: &ClusterStatus) -> Vec<Problem> {
+    let mut by_node = BTreeMap::new();
+    for exposure in &s.exposed {
+        by_node.entry(&exposure.node).and_modify(|(_, more)| *more += 1).or_insert((exposure, 0));
+    }
+    let problems = by_node.into_iter().map(|(node, (first, more))| {
+        let more = if more > 0 { format!(" and {more} more") } else { String::new() };
+        let what = format!("if node '{node}' fails, group '{}'{more} would stop: {}", first.group, first.why);
+        let advice = format!(
+            "'wolfpack what-if node-fails {node}' has the details; give priority 0 to a group that need not fail over"
+        );
+        Problem::warning(what, advice)
+    });
+    problems.collect()
+}
+
+/// A node that the quorum cannot do without, although nothing is known to be broken.
+fn indispensable(s: &ClusterStatus) -> Option<Problem> {
+    let q = &s.quorum;
+    let node = q.critical.iter().find(|voter| *voter != "(witness)")?;
+    let explained = s.nodes.iter().filter(|n| n.state != NodeState::Evicted).count() < 2
+        || s.nodes.iter().any(|n| matches!(n.state, NodeState::Down | NodeState::Joining))
+        || q.witness_fails
+        || !q.without_witness.is_empty()
+        || pair(s).is_some();
+    let what = format!("the loss of node '{node}' alone would end the quorum");
+    let advice = "after a node has joined, this passes within seconds; 'wolfpack quorum explain' shows the votes";
+    (!explained).then(|| Problem::warning(what, advice))
+}
+
+/// Full disks of nodes, and notifications that would not arrive.
+fn upkeep(s: &ClusterStatus) -> Vec<Problem> {
+    let full = s.nearly_full.iter().map(|node| {
+        let what = format!("the disk with the database of node '{node}' is nearly full");
+        Problem::warning(what, "free some space under its state directory: a node that cannot write leaves the cluster")
+    });
+    let silent = s.notifications.iter().flat_map(|n| &n.silent).map(|node| {
+        let what =
+            format!("wolfpack-notify does not run on node '{node}': alone, it would notify no one");
+        Problem::warning(what, "run 'systemctl restart wolfpack-notify' there")
+    });
+    let failing = s.notifications.iter().flat_map(|n| &n.receivers).filter_map(|r| {
+        let what = format!("notifications do not reach '{}': {}", r.name, r.trouble.as_ref()?);
+        Some(Problem::warning(
+            what,
+            format!("they are tried again; 'wolfpack notify test {}' tries each node", r.name),
+        ))
+    });
+    full.chain(silent).chain(failing).collect()
 }
 
 /// Two nodes without a witness, which are permitted on the way to three.
@@ -44,6 +103,8 @@ pub fn unready(s: &ClusterStatus) -> Vec<Problem> {
         all.sort_by_key(|said| !said.ends_with(CUT_OFF));
         let advice = if is_about_disk(cause) {
             "check the connection to the disk there; 'wolfpack disk list --local' lists the disks of that machine"
+        } else if all[0].ends_with(UNTRIED) {
+            "'wolfpack log' has the reason; correct it, then move the group there once to try it"
         } else if cause.starts_with("address ") {
             "correct its address or network with 'wolfpack resource set'; if both are right, give the \
              interface a route to that subnet, or the network the role 'both'"
@@ -51,7 +112,7 @@ pub fn unready(s: &ClusterStatus) -> Vec<Problem> {
             "check cable, switch port and gateway; a group keeps running meanwhile, and moves when \
              the network works on another possible owner ('wolfpack network status')"
         } else {
-            "add it there, correct the resource, or leave that node out of its possible owners"
+            "add or repair it there, correct the resource, or leave that node out of its possible owners"
         };
         let what = match all.len() {
             1 => all[0].clone(),
@@ -154,5 +215,25 @@ mod tests {
         let severities: Vec<_> = all.iter().map(|p| p.severity).collect();
         assert_eq!(severities, [Severity::Error, Severity::Warning]);
         assert!(all[1].advice.starts_with("check cable"), "{all:?}");
+    }
+
+    #[test]
+    fn what_only_the_next_failure_would_show_is_a_warning() {
+        let mut s = status();
+        let exposure = |group: &str| wolfpack_types::api::Exposure {
+            group: group.into(),
+            node: "a".into(),
+            why: "so".into(),
+        };
+        s.exposed = vec![exposure("web"), exposure("db")];
+        s.quorum.critical = vec!["(witness)".into(), "a".into()];
+        s.nearly_full = vec!["b".into()];
+        let said: Vec<String> = problems(&s).into_iter().map(|p| p.what).collect();
+        let expected = [
+            "if node 'a' fails, group 'web' and 1 more would stop: so",
+            "the loss of node 'a' alone would end the quorum",
+            "the disk with the database of node 'b' is nearly full",
+        ];
+        assert_eq!(said, expected);
     }
 }

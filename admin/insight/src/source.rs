@@ -10,7 +10,7 @@ use std::time::Duration;
 use wolfpack_client::{Client, ClientError, Events};
 use wolfpack_types::api::{ClusterStatus, ErrorKind, ErrorReply, Reply, Request};
 use wolfpack_types::caller::Caller;
-use wolfpack_types::event::{EventFilter, EventQuery};
+use wolfpack_types::event::{EventFilter, EventKind, EventQuery};
 use wolfpack_types::secrets::Secret;
 
 use crate::overview::Overview;
@@ -132,7 +132,13 @@ impl Service {
         let mut since = BTreeMap::new();
         for event in client.events_where(query)? {
             let event = event?;
-            since.extend(event.about.nodes.iter().map(|node| (node.clone(), event.wall_us)));
+            let EventKind::NodeState { node, state, .. } = event.event.kind else { continue };
+            let Some(node) = status.nodes.iter().find(|n| n.id == node.get()) else { continue };
+            // This node may not have seen the last change.
+            match node.state == state && node.unknown.is_none() {
+                true => since.insert(node.name.clone(), event.wall_us),
+                false => since.remove(&node.name),
+            };
         }
         Ok((status, since))
     }

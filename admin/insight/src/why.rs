@@ -110,12 +110,36 @@ impl<'a> Scene<'a> {
     /// Why something is, or was, as it is.
     #[must_use]
     pub fn explain(&self, subject: &Subject) -> Answer {
+        if let Some(answer) = self.unknown(subject) {
+            return answer;
+        }
         match subject {
             Subject::Group(name) => self.group(name),
             Subject::Resource(name) => self.resource(name),
             Subject::Node(name) => self.node(name),
             Subject::Quorum => self.quorum(),
         }
+    }
+
+    /// A node without quorum can only say how it lost that.
+    fn unknown(&self, subject: &Subject) -> Option<Answer> {
+        let s = self.status?;
+        let (kind, name, why) = match subject {
+            Subject::Group(name) => {
+                ("group", name, &s.groups.iter().find(|g| g.name == *name)?.unknown)
+            }
+            Subject::Resource(name) => {
+                ("resource", name, &s.resources.iter().find(|r| r.name == *name)?.unknown)
+            }
+            Subject::Node(name) => {
+                ("node", name, &s.nodes.iter().find(|n| n.name == *name)?.unknown)
+            }
+            Subject::Quorum => return None,
+        };
+        let what = format!("The state of {kind} '{name}' is unknown: {}.", why.as_ref()?);
+        let note =
+            "Other nodes may have the quorum, and serve. Ask them before you force a quorum here.";
+        Some(Answer { what, notes: vec![note.into()], ..self.quorum() })
     }
 
     fn ago(&self, e: &StampedEvent) -> String {
@@ -249,6 +273,11 @@ impl<'a> Scene<'a> {
                 && e.about.nodes.first().is_some_and(|n| n == name)
         });
         let node = self.status.and_then(|s| s.nodes.iter().find(|n| n.name == name));
+        let state = state.filter(|e| {
+            node.is_none_or(
+                |n| matches!(e.event.kind, EventKind::NodeState { state, .. } if state == n.state),
+            )
+        });
         let is = node.map_or_else(
             || state.map_or_else(|| "in an unknown state".into(), said_state),
             |n| format!("{:?}", n.state).to_lowercase(),
@@ -259,6 +288,8 @@ impl<'a> Scene<'a> {
         let avoided =
             node.filter(|n| n.state != NodeState::Evicted).and_then(crate::problems::avoided);
         answer.notes.extend(avoided.map(|p| format!("The {}; {}.", p.what, p.advice)));
+        let joining = self.status.and_then(|s| s.joining.iter().find(|j| j.node == name));
+        answer.notes.extend(joining.map(|j| format!("It waits for {}.", j.waiting_for)));
         let Some(state) = state else { return answer };
         answer.parts.push(self.steps("Reported by other nodes:", state.id));
         if is == "down" {
@@ -279,7 +310,11 @@ impl<'a> Scene<'a> {
         let own = |e: &&StampedEvent| {
             e.node == name && e.wall_us <= down_us && e.wall_us + LAST_WORDS_US >= down_us
         };
-        let words: Vec<&StampedEvent> = self.story.events().iter().filter(own).collect();
+        let mut words: Vec<&StampedEvent> = self.story.events().iter().filter(own).collect();
+        // What a former instance said has not ended this one.
+        let started =
+            words.iter().rposition(|e| matches!(e.event.kind, EventKind::ServiceStarted { .. }));
+        words.drain(..started.unwrap_or(0));
         let left = words.iter().any(|e| matches!(e.event.kind, EventKind::ServiceStopping { .. }));
         let trouble: Vec<&StampedEvent> = words
             .into_iter()
@@ -308,7 +343,7 @@ impl<'a> Scene<'a> {
         let lost = |e: &StampedEvent| matches!(e.event.kind, EventKind::QuorumLost);
         let has = self.status.map_or_else(|| !change.is_none_or(lost), |s| s.quorum.has_quorum);
         let since = change.map_or_else(String::new, |e| format!(", {}", self.ago(e)));
-        let is = if has { "The cluster has quorum" } else { "The cluster has no quorum" };
+        let is = if has { "The cluster has quorum" } else { "This node has no quorum" };
         let mut answer = Answer { what: format!("{is}{since}."), ..Answer::default() };
         if let Some(change) = change {
             answer.parts.push(self.steps("Last change:", change.id));

@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use wolfpack_types::config::valid_name;
 use wolfpack_types::equipment::Equipment;
+use wolfpack_types::health;
 use wolfpack_types::hold;
 use wolfpack_types::kinds;
 use wolfpack_types::objects::{
@@ -163,6 +164,12 @@ impl Database {
             && properties.values().any(|value| value.contains(secrets::FILE_PREFIX))
         {
             return Err(refuse(format!("'{}' {UPGRADE_FIRST}", secrets::FILE_PREFIX)));
+        }
+        if self.functional_level() < VersionRange::THIRD
+            && schema.is_built_in()
+            && let Some(new) = health::SCHEMA.iter().find(|p| properties.contains_key(&*p.name))
+        {
+            return Err(refuse(format!("property '{}' {UPGRADE_FIRST}", new.name)));
         }
         // What brings an address can stand for any other type that does.
         let address = |name: &str| {

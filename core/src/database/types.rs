@@ -80,6 +80,18 @@ impl Database {
         })
     }
 
+    /// The names of those nodes that have recorded something in this value of their readiness.
+    pub(crate) fn reporting<'a>(
+        &self,
+        nodes: impl IntoIterator<Item = &'a NodeId>,
+        value: &str,
+    ) -> Vec<String> {
+        let reports = |node: &&NodeId| {
+            self.content(&readiness_key(**node), value).is_some_and(|v| v.bytes() > 0)
+        };
+        nodes.into_iter().filter(reports).map(|&node| self.node_name(node)).collect()
+    }
+
     /// Whether resources of a type bring an address to their node.
     pub(crate) fn has_address(&self, resource: &Resource) -> bool {
         self.schema(resource.kind).is_some_and(|schema| schema.traits.address.is_some())

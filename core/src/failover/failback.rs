@@ -15,7 +15,7 @@ use wolfpack_types::update::Update;
 use wolfpack_types::{Incarnation, Instant, NodeId, NodeInc, Seq};
 
 use super::Planner;
-use crate::database::failover_period_ms;
+use crate::database::{Database, failover_period_ms};
 
 /// So long a node takes groups again before any goes back to it.
 pub(super) const STABLE: Duration = Duration::from_secs(30);
@@ -53,6 +53,14 @@ impl LocalTime {
     }
 }
 
+impl Database {
+    pub(crate) fn has_failback_left(&self, group: &Group, wall_ms: u64) -> bool {
+        let recent = |at: &&u64| wall_ms.abs_diff(**at) < failover_period_ms(group);
+        group.failbacks_wall_ms.iter().filter(recent).count()
+            < self.failback_limit(group.id) as usize
+    }
+}
+
 impl<'a> Planner<'a> {
     /// The owner runs it; a better one may have returned.
     pub(super) fn fail_back(&mut self, group: &'a Group, owner: NodeInc) {
@@ -76,7 +84,6 @@ impl<'a> Planner<'a> {
         if policy.failback == Failback::Prevent || !moved || busy {
             return;
         }
-        let recent = |at: &&u64| s.local.wall_ms.abs_diff(**at) < failover_period_ms(group);
         let since = |r: &&Returned| r.seq >= group.owned_since;
         let returned = |n: &NodeId| s.returned.get(n).filter(|r| since(r) || former == Some(*n));
         let mut above = policy.preferred.iter().take_while(|n| **n != owner.node);
@@ -85,8 +92,7 @@ impl<'a> Planner<'a> {
         }
         // The limit, or the quarantine of a node, is over some time, and nothing says so.
         let later = s.now + s.local.to_next_hour();
-        let limit = s.database.failback_limit(group.id) as usize;
-        if group.failbacks_wall_ms.iter().filter(recent).count() >= limit {
+        if !s.database.has_failback_left(group, s.local.wall_ms) {
             return self.plan.look_again(later);
         }
         let better =

@@ -168,13 +168,14 @@ pub(crate) fn tell_ownership(cx: &mut Context<'_>, change: &Change) {
     let config = cx.config;
     let of = |node: NodeId| config.node_name(node).to_owned();
     match change {
-        Change::OwnerChanged { group, to, .. } => {
+        Change::OwnerChanged { group, from, to } => {
             let Some(g) = cx.database.groups.get(group) else { return };
             let name = g.name.clone();
             let because = g.because.in_words(of);
             let text =
                 format!("group '{name}' is owned by node {} because {because}", cx.name(to.node));
-            let kind = EventKind::GroupOwner { group: *group, name, owner: *to };
+            let failover = g.because.is_failover() && from.is_some_and(|from| from.node != to.node);
+            let kind = EventKind::GroupOwner { group: *group, name, owner: *to, failover };
             cx.event(Severity::Info, kind, text);
         }
         Change::MoveStarted { group, to } => {

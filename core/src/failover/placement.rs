@@ -232,7 +232,7 @@ impl<'a> Nodes<'a> {
         }
     }
 
-    fn not_possible(&self, group: &Group, node: NodeId) -> Option<Rejection> {
+    pub(crate) fn not_possible(&self, group: &Group, node: NodeId) -> Option<Rejection> {
         if let Some(mirror) =
             self.database.mirrors_in(group.id).find(|m| m.place_of(node).is_none())
         {

@@ -40,6 +40,7 @@ impl ResourceManager {
 
     /// Some types can take other properties over while a resource is online (OCF agents, by `reload`).
     pub(super) fn renew(&mut self, here: &Here<'_>, id: ResourceId) {
+        self.compare_properties(here, id);
         let Some(resource) = here.database.resources.get(&id) else { return };
         let Some(local) = self.locals.get_mut(&id).filter(|l| l.phase == Phase::Online) else {
             return;

@@ -159,6 +159,12 @@ pub(super) struct Local {
     pub(super) asked: bool,
     /// The properties that its monitor has.
     pub(super) given: BTreeMap<String, String>,
+    /// The properties that it runs with; none before its first start here.
+    pub(super) in_force: Option<BTreeMap<String, String>>,
+    /// The names of those that have been changed since.
+    pub(super) outdated: Vec<String>,
+    /// What its monitor finds wrong with it in this phase.
+    pub(super) concern: Option<String>,
     /// A failure during maintenance, of which nothing has followed yet.
     pub(super) ignored: Option<Ignored>,
     /// As it was set.
@@ -208,6 +214,9 @@ impl Local {
             maintenance: false,
             asked: true,
             given: BTreeMap::new(),
+            in_force: None,
+            outdated: Vec::new(),
+            concern: None,
             ignored: None,
             weight: 0,
             load: None,
@@ -285,7 +294,12 @@ impl Local {
         match (&self.stuck, pause) {
             (Some(stuck), _) => Cow::Owned(words::not_ended(&stuck.why)),
             (None, Some(pause)) => Cow::Owned(words::restarted(&self.why, pause)),
-            (None, None) => words::shorten(&self.why),
+            (None, None) if self.concern.is_none() && self.outdated.is_empty() => {
+                words::shorten(&self.why)
+            }
+            (None, None) => {
+                Cow::Owned(words::concerned(&self.why, &self.outdated, self.concern.as_deref()))
+            }
         }
     }
 

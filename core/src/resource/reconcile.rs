@@ -255,6 +255,10 @@ impl ResourceManager {
             self.set(id, Phase::Starting { call, by }, why);
             if let Some(local) = self.locals.get_mut(&id) {
                 local.given = given.unwrap_or_default();
+                // What a new monitor restores still runs with the properties of its start.
+                if down || local.in_force.is_none() {
+                    local.in_force = Some(local.given.clone());
+                }
                 local.granted = local.pending_timeout;
                 local.probe = true;
                 local.asked = false;

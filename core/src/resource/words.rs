@@ -6,7 +6,7 @@
 use std::borrow::Cow;
 use std::time::Duration;
 
-use wolfpack_types::objects::{Resource, ResourceState};
+use wolfpack_types::objects::{Resource, ResourceState, UNTIL_RESTART};
 
 const NOT_ENDED: &str = "it cannot be ended: ";
 const IGNORED: &str = "failed during maintenance: ";
@@ -39,6 +39,14 @@ pub(crate) fn shown(resource: &Resource) -> ResourceState {
         ResourceState::Online if resource.state_why.starts_with(IGNORED) => ResourceState::Failed,
         state => state,
     }
+}
+
+/// A reason, with what else is wrong with a resource that runs.
+pub(super) fn concerned(why: &str, outdated: &[String], concern: Option<&str>) -> String {
+    let outdated = (!outdated.is_empty())
+        .then(|| format!("the change of '{}' is {UNTIL_RESTART}", outdated.join("', '")));
+    let parts = [Some(why).filter(|why| !why.is_empty()), outdated.as_deref(), concern];
+    shorten(&parts.into_iter().flatten().collect::<Vec<_>>().join("; ")).into_owned()
 }
 
 pub(super) fn again(why: &str) -> String {

@@ -25,15 +25,6 @@ pub(crate) fn lines(facts: &Facts<'_>) -> Vec<String> {
         format!("The quorum type is '{}'{dynamic}.", facts.quorum),
         format!("Votes: {}. More than half is needed: {}.", listed(facts, table), half(table)),
     ];
-    if let Some(former) = facts.view.and_then(|v| v.prev_votes.as_ref())
-        && former != table
-    {
-        let votes = listed(facts, former);
-        lines.push(format!(
-            "This view changed the votes; until it is established, the former ones count as well: \
-             {votes}."
-        ));
-    }
     if facts.dynamic && table.witness == 0 && facts.witness.is_some() {
         lines.push(
             "The witness has no vote now: the number of node votes is odd, or the witness has \
@@ -206,7 +197,7 @@ fn absent(facts: &Facts<'_>, table: &VoteTable, lines: &mut Vec<String>) {
     let have = table.sum(heard.iter().copied(), witness);
     lines.push(format!("Votes of this node and the nodes that it can reach: {have}."));
     if facts.witness.is_some() && !witness && have + u32::from(table.witness) >= half(table) {
-        lines.push("It cannot reach the witness, whose return is enough.".into());
+        lines.push("It cannot use the witness, whose return is enough.".into());
     }
     let missing: Vec<NodeId> =
         table.nodes.keys().copied().filter(|n| !heard.contains(n) && table.of(*n) > 0).collect();
@@ -234,7 +225,7 @@ fn absent(facts: &Facts<'_>, table: &VoteTable, lines: &mut Vec<String>) {
     ));
 }
 
-fn alive(facts: &Facts<'_>, node: NodeId) -> bool {
+pub(super) fn alive(facts: &Facts<'_>, node: NodeId) -> bool {
     use wolfpack_types::heartbeat::Reach;
     node == facts.me.node || matches!(facts.reach.get(&node), Some(Reach::Up | Reach::Suspected))
 }

@@ -9,7 +9,7 @@ use wolfpack_types::forecast::{DecisionStatus, Forecast, ForecastMove, Suppositi
 use wolfpack_types::objects::{Group, Wanted};
 use wolfpack_types::policy::Decision;
 use wolfpack_types::update::{Refusal, Update};
-use wolfpack_types::{GroupId, NodeId, NodeInc, Rules};
+use wolfpack_types::{GroupId, NodeId, NodeInc, Rule, Rules, Times, millis};
 
 use super::Facts;
 use crate::database::Database;
@@ -45,12 +45,36 @@ pub(crate) fn forecast(
         let (group, to) = (database.group_name(missing.group), facts.name(missing.node));
         if forecast.quorum_holds && forecast.moves.iter().any(|m| m.group == group && m.to == to) {
             forecast.unready.push(missing.words(facts, database));
+            // The planner sends a group to such a node only if there is no better one.
+            if let (Supposition::NodeFails { .. }, Some(why)) = (what, missing.bar()) {
+                forecast.stranded.entry(group).or_default().insert(to, why);
+            }
         }
     }
+    forecast.moves.retain(|m| !forecast.stranded.contains_key(&m.group));
     Ok(forecast)
 }
 
-fn node_fails(facts: &Facts<'_>, database: &Database, node: NodeId, wait_ms: u64) -> Forecast {
+/// How long the groups of a node that is lost now would wait for its leases, in milliseconds (P6).
+pub(crate) fn longest_wait(facts: &Facts<'_>, times: &Times, rules: &Rules) -> u64 {
+    let budget = times.budget();
+    if !rules.holds(Rule::ForecastWitness) {
+        return millis(budget.failover);
+    }
+    let challenged = budget.detect + budget.regroup + times.tie_break + times.challenge_wait();
+    let at_witness = facts.view.filter(|view| view.witness_in);
+    let at_witness =
+        at_witness.map(|_| challenged + Times::drifted(times.register_lease) + times.margin);
+    let carried = facts.waits.values().map(|&until| until - facts.now);
+    millis(carried.chain(at_witness).fold(budget.failover, Ord::max))
+}
+
+pub(super) fn node_fails(
+    facts: &Facts<'_>,
+    database: &Database,
+    node: NodeId,
+    wait_ms: u64,
+) -> Forecast {
     let name = |n: NodeId| facts.name(n);
     let quorum_holds = !super::explain::critical(facts).contains(&name(node));
     let unready = [super::explain::unready(facts), super::explain::new_at_witness(facts)];

@@ -12,7 +12,10 @@ use super::Facts;
 pub(crate) fn status(facts: &Facts<'_>) -> QuorumStatus {
     let table = facts.view.map_or(facts.votes, |v| &v.votes);
     let members = facts.members();
-    let have = table.sum(members.iter().copied(), witness_counts(facts));
+    // A node that is cut off still has its last view.
+    let present =
+        |&node: &NodeId| facts.living_view().is_some() || super::explain::alive(facts, node);
+    let have = table.sum(members.iter().copied().filter(present), witness_counts(facts));
     let votes = table.nodes.iter().map(|(&n, &v)| (facts.name(n), v)).collect();
     QuorumStatus {
         kind: Some(facts.quorum),

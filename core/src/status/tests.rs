@@ -369,7 +369,7 @@ fn a_view_without_a_lease_is_no_quorum() {
         text.contains("it is waiting for the witness") && !text.contains("Without 'n2'"),
         "{text}"
     );
-    assert!(text.contains("cannot reach the witness, whose return is enough"), "{text}");
+    assert!(text.contains("cannot use the witness, whose return is enough"), "{text}");
     assert!(quorum(&facts).explanation.ends_with("it is waiting for the witness."));
 }
 

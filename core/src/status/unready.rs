@@ -6,25 +6,34 @@ use std::collections::{BTreeMap, BTreeSet};
 use wolfpack_types::disks::{MISSING_VALUE, readiness_key};
 use wolfpack_types::interfaces::CUT_OFF;
 use wolfpack_types::objects::Wanted;
+use wolfpack_types::policy::{Rejection, UNTRIED};
 use wolfpack_types::tree::TreeValue;
 use wolfpack_types::{GroupId, NodeId};
 
 use super::Facts;
 use crate::database::Database;
 
+const CANNOT_RUN: &str = "cannot run there";
+
 /// A group that a member could not take.
 pub(super) struct Missing {
     pub(super) node: NodeId,
     pub(super) group: GroupId,
+    /// What is wrong with the node, as a predicate.
     what: String,
     /// What follows for the group.
     then: &'static str,
 }
 
 impl Missing {
+    /// Why the group would not start there; none if it would.
+    pub(super) fn bar(&self) -> Option<String> {
+        [CANNOT_RUN, UNTRIED].contains(&self.then).then(|| format!("it {}", self.what))
+    }
+
     pub(super) fn words(&self, facts: &Facts<'_>, database: &Database) -> String {
         format!(
-            "node '{}' does not have {}: group '{}' {}",
+            "node '{}' {}: group '{}' {}",
             facts.name(self.node),
             self.what,
             database.group_name(self.group),
@@ -35,7 +44,7 @@ impl Missing {
 
 /// All of them, of nodes that are meant to take the group.
 pub(super) fn missing(facts: &Facts<'_>, database: &Database) -> Vec<Missing> {
-    let mut all = Vec::new();
+    let (mut all, mut refused) = (Vec::new(), refused(database));
     for node in facts.members() {
         let mut by_group: BTreeMap<GroupId, BTreeSet<String>> = BTreeMap::new();
         if let Some(TreeValue::MultiSz(names)) =
@@ -50,13 +59,36 @@ pub(super) fn missing(facts: &Facts<'_>, database: &Database) -> Vec<Missing> {
         for (group, what) in database.lacking(node) {
             by_group.entry(group).or_default().insert(what.to_owned());
         }
+        let refusals = refused.extract_if(.., |refusal| refusal.node == node);
+        all.extend(refusals.filter(|refusal| !by_group.contains_key(&refusal.group)));
         for (group, things) in by_group {
-            let then = "cannot run there";
-            all.extend(things.into_iter().map(|what| Missing { node, group, what, then }));
+            let lacks = things.into_iter().map(|thing| format!("does not have {thing}"));
+            all.extend(lacks.map(|what| Missing { node, group, what, then: CANNOT_RUN }));
         }
         all.extend(disconnected(database, node));
     }
     all.retain(|missing| database.may_own(missing.group, missing.node));
+    all
+}
+
+/// The nodes that groups have left because they could not start there. Disks and addresses are left
+/// out: their nodes keep checking what these need.
+fn refused(database: &Database) -> Vec<Missing> {
+    let mut all = Vec::new();
+    for group in
+        database.groups.values().filter(|g| g.wanted == Wanted::Online && g.failed.is_none())
+    {
+        for (node, why) in &group.decision.rejected {
+            if let Rejection::Unfit { resource, .. } = why
+                && let Ok(found) = database.resource_by_name(resource)
+                && !database.has_disk(found)
+                && !database.has_address(found)
+            {
+                let what = format!("could not start resource '{resource}' at its last attempt");
+                all.push(Missing { node: *node, group: group.id, what, then: UNTRIED });
+            }
+        }
+    }
     all
 }
 
@@ -75,7 +107,8 @@ fn disconnected(database: &Database, node: NodeId) -> Vec<Missing> {
                 (false, true) => "would be cut off from its clients there",
                 (false, false) => "might be cut off from its clients there",
             };
-            all.push(Missing { node, group: group.id, what: fault.lacks(network), then });
+            let what = format!("does not have {}", fault.lacks(network));
+            all.push(Missing { node, group: group.id, what, then });
         }
     }
     all

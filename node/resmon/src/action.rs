@@ -22,7 +22,7 @@ use wolfpack_resource::kind::Fault;
 use wolfpack_types::properties::ProcessProperties;
 
 use crate::cgroup::Cgroup;
-use crate::{launch, secret_files, sys, tree};
+use crate::{launch, output, secret_files, sys, tree};
 
 /// How often it is asked whether somebody still wants it.
 const LOOK: Duration = Duration::from_millis(50);
@@ -72,11 +72,8 @@ impl Outcome {
 
     /// The last lines of what it said, on one line.
     pub(crate) fn line(&self) -> String {
-        const LINES: usize = 3;
-        let text = String::from_utf8_lossy(&self.words);
-        let lines: Vec<&str> = text.lines().map(str::trim).filter(|l| !l.is_empty()).collect();
-        let last = &lines[lines.len().saturating_sub(LINES)..];
-        if last.is_empty() { "no message".into() } else { last.join("; ") }
+        output::last_lines(&String::from_utf8_lossy(&self.words))
+            .unwrap_or_else(|| "no message".into())
     }
 }
 

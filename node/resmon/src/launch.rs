@@ -2,10 +2,8 @@
 //! resource's limits and sandbox. A limit or sandbox that this system cannot enforce is an error
 //! and is never silently ignored.
 
-use std::ffi::OsStr;
 use std::fs::File;
 use std::io::{self, Read};
-use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::PermissionsExt;
 use std::os::unix::process::ExitStatusExt;
 use std::path::{Path, PathBuf};
@@ -15,6 +13,7 @@ use nix::errno::Errno;
 use nix::fcntl::OFlag;
 use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};
 use nix::unistd::{Pid, Uid, User, getgrouplist, pipe2};
+use wolfpack_resource::equipment::without_interpreter;
 use wolfpack_resource::kind::Fault;
 use wolfpack_resource::trust;
 use wolfpack_types::properties::ProcessProperties;
@@ -158,7 +157,7 @@ pub(crate) fn doubt(program: &Path, properties: &ProcessProperties) -> Option<St
 }
 
 /// Where a program is: it may be named without a directory.
-fn place(program: &Path) -> PathBuf {
+pub(crate) fn place(program: &Path) -> PathBuf {
     let bare = program.components().count() == 1 && !program.is_absolute();
     let mut places = PATH.split(':').map(|dir| Path::new(dir).join(program));
     places.find(|p| bare && p.is_file()).unwrap_or_else(|| program.into())
@@ -184,31 +183,6 @@ pub(crate) fn startable(program: &Path) -> Result<(), Fault> {
     }
     trustworthy(program)?;
     without_interpreter(program).map_or(Ok(()), Err)
-}
-
-/// Of a script, the first line is read so far (Linux, `BINPRM_BUF_SIZE`).
-const FIRST_LINE_MAX: u64 = 256;
-
-/// What is wrong with a script whose interpreter is not there: the system says "No such file" of the script.
-fn without_interpreter(program: &Path) -> Option<Fault> {
-    let mut head = Vec::new();
-    File::open(program).ok()?.take(FIRST_LINE_MAX).read_to_end(&mut head).ok()?;
-    let line = head.strip_prefix(b"#!")?.split(|&b| b == b'\n').next()?;
-    let words = line.trim_ascii_start();
-    // The system knows no other ends of words.
-    let name = words.split(|b| matches!(b, b' ' | b'\t' | 0)).next()?;
-    let name = Path::new(OsStr::from_bytes(name));
-    if name.as_os_str().is_empty() || name.exists() {
-        return None;
-    }
-    let (path, shown) = (program.display(), name.display().to_string());
-    Some(Fault(match shown.strip_suffix('\r') {
-        Some(named) => format!(
-            "{path} has Windows line endings, so its interpreter would be '{named}\\r': convert it \
-             (sed -i 's/\\r$//' {path})"
-        ),
-        None => format!("the interpreter of {path}, '{shown}', is not on this node; install it"),
-    }))
 }
 
 /// A user by name or number, with the groups.

@@ -27,6 +27,7 @@ mod ledger;
 pub mod log;
 pub mod monitor;
 mod node;
+mod output;
 mod own;
 pub mod plugin;
 mod processes;

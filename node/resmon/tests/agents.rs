@@ -166,6 +166,7 @@ fn parameters_are_taken_over_while_it_runs_or_wait_for_the_next_start() {
     };
     dummy.properties.insert("fake".into(), "other".into());
     assert_eq!(change(&dummy), "its new properties are in effect (reload)");
+    assert!(matches!(monitor.event(), MonitorEvent::Adopted { .. }));
     let mut moved = dummy.clone();
     moved.properties.insert("state".into(), lab.path("elsewhere").to_str().unwrap().into());
     let said = change(&moved);

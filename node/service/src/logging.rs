@@ -50,6 +50,10 @@ pub(crate) fn set_level(level: LogLevel, run_dir: &Path) -> io::Result<()> {
     Ok(())
 }
 
+pub(crate) fn level() -> LogLevel {
+    if DEBUG.load(Ordering::Relaxed) { LogLevel::Debug } else { LogLevel::Info }
+}
+
 /// The configured level holds again, whatever a former instance was asked for.
 pub(crate) fn reset_level(level: LogLevel, run_dir: &Path) {
     DEBUG.store(level == LogLevel::Debug, Ordering::Relaxed);

@@ -60,6 +60,7 @@ mod strain;
 mod supervise;
 mod surroundings;
 mod systemd;
+mod upkeep;
 mod witness;
 
 use std::process::ExitCode;
@@ -83,7 +84,7 @@ fn main() -> ExitCode {
         Ok(signals) => signals,
         Err(e) => return fail(&e),
     };
-    logging::start(args.foreground);
+    logging::start(args.foreground || args.check);
     end_at_panic();
     let result = if args.check { setup::check(&args.config) } else { drive::run(&args, signals) };
     match result {

@@ -1,4 +1,4 @@
-//! Checks that this machine has the programs, units, agents, plug-ins and networks of all
+//! Checks that this machine has the programs, units, users, agents, plug-ins and networks of all
 //! resources, and records the missing ones in the tree of keys. Otherwise only a failover would
 //! reveal them.
 //!
@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::Duration;
 
-use wolfpack_resource::equipment::{is_missing, may_travel};
+use wolfpack_resource::equipment::{lack, may_travel};
 use wolfpack_types::api::{Reply, Request, ResourceStatus};
 use wolfpack_types::config::Config;
 use wolfpack_types::equipment::{Equipment, LACKING_VALUE};
@@ -22,6 +22,7 @@ use crate::known_disks::ask;
 use crate::mirrors;
 use crate::missing_disks::keep;
 use crate::post::Post;
+use crate::upkeep::Upkeep;
 
 /// Between two looks, and more for each resource: a large cluster is asked less often.
 const LOOK: Duration = Duration::from_secs(2);
@@ -43,11 +44,13 @@ pub(crate) fn start(
 ) -> io::Result<()> {
     let work = move || -> Option<()> {
         let (mut needs, mut count, mut kept, mut stale) = (Needs::new(), 0, None, true);
+        let mut upkeep = Upkeep::new();
         loop {
             // Before the pause, in which what was stored is applied.
             stale |= stored.swap(false, Ordering::Relaxed);
             thread::sleep(LOOK + EACH * count);
             mirrors::silent::look(&calls, &config.run_dir, config.me);
+            upkeep.look(&calls, &config)?;
             if stale {
                 let resources = ask(&calls, Request::ResourceStatus { resource: None })?;
                 let types = ask(&calls, Request::ResourceTypeStatus { kind: None })?;
@@ -59,7 +62,8 @@ pub(crate) fn start(
                 count = u32::try_from(resources.len()).ok()?;
                 (needs, kept, stale) = (needed(&resources, &types), None, false);
             }
-            let missing = needs.iter().filter(|(thing, _)| is_missing(thing, Some(&config)));
+            let missing =
+                needs.iter().filter_map(|(thing, by)| Some((lack(thing, Some(&config))?, by)));
             let entries = missing
                 .flat_map(|(thing, by)| by.values().map(move |name| format!("{name} {thing}")));
             let entries: Vec<String> = entries.take(NAMED_MAX).collect();
@@ -83,9 +87,8 @@ fn needed(resources: &[ResourceStatus], types: &[TypeSchema]) -> Needs {
         // Whatever starts before it may mount or make its program, but for an address.
         let gets_files = r.properties.contains_key("checkpoints")
             || r.depends_on.iter().any(|d| !addresses.contains(d));
-        if let Some(thing) =
-            Equipment::of(schema, &r.properties).filter(|t| !(gets_files && may_travel(t)))
-        {
+        let things = Equipment::all(schema, &r.properties).into_iter();
+        for thing in things.filter(|t| !(gets_files && may_travel(t))) {
             needs
                 .entry(thing)
                 .or_default()

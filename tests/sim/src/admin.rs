@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use wolfpack_core::Input as CoreInput;
-use wolfpack_types::api::{ErrorKind, Reply, Request};
+use wolfpack_types::api::{ClusterStatus, ErrorKind, Reply, Request};
 use wolfpack_types::forecast::Forecast;
 use wolfpack_types::membership::QuorumConfig;
 use wolfpack_types::objects::Cluster as ClusterObject;
@@ -57,6 +57,8 @@ pub struct Admin {
     pub cluster_requests: BTreeMap<u64, Request>,
     /// The last answer to `what-if`.
     pub forecast: Option<Forecast>,
+    /// The last answer to `status`.
+    pub status: Option<Box<ClusterStatus>>,
 }
 
 /// A resource as the run has them.
@@ -110,6 +112,7 @@ impl Admin {
             insisted: Some(0),
             cluster_requests: BTreeMap::new(),
             forecast: None,
+            status: None,
         }
     }
 
@@ -291,8 +294,10 @@ impl Cluster {
             let verdict = invariants::answered_visible::answered(&self.oracle, who, Seq(*seq));
             self.judge(verdict);
         }
-        if let Reply::Forecast(forecast) = reply {
-            self.admin.forecast = Some(forecast.clone());
+        match reply {
+            Reply::Forecast(forecast) => self.admin.forecast = Some(forecast.clone()),
+            Reply::Cluster(status) => self.admin.status = Some(status.clone()),
+            _ => {}
         }
         if let Some(request) = self.admin.cluster_requests.remove(&id)
             && !matches!(reply, Reply::Error(_))

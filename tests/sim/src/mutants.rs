@@ -111,7 +111,7 @@ pub fn table() -> Vec<Mutant> {
             ),
         ),
     ];
-    let all = mutants.into_iter().chain(OF_HOLDS).chain(OF_MIRRORS);
+    let all = mutants.into_iter().chain(OF_HOLDS).chain(OF_STATUS).chain(OF_MIRRORS);
     all.map(|(name, without, found)| Mutant { name, without, found }).collect()
 }
 
@@ -132,6 +132,11 @@ const OF_HOLDS: [(&str, Rule, Found); 16] = [
     ("NoTimeToJoin", Rule::TimeToJoin, Found::Scene("heard-in-time")),
     ("NoGrace", Rule::Grace, Found::Scene("late-port")),
     ("BlamesNode", Rule::SharedLoss, Found::Scene("last-port-three-times")),
+];
+
+const OF_STATUS: [(&str, Rule, Found); 2] = [
+    ("HidesExposure", Rule::Exposure, Found::Scene("all-is-well")),
+    ("ForecastsShort", Rule::ForecastWitness, Found::Scene("all-is-well")),
 ];
 
 const OF_MIRRORS: [(&str, Rule, Found); 16] = [

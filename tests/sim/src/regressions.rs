@@ -205,4 +205,5 @@ pub const SEEDS: &[(u64, &str)] = &[
         4_655_638_219_186_864,
         "P10.31: a node reported that it had its disks again, and the owner looked only at its next start",
     ),
+    (4_503_599_800_005_000, "P10.35: all was called well while a node was joining"),
 ];

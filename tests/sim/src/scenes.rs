@@ -66,13 +66,14 @@ pub struct Scene {
 }
 
 /// What a [passing](Params::passing) seed plays on its settled cluster: faults of the surroundings
-/// if its group has a disk (P10.31), and else blips (P10.30).
+/// if its group has a disk (P10.31), and else blips (P10.30). Then losses while all is well (P10.35).
 pub(crate) fn pass_through(cluster: &mut Cluster) {
     if cluster.params.disks {
         troubles::one_after_another(cluster, 4);
     } else {
         blips::random_blips(cluster, 8);
     }
+    crate::foretold::losses(cluster, 3);
 }
 
 /// All scenes.
@@ -81,6 +82,15 @@ pub fn all() -> impl Iterator<Item = &'static Scene> {
 }
 
 const ALL: &[Scene] = &[
+    Scene {
+        name: "all-is-well",
+        about: Rule::Exposure,
+        nodes: 2,
+        quorum: QuorumType::NodeAndDisk,
+        exclusion: Exclusion::Reserve,
+        start: Start::Settled,
+        play: |cluster| crate::foretold::losses(cluster, 20),
+    },
     Scene {
         name: "restarted-voter",
         about: Rule::RestartedVoter,

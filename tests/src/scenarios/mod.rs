@@ -327,6 +327,7 @@ impl Scenario {
         };
         let mut stage = Stage::new(options, run.say)?;
         stage.verbose = run.verbose;
+        stage.lab.watch_status("site");
         let done = stage.make_cluster().and_then(|()| (self.run)(&mut stage));
         let done = done.and_then(|()| stage.lab.check_watchers());
         if let Err(e) = done {

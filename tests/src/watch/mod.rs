@@ -1,9 +1,10 @@
 //! Watchers outside the nodes: they see only what clients, wires and disks see, run all the time,
-//! and remember every breach. None of them asks the cluster anything.
+//! and remember every breach. Only [`status`] asks the cluster anything.
 
 pub mod address;
 pub mod client;
 pub mod disk;
+pub mod status;
 pub mod verdict;
 
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -11,6 +11,7 @@ use crate::disks::DiskId;
 use crate::forecast::DecisionStatus;
 use crate::heartbeat::Reach;
 use crate::membership::{Illegal, NodeState, QuorumType, Stage};
+use crate::notify::NotifyStatus;
 use crate::objects::{GroupState, ResourceState, Wanted};
 use crate::update::WaitingFor;
 use crate::{Guid, millis};
@@ -61,6 +62,18 @@ pub struct ClusterStatus {
     /// What only a failover would show, one clause each: a member that could not take a group.
     #[serde(default)]
     pub unready: Vec<String>,
+    /// Groups that would not survive the loss of a node, for a reason that no other field shows.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub exposed: Vec<Exposure>,
+    /// Members that have little room left for their database.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub nearly_full: Vec<String>,
+    /// Who is notified of incidents and problems, if anybody is.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub notifications: Option<NotifyStatus>,
+    /// How much the node that answers logs: `info` or `debug`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub log_level: Option<String>,
     /// The mirrored disks.
     #[serde(default)]
     pub mirrors: Vec<MirrorStatus>,
@@ -74,6 +87,14 @@ pub struct ClusterStatus {
     pub groups: Vec<GroupStatus>,
     pub resources: Vec<ResourceStatus>,
     pub quorum: QuorumStatus,
+}
+
+/// A group that would not survive the loss of a node.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct Exposure {
+    pub group: String,
+    pub node: String,
+    pub why: String,
 }
 
 /// The time budget of a failover after a power cut, from the cut on ([`crate::times::Budget`]).
@@ -155,6 +176,9 @@ pub struct NodeStatus {
     pub id: u8,
     pub name: String,
     pub state: NodeState,
+    /// Why the node that answers cannot know its state. `state` is then no more than a guess.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub unknown: Option<String>,
     pub reach: Option<Reach>,
     pub incarnation: Option<u64>,
     /// What its machine is known by; of one that joined a running cluster.
@@ -182,6 +206,9 @@ pub struct GroupStatus {
     pub name: String,
     pub id: String,
     pub state: GroupState,
+    /// Why the node that answers cannot know its state. `state` is then no more than a guess.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub unknown: Option<String>,
     pub wanted: Wanted,
     pub owner: Option<String>,
     pub moving_to: Option<String>,
@@ -234,6 +261,9 @@ pub struct ResourceStatus {
     pub group: String,
     pub kind: String,
     pub state: ResourceState,
+    /// Why the node that answers cannot know its state. `state` is then no more than a guess.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub unknown: Option<String>,
     pub node: Option<String>,
     pub why: String,
     pub depends_on: Vec<String>,

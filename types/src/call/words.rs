@@ -1,4 +1,4 @@
-//! Requests as the event log and refusals name them. No [`crate::secrets::Secret`] and no value of a property is shown.
+//! Requests as the event log and refusals name them. No [`crate::secrets::Secret`] and no value of a resource's property is shown.
 
 use serde_json::Value;
 
@@ -12,6 +12,7 @@ use crate::tree::{Transaction, TreeOp, TreeValue};
 
 const FIELD_MAX: usize = 100;
 const FIELDS_MAX: usize = 12;
+const CHANGES_MAX: usize = 5;
 
 impl Request {
     /// The request on one line: its verb and its plain fields. For people.
@@ -22,7 +23,13 @@ impl Request {
             Self::TreeApply { transaction } => return format!("tree-apply{}", own(transaction)),
             Self::ConfigApply { changes, dry_run, text } if !changes.is_empty() => {
                 let (dry_run, text) = (*dry_run, text.clone());
-                return Self::ConfigApply { changes: Vec::new(), dry_run, text }.in_words();
+                let head = Self::ConfigApply { changes: Vec::new(), dry_run, text }.in_words();
+                let plain = changes.iter().filter(|c| !matches!(c, Self::ConfigApply { .. }));
+                let mut named: Vec<String> = plain.take(CHANGES_MAX).map(Self::in_words).collect();
+                if changes.len() > named.len() {
+                    named.push(format!("{} more", changes.len() - named.len()));
+                }
+                return format!("{head}: {}", named.join("; "));
             }
             _ => {}
         }
@@ -39,7 +46,23 @@ impl Request {
         let verb = fields.get("verb").and_then(plain).unwrap_or_default();
         let rest = fields.iter().filter(|(name, _)| *name != "verb");
         let rest = rest.filter_map(|(name, value)| Some(format!(" {name}={}", plain(value)?)));
-        rest.take(FIELDS_MAX).fold(verb, |words, field| words + &field)
+        rest.chain(self.settings()).take(FIELDS_MAX).fold(verb, |words, field| words + &field)
+    }
+
+    /// What it sets. The values of a resource may be passwords.
+    fn settings(&self) -> Vec<String> {
+        let (set, shown) = match self {
+            Self::ClusterSet { set, .. }
+            | Self::NodeSet { set, .. }
+            | Self::GroupSet { set, .. } => (set, true),
+            Self::ResourceSet { set, .. } => (set, false),
+            _ => return Vec::new(),
+        };
+        let word = |(name, value): (&String, &String)| match shown {
+            true => format!(" {name:.FIELD_MAX$}={value:.FIELD_MAX$}"),
+            false => format!(" set={name:.FIELD_MAX$}"),
+        };
+        set.iter().take(FIELDS_MAX).map(|pair| word(pair).replace(char::is_control, " ")).collect()
     }
 }
 

@@ -6,8 +6,9 @@ use std::time::Duration;
 
 use super::{BuiltIn, accept, described};
 use crate::equipment::Equipment;
+use crate::health::{self, Check};
 use crate::hold::Held;
-use crate::properties::{ProcessProperties, bad, split_words, variables};
+use crate::properties::{ProcessProperties, bad, variables};
 use crate::schema::{PropertyError, Traits, TypeSchema, ValueKind, optional, required, typed};
 
 /// Its name.
@@ -28,7 +29,7 @@ pub(super) const TYPE: BuiltIn = BuiltIn {
 };
 
 fn schema() -> TypeSchema {
-    let properties = vec![
+    let mut properties = vec![
         required(
             "command",
             "Program (absolute path, or a name found in PATH) and arguments, with quotes and \
@@ -48,11 +49,12 @@ fn schema() -> TypeSchema {
             None,
         ),
     ];
+    properties.extend(health::SCHEMA);
     TypeSchema {
         runs_processes: true,
         traits: Traits {
             command: Some("command".into()),
-            secret: vec!["command".into(), "environment".into()],
+            secret: vec!["command".into(), "environment".into(), health::CHECK.into()],
             ..Traits::default()
         },
         ..described(NAME, "A program that runs while the resource is online.", properties)
@@ -68,6 +70,7 @@ pub struct ApplicationProperties {
     pub stop_timeout: Duration,
     pub environment: Vec<(String, String)>,
     pub process: ProcessProperties,
+    pub check: Option<Check>,
 }
 
 /// Makes properties into checked values.
@@ -83,6 +86,7 @@ pub fn read(given: &BTreeMap<String, String>) -> Result<ApplicationProperties, P
         get("stop_timeout_ms"),
         get("environment"),
         ProcessProperties::of(given),
+        Check::of(given)?,
     )
 }
 
@@ -92,15 +96,9 @@ fn application(
     stop_timeout_ms: Option<&str>,
     environment: Option<&str>,
     process: ProcessProperties,
+    check: Option<Check>,
 ) -> Result<ApplicationProperties, PropertyError> {
-    let mut words = split_words(command).map_err(|why| bad("command", why))?.into_iter();
-    let program = words.next().unwrap_or_default();
-    if program.is_empty() {
-        return Err(bad("command", "contains no program"));
-    }
-    if program.contains('/') && !program.starts_with('/') {
-        return Err(bad("command", format!("'{program}' is relative; use an absolute path")));
-    }
+    let (program, arguments) = health::command(command).map_err(|why| bad("command", why))?;
     let directory = PathBuf::from(directory.unwrap_or("/"));
     if !directory.is_absolute() {
         return Err(bad("directory", format!("'{}' is not absolute", directory.display())));
@@ -119,11 +117,12 @@ fn application(
     let environment = variables(environment.unwrap_or_default())?;
     Ok(ApplicationProperties {
         program,
-        arguments: words.collect(),
+        arguments,
         directory,
         stop_timeout,
         environment,
         process,
+        check,
     })
 }
 

@@ -4,9 +4,10 @@ use std::collections::BTreeMap;
 
 use super::{BuiltIn, accept, described};
 use crate::equipment::Equipment;
+use crate::health::{self, Check};
 use crate::hold::Held;
 use crate::properties::{bad, measure_load};
-use crate::schema::{PropertyError, TypeSchema, required};
+use crate::schema::{PropertyError, Traits, TypeSchema, required};
 use crate::sole::Sole;
 
 /// Its name.
@@ -26,7 +27,11 @@ fn schema() -> TypeSchema {
         "The service, timer or socket of systemd, such as nginx.service. It must not be enabled at boot.",
     );
     let doc = "A systemd service that runs while the resource is online.";
-    described(NAME, doc, vec![unit, measure_load()])
+    let properties = [unit, measure_load()].into_iter().chain(health::SCHEMA).collect();
+    TypeSchema {
+        traits: Traits { secret: vec![health::CHECK.into()], ..Traits::default() },
+        ..described(NAME, doc, properties)
+    }
 }
 
 /// Checked properties of a Generic Service.
@@ -34,6 +39,7 @@ fn schema() -> TypeSchema {
 pub struct ServiceProperties {
     /// With its ending.
     pub unit: String,
+    pub check: Option<Check>,
 }
 
 /// Makes properties into checked values.
@@ -42,7 +48,8 @@ pub struct ServiceProperties {
 /// What is wrong with them.
 pub fn read(given: &BTreeMap<String, String>) -> Result<ServiceProperties, PropertyError> {
     accept(NAME, given)?;
-    service(given.get("unit").map_or("", String::as_str))
+    let unit = unit(given.get("unit").map_or("", String::as_str))?;
+    Ok(ServiceProperties { unit, check: Check::of(given)? })
 }
 
 fn held(given: &BTreeMap<String, String>) -> Held {
@@ -54,7 +61,7 @@ fn held(given: &BTreeMap<String, String>) -> Held {
 }
 
 /// A unit's name as systemd.unit(5) has them; without an ending it is a service.
-fn service(name: &str) -> Result<ServiceProperties, PropertyError> {
+fn unit(name: &str) -> Result<String, PropertyError> {
     let unit = if name.contains('.') { name.to_owned() } else { format!("{name}.service") };
     let good = |c: char| c.is_ascii_alphanumeric() || ":-_.\\@".contains(c);
     let endings = [".service", ".timer", ".socket"];
@@ -72,7 +79,7 @@ fn service(name: &str) -> Result<ServiceProperties, PropertyError> {
             format!("'{unit}' is a template; use an instance, such as {stem}1"),
         ));
     }
-    Ok(ServiceProperties { unit })
+    Ok(unit)
 }
 
 #[cfg(test)]

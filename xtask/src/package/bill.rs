@@ -10,13 +10,15 @@ use serde_json::{Value, json};
 use crate::step::output;
 
 /// The packages whose programs are installed.
-const PROGRAMS: [&str; 6] = [
+const PROGRAMS: [&str; 8] = [
     "wolfpack-service",
     "wolfpack-resmon",
     "wolfpack-mirror",
     "wolfpack-cli",
     "wolfpack-api",
     "wolfpack-login",
+    "wolfpack-notify",
+    "wolfpack-probe",
 ];
 
 /// The bill for the repository at `root`.

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use serde::Serialize;
 use serde_json::json;
 use wolfpack_insight::overview::{GroupLine, NodeLine, Overview, QuorumLine};
-use wolfpack_insight::problems::Problem as Trouble;
+use wolfpack_insight::problems::{Problem as Trouble, is_silent};
 use wolfpack_insight::story::Story;
 use wolfpack_insight::{clock, forecast};
 use wolfpack_types::api::NetworkStatus;
@@ -260,10 +260,20 @@ impl Verdict {
                 since_us: times(&on_its_way).into_iter().min(),
             };
         }
+        let serves = |node: &String| wanted.iter().any(|g| g.owner.as_ref() == Some(node));
+        if let Some(node) = s.nodes.iter().find(|n| is_silent(n) && serves(&n.name)) {
+            return said(
+                Tone::Error,
+                format!("Node {} does not answer: its groups may not be served", node.name),
+            );
+        }
         let since_us = times(&wanted).into_iter().max();
         let (severity, text) = match problems {
             [] if s.groups.is_empty() => {
                 (Tone::Info, "The cluster is ready for its first group".to_owned())
+            }
+            _ if wanted.is_empty() && !s.groups.is_empty() => {
+                (Tone::Warning, "Nothing is served: all groups were taken offline".to_owned())
             }
             [] => (Tone::Info, "Everything is served".to_owned()),
             all => {
@@ -316,7 +326,10 @@ mod tests {
         for group in &mut s.groups {
             (group.wanted, group.state) = (Wanted::Offline, GroupState::Offline);
         }
-        assert_ne!(verdict(&s).0, Tone::Error);
+        assert_eq!(
+            verdict(&s),
+            (Tone::Warning, "Nothing is served: all groups were taken offline".into(), None)
+        );
         s.quorum.has_quorum = false;
         assert_eq!(
             verdict(&s),

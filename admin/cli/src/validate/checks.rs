@@ -367,6 +367,11 @@ fn disks(session: &Session, status: &ClusterStatus, found: &mut Vec<Finding>) {
     }
     let unready = crate::readiness::unready(status).into_iter();
     found.extend(unready.map(|p| readiness::READINESS.bad(p.what, p.advice)));
+    let exposed = crate::readiness::exposed(status).into_iter();
+    found.extend(exposed.map(|p| readiness::READINESS.warning(p.what, p.advice)));
+    let failed = crate::problems::of_groups(status)
+        .filter(|p| p.severity == wolfpack_types::event::Severity::Error);
+    found.extend(failed.map(|p| readiness::READINESS.bad(p.what, p.advice)));
     let Ok(all) = disk::all(session) else {
         return found.push(DISKS.unknown("the cluster's disks"));
     };

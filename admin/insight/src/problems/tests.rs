@@ -6,6 +6,8 @@ use wolfpack_types::membership::Stage;
 use super::*;
 use crate::fixtures::{group, node, quorum, resource, status};
 
+const PENDING: &str = "Warning group 'web' on a is pending, and does not serve meanwhile";
+
 /// Each problem on one line, with the first word of its severity.
 fn told(s: &ClusterStatus) -> Vec<String> {
     present(s).iter().map(|p| format!("{:?} {}", p.severity, p.what)).collect()
@@ -56,11 +58,12 @@ fn a_full_disk_of_the_witness_machine_is_a_warning() {
 }
 
 #[test]
-fn joining_is_a_warning_when_it_lasts() {
+fn a_join_that_lasts_says_what_it_waits_for() {
     let mut s = status();
     let waiting_for = "a copy of the database".into();
     s.joining = vec![JoiningNode { node: "b".into(), since_ms: 900, waiting_for }];
-    assert!(told(&s).is_empty());
+    s.nodes[1].state = NodeState::Joining;
+    assert_eq!(told(&s), ["Warning node 'b' is joining, and cannot take over yet"]);
     s.joining[0].since_ms = 12_000;
     let said = told(&s).concat();
     assert!(said.starts_with("Warning node 'b' has been joining for 12"), "{said}");
@@ -99,7 +102,7 @@ fn a_group_that_should_run_names_the_resource_that_does_not() {
     s.groups[0].wanted = Wanted::Offline;
     assert!(told(&s).is_empty(), "{:?}", told(&s));
     s.groups = vec![group(GroupState::Pending)];
-    assert_eq!(told(&s), ["Error resource 'ip' failed on a: exit code 1"]);
+    assert_eq!(told(&s), ["Error resource 'ip' failed on a: exit code 1", PENDING]);
 }
 
 #[test]
@@ -123,7 +126,7 @@ fn what_is_pending_for_long_is_said() {
     s.groups[0].state = GroupState::Pending;
     s.resources[0] = resource(ResourceState::OnlinePending, "");
     s.resources[0].since_ms = Some(59_000);
-    assert!(told(&s).is_empty());
+    assert_eq!(told(&s), [PENDING]);
     s.resources[0].since_ms = Some(150_000);
     let said =
         "Warning group 'web' on a is pending: resource 'ip' has taken 2 min to come online so far";
@@ -152,8 +155,44 @@ fn a_start_that_follows_a_failed_one_is_a_warning_at_once() {
     s.groups[0].state = GroupState::Pending;
     s.resources[0] = resource(ResourceState::OnlinePending, "");
     s.resources[0].since_ms = Some(2_000);
-    assert_eq!(told(&s), [""; 0]);
+    assert_eq!(told(&s), [PENDING]);
     s.resources[0].why = "the start before this one failed: too slow".into();
     let said = told(&s).concat();
     assert!(said.starts_with("Warning") && said.ends_with("failed: too slow)"), "{said}");
+}
+
+#[test]
+fn a_silent_member_is_one_problem_and_not_one_for_each_network() {
+    let mut s = status();
+    s.nodes[1] = NodeStatus { state: NodeState::Up, ..node(2, "b", NodeState::Down) };
+    assert_eq!(told(&s), ["Warning node 'b' does not answer: its groups may not be served"]);
+}
+
+#[test]
+fn a_subject_stays_while_times_and_details_change() {
+    let subjects = |ms, state| {
+        let mut s = status();
+        s.groups[0].state = state;
+        s.nodes[1].avoided_ms = Some(ms);
+        s.joining =
+            vec![JoiningNode { node: "c".into(), since_ms: ms, waiting_for: ms.to_string() }];
+        s.stuck = vec![StuckNode {
+            node: "b".into(),
+            waiting_for: WaitingFor::Log,
+            since_ms: ms,
+            seq: ms,
+        }];
+        present(&s).into_iter().map(|p| p.subject).collect::<Vec<_>>()
+    };
+    assert_eq!(subjects(20_000, GroupState::Pending).len(), 4);
+    assert_eq!(subjects(20_000, GroupState::Pending), subjects(900_000, GroupState::Failed));
+}
+
+#[test]
+fn the_remedy_of_a_witness_machine_is_the_advice() {
+    let (mut s, remedy) = (status(), "it was restarted: run 'wolfpack-witness trust x --yes'");
+    s.quorum.has_quorum = false;
+    s.waiting_for = Some(format!("the witness; the last attempt failed: {remedy}"));
+    let problem = present(&s).remove(0);
+    assert!(problem.what.ends_with("the witness") && problem.advice == remedy, "{problem:?}");
 }

@@ -36,3 +36,14 @@ fn a_resource_names_what_it_waits_for() {
     assert_eq!(answer.what, "Resource 'ip' is offline on node a.");
     assert_eq!(answer.notes, ["It needs resources that are not online: disk."]);
 }
+
+#[test]
+fn a_stop_before_the_last_start_is_not_why_a_node_is_down() {
+    use crate::fixtures::{event, node_id};
+    let me = wolfpack_types::NodeInc::new(node_id(2), wolfpack_types::Incarnation(1));
+    let mut events = vec![event((1, 0), 0, EventKind::ServiceStopping { me }, "")];
+    let note = |events| scene(&Story::new(events), None).last_words("b", NOW).1;
+    assert!(note(events.clone()).contains("on purpose"));
+    events.push(event((2, 0), 500, EventKind::ServiceStarted { me }, ""));
+    assert!(note(events).contains("a power cut"));
+}

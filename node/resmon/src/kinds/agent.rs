@@ -169,6 +169,10 @@ impl AgentResource {
 }
 
 impl ResourceType for AgentResource {
+    fn has_adopted(&self, new: &ResourceSpec) -> bool {
+        self.spec.properties == new.properties
+    }
+
     fn change(&mut self, new: &ResourceSpec) -> Result<Option<String>, Fault> {
         let (differs, fixed) = self.differences(new);
         if !fixed.is_empty() {

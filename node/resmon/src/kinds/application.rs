@@ -1,14 +1,14 @@
 //! Generic Application: a program that runs while its resource is online.
 //!
 //! It starts in its own session and, where available, its own cgroup, with a minimal environment
-//! that names its resource. Its output goes where the guard's does. It survives its monitor: a new
+//! that names its resource. Its output is passed on to the guard's. It survives its monitor: a new
 //! monitor attaches to it by process id and start time.
 //!
 //! Some programs delegate their work to a daemon (`docker run`). Killing them would not stop that
 //! work, and its state would then be unknown, so they are asked to exit and waited for.
 
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -20,13 +20,16 @@ use wolfpack_resource::kind::{Authority, Fault, ResourceType, Terminator};
 use wolfpack_types::ResourceId;
 use wolfpack_types::kinds::generic_application::{self, ApplicationProperties};
 use wolfpack_types::monitor::{OnlineMode, ResourceSpec};
+use wolfpack_types::secrets::HIDDEN;
 
+use super::checked::{self, HealthCheck};
 use super::{Context, KILL_PATIENCE, lock};
 use crate::action::PATH;
 use crate::cgroup::Cgroup;
 use crate::daemons::{self, Work};
 use crate::launch::{self, Started};
 use crate::ledger::{self, Held};
+use crate::output::{Output, last_lines};
 use crate::processes::Processes;
 use crate::sys;
 use crate::tree::{self, ProcessId};
@@ -37,6 +40,9 @@ const LOOK: Duration = Duration::from_millis(5);
 /// How long one attempt to end waits for a client whose work is a daemon's; others follow.
 const CLIENT_PATIENCE: Duration = Duration::from_secs(4);
 
+/// Shorter values are too common in a text to be hidden there.
+const SECRET_BYTES_MIN: usize = 6;
+
 /// Opens a resource.
 ///
 /// # Errors
@@ -46,7 +52,10 @@ pub(super) fn open(
     context: Arc<Context>,
 ) -> Result<Box<dyn ResourceType>, Fault> {
     let properties = generic_application::read(&spec.properties).map_err(|e| Fault::of(&e))?;
-    Ok(Box::new(GenericApplication::new(spec, properties, context)))
+    let check = properties.check.clone();
+    let check =
+        check.map(|check| HealthCheck::new(check, &spec, &context, &properties.environment));
+    Ok(checked::with(check, Box::new(GenericApplication::new(spec, properties, context))))
 }
 
 /// One application.
@@ -56,6 +65,7 @@ pub(super) struct GenericApplication {
     context: Arc<Context>,
     end: Arc<End>,
     running: Option<Running>,
+    output: Option<Output>,
     unfit: bool,
 }
 
@@ -128,12 +138,23 @@ impl GenericApplication {
             Work::Own | Work::Lost(_) => None,
         };
         let end = Arc::new(End::new(spec.id, None, None, client));
-        Self { spec, properties, context, end, running: None, unfit: false }
+        Self { spec, properties, context, end, running: None, output: None, unfit: false }
     }
 
     fn record(&self, process: Option<ProcessId>, cgroup: Option<Cgroup>) -> Result<(), Fault> {
         let client = self.end.client.clone();
         self.context.record(&self.spec, Held::Application { process, cgroup, client })
+    }
+
+    fn pipe(&self) -> PathBuf {
+        self.context.setup.config.run_dir.join(format!("output/{}", self.spec.id))
+    }
+
+    fn capture(&mut self, command: &mut Command) -> std::io::Result<()> {
+        let (output, theirs) = Output::create(&self.pipe())?;
+        command.stdout(theirs.try_clone()?).stderr(theirs);
+        self.output = Some(output);
+        Ok(())
     }
 
     /// Attaches to what a former monitor started; false if it does not run any more.
@@ -152,6 +173,13 @@ impl GenericApplication {
         }
         self.record(process, cgroup)?;
         self.running = Some(Running { pidfd, child: None });
+        self.output = match Output::attach(&self.pipe()) {
+            Err(e) if e.kind() == std::io::ErrorKind::NotFound => None,
+            // It would block once the pipe is full.
+            attached => {
+                Some(attached.map_err(|e| Fault::of(&e).while_doing("reading its output"))?)
+            }
+        };
         tracing::info!(
             resource = self.spec.name,
             pid = first.pid,
@@ -166,6 +194,9 @@ impl GenericApplication {
         self.record(None, cgroup.clone())?;
         authority.remaining()?;
         let mut command = self.command()?;
+        if let Err(e) = self.capture(&mut command) {
+            tracing::warn!(resource = self.spec.name, "its output is only in the journal: {e}");
+        }
         let child = launch::start(&mut command, cgroup.as_ref(), &self.properties.process)?;
         let pid = child.id();
         // Not reaped before `child` is asked, so the number is its own until then.
@@ -209,6 +240,11 @@ impl GenericApplication {
             return None;
         }
         let status = running.child.as_mut().and_then(|c| c.try_wait().ok().flatten());
+        if status.is_some_and(|s| s.success()) && self.end.processes().any() {
+            return Some(
+                "it went to the background: give it its option to stay in the foreground".into(),
+            );
+        }
         Some(status.map_or_else(|| "its process has exited".into(), |s| format!("it exited: {s}")))
     }
 
@@ -245,6 +281,7 @@ impl ResourceType for GenericApplication {
     fn online(&mut self, mode: OnlineMode, authority: &dyn Authority) -> Result<(), Fault> {
         authority.remaining()?;
         self.forget();
+        self.output = None;
         if mode == OnlineMode::Restore {
             if self.attach()? {
                 return authority.remaining().map(drop);
@@ -278,7 +315,10 @@ impl ResourceType for GenericApplication {
                 late = true;
                 let ms = self.properties.stop_timeout.as_millis();
                 let name = &self.spec.name;
-                tracing::warn!(resource = name, "did not exit within {ms} ms after SIGTERM");
+                tracing::warn!(
+                    resource = name,
+                    "did not exit within {ms} ms after SIGTERM; raise its stop_timeout_ms"
+                );
             }
             // A client is waited for as long as the resource may take.
             if late && self.end.client.is_none() {
@@ -297,6 +337,27 @@ impl ResourceType for GenericApplication {
 
     fn is_alive(&mut self) -> Result<(), Fault> {
         self.looks_alive()
+    }
+
+    /// Viewers read this, and may see neither the arguments nor the environment.
+    fn last_output(&self) -> Option<String> {
+        let p = &self.properties;
+        let values =
+            p.environment.iter().filter_map(|(_, value)| crate::secret_files::resolve(value).ok());
+        let values: Vec<_> = values.collect();
+        let arguments =
+            p.arguments.iter().map(|word| word.split_once('=').map_or(&**word, |(_, value)| value));
+        let arguments = arguments.filter(|word| !word.starts_with('/') && !word.starts_with("--"));
+        let secrets = values.iter().map(|value| value.expose()).chain(arguments);
+        let secrets = secrets.filter(|secret| secret.len() >= SECRET_BYTES_MIN);
+        last_lines(
+            &secrets
+                .fold(self.output.as_ref()?.tail(), |text, secret| text.replace(secret, HIDDEN)),
+        )
+    }
+
+    fn close(&mut self) {
+        self.output.take().into_iter().for_each(Output::remove);
     }
 
     fn terminator(&self) -> Arc<dyn Terminator> {

@@ -5,6 +5,7 @@
 mod address;
 mod agent;
 mod application;
+mod checked;
 mod disk;
 mod name;
 mod plugin;

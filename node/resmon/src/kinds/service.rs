@@ -16,12 +16,17 @@ use wolfpack_types::kinds::generic_service::{self, ServiceProperties};
 use wolfpack_types::monitor::{OnlineMode, ResourceSpec};
 
 use super::Context;
+use super::checked::{self, HealthCheck};
 use super::program::End;
-use crate::action::Action;
+use crate::action::{Action, Keep, PATH, WORDS_MAX};
 use crate::cgroup::Cgroup;
 use crate::ledger::Held;
+use crate::output::last_lines;
 use crate::sys;
 use crate::systemd::{self, BUS, State, Unit};
+
+/// How long the journal may hold up the report of a failure.
+const JOURNAL_PATIENCE: Duration = Duration::from_secs(2);
 
 /// Opens a resource.
 ///
@@ -32,7 +37,8 @@ pub(super) fn open(
     context: Arc<Context>,
 ) -> Result<Box<dyn ResourceType>, Fault> {
     let properties = generic_service::read(&spec.properties).map_err(|e| Fault::of(&e))?;
-    Ok(Box::new(GenericService::new(spec, properties, context)))
+    let check = properties.check.clone().map(|check| HealthCheck::new(check, &spec, &context, &[]));
+    Ok(checked::with(check, Box::new(GenericService::new(spec, properties, context))))
 }
 
 /// One service.
@@ -50,6 +56,8 @@ pub(super) struct GenericService {
     started: Option<Cgroup>,
     /// At the last look its work was in processes, which systemd would not start again.
     freezable: bool,
+    /// When it was last brought online, in seconds since 1970.
+    online_s: u64,
 }
 
 impl GenericService {
@@ -66,6 +74,7 @@ impl GenericService {
             reloads: false,
             started,
             freezable: false,
+            online_s: 0,
         }
     }
 
@@ -216,6 +225,7 @@ fn starts_at_boot(name: &str, enabled: &str) -> Option<String> {
 impl ResourceType for GenericService {
     fn online(&mut self, mode: OnlineMode, authority: &dyn Authority) -> Result<(), Fault> {
         authority.remaining()?;
+        self.online_s = std::time::UNIX_EPOCH.elapsed().map_or(0, |since| since.as_secs());
         self.adopt(&self.name);
         let unit = Self::unit(&self.name);
         self.unfit = unit.is_err();
@@ -283,6 +293,26 @@ impl ResourceType for GenericService {
 
     fn is_alive(&mut self) -> Result<(), Fault> {
         self.looks_alive()
+    }
+
+    fn last_output(&self) -> Option<String> {
+        let (since, unit) =
+            (format!("--since=@{}", self.online_s), format!("_SYSTEMD_UNIT={}", self.name));
+        let journal = Action {
+            program: "journalctl".into(),
+            arguments: ["-qb", "--reverse", "--lines=3", "--output=cat", &since, &unit]
+                .map(Into::into)
+                .into(),
+            environment: [("PATH".into(), PATH.into())].into(),
+            timeout: JOURNAL_PATIENCE,
+            inside: false,
+            process: wolfpack_types::properties::ProcessProperties::default(),
+        };
+        // With --since, only --reverse makes --lines count from the end.
+        let newest_first = journal.run(None, Keep::Output(WORDS_MAX), &|| Ok(())).ok()?.words;
+        last_lines(
+            &String::from_utf8_lossy(&newest_first).lines().rev().collect::<Vec<_>>().join("\n"),
+        )
     }
 
     fn terminator(&self) -> Arc<dyn Terminator> {

@@ -141,6 +141,8 @@ enum Note {
         resource: ResourceId,
         load: u32,
     },
+    /// For the service, as it is.
+    Event(MonitorEvent),
     Remark {
         resource: ResourceId,
         trouble: bool,
@@ -319,6 +321,7 @@ impl Supervisor {
                 Ok(Note::Failed { resource, why }) => {
                     self.tell(&MonitorEvent::Failed { resource, why: brief(why) });
                 }
+                Ok(Note::Event(event)) => self.tell(&event),
                 Ok(Note::Remark { resource, trouble, text }) => {
                     self.tell(&MonitorEvent::Remark { resource, trouble, text: brief(text) });
                 }

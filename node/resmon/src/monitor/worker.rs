@@ -22,7 +22,7 @@ use std::time::Duration;
 use wolfpack_os::{boottime, lock};
 use wolfpack_resource::kind::{Authority, Fault, Progress, ResourceType};
 use wolfpack_types::Instant;
-use wolfpack_types::monitor::{EntryPoint, OnlineMode, ResourceSpec};
+use wolfpack_types::monitor::{EntryPoint, MonitorEvent, OnlineMode, ResourceSpec};
 use wolfpack_types::properties::MEASURE_LOAD;
 
 use super::actor::Actor;
@@ -86,6 +86,8 @@ pub(super) struct Worker {
     holdable: Option<u32>,
     /// Jobs that wait for what is pending.
     deferred: VecDeque<Job>,
+    /// As the service knows it.
+    concern: Option<String>,
 }
 
 /// A LooksAlive that fails after so long has hung.
@@ -136,6 +138,7 @@ impl Worker {
             state,
             held,
             holdable: None,
+            concern: None,
             deferred,
         }
     }
@@ -215,7 +218,7 @@ impl Worker {
             Ok(()) => State::On { looks_at: now, is_at, house_at: now },
             Err(_) => State::Failed,
         };
-        self.done(call, health.map_err(|f| Fault(self.shared.context.explain(&self.spec, &f))));
+        self.done(call, health.map_err(|f| Fault(self.explain(&f))));
     }
 
     fn control(&mut self, request: u64, code: u32, input: &str, site: &mut CallSite<'_>) {
@@ -244,7 +247,39 @@ impl Worker {
         });
         match renewed {
             Ok(()) => said.into_iter().for_each(|text| self.remark()(false, text)),
-            Err(fault) => self.fail(&fault),
+            Err(fault) => return self.fail(&fault),
+        }
+        if self.kind.as_ref().is_some_and(|kind| kind.has_adopted(spec)) {
+            self.report(MonitorEvent::Adopted {
+                resource: spec.id,
+                properties: spec.properties.clone(),
+            });
+        }
+    }
+
+    fn report(&self, event: MonitorEvent) {
+        // The supervisor is gone only when the process ends.
+        let _ = self.shared.notes.send(Note::Event(event));
+    }
+
+    fn report_concern(&mut self) {
+        if !matches!(self.state, State::Coming { .. } | State::On { .. })
+            || self.authority.cancelled()
+        {
+            return;
+        }
+        let what = self.kind.as_ref().and_then(|kind| kind.concern());
+        if what != self.concern {
+            self.concern.clone_from(&what);
+            self.report(MonitorEvent::Concern { resource: self.spec.id, what });
+        }
+    }
+
+    fn explain(&self, fault: &Fault) -> String {
+        let why = self.shared.context.explain(&self.spec, fault);
+        match self.kind.as_ref().and_then(|kind| kind.last_output()) {
+            Some(lines) => format!("{why}; its last output: {lines}"),
+            None => why,
         }
     }
 
@@ -338,6 +373,7 @@ impl Worker {
         if matches!(self.state, State::On { .. }) {
             return self.done(call, Ok(()));
         }
+        self.concern = None;
         // Refused before anything is counted, so that the guard is not alarmed for nothing.
         let opened = self.authority.remaining().map(drop).and_then(|()| self.open(actor, site));
         if let Err(fault) = opened {
@@ -366,6 +402,7 @@ impl Worker {
             Ok(()) => {
                 let now = boottime();
                 let policy = self.spec.policy;
+                self.concern = None;
                 self.meter = self.new_meter();
                 self.record_hold(true);
                 self.state = State::On {
@@ -378,7 +415,7 @@ impl Worker {
             }
             Err(fault) => {
                 // Before it is ended: then what the kernel knows of it is gone.
-                let why = self.shared.context.explain(&self.spec, &fault);
+                let why = self.explain(&fault);
                 let undone = self.terminate(site).and_then(|()| self.let_go(site));
                 if undone.is_ok() && (unfit || by.is_some()) {
                     let resource = self.spec.id;
@@ -578,6 +615,7 @@ impl Worker {
             State::On { .. } => self.watch(stirred, site),
             State::Off | State::Failed => {}
         }
+        self.report_concern();
         self.take_deferred(actor, site);
     }
 
@@ -639,7 +677,7 @@ impl Worker {
 
     fn fail(&mut self, fault: &Fault) {
         self.state = State::Failed;
-        let (resource, why) = (self.spec.id, self.shared.context.explain(&self.spec, fault));
+        let (resource, why) = (self.spec.id, self.explain(fault));
         tracing::error!(resource = self.spec.name, "failed: {why}");
         let _ = self.shared.notes.send(Note::Failed { resource, why });
     }

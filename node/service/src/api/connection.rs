@@ -120,6 +120,9 @@ fn serve_call(
     };
     let pass_on = |mut reply: Reply| {
         secrets::hide(&mut reply, right, &key);
+        if let Reply::Cluster(status) = &mut reply {
+            status.log_level = Some(crate::logging::level().to_string());
+        }
         say(stream, &reply)
     };
     match call.request.verb().server {

@@ -54,8 +54,12 @@ mod tests {
     fn it_can_fail() {
         let me = NodeInc::new(NodeId::new(1).unwrap(), Incarnation(1));
         let start = || EventKind::ServiceStarted { me };
-        let owner =
-            || EventKind::GroupOwner { group: GroupId::default(), name: "web".into(), owner: me };
+        let owner = || EventKind::GroupOwner {
+            group: GroupId::default(),
+            name: "web".into(),
+            owner: me,
+            failover: true,
+        };
         let id = |number| Some(EventId::new(me.node, number));
         let mut happened = Happened::default();
         happened.event(&event(5, None, start())).unwrap();

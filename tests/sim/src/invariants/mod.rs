@@ -4,6 +4,7 @@
 //! discovery can be told from an accident.
 
 pub mod accepted_by_all;
+pub mod all_is_well;
 pub mod answered_visible;
 pub mod authentic;
 pub mod authority_for_acts;

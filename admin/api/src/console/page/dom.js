@@ -78,6 +78,9 @@ const TONES = {
 /** The tone of a state: what is off on purpose has none. */
 export const tone = (state) => TONES[state] ?? "off";
 
+/** The state of a node, group or resource, as far as the node that answers knows it. */
+export const stateOf = (thing) => (thing.unknown ? "unknown" : thing.state);
+
 /** A state by shape, colour and word. */
 export function state(word, as = tone(word)) {
   return h("span", { className: `state ${as}` }, icon(as), String(word).replace("-", " "));

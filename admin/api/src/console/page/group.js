@@ -3,7 +3,7 @@
 import { action, groupActions, maintenance } from "./actions.js";
 import { get, part } from "./api.js";
 import { offer } from "./dialog.js";
-import { count, h, held, icon, note, sentence, state, weight, words } from "./dom.js";
+import { count, h, held, icon, note, sentence, state, stateOf, weight, words } from "./dom.js";
 import { label, written } from "./fields.js";
 import { SETTINGS, settings } from "./settings.js";
 import { at, since, span, stamp } from "./time.js";
@@ -89,7 +89,7 @@ export function group([name], redraw) {
 
 function head(name, detail, screen, more) {
   const line = screen.groups.find((g) => g.name === name) ?? detail;
-  const tones = { pending: "busy", online: "warning" };
+  const tones = { pending: "busy", online: "warning", unknown: "off" };
   const policy = detail.policy;
   return h(
     "section",
@@ -98,8 +98,8 @@ function head(name, detail, screen, more) {
       "div",
       { className: "row" },
       h("h1", { className: "text" }, name),
-      state(detail.state, line.well === false ? (tones[detail.state] ?? "error") : undefined),
-      h("span", {}, detail.owner ? `on ${detail.owner}` : "on no node"),
+      state(stateOf(detail), line.well === false ? (tones[stateOf(detail)] ?? "error") : undefined),
+      h("span", {}, detail.owner ? `${detail.unknown ? "was " : ""}on ${detail.owner}` : "on no node"),
       h("small", {}, since(line.since_us)),
     ),
     h("p", { className: "soft text" }, words(`${detail.failed ?? detail.because}.`)),
@@ -135,8 +135,8 @@ function resource(r, type, screen, change) {
   return h(
     "section",
     { className: "card stack", "aria-label": `Resource ${r.name}` },
-    h("div", { className: "row" }, h("h2", { className: "text" }, r.name), state(r.state)),
-    r.why && note(r.state === "failed" ? "error" : "off", sentence(r.why)),
+    h("div", { className: "row" }, h("h2", { className: "text" }, r.name), state(stateOf(r))),
+    r.why && note(r.state === "failed" ? "error" : online ? "warning" : "off", sentence(r.why)),
     r.restarts_in_ms !== undefined &&
       note("busy", `It is started again in ${span(r.restarts_in_ms * 1000)}.`),
     r.not_ended && note("error", "It could not be ended: something of it may still run there."),

@@ -3,7 +3,7 @@
 import { action, maintenance } from "./actions.js";
 import { get, part } from "./api.js";
 import { offer } from "./dialog.js";
-import { h, state } from "./dom.js";
+import { h, state, stateOf } from "./dom.js";
 import { told } from "./group.js";
 import { settings } from "./settings.js";
 import { since, span } from "./time.js";
@@ -37,7 +37,7 @@ export function node([name], redraw) {
           "div",
           { className: "row" },
           h("h1", { className: "text" }, `Node ${name}`),
-          state(detail.state),
+          state(stateOf(detail)),
           line.leader && h("span", {}, "leads the cluster"),
           h("small", {}, since(line.since_us)),
         ),

@@ -3,7 +3,7 @@
 import { maintenance, whole } from "./actions.js";
 import { ask, get, LONG_MS } from "./api.js";
 import { lacking, may, offer, same } from "./dialog.js";
-import { count, fill, h, held, note, quoted, state, words } from "./dom.js";
+import { count, fill, h, held, note, quoted, state, stateOf, words } from "./dom.js";
 
 const PAUSE_MS = 350;
 /** A new witness is prepared and tried first. */
@@ -56,7 +56,7 @@ export function quorum(_, redraw) {
 }
 
 function votes(q, lines, screen) {
-  const here = (name) => screen.nodes.find((n) => n.name === name)?.state ?? "down";
+  const here = (name) => stateOf(screen.nodes.find((n) => n.name === name) ?? { unknown: true });
   const line = (is, name, number) =>
     h(
       "li",

@@ -3,7 +3,8 @@
 import { h } from "./dom.js";
 import { span } from "./time.js";
 
-export const late = (stage) => Boolean(stage?.budget_ms && stage.took_ms > stage.budget_ms);
+/** The budget has only the waits, not the milliseconds of work between them. */
+export const late = (stage) => Boolean(stage?.budget_ms && stage.took_ms > stage.budget_ms * 1.05);
 
 /** Stages as parts of a bar. */
 export function bar(stages) {

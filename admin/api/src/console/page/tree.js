@@ -1,6 +1,6 @@
 // The resources of a group as a picture: each above what it depends on, with lines between them.
 
-import { edges, h, state, tone } from "./dom.js";
+import { edges, h, state, stateOf, tone } from "./dom.js";
 
 /** `a|b`: one of them is enough. */
 const needs = (r) => r.depends_on.flatMap((names) => names.split("|"));
@@ -57,14 +57,14 @@ export function tree(resources, chosen, choose) {
       "button",
       {
         type: "button",
-        className: `leaf ${tone(resource.state)}`,
+        className: `leaf ${tone(stateOf(resource))}`,
         "data-key": name,
         "data-above": lines,
         "aria-expanded": String(name === chosen),
         onclick: () => choose(name),
       },
       h("span", { className: "name" }, name),
-      state(resource.state),
+      state(stateOf(resource)),
       h("small", {}, resource.kind),
     );
   };

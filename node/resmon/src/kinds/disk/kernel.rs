@@ -338,6 +338,10 @@ impl ResourceType for PhysicalDisk {
         }
     }
 
+    fn concern(&self) -> Option<String> {
+        self.online.as_ref()?.volumes.iter().find_map(Watched::shortage)
+    }
+
     fn looks_alive(&mut self) -> Result<(), Fault> {
         self.still_held()?;
         let Some(online) = &self.online else { return Err("the disk is not online".into()) };

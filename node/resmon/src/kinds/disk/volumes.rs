@@ -44,6 +44,10 @@ pub(super) struct Watched {
 }
 
 impl Watched {
+    pub(super) fn shortage(&self) -> Option<String> {
+        crate::storage::room::shortage(&self.mount.as_ref().filter(|m| !read_only(m))?.point)
+    }
+
     pub(super) fn is_mounted(&self) -> Result<(), Fault> {
         let Some(m) = &self.mount else { return Ok(()) };
         mount::check(self.device, &m.point, read_only(m))?;

@@ -1,0 +1,140 @@
+//! This node's deliveries to one receiver: of the cluster's ledger, of its own, and of tests.
+//!
+//! A message is recorded as delivered after the receiver has accepted it. So none is lost, and one is
+//! repeated only if its sender is lost in between.
+
+use wolfpack_client::ClientError;
+use wolfpack_insight::{Service, clock};
+use wolfpack_os::boottime;
+use wolfpack_types::event::Severity;
+use wolfpack_types::notify::{self, DELIVERY_VALUE, Delivery, Tested};
+
+use super::Place;
+use crate::attempt::Attempt;
+use crate::courier::Courier;
+use crate::ledger::Ledger;
+use crate::message::{Kind, Message, Notification};
+use crate::stored::Receiver;
+
+#[derive(Debug, Default)]
+pub(super) struct Line {
+    shared: Lane,
+    own: Lane,
+    own_delivery: Delivery,
+    /// With the test's identity.
+    test: Option<(String, Attempt)>,
+}
+
+/// The deliveries from one ledger.
+#[derive(Debug, Default)]
+struct Lane {
+    courier: Courier,
+    /// With the delivery that it began from, and its message's number. It stays until its outcome is recorded.
+    attempt: Option<(Delivery, u64, Attempt)>,
+}
+
+impl Line {
+    /// `own_last`: the node's own messages from before the receiver was added.
+    pub(super) fn new(own_last: u64) -> Self {
+        Self {
+            own_delivery: Delivery { delivered: own_last, ..Delivery::default() },
+            ..Self::default()
+        }
+    }
+
+    pub(super) fn deliver_own(&mut self, place: &Place, receiver: &Receiver, ledger: &Ledger) {
+        if let Some(next) = self.own.step(place, receiver, ledger, &self.own_delivery) {
+            self.own_delivery = next;
+        }
+    }
+
+    pub(super) fn deliver(
+        &mut self,
+        service: &Service,
+        place: &Place,
+        receiver: &Receiver,
+        ledger: Option<&Ledger>,
+    ) -> Result<(), ClientError> {
+        let delivery =
+            receiver.delivery.as_ref().filter(|delivery| place.has_job(&delivery.sender));
+        let Some((ledger, delivery)) = ledger.zip(delivery) else {
+            self.shared.attempt = None;
+            return Ok(());
+        };
+        let next = match delivery.sender == place.node {
+            true => self.shared.step(place, receiver, ledger, delivery),
+            // Recorded first, because the former sender may return at any moment.
+            false => Some(Delivery { sender: place.node.clone(), ..delivery.clone() }),
+        };
+        next.map_or(Ok(()), |next| receiver.write(service, DELIVERY_VALUE, &next))
+    }
+
+    pub(super) fn test(
+        &mut self,
+        service: &Service,
+        place: &Place,
+        receiver: &Receiver,
+    ) -> Result<(), ClientError> {
+        let Some(id) = receiver.test_for(&place.node) else { return Ok(()) };
+        self.test.take_if(|(of, _)| *of != id);
+        let (_, attempt) = self.test.get_or_insert_with(|| {
+            let what = format!("node '{}' reaches receiver '{}'", place.node, receiver.name);
+            (
+                id.clone(),
+                begin(
+                    place,
+                    receiver,
+                    Message::new(Kind::Test, Severity::Info, clock::now_us(), &what, ""),
+                ),
+            )
+        });
+        let Some(outcome) = attempt.outcome() else { return Ok(()) };
+        receiver.write(
+            service,
+            &notify::tested_value(&place.node),
+            &Tested { id, trouble: outcome.err() },
+        )
+    }
+}
+
+impl Lane {
+    /// The delivery to record, once an attempt has ended.
+    fn step(
+        &mut self,
+        place: &Place,
+        receiver: &Receiver,
+        ledger: &Ledger,
+        delivery: &Delivery,
+    ) -> Option<Delivery> {
+        if self.attempt.take_if(|(from, ..)| from != delivery).is_some() && delivery.failures == 0 {
+            self.courier.delivered(boottime());
+        }
+        if self.attempt.is_none() {
+            let message = self.courier.next(boottime(), ledger, delivery)?;
+            self.attempt =
+                Some((delivery.clone(), message.number, begin(place, receiver, message)));
+        }
+        let (_, number, attempt) = self.attempt.as_mut()?;
+        Some(match attempt.outcome()? {
+            Ok(()) => {
+                Delivery { delivered: *number, sender: place.node.clone(), ..Delivery::default() }
+            }
+            Err(why) => {
+                eprintln!("receiver '{}' has not accepted message {number}: {why}", receiver.name);
+                Delivery {
+                    delivered: delivery.delivered,
+                    // Another node may have a way to the receiver.
+                    sender: place.successor().clone(),
+                    failures: delivery.failures.saturating_add(1),
+                    trouble: Some(format!("{why} (from node {})", place.node)),
+                }
+            }
+        })
+    }
+}
+
+fn begin(place: &Place, receiver: &Receiver, message: Message) -> Attempt {
+    let notification =
+        Notification { cluster: place.cluster.clone(), node: place.node.clone(), message };
+    Attempt::begin(&receiver.channel, &notification)
+}

@@ -1,0 +1,112 @@
+//! One attempt to deliver a notification. It is a process, so a receiver that hangs holds up no other,
+//! and what the network answers is read without root.
+
+use std::io::{self, Read, Write};
+use std::os::unix::process::CommandExt;
+use std::process::{Child, Command, Stdio};
+use std::time::Duration;
+
+use nix::sys::signal::{Signal, killpg};
+use nix::unistd::Pid;
+use wolfpack_insight::clock;
+use wolfpack_os::{boottime, json_line};
+use wolfpack_types::notify::Channel;
+use wolfpack_types::{Instant, health};
+
+use crate::message::Notification;
+
+const PATIENCE: Duration = Duration::from_secs(30);
+
+#[derive(Debug)]
+pub(crate) enum Attempt {
+    Running { child: Process, until: Instant },
+    Ended(Result<(), String>),
+}
+
+/// Killed with its group if it is dropped while it runs.
+#[derive(Debug)]
+pub(crate) struct Process(Child);
+
+impl Attempt {
+    pub(crate) fn begin(channel: &Channel, notification: &Notification) -> Self {
+        match start(channel, notification) {
+            Ok(child) => Self::Running { child: Process(child), until: boottime() + PATIENCE },
+            Err(e) => Self::Ended(Err(format!("its program cannot be started: {e}"))),
+        }
+    }
+
+    /// None while it runs.
+    pub(crate) fn outcome(&mut self) -> Option<Result<(), String>> {
+        let outcome = match self {
+            Self::Ended(outcome) => return Some(outcome.clone()),
+            Self::Running { child: Process(child), until } => match child.try_wait() {
+                Ok(None) if boottime() < *until => return None,
+                Ok(None) => Err(format!("no answer within {} s", PATIENCE.as_secs())),
+                Ok(Some(status)) if status.success() => Ok(()),
+                Ok(Some(status)) => {
+                    let mut said = String::new();
+                    match child.stdout.as_mut().map(|out| out.read_to_string(&mut said)) {
+                        Some(Ok(1..)) => Err(said),
+                        _ => Err(format!(
+                            "{status}; its output is in 'journalctl -u wolfpack-notify'"
+                        )),
+                    }
+                }
+                Err(e) => Err(e.to_string()),
+            },
+        };
+        *self = Self::Ended(outcome.clone());
+        Some(outcome)
+    }
+}
+
+impl Drop for Process {
+    fn drop(&mut self) {
+        if matches!(self.0.try_wait(), Ok(None)) {
+            // It may just have ended by itself.
+            let _ = killpg(Pid::from_raw(self.0.id().cast_signed()), Signal::SIGKILL);
+            let _ = self.0.wait();
+        }
+    }
+}
+
+fn start(channel: &Channel, notification: &Notification) -> io::Result<Child> {
+    let (mut command, input) = match channel {
+        Channel::Run { command } => {
+            (program(command.expose(), notification)?, json_line(&notification.json())?)
+        }
+        Channel::Webhook { .. } | Channel::Mail { .. } => {
+            let mut own = Command::new("/proc/self/exe");
+            own.arg("--send").stdout(Stdio::piped());
+            (own, json_line(&(channel, notification))?)
+        }
+    };
+    // It fits the pipe's buffer, so the program need not read it.
+    let (theirs, mut ours) = io::pipe()?;
+    ours.write_all(&input)?;
+    drop(ours);
+    command.stdin(theirs).process_group(0).spawn()
+}
+
+fn program(line: &str, notification: &Notification) -> io::Result<Command> {
+    let (program, arguments) = health::command(line).map_err(io::Error::other)?;
+    if std::fs::metadata(&program).is_ok_and(|meta| wolfpack_resource::trust::is_anybodys(&meta)) {
+        return Err(io::Error::other("it is world-writable (chmod o-w)"));
+    }
+    let (mut command, json) = (Command::new(program), notification.json());
+    for field in ["id", "cluster", "node", "kind", "severity", "title", "what", "advice"] {
+        command.env(
+            format!("WOLFPACK_NOTIFY_{}", field.to_uppercase()),
+            json[field].as_str().unwrap_or_default(),
+        );
+    }
+    // For alert agents that were written for Pacemaker.
+    command.args(arguments).envs([
+        ("CRM_alert_version", env!("CARGO_PKG_VERSION")),
+        ("CRM_alert_kind", "wolfpack"),
+        ("CRM_alert_node", &notification.node),
+        ("CRM_alert_desc", &notification.title()),
+        ("CRM_alert_timestamp", &clock::utc(notification.message.wall_us)),
+    ]);
+    Ok(command)
+}

@@ -1,0 +1,47 @@
+//! `wolfpack-notify`: sends incidents and problems to webhooks, mail addresses and programs.
+//!
+//! It runs on every node as an ordinary client of the service, which never waits for it. One node
+//! composes the messages into a [ledger](ledger) in the cluster database, so another can go on where
+//! that one stopped. Without receivers it only waits.
+
+#![forbid(unsafe_code)]
+
+mod agent;
+mod attempt;
+mod courier;
+mod incidents;
+mod ledger;
+mod message;
+mod stored;
+mod transport;
+
+use std::path::PathBuf;
+use std::process::ExitCode;
+
+use clap::Parser;
+
+/// Sends the cluster's notifications ('wolfpack notify add').
+#[derive(Parser, Debug)]
+#[command(name = "wolfpack-notify", version)]
+struct Args {
+    /// Socket of the service on this node
+    #[arg(long, value_name = "PATH", env = "WOLFPACK_SOCKET", default_value = wolfpack_client::DEFAULT_SOCKET)]
+    socket: PathBuf,
+    /// Send the one notification on standard input, without root
+    #[arg(long, hide = true)]
+    send: bool,
+}
+
+fn main() -> ExitCode {
+    let args = Args::parse();
+    if !args.send {
+        agent::run(&args.socket);
+    }
+    match transport::send_input() {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(why) => {
+            print!("{:.300}", wolfpack_insight::clean(&why));
+            ExitCode::FAILURE
+        }
+    }
+}

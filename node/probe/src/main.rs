@@ -1,0 +1,78 @@
+//! `wolfpack-probe`: one health check of a port or a URL, which is in `WOLFPACK_CHECK`. It prints why
+//! the check fails. A resource monitor starts it, and ends it if it takes too long.
+
+#![forbid(unsafe_code)]
+
+use std::net::{IpAddr, SocketAddr, TcpStream};
+use std::process::ExitCode;
+use std::sync::{Arc, mpsc};
+use std::thread;
+
+use ureq::tls::TlsConfig;
+
+fn main() -> ExitCode {
+    match check() {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(why) => {
+            eprintln!("{why}");
+            ExitCode::FAILURE
+        }
+    }
+}
+
+fn check() -> Result<(), String> {
+    let target = std::env::var("WOLFPACK_CHECK")
+        .map_err(|_| "usage: WOLFPACK_CHECK=tcp:[ADDRESS:]PORT|URL wolfpack-probe")?;
+    wolfpack_os::drop_root().map_err(|e| format!("cannot give up root: {e}"))?;
+    match target.strip_prefix("tcp:") {
+        Some(port) if let Ok(port) = port.parse() => local_port(port),
+        Some(place) => TcpStream::connect(place).map(drop).map_err(|e| format!("{place}: {e}")),
+        None => get(&target),
+    }
+}
+
+/// An application may listen on its group's address alone. All addresses are tried at once, because
+/// one that a packet filter silences would use up the time.
+fn local_port(port: u16) -> Result<(), String> {
+    let interfaces =
+        nix::ifaddrs::getifaddrs().map_err(|e| format!("cannot list the addresses: {e}"))?;
+    let addresses = interfaces.filter_map(|interface| {
+        let address = interface.address?;
+        let v6 = address.as_sockaddr_in6().map(|a| a.ip()).filter(|ip| !ip.is_unicast_link_local());
+        address.as_sockaddr_in().map(|a| IpAddr::from(a.ip())).or_else(|| v6.map(IpAddr::from))
+    });
+    let (done, results) = mpsc::channel();
+    for address in addresses {
+        let done = done.clone();
+        thread::spawn(move || {
+            done.send(TcpStream::connect(SocketAddr::new(address, port)).is_ok())
+        });
+        // Loopback comes first, and mostly answers: the server then sees one connection.
+        if results.recv_timeout(std::time::Duration::from_millis(10)) == Ok(true) {
+            return Ok(());
+        }
+    }
+    drop(done);
+    match results.iter().any(|connected| connected) {
+        true => Ok(()),
+        false => Err(format!("nothing on this node accepts connections on port {port}")),
+    }
+}
+
+/// The certificate is not checked: it is rarely made for this address, and no restart renews it.
+fn get(url: &str) -> Result<(), String> {
+    #[expect(deprecated, reason = "the other one is built from half a million lines of C")]
+    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let tls = TlsConfig::builder()
+        .unversioned_rustls_crypto_provider(provider)
+        .disable_verification(true);
+    let config = ureq::Agent::config_builder().tls_config(tls.build()).max_redirects(0).proxy(None);
+    match config.user_agent("wolfpack-probe").build().new_agent().get(url).call() {
+        Ok(_) => Ok(()),
+        Err(ureq::Error::StatusCode(status)) => Err(format!("HTTP status {status}")),
+        Err(ureq::Error::Io(e)) => Err(e.to_string()),
+        // Its text quotes the URL.
+        Err(ureq::Error::BadUri(_)) => Err("the URL is not valid".into()),
+        Err(e) => Err(e.to_string()),
+    }
+}

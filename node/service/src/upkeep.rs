@@ -1,0 +1,61 @@
+//! Records in the tree what would otherwise show only when it is needed: that this node's state
+//! directory is nearly full, and that its notifier does not run. The thread of
+//! [`crate::missing_equipment`] drives it.
+
+use std::fs;
+use std::time::Duration;
+
+use nix::sys::statvfs::statvfs;
+use wolfpack_os::boottime;
+use wolfpack_types::Instant;
+use wolfpack_types::api::{Reply, Request};
+use wolfpack_types::config::Config;
+use wolfpack_types::equipment::FULL_VALUE;
+use wolfpack_types::notify::{self, BEAT_FILE, SILENT_VALUE};
+
+use crate::api::ApiCall;
+use crate::known_disks::ask;
+use crate::missing_disks::keep;
+use crate::post::Post;
+
+/// Between two looks. A notifier that starts with the service has so long for its first beat.
+const LOOK: Duration = Duration::from_secs(5);
+const FREE_BYTES_MIN: u64 = 256 << 20;
+const FREE_FILES_MIN: u64 = 64;
+
+#[derive(Debug)]
+pub(crate) struct Upkeep {
+    next: Instant,
+}
+
+impl Upkeep {
+    pub(crate) fn new() -> Self {
+        Self { next: boottime() + LOOK }
+    }
+
+    /// None: the service ends.
+    pub(crate) fn look(&mut self, calls: &Post<ApiCall>, config: &Config) -> Option<()> {
+        if boottime() < self.next {
+            return Some(());
+        }
+        self.next = boottime() + LOOK;
+        let full = statvfs(&config.state_dir).is_ok_and(|room| {
+            // A small file system of its own may never have that many bytes free.
+            let free = room.blocks_available();
+            let few_bytes = free.saturating_mul(room.fragment_size()) < FREE_BYTES_MIN
+                && free < room.blocks() / 10;
+            few_bytes || room.files() > 0 && room.files_available() < FREE_FILES_MIN
+        });
+        let full = Vec::from_iter(full.then(|| config.state_dir.display().to_string()));
+        keep(calls, config.me, FULL_VALUE, full)?;
+
+        let receivers = ask(calls, Request::TreeGet { key: notify::KEY.into(), name: None })?;
+        if matches!(receivers, Some(Reply::TreeKey(_))) {
+            let due = fs::read_to_string(config.run_dir.join(BEAT_FILE)).ok();
+            let silent =
+                due.and_then(|due| due.parse::<u64>().ok()).is_none_or(|due| due < boottime().0);
+            keep(calls, config.me, SILENT_VALUE, Vec::from_iter(silent.then(|| "yes".into())))?;
+        }
+        Some(())
+    }
+}
