@@ -1,9 +1,12 @@
-# Alerts on the figures of the Cluster API. Every node is scraped: `max` and `min` take the view of one that knows.
+# Alerts on the figures of the Cluster API. Every node is scraped: one without quorum reports only on itself.
 groups:
   - name: wolfpack
     rules:
       - alert: WolfpackSilent
-        expr: absent(wolfpack_info)
+        # The second part is for one of several clusters.
+        expr: >-
+          absent(wolfpack_info) or on ()
+          (max by (job) (up) == 0 and on (job) last_over_time(wolfpack_info[7d]))
         for: 1m
         labels: { severity: critical }
         annotations:
@@ -71,3 +74,16 @@ groups:
         annotations:
           summary: "Group {{ $labels.group }} has failed over"
           description: "'wolfpack log --incidents' has the failover and its times."
+      - alert: WolfpackResourceFails
+        expr: max by (job, group) (increase(wolfpack_group_failures_total[10m])) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: "A resource of group {{ $labels.group }} has failed"
+          description: "'wolfpack why group {{ $labels.group }}' has the cause."
+      - alert: WolfpackProblems
+        expr: max by (job) (wolfpack_problems) > 0
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: The cluster has problems that last
+          description: "'wolfpack status' names them, each with a remedy."

@@ -20,6 +20,7 @@ use wolfpack_os::lock;
 use wolfpack_types::NodeId;
 use wolfpack_types::event::{EventFilter, EventId, EventQuery, StampedEvent};
 
+use crate::counters::Counters;
 use crate::metrics::Failover;
 
 /// Events that are kept: as many as the service keeps of its own node and of the others.
@@ -84,6 +85,7 @@ struct Log {
     gone: u64,
     /// Of each node the last event that is not kept, or never was here.
     gone_of: Cursor,
+    counters: Counters,
 }
 
 #[derive(Debug)]
@@ -96,7 +98,9 @@ pub(crate) struct Feed {
 
 impl Feed {
     pub(crate) fn new() -> Self {
-        Self { log: Mutex::default(), news: watch::Sender::new(0), failover: Mutex::default() }
+        let log =
+            Log { counters: Counters::new(wolfpack_insight::clock::now_us()), ..Log::default() };
+        Self { log: Mutex::new(log), news: watch::Sender::new(0), failover: Mutex::default() }
     }
 
     /// Follows the events of the service on a thread of its own, as long as somebody has the feed.
@@ -136,6 +140,7 @@ impl Feed {
             return;
         }
         log.gone_of.0.entry(event.id.node).or_insert_with(|| event.number.saturating_sub(1));
+        log.counters.count(&event);
         log.events.push_back(Arc::new(event));
         if log.events.len() > KEPT
             && let Some(old) = log.events.pop_front()
@@ -159,6 +164,10 @@ impl Feed {
             *known = (end, Failover::last(&story));
         }
         known.1.clone()
+    }
+
+    pub(crate) fn counters(&self) -> Counters {
+        self.log().counters.clone()
     }
 
     /// The place after the newest event.

@@ -15,6 +15,7 @@ mod call;
 mod change;
 mod change_mirror;
 mod console;
+mod counters;
 mod feed;
 #[cfg(test)]
 #[path = "../../insight/src/fixtures.rs"]

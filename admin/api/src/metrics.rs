@@ -15,15 +15,21 @@ use wolfpack_types::copies::{Health, MirrorStatus};
 use wolfpack_types::event::Severity;
 use wolfpack_types::objects::{GroupState, ResourceState, Wanted};
 
+use crate::counters::{Counters, Counts};
+
 /// The metrics under way.
 #[derive(Debug, Default)]
 struct Page(String);
 
 impl Page {
-    /// The head of the samples that follow.
     fn gauge(&mut self, name: &str, help: &str) {
+        self.head("gauge", name, help);
+    }
+
+    /// The head of the samples that follow.
+    fn head(&mut self, kind: &str, name: &str, help: &str) {
         // Writing to a String does not fail.
-        let _ = writeln!(self.0, "# HELP wolfpack_{name} {help}\n# TYPE wolfpack_{name} gauge");
+        let _ = writeln!(self.0, "# HELP wolfpack_{name} {help}\n# TYPE wolfpack_{name} {kind}");
     }
 
     fn sample(&mut self, name: &str, labels: &[(&str, &str)], value: impl Display) {
@@ -67,6 +73,7 @@ pub(crate) fn page(
     s: &ClusterStatus,
     networks: &[NetworkStatus],
     last: Option<&Failover>,
+    counters: &Counters,
 ) -> String {
     let mut page = Page::default();
     page.gauge("info", "The node that answers, and the functional level of its cluster.");
@@ -80,12 +87,16 @@ pub(crate) fn page(
     page.sample("info", &labels, 1);
     quorum(&mut page, s);
     problems(&mut page, s);
+    paths(&mut page, networks);
+    // What a node without quorum knows of the others is old, and would hide their alerts.
+    if !s.quorum.has_quorum {
+        return page.0;
+    }
     nodes(&mut page, s);
     groups(&mut page, s);
+    history(&mut page, s, counters);
     resources(&mut page, s);
-    // A node without quorum knows of them only what once was.
-    mirrors(&mut page, if s.quorum.has_quorum { &s.mirrors } else { &[] });
-    paths(&mut page, networks);
+    mirrors(&mut page, &s.mirrors);
     s.api.iter().for_each(|api| expiries(&mut page, api));
     if let Some(last) = last {
         failover(&mut page, last);
@@ -107,7 +118,7 @@ fn quorum(page: &mut Page, s: &ClusterStatus) {
         "Nodes, or (witness), whose loss alone would end the quorum now.",
     );
     q.critical.iter().for_each(|name| page.sample("loss_ends_quorum", &[("name", name)], 1));
-    if q.witness.is_some() {
+    if q.witness.is_some() && q.has_quorum {
         page.gauge("witness_reachable", "Whether the witness answers each member.");
         for node in s.nodes.iter().filter(|n| matches!(n.state, NodeState::Up | NodeState::Paused))
         {
@@ -141,7 +152,7 @@ fn problems(page: &mut Page, s: &ClusterStatus) {
 
 fn nodes(page: &mut Page, s: &ClusterStatus) {
     page.gauge("node_up", "Whether the node is a member of the cluster.");
-    for node in &s.nodes {
+    for node in s.nodes.iter().filter(|node| node.state != NodeState::Evicted) {
         let up = matches!(node.state, NodeState::Up | NodeState::Paused);
         page.sample("node_up", &[("node", &node.name)], u8::from(up));
     }
@@ -177,11 +188,24 @@ fn groups(page: &mut Page, s: &ClusterStatus) {
         let count = group.failovers_wall_ms.len();
         page.sample("group_recent_failovers", &[("group", &group.name)], count);
     }
+}
+
+fn history(page: &mut Page, s: &ClusterStatus, counters: &Counters) {
+    let mut each = |name: &str, help: &str, value: fn(Counts) -> u64| {
+        page.head("counter", name, help);
+        s.groups
+            .iter()
+            .for_each(|g| page.sample(name, &[("group", &g.name)], value(counters.of(&g.name))));
+    };
+    each("group_failovers_total", "Moves of the group that any failure caused.", |c| c.failovers);
+    each("group_failures_total", "Failures of the group's resources.", |c| c.failures);
+    each("group_restarts_total", "Restarts of them on the same node.", |c| c.restarts);
     page.gauge("group_last_failover_timestamp_seconds", "When a failure moved the group last.");
     for group in &s.groups {
-        if let Some(at_ms) = group.failovers_wall_ms.last() {
+        let recorded = group.failovers_wall_ms.last().copied();
+        if let Some(at_ms) = recorded.max(counters.of(&group.name).last_failover_ms) {
             let name = "group_last_failover_timestamp_seconds";
-            page.sample(name, &[("group", &group.name)], Thousandths(*at_ms));
+            page.sample(name, &[("group", &group.name)], Thousandths(at_ms));
         }
     }
 }
@@ -291,7 +315,7 @@ mod tests {
 
     fn whole() -> String {
         let story = Story::new(fixtures::power_cut());
-        page(&fixtures::status(), &[], Failover::last(&story).as_ref())
+        page(&fixtures::status(), &[], Failover::last(&story).as_ref(), &Counters::default())
     }
 
     #[test]
@@ -312,7 +336,7 @@ mod tests {
         let mut s = fixtures::status();
         s.mirrors
             .push(fixtures::shown(&fixtures::mirror(Good::Both, [CopyState::InSync; 2]), &[1]));
-        let page = page(&s, &[], None);
+        let page = page(&s, &[], None, &Counters::default());
         assert!(page.contains("wolfpack_mirror_good_copies{disk=\"data\"} 1\n"), "{page}");
         assert!(page.contains("wolfpack_mirror_in_sync{disk=\"data\"} 0\n"), "{page}");
     }

@@ -337,6 +337,11 @@ pub(crate) fn figures(context: &Context, _: &Call) -> Answered {
         Reply::Networks { networks, .. } => networks,
         other => return Err(unexpected(&other)),
     };
-    let page = metrics::page(&status, &networks, context.feed.last_failover().as_ref());
+    let page = metrics::page(
+        &status,
+        &networks,
+        context.feed.last_failover().as_ref(),
+        &context.feed.counters(),
+    );
     Ok(Answer::text(crate::answer::METRICS, page))
 }
