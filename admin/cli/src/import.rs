@@ -235,6 +235,23 @@ fn object(line: usize, fields: BTreeMap<&str, String>) -> Object {
     Object { line, fields: fields.collect() }
 }
 
+/// The command that adds a receiver of notifications, which a file of groups cannot declare.
+fn receiver(name: &str, flags: &[(&str, Option<&str>)]) -> String {
+    let given =
+        flags.iter().filter_map(|(flag, value)| Some(format!(" --{flag} {}", quoted((*value)?))));
+    format!("wolfpack notify add {name}{}", given.collect::<String>())
+}
+
+/// One word for a shell.
+fn quoted(word: &str) -> String {
+    match !word.is_empty()
+        && word.chars().all(|c| c.is_ascii_alphanumeric() || "-_./:@,=+".contains(c))
+    {
+        true => word.to_owned(),
+        false => format!("'{}'", word.replace('\'', r"'\''")),
+    }
+}
+
 /// Names in a list.
 fn list<T: AsRef<str>>(names: impl IntoIterator<Item = T>) -> String {
     names.into_iter().map(|n| n.as_ref().to_owned()).collect::<Vec<_>>().join(",")

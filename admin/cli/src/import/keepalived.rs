@@ -8,7 +8,7 @@ mod syntax;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use super::{Imported, Names, Networks, Report, object};
+use super::{Imported, Names, Networks, Report, list, object, receiver};
 use crate::declared::{Declared, Field, Wrong};
 use syntax::Statement;
 
@@ -63,6 +63,7 @@ pub(super) fn read(text: &str, networks: &Networks) -> Result<Imported, Vec<Wron
     let instances: BTreeSet<&str> = of("vrrp_instance").filter_map(|s| s.word(1)).collect();
     of("vrrp_sync_group").for_each(|s| file.sync_group(s, &instances));
     of("vrrp_instance").for_each(|s| file.instance(s));
+    file.mail(&statements);
     for other in &statements {
         file.other(other);
     }
@@ -91,7 +92,7 @@ impl<'a> File<'a> {
         let Some(name) = s.word(1) else {
             return self.wrong.push((s.line, "the sync group has no name".into()));
         };
-        for part in &s.block {
+        for part in s.block.iter().filter(|part| part.keyword() != "smtp_alert") {
             if part.keyword() != "group" {
                 let what = format!("'{}' of sync group '{name}'", part.keyword());
                 self.report.left_out(part.line, what);
@@ -139,7 +140,7 @@ impl<'a> File<'a> {
                         self.address(name, &group, interface, address);
                     }
                 }
-                "state" | "nopreempt" => {}
+                "state" | "nopreempt" | "smtp_alert" => {}
                 "priority" => {
                     let what = format!(
                         "priority {} of '{name}': the file does not name its node; run 'wolfpack \
@@ -192,6 +193,40 @@ impl<'a> File<'a> {
         }
     }
 
+    /// `smtp_alert`, wherever it is switched on, with the addresses and the server of `global_defs`.
+    fn mail(&mut self, statements: &[Statement]) {
+        let is_on = |s: &&Statement| {
+            ["smtp_alert", "smtp_alert_vrrp"].contains(&s.keyword())
+                && s.word(1).and_then(wolfpack_types::values::parse_switch) != Some(false)
+        };
+        let Some(alert) = statements.iter().flat_map(|s| &s.block).find(is_on) else { return };
+        let globals =
+            statements.iter().filter(|s| s.keyword() == "global_defs").flat_map(|s| &s.block);
+        let global = |keyword: &str| globals.clone().find(|s| s.keyword() == keyword);
+        let to =
+            list(global("notification_email").iter().flat_map(|s| &s.block).flat_map(|s| &s.words));
+        if to.is_empty() {
+            return self
+                .report
+                .left_out(alert.line, "'smtp_alert': the file has no 'notification_email'");
+        }
+        let server = global("smtp_server").and_then(|s| {
+            let (host, port) = (s.word(1)?, s.word(2).unwrap_or("25"));
+            Some(if host.contains(':') {
+                format!("smtp://[{host}]:{port}")
+            } else {
+                format!("smtp://{host}:{port}")
+            })
+        });
+        let from = global("notification_email_from").and_then(|s| s.word(1));
+        let command =
+            receiver("mail", &[("mail", Some(&to)), ("from", from), ("smtp", server.as_deref())]);
+        let what = format!(
+            "'smtp_alert' becomes a receiver of all incidents and problems; run: {command}"
+        );
+        self.report.changed(alert.line, what);
+    }
+
     /// Whatever stands beside instances and their sync groups.
     fn other(&mut self, s: &Statement) {
         let keyword = s.keyword();
@@ -220,7 +255,7 @@ fn instead(keyword: &str) -> &'static str {
         "virtual_routes" | "virtual_rules" | "static_routes" | "static_rules"
         | "static_ipaddress" => "use a 'generic-script' for routes and rules",
         "preempt_delay" => "a group returns when its node has been up for 30 seconds",
-        "smtp_alert" | "smtp_alert_faults" => "programs can read 'wolfpack events --follow --json'",
+        "smtp_alert_faults" => "a receiver of 'wolfpack notify add' gets all problems",
         _ if keyword.starts_with("notify") => {
             "make what the script starts and stops a resource of the group: 'generic-script'"
         }

@@ -6,6 +6,7 @@
 //! unusable line is omitted and reported, as is everything that the importer never read (see
 //! `element`).
 
+mod alerts;
 mod circles;
 mod constraints;
 mod drbd;
@@ -205,11 +206,11 @@ impl<'a> Cib<'a> {
             let meta = self.defaults.clone();
             self.unknown_meta(self.line(defaults), "all resources", &meta);
         }
+        self.alerts(configuration);
         let others = [
             ("op_defaults", "defaults of operations: agents recommend their own times"),
             ("fencing-topology", "configure fencing for each node in [[peer.fence]]"),
             ("acls", "users get rights by groups of the system, such as wolfpack-viewer"),
-            ("alerts", "alerts: use 'wolfpack events --follow --json'"),
             ("tags", "tags are not supported"),
         ];
         for (tag, why) in others {

@@ -437,3 +437,32 @@ fn a_ping_resource_becomes_hosts_to_reach() {
         ],
     );
 }
+
+#[test]
+fn alerts_become_commands_that_add_receivers() {
+    let networks = Networks::parse(&[]).unwrap();
+    let commands = |imported: Imported| -> Vec<String> {
+        let notes = imported.report.changed.into_iter();
+        notes
+            .filter_map(|(_, what)| Some(what.split_once("run: wolfpack notify add ")?.1.into()))
+            .collect()
+    };
+    let cib = r#"<cib><configuration><resources/><alerts>
+        <alert id="mail" path="/a/alert_smtp.sh"><recipient id="r" value="ops@example.com"/></alert>
+        <alert id="log" path="/a/alert_file.sh"><recipient id="s" value="/x; y"/></alert>
+        </alerts></configuration></cib>"#;
+    let expected = [
+        "mail --mail ops@example.com",
+        r"log --run 'env '\''CRM_alert_recipient=/x; y'\'' /a/alert_file.sh'",
+    ];
+    assert_eq!(commands(pacemaker::read(cib, &networks).unwrap()), expected);
+    let conf = "global_defs {\nnotification_email {\na@x\nb@x\n}\nsmtp_server mx\n}\nvrrp_instance v {\nsmtp_alert\n}\n";
+    assert_eq!(
+        commands(keepalived::read(conf, &networks).unwrap()),
+        ["mail --mail a@x,b@x --smtp smtp://mx:25"]
+    );
+    assert!(
+        commands(keepalived::read(&conf.replace("alert", "alert off"), &networks).unwrap())
+            .is_empty()
+    );
+}
