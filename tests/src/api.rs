@@ -1,7 +1,6 @@
 //! `wolfpack-api` on a node of a lab, as its unit runs it.
 
 use std::net::TcpStream;
-use std::process::Child;
 
 use anyhow::{Context, Result};
 use serde_json::Value;
@@ -9,11 +8,11 @@ use wolfpack_types::access::API_PORT;
 
 use crate::clock::wait_for;
 use crate::lab::{Lab, PATIENCE};
-use crate::process::log_to;
+use crate::process::Background;
 
 /// Ends when it is dropped.
 #[derive(Debug)]
-pub struct Api(Child);
+pub struct Api(Background);
 
 impl Api {
     /// Starts it. It listens once the API is enabled.
@@ -25,22 +24,13 @@ impl Api {
         let node = lab.node(node);
         let mut command = node.netns()?.command(program)?;
         command.arg("--socket").arg(node.socket()).env("MALLOC_ARENA_MAX", "1");
-        log_to(&mut command, &node.dir().join("api.log"))?;
-        command.spawn().map(Self).context("starting wolfpack-api")
+        Background::start(&mut command, &node.dir().join("api.log")).map(Self)
     }
 
     /// Its process.
     #[must_use]
     pub fn id(&self) -> u32 {
         self.0.id()
-    }
-}
-
-impl Drop for Api {
-    fn drop(&mut self) {
-        // One that has ended cannot be ended.
-        let _ = self.0.kill();
-        let _ = self.0.wait();
     }
 }
 

@@ -40,6 +40,38 @@ pub fn log_to(command: &mut Command, path: &Path) -> Result<()> {
     Ok(())
 }
 
+/// A program that is killed when this is dropped.
+#[derive(Debug)]
+pub struct Background(Child);
+
+impl Background {
+    /// Starts it, with its output in `log`.
+    ///
+    /// # Errors
+    /// It cannot be started.
+    pub fn start(command: &mut Command, log: &Path) -> Result<Self> {
+        log_to(command, log)?;
+        command
+            .spawn()
+            .map(Self)
+            .with_context(|| format!("starting {}", command.get_program().display()))
+    }
+
+    /// Its process.
+    #[must_use]
+    pub fn id(&self) -> u32 {
+        self.0.id()
+    }
+}
+
+impl Drop for Background {
+    fn drop(&mut self) {
+        // One that has ended cannot be ended.
+        let _ = self.0.kill();
+        let _ = self.0.wait();
+    }
+}
+
 /// One end of a supervised process.
 #[derive(Clone, Debug)]
 pub struct Ended {

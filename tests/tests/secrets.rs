@@ -71,6 +71,8 @@ fn requests(lab: &Lab, line: &str) -> Result<Vec<Value>> {
         json!({ "value-equals": { "key": "Access/Authority", "name": "key", "value": sz } });
     let absent = json!({ "value-absent": { "key": "Access/Authority", "name": "sessions" } });
     let plan = json!({ "value-equals": { "key": "Mirrors/data", "name": "Plan", "value": sz } });
+    let channel =
+        json!({ "value-equals": { "key": "Notifications/chat", "name": "Channel", "value": sz } });
     let change = json!([{ "create-key": { "key": "App" } }]);
     let wrong = format!("P={PROPERTY};{PROPERTY}");
     let set = json!({ "verb": "resource-set", "resource": "db", "set": { "maintenance": "no" },
@@ -84,9 +86,11 @@ fn requests(lab: &Lab, line: &str) -> Result<Vec<Value>> {
         json!({ "verb": "quorum-set", "weights": {}, "witness": line, "exclusion": "reserve" }),
         json!({ "verb": "access-log-in", "link": INPUT }),
         json!({ "verb": "tree-get", "key": "Resources/db" }),
+        json!({ "verb": "tree-get", "key": "Notifications/chat" }),
+        json!({ "verb": "notify-add", "name": "x", "channel": { "webhook": { "url": INPUT } } }),
         json!({ "verb": "what-if", "what": "node-fails", "node": "a" }),
     ];
-    for precondition in [equals, absent, plan] {
+    for precondition in [equals, absent, plan, channel] {
         let transaction = json!({ "preconditions": [precondition], "ops": change });
         all.push(json!({ "verb": "tree-apply", "transaction": transaction }));
     }
@@ -95,7 +99,7 @@ fn requests(lab: &Lab, line: &str) -> Result<Vec<Value>> {
     {
         all.push(json!({ "verb": "tree-get", "key": key, "name": "key" }));
     }
-    for key in ["", "Access", "Changes", "Mirrors", "Resources"] {
+    for key in ["", "Access", "Changes", "Mirrors", "Notifications", "Resources"] {
         all.push(json!({ "verb": "tree-list", "key": key, "recursive": true }));
     }
     let fields = json!({
@@ -140,6 +144,7 @@ fn no_reply_event_log_or_datagram_has_a_secret() -> Result<()> {
         ask(lab, "a", &json!({ "verb": "log-level", "level": "debug" }))?;
         run(lab, "quorum set --type node-and-disk --exclusion none --witness", &[&line])?;
         run(lab, "group create web --preferred a", &[])?;
+        run(lab, "notify add chat --webhook", &[&format!("http://localhost/{PROPERTY}")])?;
         let create = "resource create db --group web --type generic-application --set";
         let (command, environment) =
             (format!("command=/bin/false {PROPERTY}"), format!("environment=P={PROPERTY}"));

@@ -50,6 +50,50 @@ fn a_reboot_is_a_move() -> Result<()> {
     })
 }
 
+/// The package starts the notifier, which reports a unit whose check fails with the unit's last lines.
+#[test]
+fn a_failed_check_and_a_full_disk_are_notified() -> Result<()> {
+    let unit = "[Service]\nExecStart=/bin/sh -c 'seq 5; echo out of luck; exec sleep infinity'\n";
+    let files = vec![(UNIT.to_owned(), unit.to_owned())];
+    on_cluster(
+        "notify",
+        ClusterOptions { packaged: true, files, ..ClusterOptions::default() },
+        |cluster| {
+            let [a, b] = ["a", "b"].map(|node| cluster.lab.machine(node));
+            let notified = |words: &str| {
+                wait_for(words, || {
+                    std::thread::sleep(std::time::Duration::from_secs(2));
+                    let all =
+                        [a, b].map(|m| m.sh("cat /run/notified").unwrap_or_default()).concat();
+                    if all.contains(words) { Ok(()) } else { Err(all) }
+                })
+            };
+            for machine in [a, b] {
+                // An emulated machine is slow at the first start of a program.
+                machine.sh("touch /run/healthy; journalctl -qbrn 1")?;
+            }
+            for command in [
+                "notify add file --run 'tee -a /run/notified'",
+                "notify test file",
+                "group create jobs --preferred a",
+                "resource create ballast --group jobs --type generic-service --set unit=ballast \
+             --set 'check=test -e /run/healthy'",
+                "group online jobs --wait=100",
+            ] {
+                cluster.wolfpack("a", command)?;
+            }
+            a.sh("rm /run/healthy; ! WOLFPACK_CHECK=tcp:9 wolfpack-probe 2> /run/probed; grep 'port 9' /run/probed")?;
+            b.sh("cd /var/lib/wolfpack; fallocate -l $(( $(df --output=avail -B1 . | tail -1) / 100 * 96 )) ballast")?;
+            notified("its check keeps failing: exit status 1; its last output: 4; 5; out of luck")?;
+            notified("the disk with the database of node 'b' is nearly full")?;
+            b.sh("rm /var/lib/wolfpack/ballast")?;
+            notified("RESOLVED: the disk")?;
+            purge(cluster, "a")?;
+            a.sh("! ls /run/systemd/system/*/zz-wolfpack.conf && ! pgrep wolfpack-notify").map(drop)
+        },
+    )
+}
+
 fn power_cut(cluster: &mut Cluster, node: &str) -> Result<()> {
     let other = cluster.other(node);
     let at = cluster.lab.machine_mut(node).power_cut()?;

@@ -1,0 +1,76 @@
+//! What `status` must not call well, and what it must not guess.
+
+use anyhow::{Result, ensure};
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
+use wolfpack_lab::clock::wait_for;
+use wolfpack_lab::lab::{LabOptions, PATIENCE};
+
+use crate::{WELL, isolate, on_stage, reconnect, run, says};
+
+#[test]
+fn what_the_next_failover_would_reveal_is_a_warning_until_it_is_corrected() -> Result<()> {
+    on_stage(LabOptions::default(), &[], |stage| {
+        stage.make_cluster_without_disk()?;
+        let lab = &stage.lab;
+        says(lab, "b", "status", WELL)?;
+        for (change, warning, remedy) in [
+            ("--set directory=/usr", "'directory' is not in force", "set site --set directory=/"),
+            ("--set directory=/usr", "'directory' is not in force", "restart site"),
+            (
+                "--possible-owners a",
+                "if node 'a' fails, group 'web' would stop",
+                "set site --possible-owners a,b",
+            ),
+            (
+                "--set environment=P=secret-file:/none",
+                "node 'b' does not have secret file '/none'",
+                "set site --set environment=",
+            ),
+        ] {
+            run(lab, &format!("resource set site {change}"), &[])?;
+            says(lab, "b", "status", warning)?;
+            run(lab, &format!("resource {remedy}"), &[])?;
+            says(lab, "b", "status", WELL)?;
+        }
+        Ok(())
+    })
+}
+
+#[test]
+fn a_node_without_quorum_does_not_call_the_serving_node_down() -> Result<()> {
+    on_stage(LabOptions::default(), &[], |stage| {
+        stage.make_cluster_without_disk()?;
+        let lab = &stage.lab;
+        isolate(lab)?;
+        lab.wait_members(&["a"])?;
+        let status = says(lab, "b", "status", "web unknown was a")?;
+        ensure!(!status.contains("DOWN"), "{status}");
+        for noun in ["node", "group", "resource"] {
+            says(lab, "b", &format!("{noun} status"), " unknown")?;
+            says(
+                lab,
+                "b",
+                &format!("--json {noun} status"),
+                r#""unknown":"node 'b' has no quorum""#,
+            )?;
+        }
+        says(lab, "b", "why node a", "Ask them before you force a quorum")?;
+        reconnect(lab)?;
+        says(lab, "b", "status", "web online a").map(drop)
+    })
+}
+
+#[test]
+fn the_watcher_sees_a_hung_application_that_has_no_check() -> Result<()> {
+    on_stage(LabOptions::default(), &[], |stage| {
+        stage.make_cluster_without_disk()?;
+        let lab = &mut stage.lab;
+        lab.watch_status("site");
+        kill(Pid::from_raw(lab.node("a").find(&["wolfpack-demo-app"])?[0]), Signal::SIGSTOP)?;
+        let breach =
+            wait_for("a breach", PATIENCE, || lab.check_watchers().err().ok_or_else(String::new))?;
+        ensure!(format!("{breach:#}").contains("said that all is well"), "{breach:#}");
+        Ok(())
+    })
+}
