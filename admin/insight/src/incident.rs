@@ -14,6 +14,8 @@ use crate::story::Story;
 
 /// What comes so long after all that it follows from is another matter.
 const PAUSE_US: u64 = 300_000_000;
+/// The same for a move that follows from nothing but the view, such as one away from a failed network.
+const PAUSE_OF_MOVE_US: u64 = 2_000_000;
 
 /// One failover, move or failure, from its first sign on.
 #[derive(Debug)]
@@ -61,19 +63,37 @@ pub struct Report<'a> {
 #[must_use]
 pub fn incidents(story: &Story) -> Vec<Incident<'_>> {
     let roots = story.roots();
+    let views =
+        story.events().iter().filter(|e| matches!(e.event.kind, EventKind::ViewInstalled { .. }));
+    let views: BTreeSet<EventId> = views.map(|e| e.id).collect();
     let mut trees: BTreeMap<EventId, Vec<&StampedEvent>> = BTreeMap::new();
+    let mut ended = Vec::new();
     for e in story.events() {
         let tree = trees.entry(roots.get(&e.id).copied().unwrap_or(e.id)).or_default();
-        let recent = tree.last().is_none_or(|last| e.wall_us <= last.wall_us + PAUSE_US);
-        if recent {
+        let pause = tree.last().map_or(0, |last| e.wall_us.saturating_sub(last.wall_us));
+        let by_itself = matches!(e.event.kind, EventKind::GroupMoving { .. })
+            && e.cause.is_some_and(|c| views.contains(&c));
+        if pause > if by_itself { PAUSE_OF_MOVE_US } else { PAUSE_US }
+            && hits(e)
+            && !is_echo(tree, e)
+        {
+            ended.push(std::mem::replace(tree, vec![e]));
+        } else if pause <= PAUSE_US {
             tree.push(e);
         }
     }
-    let mut all: Vec<Incident<'_>> = trees.into_values().filter_map(incident).collect();
+    let trees = ended.into_iter().chain(trees.into_values());
+    let mut all: Vec<Incident<'_>> = trees.filter_map(|events| incident(events, &roots)).collect();
     let epochs = epochs(story);
     let epoch = |i: &Incident<'_>| i.events.iter().filter_map(|e| epochs.get(&e.id)).max().copied();
     all.sort_by_key(|i| std::cmp::Reverse((epoch(i), i.began_us())));
     all
+}
+
+/// Whether only other nodes have logged the same: this one's clock is ahead.
+fn is_echo(tree: &[&StampedEvent], e: &StampedEvent) -> bool {
+    let mut same = tree.iter().filter(|other| other.event.kind == e.event.kind).peekable();
+    same.peek().is_some() && same.all(|other| other.id.node != e.id.node)
 }
 
 /// The view in which each event was logged, by force and counter of its ballot: those grow, whatever the
@@ -105,10 +125,14 @@ fn ballot_order(ballot: &str) -> Option<(u64, u64)> {
 }
 
 /// What followed from one event, if a group was hit by it.
-fn incident(events: Vec<&StampedEvent>) -> Option<Incident<'_>> {
+fn incident<'a>(
+    events: Vec<&'a StampedEvent>,
+    roots: &BTreeMap<EventId, EventId>,
+) -> Option<Incident<'a>> {
     let hits = events.iter().copied().filter(|e| hits(e));
     let groups: BTreeSet<&str> = hits.filter_map(|e| e.about.group.as_deref()).collect();
-    let torn = events.first().is_some_and(|e| e.cause.is_some());
+    let torn =
+        events.first().and_then(|e| e.cause).is_some_and(|cause| !roots.contains_key(&cause));
     (!groups.is_empty()).then_some(Incident { events, groups, torn })
 }
 
@@ -363,5 +387,19 @@ mod tests {
             (incident.planned(), &*incident.title()),
             (Some(false), "group 'web': it has failed")
         );
+    }
+
+    #[test]
+    fn a_much_later_failure_is_an_incident_of_its_own_and_a_wrong_clock_is_none() {
+        let mut events = power_cut();
+        let mut echo = events.iter().find(|e| hits(e)).unwrap().clone();
+        (echo.id.node, echo.wall_us) = (crate::fixtures::node_id(3), START + 400_000_000);
+        let mut failed = event((10, 9), 900_000, group_state("failed"), "it has failed");
+        failed.event.severity = Severity::Error;
+        events.extend([echo, failed]);
+        let story = Story::new(events);
+        let began: Vec<_> =
+            incidents(&story).iter().map(|i| (i.began_us() - START, i.torn)).collect();
+        assert_eq!(began, [(900_000_000, false), (0, false)]);
     }
 }

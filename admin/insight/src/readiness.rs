@@ -71,7 +71,10 @@ fn upkeep(s: &ClusterStatus) -> Vec<Problem> {
         let what = format!("notifications do not reach '{}': {}", r.name, r.trouble.as_ref()?);
         Some(Problem::warning(
             what,
-            format!("they are tried again; 'wolfpack notify test {}' tries each node", r.name),
+            format!(
+                "correct the cause, then run 'wolfpack notify test {}'; messages are kept",
+                r.name
+            ),
         ))
     });
     full.chain(silent).chain(failing).collect()

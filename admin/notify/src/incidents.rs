@@ -41,12 +41,12 @@ pub(crate) fn report(
     story: &Story,
     status: &ClusterStatus,
 ) -> Option<Instant> {
+    let groups: Groups<'_> = status.groups.iter().map(|g| (g.name.as_str(), g)).collect();
     let mut new = incidents(story);
-    new.retain(|i| is_new(i, ledger) && wall_us.saturating_sub(i.began_us()) < NEWS_US);
+    new.retain(|i| is_new(i, ledger, &groups) && wall_us.saturating_sub(i.began_us()) < NEWS_US);
     if new.is_empty() {
         return None;
     }
-    let groups: Groups<'_> = status.groups.iter().map(|g| (g.name.as_str(), g)).collect();
     let since = waiting.unwrap_or(now);
     let over = new.iter().all(|incident| !incident.torn && is_over(incident, &groups));
     if now.since(since) < if over { SETTLE } else { PATIENCE } {
@@ -57,14 +57,15 @@ pub(crate) fn report(
     None
 }
 
-/// Further attempts, and what other nodes log of the same move, are no news. A further failover is.
-fn is_new(incident: &Incident<'_>, ledger: &Ledger) -> bool {
+/// Further attempts, and what other nodes log of the same move, are no news. A failover that ends it is.
+fn is_new(incident: &Incident<'_>, ledger: &Ledger, groups: &Groups<'_>) -> bool {
     let unseen = |e: &StampedEvent| {
         ledger.events.get(&e.id.node.get()).is_none_or(|last| e.id.number > *last)
     };
     let fails_over = |e: &StampedEvent| matches!(e.event.kind, EventKind::GroupOwner { owner, failover: true, .. } if owner.node == e.id.node);
     let mut hit = incident.events.iter().filter(|e| hits(e));
-    hit.clone().all(|e| unseen(e)) || hit.any(|e| unseen(e) && fails_over(e))
+    hit.clone().all(|e| unseen(e))
+        || is_over(incident, groups) && hit.any(|e| unseen(e) && fails_over(e))
 }
 
 fn is_over(incident: &Incident<'_>, groups: &Groups<'_>) -> bool {

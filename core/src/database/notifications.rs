@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use wolfpack_types::api::{ErrorKind, ErrorReply};
 use wolfpack_types::notify::{
     self, CHANNEL_VALUE, Channel, DELIVERY_VALUE, Delivery, KEY, NotifyStatus, RECEIVERS_MAX,
-    ReceiverStatus, SILENT_VALUE, TEST_VALUE, Test,
+    ReceiverStatus, SILENT_VALUE, TEST_VALUE, Test, Tested,
 };
 use wolfpack_types::tree::{Precondition, Transaction, TreeOp};
 use wolfpack_types::update::Update;
@@ -41,7 +41,7 @@ impl Database {
         if self.receiver_key(name).is_ok() {
             return Err(refusal(ErrorKind::Exists, name, "already exists"));
         }
-        if self.receivers().len() >= RECEIVERS_MAX {
+        if self.receivers(&BTreeSet::new()).len() >= RECEIVERS_MAX {
             return Err(invalid(&format!("is one too many: the limit is {RECEIVERS_MAX}")));
         }
         let key = notify::key(name);
@@ -79,20 +79,28 @@ impl Database {
         key.ok_or_else(|| refusal(ErrorKind::Unknown, name, "does not exist"))
     }
 
-    fn receivers(&self) -> Vec<ReceiverStatus> {
+    fn receivers(&self, members: &BTreeSet<NodeId>) -> Vec<ReceiverStatus> {
         let one = |name: String| {
             let key = notify::key(&name);
             let channel: Channel = notify::decode(self.content(&key, CHANNEL_VALUE))?;
             let delivery: Option<Delivery> = notify::decode(self.content(&key, DELIVERY_VALUE));
             let channel = channel.describe().unwrap_or_else(|why| why);
-            Some(ReceiverStatus { name, channel, trouble: delivery.and_then(|d| d.trouble) })
+            let failed_test = |&node: &NodeId| {
+                let node = self.node_name(node);
+                let tested: Tested =
+                    notify::decode(self.content(&key, &notify::tested_value(&node)))?;
+                Some(format!("{} (at the last test from node {node})", tested.trouble?))
+            };
+            let trouble =
+                delivery.and_then(|d| d.trouble).or_else(|| members.iter().find_map(failed_test));
+            Some(ReceiverStatus { name, channel, trouble })
         };
         self.tree_key(KEY).into_iter().flat_map(|top| top.subkeys).filter_map(one).collect()
     }
 
     /// None: there is no receiver.
     pub(crate) fn notify_status(&self, members: &BTreeSet<NodeId>) -> Option<NotifyStatus> {
-        let receivers = Some(self.receivers()).filter(|all| !all.is_empty())?;
+        let receivers = Some(self.receivers(members)).filter(|all| !all.is_empty())?;
         Some(NotifyStatus { receivers, silent: self.reporting(members, SILENT_VALUE) })
     }
 }

@@ -184,7 +184,9 @@ impl Causes {
                 Cause::ResourceFailed { .. } => story(group),
                 _ => None,
             },
-            Update::GroupOffline { group, .. } | Update::GroupFailed { group, .. } => story(group),
+            Update::GroupOffline { group, .. }
+            | Update::GroupFailed { group, .. }
+            | Update::RetryGroup { group, .. } => story(group),
             Update::ResourceState { resource, .. } => self.resources.get(resource).map(|r| r.0),
             Update::Batch(parts) => parts.first().and_then(|part| self.of_update(part)),
             _ => None,

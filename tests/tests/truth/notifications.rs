@@ -102,6 +102,7 @@ fn every_channel_is_tested_from_every_node_and_keeps_its_secret() -> Result<()> 
         }
         add(lab, "wrong --mail a@lab.test --smtp smtp://u:MARKER@HOST:25")?;
         let mut shown = says(lab, "b", "notify test wrong", "535")?;
+        says(lab, "b", "status", "notifications do not reach 'wrong'")?;
         fs::remove_file(servers.file("cert.pem"))?;
         shown += &says(lab, "b", "notify test chat", "certificate")?;
         shown += &says(lab, "b", "notify add chat --run true", "already exists")?;

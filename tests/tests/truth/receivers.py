@@ -46,9 +46,10 @@ def log_in(*arguments: Any) -> Any:
 os.chdir(sys.argv[1])
 tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
 tls.load_cert_chain("cert.pem", "key.pem")
-Controller(
+smtp: Any = Controller(
     Mailbox(), hostname="0.0.0.0", port=25, ready_timeout=60, server_hostname="lab", tls_context=tls, authenticator=log_in
-).start()
+)
+smtp.start()
 plain, secure = (ThreadingHTTPServer(("", port), Webhook) for port in (80, 443))
 secure.socket = tls.wrap_socket(secure.socket, server_side=True)
 threading.Thread(target=secure.serve_forever).start()

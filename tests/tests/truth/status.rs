@@ -3,8 +3,9 @@
 use anyhow::{Result, ensure};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
-use wolfpack_lab::clock::wait_for;
+use wolfpack_lab::clock::{now_us, wait_for};
 use wolfpack_lab::lab::{LabOptions, PATIENCE};
+use wolfpack_lab::network::Wire;
 
 use crate::{WELL, isolate, on_stage, reconnect, run, says};
 
@@ -71,6 +72,37 @@ fn the_watcher_sees_a_hung_application_that_has_no_check() -> Result<()> {
         let breach =
             wait_for("a breach", PATIENCE, || lab.check_watchers().err().ok_or_else(String::new))?;
         ensure!(format!("{breach:#}").contains("said that all is well"), "{breach:#}");
+        Ok(())
+    })
+}
+
+#[test]
+fn an_incident_does_not_begin_with_the_last_view() -> Result<()> {
+    on_stage(LabOptions::default(), &[], |stage| {
+        stage.make_cluster_without_disk()?;
+        let lab = &stage.lab;
+        stage.let_pass(std::time::Duration::from_secs(5));
+        let since_us = now_us();
+        lab.switch.cable("a", Wire::Public, false)?;
+        says(lab, "a", "status", "web online b")?;
+        let incident: serde_json::Value =
+            serde_json::from_str(&run(lab, "--json log --incident", &[])?)?;
+        ensure!(
+            incident["from_us"].as_u64() >= Some(since_us),
+            "{}",
+            run(lab, "log --incident", &[])?
+        );
+
+        run(lab, "group create jobs", &[])?;
+        run(
+            lab,
+            "resource create job --group jobs --type generic-application --set command=/bin/false",
+            &[],
+        )?;
+        run(lab, "group online jobs", &[])?;
+        says(lab, "a", "status", "has failed over 2 times")?;
+        let why = run(lab, "why group jobs", &[])?;
+        ensure!(!why.contains("cluster-create"), "{why}");
         Ok(())
     })
 }

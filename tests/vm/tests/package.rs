@@ -70,7 +70,7 @@ fn a_failed_check_and_a_full_disk_are_notified() -> Result<()> {
             };
             for machine in [a, b] {
                 // An emulated machine is slow at the first start of a program.
-                machine.sh("touch /run/healthy; journalctl -qbrn 1")?;
+                machine.sh("touch /run/healthy; journalctl --lines=1")?;
             }
             for command in [
                 "notify add file --run 'tee -a /run/notified'",
