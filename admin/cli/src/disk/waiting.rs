@@ -66,7 +66,7 @@ impl Goal {
     }
 }
 
-/// Why it is no use to wait. `waited`: so far; `apart`: for how long the copies have not reached each other.
+/// Why it is no use to wait. `waited`: for a report; `apart`: for how long the copies have not reached each other.
 fn hopeless(
     goal: Goal,
     shown: &MirrorStatus,
@@ -131,6 +131,7 @@ pub(super) fn wait(
 ) -> Result<MirrorStatus, Failure> {
     let began = Instant::now();
     let (mut answered, mut together, mut said) = (began, began, String::new());
+    let mut reported = began;
     loop {
         match super::mirror::read(session, name) {
             Ok((mirror, shown)) => {
@@ -141,7 +142,13 @@ pub(super) fn wait(
                 if !shown.copies.iter().all(|c| c.state == Some(CopyState::Alone)) {
                     together = answered;
                 }
-                if let Some(failure) = hopeless(goal, &shown, began.elapsed(), together.elapsed()) {
+                // A keeper counts as silent during a long step, such as making a volume.
+                if goal != Goal::Chosen && shown.copies.iter().all(|c| c.state.is_some()) {
+                    reported = answered;
+                }
+                if let Some(failure) =
+                    hopeless(goal, &shown, reported.elapsed(), together.elapsed())
+                {
                     return Err(failure);
                 }
                 let state = goal.progress(&shown);
