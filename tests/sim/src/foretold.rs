@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use wolfpack_types::api::Request;
+use wolfpack_types::api::{Request, ServiceState};
 use wolfpack_types::membership::QuorumType;
 use wolfpack_types::register::Exclusion;
 use wolfpack_types::{NodeId, Rules};
@@ -78,6 +78,19 @@ fn owner(cluster: &Cluster) -> Option<NodeId> {
 }
 
 fn ask(cluster: &mut Cluster, whom: NodeId, requests: impl IntoIterator<Item = Request>) {
+    // Requests wait for a regroup, and would then meet the next ones.
+    for _ in 0..liveness::MENDED.as_nanos() / NEWS.as_nanos() {
+        cluster.ask_at(whom, Request::ClusterSummary);
+        if cluster
+            .admin
+            .status
+            .take()
+            .is_some_and(|s| s.state == ServiceState::Member && s.stage.is_none())
+        {
+            break;
+        }
+        cluster.run_for(NEWS);
+    }
     requests.into_iter().for_each(|request| cluster.ask_at(whom, request));
     cluster.run_for(NEWS);
 }

@@ -206,4 +206,5 @@ pub const SEEDS: &[(u64, &str)] = &[
         "P10.31: a node reported that it had its disks again, and the owner looked only at its next start",
     ),
     (4_503_599_800_005_000, "P10.35: all was called well while a node was joining"),
+    (4_503_599_800_018_320, "P10.21: the check took a change back that still waited for a regroup"),
 ];
