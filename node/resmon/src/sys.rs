@@ -6,8 +6,10 @@ mod birth;
 use std::io;
 use std::os::fd::{AsRawFd, BorrowedFd, FromRawFd, OwnedFd, RawFd};
 use std::os::unix::process::CommandExt;
+use std::os::unix::thread::JoinHandleExt;
 use std::process::Command;
 use std::sync::atomic::{AtomicPtr, AtomicU64, Ordering};
+use std::thread::JoinHandle;
 
 use nix::sys::signal::Signal;
 
@@ -386,6 +388,8 @@ pub(crate) fn record_deadly_signals(word: &'static AtomicU64) -> io::Result<()> 
     Ok(())
 }
 
+const REALTIME: i32 = libc::SCHED_RR | libc::SCHED_RESET_ON_FORK;
+
 /// SCHED_RR for a thread (0: the caller), not for its children: whoever must act at a lease's end
 /// must not wait for a processor.
 ///
@@ -396,8 +400,31 @@ pub(crate) fn make_realtime(thread: i32, priority: i32) -> io::Result<()> {
     let result = unsafe {
         let mut param: libc::sched_param = std::mem::zeroed();
         param.sched_priority = priority;
-        let policy = libc::SCHED_RR | libc::SCHED_RESET_ON_FORK;
-        libc::sched_setscheduler(thread, policy, &raw const param)
+        libc::sched_setscheduler(thread, REALTIME, &raw const param)
     };
     if result == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
+}
+
+/// The same for a thread of this process, which need not have run yet.
+///
+/// # Errors
+/// Not permitted.
+pub(crate) fn make_thread_realtime<T>(thread: &JoinHandle<T>, priority: i32) -> io::Result<()> {
+    // SAFETY: a zeroed sched_param is valid; the handle keeps the thread from being joined or detached.
+    let error = unsafe {
+        let mut param: libc::sched_param = std::mem::zeroed();
+        param.sched_priority = priority;
+        libc::pthread_setschedparam(thread.as_pthread_t(), REALTIME, &raw const param)
+    };
+    if error == 0 { Ok(()) } else { Err(io::Error::from_raw_os_error(error)) }
+}
+
+/// Ends the real-time priority of the calling thread, which is always permitted.
+pub(crate) fn make_ordinary() {
+    // SAFETY: a zeroed sched_param is valid, and is the only one that this policy takes.
+    unsafe {
+        let param: libc::sched_param = std::mem::zeroed();
+        let policy = libc::SCHED_OTHER | libc::SCHED_RESET_ON_FORK;
+        libc::sched_setscheduler(0, policy, &raw const param);
+    }
 }

@@ -280,7 +280,8 @@ impl Machine {
         let kernel = format!(
             "console=ttyS0 quiet loglevel=5 net.ifnames=0 mitigations=off panic=-1 \
              random.trust_cpu=on tsc=reliable nowatchdog systemd.machine_id={:032x} \
-             systemd.show_status=0 audit=0 wplab.host={} wplab.name={} {}",
+             systemd.show_status=0 audit=0 init_on_alloc=0 cryptomgr.notests \
+             wplab.host={} wplab.name={} {}",
             0x5750_0000 + u32::from(self.host),
             self.host,
             self.name,

@@ -12,6 +12,10 @@ use wolfpack_vmlab::{Cluster, ClusterOptions, LabOptions};
 
 const WIRES: [Wire; 3] = [Wire::Private, Wire::Public, Wire::Storage];
 
+/// Keeps the processor busy, and gives the guard a long process table to read.
+const BUSY: &str = "systemd-run -qu busy -p Type=forking perl -e \
+                    'for (1..200) { fork or sleep } fork and exit; 1 while 1'";
+
 fn on_a_shared_disk(
     name: &str,
     array: Array,
@@ -133,7 +137,7 @@ fn postgresql_on_a_mirror_rides_through_blips() -> Result<()> {
     })
 }
 
-/// The held node has dirty pages and still reaches the array. Its kernel counts what it sends there.
+/// The held node is busy, has dirty pages and still reaches the array. Its kernel counts what it sends there.
 #[test]
 fn a_held_node_that_is_replaced_writes_nothing() -> Result<()> {
     on_a_shared_disk("hold_replaced", Array::Tgt, |cluster, postgres| {
@@ -147,11 +151,13 @@ fn a_held_node_that_is_replaced_writes_nothing() -> Result<()> {
             machine.sh(&format!(
                 "systemd-run -q sh -c 'while date >> {MOUNT}/dirty; do sleep 0.2; done'"
             ))?;
+            machine.sh(BUSY)?;
             cut_off(cluster, &node)?;
             wait_for("the gate to be suspended", || {
                 let look = format!("grep -q 1 {gate}/dm/suspended");
                 machine.sh(&look).map(drop).map_err(|e| format!("{e:#}"))
             })?;
+            machine.sh("systemctl stop busy")?;
             let before = writes()?;
             machine.sh("systemd-run -q sync")?;
             if guard_dies {

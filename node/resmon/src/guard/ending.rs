@@ -44,10 +44,9 @@ const LATER: Duration = Duration::from_millis(100);
 
 /// When the round that was `planned` at `began` is due, now that this one has `ended`. A round reads all of `/proc`,
 /// which can take longer than the pause. The guard has real-time priority, and would then leave a single processor
-/// no time for the threads that close gates, which it waits for.
-fn after_round(began: Instant, planned: Instant, ended: Instant, childless: bool) -> Instant {
-    let (pause, took) = (planned.since(began), ended.since(began));
-    ended + if childless { pause.max(took) } else { pause }
+/// no time for the kernel's workers, which gates and dying processes wait for.
+fn after_round(began: Instant, planned: Instant, ended: Instant) -> Instant {
+    ended + planned.since(began).max(ended.since(began))
 }
 
 /// One ending under way.
@@ -143,7 +142,7 @@ impl Ending {
         let planned = self.next_step;
         let left = self.round(now, hands);
         if self.next_step != planned {
-            self.next_step = after_round(now, self.next_step, boottime(), hands.childless);
+            self.next_step = after_round(now, self.next_step, boottime());
         }
         left
     }
@@ -317,7 +316,7 @@ mod tests {
     #[test]
     fn a_slow_round_is_still_followed_by_a_pause() {
         let (began, took) = (Instant(0), Duration::from_millis(300));
-        let next = |childless| after_round(began, began + SOON, began + took, childless);
-        assert_eq!([next(false), next(true)], [began + took + SOON, began + took + took]);
+        let next = |took| after_round(began, began + SOON, began + took);
+        assert_eq!([next(Duration::ZERO), next(took)], [began + SOON, began + took + took]);
     }
 }

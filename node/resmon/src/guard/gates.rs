@@ -17,6 +17,7 @@ use std::time::{Duration, Instant};
 use wolfpack_diskarb::gate::{self, Gate, State};
 use wolfpack_os::lock;
 
+use super::priority;
 use crate::storage;
 
 /// How often it is looked again while something is left.
@@ -56,7 +57,7 @@ impl Gates {
             });
             if !work.done.load(Ordering::Acquire) {
                 let own = Arc::clone(&work);
-                thread::Builder::new().name("gates".into()).spawn(move || own.run())?;
+                priority::spawn_urgent("gates", move || own.run())?;
             }
             Ok(work)
         });
@@ -125,6 +126,8 @@ impl Work {
                 let _ = nix::unistd::write(self.poke.as_fd(), &1_u64.to_ne_bytes());
                 return;
             }
+            // The first look has started what was urgent.
+            priority::lower();
             thread::sleep(LOOK);
         }
     }
@@ -187,7 +190,11 @@ fn do_it(
         let ended = act();
         *lock(&outcome) = Some(ended);
     };
-    if let Err(e) = thread::Builder::new().name("gate".into()).spawn(work) {
+    let started = match what {
+        What::Close => priority::spawn_urgent("gate", work),
+        What::TakeAway => thread::Builder::new().name("gate".into()).spawn(work),
+    };
+    if let Err(e) = started {
         tracing::error!(gate = name, "cannot start a worker thread: {e}");
         acts.remove(name);
     }

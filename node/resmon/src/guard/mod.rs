@@ -26,6 +26,7 @@ mod hold;
 mod holding;
 mod monitors;
 mod network;
+mod priority;
 mod rule;
 mod service;
 mod silencer;
@@ -68,7 +69,6 @@ use crate::addresses::{self, Addresses};
 use crate::cgroup::Base;
 use crate::ledger::{Held, Ledger, LedgerError};
 use crate::node::{self, Node, NodeError};
-use crate::sys;
 use crate::watchdog::Pulse;
 use crate::watchdog_timer::{Device, Watchdog, WatchdogError};
 
@@ -76,10 +76,6 @@ use crate::watchdog_timer::{Device, Watchdog, WatchdogError};
 pub const SOCKET: &str = "guard.sock";
 /// Where one that only ends what is left would listen.
 const ENDING_SOCKET: &str = "ending.sock";
-
-/// Above ordinary work, below the kernel's own threads. Below the service's driver thread too: the guard's work grows
-/// with the resources, and must hold up no heartbeat. So that thread must never spin.
-const PRIORITY: i32 = 40;
 
 /// The loop goes round at least so often.
 const ROUND: Duration = Duration::from_secs(1);
@@ -220,7 +216,7 @@ impl Guard {
             .ok();
         let ledger = Ledger::open(&run_dir)?;
         let listener = Listener::bind(&run_dir.join(socket))?;
-        be_quick();
+        priority::prepare();
         let own_poke = poke.as_fd().try_clone_to_owned();
         let kernels = [Box::new(Addresses::default()) as _, Box::new(Addresses::default()) as _];
         let network = own_poke.and_then(|poke| Network::start(poke, kernels));
@@ -606,19 +602,4 @@ fn lock(path: &Path) -> Result<Flock<OwnedFd>, GuardError> {
             kernel("lock the guard's lock file")(e)
         }
     })
-}
-
-/// The guard must run when its time has come, however busy the machine is.
-fn be_quick() {
-    if let Err(e) = sys::make_realtime(0, PRIORITY) {
-        tracing::warn!(
-            "no real-time priority ({e}): on a busy machine resources may be stopped late"
-        );
-    }
-    let flags = nix::sys::mman::MlockAllFlags::all();
-    if let Err(e) = nix::sys::mman::mlockall(flags) {
-        tracing::warn!(
-            "memory is not locked ({e}): under memory pressure resources may be stopped late"
-        );
-    }
 }

@@ -14,6 +14,7 @@ use wolfpack_os::{boottime, lock};
 use wolfpack_resource::section::LeaseReader;
 
 use super::network::STACK;
+use super::priority;
 use crate::addresses::Addresses;
 
 /// How often the filter is looked for during a hold: a reload of the firewall may delete it.
@@ -114,7 +115,12 @@ impl Shared {
         let mut kernel = Kernel::default();
         let mut done = 0;
         loop {
+            // Already while it waits, so that an order wakes it at once.
+            priority::raise();
             let newest = self.next(done);
+            if !matches!(newest.order, Order::Silence { .. }) {
+                priority::lower();
+            }
             let outcome = if newest.number == done {
                 kernel.keep(&newest.order)
             } else {
@@ -180,6 +186,7 @@ impl Kernel {
             Order::Silence { cgroups, addresses } => {
                 self.filter().and_then(|filter| filter.begin(cgroups)).map_err(words)?;
                 filtered();
+                priority::lower();
                 let mut all = addresses.iter();
                 all.try_for_each(|address| self.addresses.owner()?.withdraw(address)).map_err(words)
             }

@@ -18,6 +18,7 @@ use wolfpack_resource::kind::Fault;
 use wolfpack_types::ResourceId;
 
 use super::hold::LOOK;
+use super::priority;
 use crate::storage;
 
 /// The suspension of all gates. It is kept up until this is dropped.
@@ -46,8 +47,7 @@ impl Suspension {
         let shared = Arc::new(Mutex::new(Shared { quiet: !gate::possible(), ..Shared::default() }));
         if gate::possible() {
             let weak = Arc::downgrade(&shared);
-            let start =
-                |poke| thread::Builder::new().name("gates".into()).spawn(move || run(&weak, &poke));
+            let start = |poke| priority::spawn_urgent("gates", move || run(&weak, &poke));
             let started = poke.try_clone_to_owned().and_then(start);
             started.map_err(|e| format!("no thread can suspend the gates: {e}"))?;
         }
@@ -98,6 +98,8 @@ fn run(shared: &Weak<Mutex<Shared>>, poke: &OwnedFd) {
         }
         drop(state);
         drop(shared);
+        // The first look has started what was urgent.
+        priority::lower();
         thread::sleep(LOOK);
     }
 }
@@ -121,7 +123,7 @@ fn look(close: &BTreeSet<ResourceId>, acts: &mut Acts) -> Result<(bool, bool), F
         };
         closing |= doomed;
         let name = gate.name().to_owned();
-        let started = thread::Builder::new().name("gate".into()).spawn(move || act(&gate));
+        let started = priority::spawn_urgent("gate", move || act(&gate));
         acts.insert(name, started.map_err(|e| Fault::of(&e))?);
     }
     Ok((acts.is_empty(), closing))
