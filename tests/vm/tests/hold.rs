@@ -124,6 +124,8 @@ fn postgresql_on_a_mirror_rides_through_blips() -> Result<()> {
         whole(cluster, ["a", "b"])?;
         blips(cluster, &postgres)?;
         whole(cluster, ["a", "b"])?;
+        // So that a thorough check falls between the mirror's freeze and the hold.
+        cluster.wolfpack("a", "resource set data --is-alive-ms 5000")?;
         is_inherited(cluster, &postgres)?;
         whole(cluster, ["a", "b"])?;
         let node = follower(cluster, &postgres)?;

@@ -368,6 +368,11 @@ impl ResourceType for PhysicalDisk {
         if let Some(disk) = disk {
             ask(&disk)?;
         }
+        // With a read under way this monitor could not be killed, and the next instance, which alone
+        // can thaw the mirror, would wait for that (H6). The time frozen has a limit of its own.
+        if matches!(&self.source, Source::Mirror(mirrored) if mirrored.is_frozen()) {
+            return Ok(());
+        }
         let Some(online) = &mut self.online else { return Err("the disk is not online".into()) };
         online.volumes.iter_mut().try_for_each(|v| v.health.check(self.properties.read_timeout))
     }

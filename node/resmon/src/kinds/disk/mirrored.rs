@@ -42,6 +42,12 @@ impl Mirrored {
         self.frozen_since.set(None);
     }
 
+    /// Whether DRBD holds back all requests, reads too.
+    pub(super) fn is_frozen(&self) -> bool {
+        let status = self.drbd.as_ref().and_then(|drbd| drbd.status().ok()?);
+        status.is_some_and(|status| status.device.frozen)
+    }
+
     /// A primary without its volume works on through the peer, and its group is better there. One that stays frozen has
     /// no agent, or a record that calls it outdated. `lost` is called if requests wait that will never be done.
     pub(super) fn check(&self, lost: impl FnOnce()) -> Result<(), Fault> {
