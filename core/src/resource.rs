@@ -406,9 +406,13 @@ impl ResourceManager {
                     self.on_blocked(now, here, *resource, *by, why);
                 }
             }
-            MonitorEvent::Failed { resource, why } => {
+            MonitorEvent::Failed { resource, why } | MonitorEvent::Stopped { resource, why } => {
+                let stopped = matches!(event, MonitorEvent::Stopped { .. });
                 match self.locals.get(resource).filter(|l| matches!(l.phase, Phase::Online)) {
                     Some(l) if l.maintenance => self.ignore(now, *resource, why),
+                    Some(l) if stopped && l.restart_action != RestartAction::None => {
+                        self.set(*resource, Phase::Broken, format!("{why}; no failure is counted"));
+                    }
                     Some(_) => self.fail(now, here, *resource, why.clone()),
                     None => {}
                 }

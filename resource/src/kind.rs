@@ -148,6 +148,12 @@ pub trait ResourceType: Send {
         None
     }
 
+    /// Asked after each check: whether a person or a tool is stopping or restarting it, past the cluster. It is
+    /// then checked again soon, and a check that fails counts as no failure.
+    fn is_interrupted(&self) -> bool {
+        false
+    }
+
     /// Asked when it has failed: the last lines that its program has written.
     fn last_output(&self) -> Option<String> {
         None

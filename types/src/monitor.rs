@@ -198,6 +198,11 @@ pub enum MonitorEvent {
         resource: ResourceId,
         properties: BTreeMap<String, String>,
     },
+    /// A person or a tool has stopped it, past the cluster. That says nothing against it or its node.
+    Stopped {
+        resource: ResourceId,
+        why: String,
+    },
 }
 
 /// Where something outside a resource keeps it from starting.

@@ -492,3 +492,17 @@ fn group_states_are_events() {
     }
     assert_eq!(seen, ["app online-pending", "web pending", "app online", "web online"]);
 }
+
+#[test]
+fn a_stop_past_the_cluster_uses_up_no_restart() {
+    let mut rig = Rig::online();
+    for _ in 0..10 {
+        let event = MonitorEvent::Stopped { resource: rid(3), why: "by systemctl".into() };
+        rig.feed(ResourceInput::Monitor(&event));
+        rig.done(3, Ok(()));
+        rig.pass(1000);
+        rig.done(3, Ok(()));
+        let local = &rig.manager.locals[&rid(3)];
+        assert!(local.phase == Phase::Online && local.failures.is_empty());
+    }
+}

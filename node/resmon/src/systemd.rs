@@ -1,5 +1,8 @@
 //! Queries, starts and stops systemd services, timers and sockets over the system D-Bus. Each call
-//! runs on the calling thread and uses its own short-lived connection.
+//! runs on the calling thread and uses its own short-lived connection; only [`pin`] keeps one.
+
+pub(crate) mod interruption;
+pub(crate) mod pin;
 
 use std::collections::HashMap;
 use std::path::{Path, PathBuf};
@@ -24,6 +27,9 @@ const PROPERTIES: &str = "org.freedesktop.DBus.Properties";
 
 /// Where the system's bus is, if it is elsewhere: another systemd than the machine's answers there.
 pub(crate) const BUS: &str = "DBUS_SYSTEM_BUS_ADDRESS";
+
+/// Gives [`stop_unit`] the file that permits the unit to start.
+pub(crate) const PERMIT: &str = "WOLFPACK_UNIT_PERMIT";
 
 /// What is added to units until the next boot. It exists where systemd runs the machine.
 const ADDITIONS: &str = "/run/systemd/system";
@@ -75,6 +81,8 @@ pub(crate) struct State {
     /// A socket that starts an instance for each connection.
     pub(crate) accepts: bool,
     pub(crate) slice: String,
+    /// Its last stop was asked for, and did not follow from the end of its process.
+    pub(crate) stop_was_asked: bool,
 }
 
 impl State {
@@ -204,6 +212,18 @@ impl Unit {
         let (active, sub) = (text("ActiveState"), text("SubState"));
         let (result, cgroup, restart) = (text("Result"), text("ControlGroup"), text("Restart"));
         let (id, slice) = (text("Id"), text("Slice"));
+        let notifies = text("Type").starts_with("notify");
+        let mut time = |name| all.remove(name).and_then(|v| u64::try_from(v).ok()).unwrap_or(0);
+        let (left, exited) =
+            (time("ActiveExitTimestampMonotonic"), time("ExecMainExitTimestampMonotonic"));
+        let remains = all.remove("RemainAfterExit").and_then(|v| bool::try_from(v).ok());
+        // A stop job takes a unit out of the active state before its process exits. So does a program
+        // that announces its end, and then only the result shows whether it has crashed.
+        let stop_was_asked = match result.as_str() {
+            "success" => exited > left || remains == Some(true) || is_trigger(&self.name),
+            "exit-code" | "signal" => exited > left && !notifies,
+            _ => false,
+        };
         let main_pid = all.remove("MainPID").and_then(|v| u32::try_from(v).ok()).unwrap_or(0);
         let job = all.remove("Job").and_then(|v| <(u32, OwnedObjectPath)>::try_from(v).ok());
         let busy = job.is_some_and(|(id, _)| id != 0);
@@ -227,6 +247,7 @@ impl Unit {
             triggers: triggers.unwrap_or_default(),
             accepts,
             slice,
+            stop_was_asked,
         })
     }
 
@@ -312,6 +333,7 @@ impl Unit {
 /// # Errors
 /// systemd does not answer, or has not stopped it.
 pub fn stop_unit(name: &str) -> Result<(), Fault> {
+    std::env::var_os(PERMIT).into_iter().for_each(|permit| withdraw(Path::new(&permit)));
     let wait = |span| {
         std::thread::sleep(span);
         Ok(())
@@ -321,6 +343,17 @@ pub fn stop_unit(name: &str) -> Result<(), Fault> {
         "inactive" | "failed" => Ok(()),
         active => Err(Fault(format!("{name} is still {active}"))),
     }
+}
+
+/// Makes the file that the units of roles assert, so that they start only on their owner.
+pub(crate) fn permit(file: &Path) -> io::Result<()> {
+    fs::create_dir_all(file.with_file_name(""))?;
+    fs::write(file, "")
+}
+
+pub(crate) fn withdraw(permit: &Path) {
+    // It is missing after a former stop, and nothing may keep the unit from being stopped.
+    let _ = fs::remove_file(permit);
 }
 
 /// Makes a unit one that the cluster starts and stops:

@@ -151,6 +151,14 @@ pub(crate) fn hasten(pid: i32) {
 /// Real-time priority of the dying: below that of the guard, which watches them.
 const HASTE: i32 = 1;
 
+/// The warning about a resource whose main process runs a deleted program.
+pub(crate) fn outdated(pid: i32) -> Option<String> {
+    let path = wolfpack_os::deleted_program(pid.try_into().ok()?)?;
+    Some(format!(
+        "it still runs the former {path}, which was replaced or deleted; a restart ends that"
+    ))
+}
+
 /// How a process is named to people.
 #[must_use]
 pub(crate) fn describe(p: &Process) -> String {

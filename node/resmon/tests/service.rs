@@ -330,3 +330,74 @@ fn a_unit_runs_where_its_resource_is_online_and_ends_with_the_lease() {
     assert!(!started("wild").into_iter().any(runs), "it runs again after the lease's end");
     assert_eq!(own_cgroups(), before, "the test's systemd has moved strangers");
 }
+
+#[test]
+fn the_jobs_of_the_machines_own_tools_are_no_failures() {
+    if !can_run() {
+        return;
+    }
+    let mut lab = Lab::without_guard(true);
+    let (pid, program) = (lab.path("pid"), lab.path("sleep"));
+    assert!(Command::new("cp").arg("/bin/sleep").arg(&program).status().unwrap().success());
+    let unit = format!(
+        "[Unit]\nStartLimitIntervalSec=0\n[Service]\nExecStart=/bin/sh -c 'echo $$$$ > {}; exec {} 1000'\n",
+        pid.display(),
+        program.display()
+    );
+    let (_systemd, bus) = Systemd::start(lab.dir.path(), &[("app.service", unit)]);
+    let (run, dir) =
+        (lab.path("xdg-run").display().to_string(), lab.dir.path().display().to_string());
+    let variables =
+        [("DBUS_SYSTEM_BUS_ADDRESS", &bus), ("XDG_RUNTIME_DIR", &run), ("DPKG_ADMINDIR", &dir)];
+    lab.environment.extend(variables.map(|(name, value)| (name.into(), value.clone())));
+    lab.start_guard();
+    let instance = Service::with_lease(&lab, 1);
+    let monitor = instance.start_monitor(1);
+    let job = |method: &str| {
+        fs::remove_file(&pid).unwrap();
+        let manager = [
+            "org.freedesktop.systemd1",
+            "/org/freedesktop/systemd1",
+            "org.freedesktop.systemd1.Manager",
+        ];
+        let mut call = Command::new("busctl");
+        call.args(["--address", &bus, "-q", "call"]).args(manager).args([
+            method,
+            "ss",
+            "app.service",
+            "replace",
+        ]);
+        assert!(call.status().unwrap().success());
+    };
+    // The first event that is no concern, or the concern with these words.
+    let next = |words: &str| loop {
+        match monitor.event() {
+            MonitorEvent::Concern { what, .. }
+                if what.as_ref().is_none_or(|what| !what.contains(words)) => {}
+            event => break event,
+        }
+    };
+    let mut app = service(1, "app");
+    app.policy.looks_alive_ms = 200;
+
+    monitor.online(&app).unwrap();
+    kill(Pid::from_raw(lab.pid_in("pid")), Signal::SIGTERM).unwrap();
+    assert!(matches!(monitor.event(), MonitorEvent::Failed { .. }), "a clean exit is no stop job");
+    fs::remove_file(&pid).unwrap();
+    monitor.online(&app).unwrap();
+    lab.pid_in("pid");
+
+    job("RestartUnit");
+    let exe = format!("/proc/{}/exe", lab.pid_in("pid"));
+    eventually("the program runs", || fs::read_link(&exe).unwrap().ends_with("sleep"));
+    fs::remove_file(&program).unwrap();
+    assert!(matches!(next("replaced or deleted"), MonitorEvent::Concern { .. }));
+
+    let dpkg = fs::File::create(lab.path("lock-frontend")).unwrap();
+    let lock = libc::flock { l_type: 1, l_whence: 0, l_start: 0, l_len: 0, l_pid: 0 };
+    nix::fcntl::fcntl(&dpkg, nix::fcntl::FcntlArg::F_SETLK(&lock)).unwrap();
+    job("StopUnit");
+    assert!(matches!(next("while packages are installed"), MonitorEvent::Concern { .. }));
+    drop(dpkg);
+    assert!(matches!(monitor.event(), MonitorEvent::Stopped { .. }));
+}

@@ -12,6 +12,8 @@ use crate::sole::Sole;
 
 /// Its name.
 pub const NAME: &str = "generic-service";
+/// In the run directory: has a file for each unit while that may run on this node.
+pub const PERMITS: &str = "units";
 
 pub(super) const TYPE: BuiltIn = BuiltIn {
     held,

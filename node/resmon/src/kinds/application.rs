@@ -71,6 +71,7 @@ pub(super) struct GenericApplication {
 
 /// The first process.
 struct Running {
+    pid: i32,
     pidfd: OwnedFd,
     /// Ours to reap; none if a former monitor started it.
     child: Option<Started>,
@@ -172,7 +173,7 @@ impl GenericApplication {
             return Ok(false);
         }
         self.record(process, cgroup)?;
-        self.running = Some(Running { pidfd, child: None });
+        self.running = Some(Running { pid: first.pid, pidfd, child: None });
         self.output = match Output::attach(&self.pipe()) {
             Err(e) if e.kind() == std::io::ErrorKind::NotFound => None,
             // It would block once the pipe is full.
@@ -204,7 +205,7 @@ impl GenericApplication {
         self.end.set(first, cgroup.clone());
         let pidfd = sys::pidfd_open(pid)
             .map_err(|e| Fault::of(&e).while_doing("watching the new process"))?;
-        self.running = Some(Running { pidfd, child: Some(child) });
+        self.running = Some(Running { pid, pidfd, child: Some(child) });
         self.record(first, cgroup)?;
         // The lease may have ended while it was started.
         authority.remaining()?;
@@ -299,6 +300,10 @@ impl ResourceType for GenericApplication {
 
     fn unfit(&self) -> bool {
         self.unfit
+    }
+
+    fn concern(&self) -> Option<String> {
+        tree::outdated(self.running.as_ref()?.pid)
     }
 
     fn doubt(&self) -> Option<String> {

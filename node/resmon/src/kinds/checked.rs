@@ -148,6 +148,10 @@ impl ResourceType for Checked {
     fn looks_alive(&mut self) -> Result<(), Fault> {
         self.verdict = None;
         self.inner.looks_alive()?;
+        if self.inner.is_interrupted() {
+            (self.failures, self.concern) = (0, None);
+            return Ok(());
+        }
         let (began, context) = (boottime(), &self.check.context);
         match self.check.run() {
             Ok(()) => (self.failures, self.concern) = (0, None),
@@ -177,7 +181,11 @@ impl ResourceType for Checked {
     }
 
     fn concern(&self) -> Option<String> {
-        self.concern.clone()
+        self.concern.clone().or_else(|| self.inner.concern())
+    }
+
+    fn is_interrupted(&self) -> bool {
+        self.inner.is_interrupted()
     }
 
     fn unfit(&self) -> bool {

@@ -8,9 +8,11 @@
 //! control group is recorded before it exists, and the service is stopped together with the unit.
 
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use wolfpack_os::boottime;
 use wolfpack_resource::kind::{Authority, Fault, ResourceType, Terminator};
 use wolfpack_types::kinds::generic_service::{self, ServiceProperties};
 use wolfpack_types::monitor::{OnlineMode, ResourceSpec};
@@ -22,8 +24,10 @@ use crate::action::{Action, Keep, PATH, WORDS_MAX};
 use crate::cgroup::Cgroup;
 use crate::ledger::Held;
 use crate::output::last_lines;
-use crate::sys;
-use crate::systemd::{self, BUS, State, Unit};
+use crate::systemd::interruption::Interruption;
+use crate::systemd::pin::Pin;
+use crate::systemd::{self, BUS, PERMIT, State, Unit};
+use crate::{sys, tree};
 
 /// How long the journal may hold up the report of a failure.
 const JOURNAL_PATIENCE: Duration = Duration::from_secs(2);
@@ -48,7 +52,10 @@ pub(super) struct GenericService {
     context: Arc<Context>,
     end: Arc<End>,
     /// Its main process, if it has one.
-    main: Option<OwnedFd>,
+    main: Option<(i32, OwnedFd)>,
+    /// From its start until it is stopped or has failed.
+    pin: Option<Pin>,
+    interruption: Option<Interruption>,
     unfit: bool,
     /// systemd is being had read the unit again.
     reloads: bool,
@@ -70,6 +77,8 @@ impl GenericService {
             context,
             end,
             main,
+            pin: None,
+            interruption: None,
             unfit: false,
             reloads: false,
             started,
@@ -164,13 +173,20 @@ impl GenericService {
         }
     }
 
+    fn permit(&self) -> PathBuf {
+        self.context.setup.config.run_dir.join(generic_service::PERMITS).join(&self.name)
+    }
+
     /// Records how it is ended: by its control group, as far as it is known, and by systemd.
     fn record(&self, state: &State) -> Result<(), Fault> {
+        let bus = std::env::var(BUS).into_iter().map(|at| (BUS.into(), at));
         // This very program: see `systemd::stop_unit`.
         let end = Action {
             program: "/proc/self/exe".into(),
             arguments: vec!["--stop-unit".into(), self.name.clone()],
-            environment: std::env::var(BUS).into_iter().map(|at| (BUS.into(), at)).collect(),
+            environment: bus
+                .chain([(PERMIT.into(), self.permit().display().to_string())])
+                .collect(),
             timeout: Duration::from_mins(2),
             inside: false,
             process: wolfpack_types::properties::ProcessProperties::default(),
@@ -196,7 +212,7 @@ impl GenericService {
         self.freezable = state.main_pid > 0 && state.restart == "no" && self.started.is_none();
         let pid = i32::try_from(state.main_pid).unwrap_or(0);
         // Gone already: the next look says so.
-        self.main = (pid > 0).then(|| sys::pidfd_open(pid).ok()).flatten();
+        self.main = (pid > 0).then(|| sys::pidfd_open(pid).ok()).flatten().map(|fd| (pid, fd));
     }
 }
 
@@ -226,6 +242,7 @@ impl ResourceType for GenericService {
     fn online(&mut self, mode: OnlineMode, authority: &dyn Authority) -> Result<(), Fault> {
         authority.remaining()?;
         self.online_s = std::time::UNIX_EPOCH.elapsed().map_or(0, |since| since.as_secs());
+        (self.pin, self.interruption) = (None, None);
         self.adopt(&self.name);
         let unit = Self::unit(&self.name);
         self.unfit = unit.is_err();
@@ -236,6 +253,9 @@ impl ResourceType for GenericService {
         let started = started?;
         self.record(&state)?;
         self.end.touch();
+        if let Err(e) = systemd::permit(&self.permit()) {
+            tracing::warn!(resource = self.spec.name, "cannot permit its start: {e}");
+        }
         let wait = |span| authority.wait(span);
         let runs = self.health(&state).is_ok();
         let works = started.as_ref().is_some_and(|s| !matches!(&*s.active, "inactive" | "failed"));
@@ -260,12 +280,14 @@ impl ResourceType for GenericService {
         }
         self.health(&state)?;
         self.watch_main(&state);
+        self.pin = Pin::new(&self.name);
         self.reread(started.as_ref().unwrap_or(&state));
         authority.remaining().map(drop)
     }
 
     fn offline(&mut self, authority: &dyn Authority) -> Result<(), Fault> {
-        self.main = None;
+        (self.main, self.pin) = (None, None);
+        systemd::withdraw(&self.permit());
         let wait = |span| {
             std::thread::sleep(span);
             if authority.cancelled() { Err("the call was terminated".into()) } else { Ok(()) }
@@ -286,9 +308,31 @@ impl ResourceType for GenericService {
     }
 
     fn looks_alive(&mut self) -> Result<(), Fault> {
+        let known = self.interruption.take();
         let state = Unit::load(&self.name)?.state()?;
         self.watch_main(&state);
-        self.health(&state)
+        let Err(fault) = self.health(&state) else { return Ok(()) };
+        // A hold would not keep systemd from starting new processes.
+        (self.main, self.freezable) = (None, false);
+        let (now, limit) =
+            (boottime(), Duration::from_millis(self.spec.policy.pending_timeout_ms.into()));
+        let interruption =
+            Interruption::follow(known, &state, now, limit).filter(|_| self.pin.is_some());
+        let Some(interruption) = interruption else {
+            // The next check must not take the same state for a new interruption.
+            self.pin = None;
+            return Err(fault);
+        };
+        self.interruption.insert(interruption).wait(now)
+    }
+
+    fn is_interrupted(&self) -> bool {
+        self.interruption.is_some()
+    }
+
+    fn concern(&self) -> Option<String> {
+        let interrupted = self.interruption.map(|interruption| interruption.concern.to_owned());
+        interrupted.or_else(|| tree::outdated(self.main.as_ref()?.0))
     }
 
     fn is_alive(&mut self) -> Result<(), Fault> {
@@ -320,7 +364,7 @@ impl ResourceType for GenericService {
     }
 
     fn watch(&self) -> Option<BorrowedFd<'_>> {
-        self.main.as_ref().map(AsFd::as_fd)
+        self.main.as_ref().map(|(_, fd)| fd.as_fd())
     }
 
     fn watch_changes(&self) -> bool {

@@ -93,7 +93,7 @@ pub(super) struct Worker {
 /// A LooksAlive that fails after so long has hung.
 const HANGS: Duration = Duration::from_secs(20);
 
-/// A check that a hold has interrupted is repeated after this time.
+/// A check is repeated after this time when a hold or a job of systemd has interrupted the resource.
 const CHECK_AGAIN: Duration = Duration::from_millis(200);
 
 /// What the resource is, as far as watching it goes.
@@ -663,6 +663,9 @@ impl Worker {
         } else if stirred {
             house_at = now;
         }
+        if self.is_interrupted() {
+            looks_at = boottime() + CHECK_AGAIN;
+        }
         self.state = State::On { looks_at, is_at, house_at };
         match health {
             Ok(()) if self.holdable != self.fingerprint() => self.record_hold(true),
@@ -675,8 +678,16 @@ impl Worker {
         }
     }
 
+    fn is_interrupted(&self) -> bool {
+        self.kind.as_ref().is_some_and(|kind| kind.is_interrupted())
+    }
+
     fn fail(&mut self, fault: &Fault) {
         self.state = State::Failed;
+        if self.is_interrupted() {
+            return self
+                .report(MonitorEvent::Stopped { resource: self.spec.id, why: fault.0.clone() });
+        }
         let (resource, why) = (self.spec.id, self.explain(fault));
         tracing::error!(resource = self.spec.name, "failed: {why}");
         let _ = self.shared.notes.send(Note::Failed { resource, why });

@@ -1,0 +1,49 @@
+//! Keeps units loaded. systemd forgets a disabled unit as soon as it has stopped, and with it the times
+//! that distinguish a stop job from an exit.
+
+use std::sync::Mutex;
+
+use wolfpack_os::lock;
+use zbus::connection::Connection;
+
+use super::{MANAGER, ROOT, SYSTEMD, connect};
+
+/// A reference lasts as long as its connection. All share one, because the bus limits their number.
+static CONNECTION: Mutex<Option<Connection>> = Mutex::new(None);
+
+/// A reference to a unit.
+#[derive(Debug)]
+pub(crate) struct Pin(String);
+
+impl Pin {
+    /// None: systemd refuses, and a stop job may be taken for a failure.
+    pub(crate) fn new(unit: &str) -> Option<Self> {
+        let pinned =
+            call("RefUnit", unit).inspect_err(|e| tracing::warn!("{unit} is not kept loaded: {e}"));
+        pinned.ok().map(|()| Self(unit.into()))
+    }
+}
+
+impl Drop for Pin {
+    fn drop(&mut self) {
+        // At worst the unit stays loaded.
+        let _ = call("UnrefUnit", &self.0);
+    }
+}
+
+fn call(method: &'static str, unit: &str) -> zbus::Result<()> {
+    let known = lock(&CONNECTION).clone();
+    let bus = match known {
+        Some(bus) => bus,
+        None => {
+            let new = zbus::block_on(connect())?;
+            lock(&CONNECTION).get_or_insert(new).clone()
+        }
+    };
+    let answer = zbus::block_on(bus.call_method(Some(SYSTEMD), ROOT, Some(MANAGER), method, &unit));
+    if answer.as_ref().is_err_and(|e| !matches!(e, zbus::Error::MethodError(..))) {
+        // The bus may have been restarted.
+        *lock(&CONNECTION) = None;
+    }
+    answer.map(drop)
+}
