@@ -67,6 +67,13 @@ pub fn built_in(name: &str) -> Option<&'static TypeSchema> {
     all().iter().find(|schema| schema.name == name)
 }
 
+/// A property of a built-in type that needs functional level 3, if one is given.
+#[must_use]
+pub fn of_third_level(properties: &Given) -> Option<&String> {
+    let is_check = |name: &str| crate::health::SCHEMA.iter().any(|p| p.name == name);
+    properties.keys().find(|name| *name == physical_disk::BINDS || is_check(name))
+}
+
 fn find(name: &str) -> Option<&'static BuiltIn> {
     TYPES.iter().zip(all()).find(|(_, schema)| schema.name == name).map(|(kind, _)| kind)
 }

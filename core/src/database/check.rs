@@ -8,7 +8,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use wolfpack_types::config::valid_name;
 use wolfpack_types::equipment::Equipment;
-use wolfpack_types::health;
 use wolfpack_types::hold;
 use wolfpack_types::kinds;
 use wolfpack_types::objects::{
@@ -167,9 +166,9 @@ impl Database {
         }
         if self.functional_level() < VersionRange::THIRD
             && schema.is_built_in()
-            && let Some(new) = health::SCHEMA.iter().find(|p| properties.contains_key(&*p.name))
+            && let Some(new) = kinds::of_third_level(&properties)
         {
-            return Err(refuse(format!("property '{}' {UPGRADE_FIRST}", new.name)));
+            return Err(refuse(format!("property '{new}' {UPGRADE_FIRST}")));
         }
         // What brings an address can stand for any other type that does.
         let address = |name: &str| {

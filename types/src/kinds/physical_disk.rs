@@ -18,6 +18,7 @@ use crate::valid_name;
 
 /// Its name.
 pub const NAME: &str = "physical-disk";
+pub const BINDS: &str = "bind_mounts";
 
 pub(super) const TYPE: BuiltIn = BuiltIn {
     held: |_| Held::Yes,
@@ -93,6 +94,12 @@ fn schema() -> TypeSchema {
             None,
         ),
         optional(
+            BINDS,
+            "Directories below mount_point that also appear elsewhere, separated by commas, such as \
+             mysql=/var/lib/mysql.",
+            None,
+        ),
+        optional(
             "volume_group",
             "LVM volume group on the disk, which is activated on the owner only.",
             None,
@@ -142,7 +149,8 @@ fn sole(given: &BTreeMap<String, String>) -> Vec<Sole> {
         DiskRef::Direct(spec) => place(&spec),
     };
     let mounts = properties.mount.iter().chain(properties.more.iter().map(|(_, mount)| mount));
-    let point = mounts.map(|m| Sole::on_node("mount point", m.point.display().to_string()));
+    let points = mounts.map(|m| &m.point).chain(properties.binds.iter().map(|(_, point)| point));
+    let point = points.map(|point| Sole::on_node("mount point", point.display().to_string()));
     std::iter::once(Sole::Disk(disk)).chain(point).collect()
 }
 
@@ -227,6 +235,8 @@ pub struct DiskProperties {
     pub mount: Option<MountProperties>,
     /// Mounted after that, in this order.
     pub more: Vec<(Volume, MountProperties)>,
+    /// Directories below the first mount point, and where each is mounted too.
+    pub binds: Vec<(PathBuf, PathBuf)>,
     pub partition: Option<u8>,
     pub volume_group: Option<String>,
     pub logical_volume: Option<String>,
@@ -262,6 +272,7 @@ pub fn read(given: &BTreeMap<String, String>) -> Result<DiskProperties, Property
     let mut properties = DiskProperties {
         mount: mount(&get)?,
         more: Vec::new(),
+        binds: Vec::new(),
         partition: get("partition").and_then(|number| number.parse().ok()),
         hold_during_regroup: get("hold_during_regroup") == Some("true"),
         volume_group: lvm_name("volume_group", get("volume_group"))?,
@@ -277,6 +288,7 @@ pub fn read(given: &BTreeMap<String, String>) -> Result<DiskProperties, Property
     };
     together(&properties)?;
     properties.more = more_mounts(get("more_mounts").unwrap_or_default(), &properties)?;
+    properties.binds = binds(get(BINDS).unwrap_or_default(), &properties)?;
     Ok(properties)
 }
 
@@ -321,6 +333,27 @@ fn more_mounts(
             )));
         }
         all.push((volume, MountProperties { point, ..first.clone() }));
+    }
+    Ok(all)
+}
+
+fn binds(text: &str, p: &DiskProperties) -> Result<Vec<(PathBuf, PathBuf)>, PropertyError> {
+    let mut all: Vec<(PathBuf, PathBuf)> = Vec::new();
+    for entry in text.split(',').map(str::trim).filter(|entry| !entry.is_empty()) {
+        let first = p.mount.as_ref().ok_or_else(|| bad(BINDS, "is set without mount_point"))?;
+        let wrong = |why: &str| bad(BINDS, format!("'{entry}' {why}"));
+        let (source, point) =
+            entry.split_once('=').ok_or_else(|| wrong("is not DIRECTORY=PATH"))?;
+        let (source, point) = (Path::new(source.trim()), mount_point(BINDS, point.trim())?);
+        if !source.components().all(|c| matches!(c, Component::Normal(_))) {
+            return Err(wrong("must begin with a path relative to mount_point, without '..'"));
+        }
+        let mounts = p.more.iter().map(|(_, m)| m).chain([first]).map(|m| &m.point);
+        let mut before = mounts.chain(all.iter().map(|(_, point)| point));
+        if let Some(hidden) = before.find(|other| other.starts_with(&point)) {
+            return Err(wrong(&format!("would hide {}", hidden.display())));
+        }
+        all.push((first.point.join(source), point));
     }
     Ok(all)
 }
@@ -657,5 +690,24 @@ mod tests {
             }
         }
         assert!(taken > 100, "{taken}");
+    }
+
+    #[test]
+    fn bind_mounts_stay_on_the_disk_and_hide_nothing() {
+        let with = |binds| [("disk", "d"), ("mount_point", "/srv/x/d"), (BINDS, binds)];
+        assert_eq!(
+            of(&with(" db = /var/lib/db/,")).binds,
+            [("/srv/x/d/db".into(), "/var/lib/db".into())]
+        );
+        for (binds, word) in [
+            ("db", "DIRECTORY=PATH"),
+            ("../db=/var/db", "relative"),
+            ("/db=/var/db", "relative"),
+            ("db=/etc", "system directory"),
+            ("db=/srv/x", "would hide /srv/x/d"),
+            ("a=/var/db/a,b=/var/db", "would hide /var/db/a"),
+        ] {
+            assert!(refused(&with(binds)).contains(word), "{binds}");
+        }
     }
 }

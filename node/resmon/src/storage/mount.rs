@@ -1,8 +1,9 @@
 //! Mounts and unmounts file systems.
 
 use std::collections::BTreeSet;
-use std::fs;
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
+use std::{fs, io};
 
 use nix::errno::Errno;
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
@@ -111,6 +112,23 @@ pub(crate) fn attach(
             Err(Fault(format!("{} has {is} mounted, not device {device}", point.display())))
         }
     }
+}
+
+/// Mounts a directory of `device` at `point` too, over what is there. It is unmounted with the device.
+///
+/// # Errors
+/// The directory is missing or on another device, or the kernel refuses.
+pub(crate) fn bind(device: DeviceNumber, source: &Path, point: &Path) -> Result<(), Fault> {
+    let bind = || {
+        // An empty directory in its place would let the application start without its data.
+        if DeviceNumber::of_stat(source.metadata()?.dev()) != device {
+            return Err(io::Error::other("it is on another file system"));
+        }
+        fs::create_dir_all(point)?;
+        Ok(mount(Some(source), point, None::<&str>, MsFlags::MS_BIND, None::<&str>)?)
+    };
+    let (source, point) = (source.display(), point.display());
+    bind().map_err(|e| Fault(format!("cannot mount {source} on {point}: {e}")))
 }
 
 fn advice(e: Errno, filesystem: Filesystem) -> String {

@@ -38,6 +38,8 @@ pub(super) struct Volumes<'a> {
 pub(super) struct Watched {
     device: DeviceNumber,
     mount: Option<MountProperties>,
+    /// Where directories of it are mounted too.
+    binds: Vec<PathBuf>,
     /// What its ext4 had counted when it came online.
     errors: Option<u64>,
     pub(super) health: Health,
@@ -50,7 +52,8 @@ impl Watched {
 
     pub(super) fn is_mounted(&self) -> Result<(), Fault> {
         let Some(m) = &self.mount else { return Ok(()) };
-        mount::check(self.device, &m.point, read_only(m))?;
+        let mut points = std::iter::once(&m.point).chain(&self.binds);
+        points.try_for_each(|point| mount::check(self.device, point, read_only(m)))?;
         mount::check_errors(self.device, &m.point, self.errors)
     }
 }
@@ -67,6 +70,10 @@ impl Volumes<'_> {
         let first = (self.properties.volume(), self.properties.mount.as_ref());
         let more = self.properties.more.iter().map(|(volume, m)| (volume.clone(), Some(m)));
         std::iter::once(first).chain(more)
+    }
+
+    fn binds(&self, volume: &Volume) -> &[(PathBuf, PathBuf)] {
+        if *volume == self.properties.volume() { &self.properties.binds } else { &[] }
     }
 
     fn device(&self, volume: &Volume, go_on: GoOn<'_>) -> Result<DeviceNumber, Fault> {
@@ -95,6 +102,7 @@ impl Volumes<'_> {
             };
             let path = named.filter(|path| path.exists()).unwrap_or_else(|| gate::node_of(device));
             mount.map_or(Ok(()), |m| check_and_mount(m, &path, device, go_on))?;
+            self.binds(&volume).iter().try_for_each(|(from, to)| mount::bind(device, from, to))?;
         }
         Ok(())
     }
@@ -104,8 +112,14 @@ impl Volumes<'_> {
         let watch = |(volume, mount): (Volume, Option<&MountProperties>)| {
             let device = self.device(&volume, &|| Ok(()))?;
             let health = Health::start(&gate::node_of(device), mount.map(|m| m.point.clone()))?;
-            let watched =
-                Watched { device, mount: mount.cloned(), errors: mount::errors(device), health };
+            let binds = self.binds(&volume).iter().map(|(_, point)| point.clone()).collect();
+            let watched = Watched {
+                device,
+                mount: mount.cloned(),
+                binds,
+                errors: mount::errors(device),
+                health,
+            };
             watched.is_mounted().map(|()| watched)
         };
         self.all().map(watch).collect()
