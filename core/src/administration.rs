@@ -129,6 +129,8 @@ pub(crate) fn translate(
             Some(update) => update,
             None => return Ok(None),
         },
+        Request::JobStart(job) => Ok(database.start_job(job, up)?),
+        Request::JobCancel => Ok(database.cancel_job()?),
         Request::NotifyAdd { name, channel } => Ok(database.add_receiver(name, channel)?),
         Request::NotifyRemove { name } => Ok(database.remove_receiver(name)?),
         Request::NotifyTest { name } => Ok(database.test_receiver(name, up, entropy)?),

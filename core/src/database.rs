@@ -15,6 +15,7 @@ mod check;
 mod circle;
 mod history;
 mod index;
+mod jobs;
 mod key;
 #[cfg(test)]
 mod large_tests;

@@ -24,6 +24,7 @@ use crate::disks::{Disk, DiskId, DiskSpec};
 use crate::event::EventQuery;
 pub use crate::event::StampedEvent;
 use crate::forecast::{Forecast, Supposition};
+use crate::jobs::NewJob;
 use crate::log::LogLevel;
 pub use crate::membership::NodeState;
 use crate::membership::QuorumType;
@@ -416,6 +417,10 @@ pub enum Request {
     NotifyTest {
         name: String,
     },
+    /// Orders a job, and is answered before it has begun. The `seq` of the answer is its number.
+    JobStart(NewJob),
+    /// Has the job stop, and undo what it can.
+    JobCancel,
 }
 
 /// What the service answers.

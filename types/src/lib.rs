@@ -27,6 +27,7 @@ pub mod heartbeat;
 pub mod hold;
 mod ids;
 pub mod interfaces;
+pub mod jobs;
 pub mod kinds;
 pub mod log;
 pub mod membership;

@@ -126,6 +126,8 @@ impl Request {
                 row(Administrator, Core, Change)
             }
 
+            Self::JobStart(_) | Self::JobCancel => row(Administrator, Core, Change),
+
             Self::Events(_) => row(Viewer, Journal, Question),
             Self::LogLevel { .. } => row(Administrator, Service, Act),
             Self::WhatIf(_) => row(Viewer, Core, Question),

@@ -18,7 +18,7 @@ use crate::step::output;
 
 /// What the programs are linked with or start. `ip` is not needed, and util-linux is essential.
 const DEPENDS: &str = "libc6 (>= 2.36), libgcc-s1, libiscsi7, libpam0g, nftables, systemd, udev";
-const RECOMMENDS: &str = "lvm2, e2fsprogs, iputils-ping, bash-completion, ca-certificates";
+const RECOMMENDS: &str = "lvm2, e2fsprogs, rsync, iputils-ping, bash-completion, ca-certificates";
 const SUGGESTS: &str = "drbd-utils, tgt, fence-agents, open-iscsi, multipath-tools, nfs-kernel-server, samba, \
      bind9-dnsutils";
 
@@ -185,10 +185,12 @@ impl Stage<'_> {
         let mirror = format!("```\n{mirror}```\n{}", page("mirror.md")?);
         let monitor = format!("```\n{}```\n", help("wolfpack-resmon")?);
         let notify = format!("```\n{}```\n{}", help("wolfpack-notify")?, page("notifications.md")?);
+        let jobs = format!("```\n{}```\n{}", help("wolfpack-jobs")?, page("roles.md")?);
         let keys = page("configuration.md")?;
         for (name, section, about, text) in [
             ("wolfpackd", 8, "cluster service of a Wolfpack node", service),
             ("wolfpack-api", 8, "Cluster API of a Wolfpack node", api),
+            ("wolfpack-jobs", 8, "roles and updates of a Wolfpack cluster", jobs),
             ("wolfpack-mirror", 8, "mirrored disks of a Wolfpack node", mirror),
             ("wolfpack-notify", 8, "notifications of a Wolfpack cluster", notify),
             ("wolfpack-probe", 8, "health checks of Wolfpack", page("resources/checks.md")?),
@@ -320,6 +322,7 @@ fn fill(stage: &Stage<'_>, programs: &Path, work: &Path, packing: Packing) -> Re
         "wolfpackd",
         "wolfpack-resmon",
         "wolfpack-api",
+        "wolfpack-jobs",
         "wolfpack-login",
         "wolfpack-mirror",
         "wolfpack-notify",
@@ -330,7 +333,7 @@ fn fill(stage: &Stage<'_>, programs: &Path, work: &Path, packing: Packing) -> Re
     stage.program(&programs.join("wolfpack"), "usr/bin")?;
     stage.all("systemd", "service", "usr/lib/systemd/system")?;
     // They run beside the service and wait until they are switched on: nobody enables them.
-    for unit in ["wolfpack-api.service", "wolfpack-notify.service"] {
+    for unit in ["wolfpack-api.service", "wolfpack-jobs.service", "wolfpack-notify.service"] {
         let wants = format!("usr/lib/systemd/system/wolfpackd.service.wants/{unit}");
         symlink(format!("../{unit}"), stage.place(&wants)?)?;
     }
@@ -339,6 +342,7 @@ fn fill(stage: &Stage<'_>, programs: &Path, work: &Path, packing: Packing) -> Re
     stage.all("systemd", "timer", "usr/lib/systemd/system")?;
     stage.all("systemd", "catalog", "usr/lib/systemd/catalog")?;
     stage.all("udev", "rules", "usr/lib/udev/rules.d")?;
+    stage.all("roles", "toml", "usr/share/wolfpack/roles")?;
     // The demo has all programs beside it, as a build has.
     stage.program(&programs.join("wolfpack-demo-app"), "usr/lib/wolfpack")?;
     stage.program(&programs.join("wolfpack-demo"), "usr/lib/wolfpack")?;
@@ -358,7 +362,7 @@ fn fill(stage: &Stage<'_>, programs: &Path, work: &Path, packing: Packing) -> Re
     for file in ["README.md", "SECURITY.md"] {
         stage.copy(&stage.sources.join(file), &format!("{doc}/{file}"), 0o644)?;
     }
-    for dir in ["docs", "docs/resources", "docs/internals"] {
+    for dir in ["docs", "docs/resources", "docs/roles", "docs/internals"] {
         stage.all(dir, "md", &format!("{doc}/{dir}"))?;
     }
     stage.all("docs/images", "png", &format!("{doc}/docs/images"))?;

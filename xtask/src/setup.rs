@@ -30,6 +30,7 @@ const LAB: &[Package] = &[
 const TESTS: &[Package] = &[
     ("git", "the commit, which chooses seeds and scenarios"),
     ("procps", "what looks at processes (ps)"),
+    ("rsync", "what copies the data of a role"),
     ("lintian", "the checker of Debian packages"),
     ("qemu-system-x86", "the virtual machines of their laboratory"),
     ("mmdebstrap", "what runs in them, made from Debian packages"),

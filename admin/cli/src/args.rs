@@ -57,9 +57,15 @@ pub(crate) enum Command {
         #[arg(value_name = "info|debug")]
         level: Option<wolfpack_types::log::LogLevel>,
     },
-    /// Show, add, pause and remove nodes
+    /// Show, add, pause, update and remove nodes
     #[command(subcommand)]
     Node(Node),
+    /// Make a database or another application highly available in one command
+    #[command(subcommand)]
+    Role(crate::role::Role),
+    /// Follow or cancel the work of 'role' and 'node update'
+    #[command(subcommand)]
+    Job(crate::job::Job),
     /// Manage groups: resources that fail over together
     #[command(subcommand)]
     Group(Group),

@@ -5,7 +5,7 @@
 //! handle mirrored disks.
 
 mod change;
-mod create;
+pub(crate) mod create;
 mod mirror;
 mod waiting;
 

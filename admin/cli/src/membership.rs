@@ -100,6 +100,8 @@ pub(crate) enum Node {
         #[arg(long)]
         yes: bool,
     },
+    /// Drain, update and reboot one node after the other
+    Update(crate::update::Update),
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
@@ -235,6 +237,7 @@ pub(crate) fn node(session: &Session, output: &mut Output, command: &Node) -> Re
                 other => render::reply(other),
             })
         }
+        Node::Update(update) => crate::update::run(session, output, update),
         Node::Pause { name, drain, wait } => {
             let request = Request::NodePause { node: name.clone(), drain: *drain };
             if *drain {

@@ -61,7 +61,7 @@ fn every_command_of_the_documents_exists() {
     let mut args = Args::command();
     args.build();
     let (mut wrong, mut seen) = (Vec::new(), 0);
-    for folder in ["", "docs", "docs/resources", "docs/internals"] {
+    for folder in ["", "docs", "docs/resources", "docs/roles", "docs/internals"] {
         for entry in fs::read_dir(root.join(folder)).unwrap() {
             let path = entry.unwrap().path();
             if path.extension().is_none_or(|e| e != "md") {

@@ -98,6 +98,8 @@ pub(crate) fn run(args: &Args, output: &mut Output) -> Result<(), Failure> {
             let (delete, dry_run, unchecked, force) = (*delete, *dry_run, *unchecked, *force);
             config::apply(session, output, file, config::How { delete, dry_run, unchecked, force })
         }
+        Command::Role(command) => crate::role::run(session, output, command),
+        Command::Job(command) => crate::job::run(session, output, command),
         Command::Notify(command) => crate::notify::run(session, output, command),
         Command::Api(command) => crate::api::run(session, output, command),
         Command::Access(command) => crate::access::run(session, output, command),

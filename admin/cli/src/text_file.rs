@@ -5,6 +5,8 @@ use std::fs::File;
 use std::io::{self, Read};
 use std::path::Path;
 
+use wolfpack_insight::text::{plain, utf16};
+
 use crate::exit::{Exit, Failure};
 
 /// The largest file: a CIB of 10,000 resources with its history has 5 MB.
@@ -67,36 +69,6 @@ fn bytes(path: &Path) -> Result<Vec<u8>, Failure> {
         return Ok(bytes);
     };
     Err(Failure::new(Exit::Invalid, format!("{shown} {what}"), advice))
-}
-
-/// A text in UTF-16, as Windows' shell writes what a command prints: it begins with its mark.
-fn utf16(bytes: &[u8]) -> Option<String> {
-    let unit: fn([u8; 2]) -> u16 = match bytes {
-        [0xff, 0xfe, ..] => u16::from_le_bytes,
-        [0xfe, 0xff, ..] => u16::from_be_bytes,
-        _ => return None,
-    };
-    let (units, rest) = bytes.as_chunks::<2>();
-    let units: Vec<u16> = units.iter().map(|&two| unit(two)).collect();
-    String::from_utf16(&units).ok().filter(|_| rest.is_empty())
-}
-
-/// Without the mark that some editors put before a text, the carriage returns of others, and blanks at the end.
-/// Lines keep their numbers.
-fn plain(mut text: String) -> String {
-    if text.starts_with('\u{feff}') {
-        text.drain(..'\u{feff}'.len_utf8());
-    }
-    if text.contains('\r') {
-        text = text.replace("\r\n", "\n");
-        // The only ends of lines there are.
-        if !text.contains('\n') {
-            text = text.replace('\r', "\n");
-        }
-    }
-    text.truncate(text.trim_end().len());
-    text.push('\n');
-    text
 }
 
 #[cfg(test)]

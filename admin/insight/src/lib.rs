@@ -24,6 +24,7 @@ pub mod problems;
 pub mod readiness;
 mod source;
 pub mod story;
+pub mod text;
 pub mod why;
 
 pub use source::{Door, Service};

@@ -1,9 +1,11 @@
-//! A real cluster says what is wrong: in `status`, through health checks, in notifications and in alerts.
+//! A real cluster says what is wrong: in `status`, through health checks, in notifications, in alerts and
+//! during an update.
 
 mod alerts;
 mod checks;
 mod notifications;
 mod status;
+mod update;
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;

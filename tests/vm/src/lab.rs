@@ -32,6 +32,8 @@ pub struct LabOptions {
     pub binaries: Option<PathBuf>,
     /// Debian packages beside the usual ones: an image of their own.
     pub packages: &'static [&'static str],
+    /// A shell script that runs in that image when it is made.
+    pub customize: &'static str,
 }
 
 impl Default for LabOptions {
@@ -43,6 +45,7 @@ impl Default for LabOptions {
             programs: false,
             binaries: None,
             packages: &[],
+            customize: "",
         }
     }
 }
@@ -71,7 +74,8 @@ impl Lab {
     pub fn new(options: &LabOptions) -> Result<Self> {
         image::requirements()?;
         wolfpack_lab::netns::requirements()?;
-        let image = Image::get(options.packages, &mut |line| eprintln!("{line}"))?;
+        let image =
+            Image::get(options.packages, options.customize, &mut |line| eprintln!("{line}"))?;
         let turn = take_turn()?;
         let reaper = Reaper::start()?;
         let prefix = reaper.prefix().to_owned();
@@ -269,6 +273,12 @@ impl Lab {
     #[must_use]
     pub fn share_dir(&self) -> &Path {
         &self.share
+    }
+
+    /// What its machines run.
+    #[must_use]
+    pub const fn image(&self) -> &Image {
+        &self.image
     }
 
     /// What its names begin with.

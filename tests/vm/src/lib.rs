@@ -57,6 +57,7 @@ pub mod mirror;
 pub mod pace;
 pub mod postgres;
 mod qmp;
+pub mod roles;
 pub mod scenario;
 pub mod snapshot;
 pub mod stranger;

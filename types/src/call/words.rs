@@ -56,6 +56,9 @@ impl Request {
             | Self::NodeSet { set, .. }
             | Self::GroupSet { set, .. } => (set, true),
             Self::ResourceSet { set, .. } => (set, false),
+            Self::JobStart(job) => {
+                return vec![format!(": {}", job.order).replace(char::is_control, " ")];
+            }
             _ => return Vec::new(),
         };
         let word = |(name, value): (&String, &String)| match shown {

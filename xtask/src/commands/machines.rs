@@ -20,7 +20,9 @@ const OVER_AT: Duration = Duration::from_mins(17);
 const USUAL: Duration = Duration::from_secs(95);
 /// What it may take if its machines install packages, as those of these programs do.
 const INSTALLING: Duration = Duration::from_secs(260);
-const INSTALL: [&str; 5] = ["package", "getting_started", "postgresql_guide", "upgrade", "witness"];
+const INSTALL: [&str; 4] = ["package", "shared_disk_guide", "upgrade", "witness"];
+/// These need an image of their own and half an hour each, so only `cargo xtask test vm` plays them.
+const TOO_LONG: [&str; 2] = ["getting_started", "roles"];
 
 /// One test of one program in `tests/vm/tests/`.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
@@ -60,7 +62,8 @@ struct Waiting<'a> {
 
 impl<'a> Waiting<'a> {
     fn new(all: &'a [Scenario], commit: u64, times_usual: u32) -> Self {
-        let mut scenarios: Vec<_> = all.iter().collect();
+        let mut scenarios: Vec<_> =
+            all.iter().filter(|scenario| !TOO_LONG.contains(&scenario.program.as_str())).collect();
         scenarios.sort_by_cached_key(|scenario| {
             let mut hasher = DefaultHasher::new();
             (commit, scenario).hash(&mut hasher);

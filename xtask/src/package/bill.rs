@@ -10,13 +10,14 @@ use serde_json::{Value, json};
 use crate::step::output;
 
 /// The packages whose programs are installed.
-const PROGRAMS: [&str; 8] = [
+const PROGRAMS: [&str; 9] = [
     "wolfpack-service",
     "wolfpack-resmon",
     "wolfpack-mirror",
     "wolfpack-cli",
     "wolfpack-api",
     "wolfpack-login",
+    "wolfpack-jobs",
     "wolfpack-notify",
     "wolfpack-probe",
 ];

@@ -74,7 +74,7 @@ enum Filesystem {
     None,
 }
 
-pub(super) fn bytes(text: &str) -> Result<u64, String> {
+pub(crate) fn bytes(text: &str) -> Result<u64, String> {
     let bytes = parse_size(text).filter(|bytes| SIZES.contains(bytes));
     let bytes = bytes.ok_or("expected a size from 8M to 1024T, such as 100G")?;
     Ok(bytes.next_multiple_of(BLOCK_BYTES))
@@ -85,7 +85,7 @@ pub(super) fn rate(text: &str) -> Result<u64, String> {
     rate.ok_or_else(|| "expected bytes a second from 256K to 4G, such as 100M".into())
 }
 
-pub(super) fn place(text: &str) -> Result<NewCopy, String> {
+pub(crate) fn place(text: &str) -> Result<NewCopy, String> {
     let (node, volume) = text.split_once(':').ok_or("expected NODE:VOLUME, such as a:vg0")?;
     Ok(NewCopy { node: node.to_owned(), volume: Volume::parse(volume)?.to_string() })
 }

@@ -72,7 +72,7 @@ fn run(what: &Vm) -> Result<()> {
 fn measure_pace() -> Result<()> {
     // Where no machine can run, the scenarios say so.
     if image::requirements().is_ok() {
-        Image::get(&[], &mut |line| eprintln!("    {line}"))?;
+        Image::get(&[], "", &mut |line| eprintln!("    {line}"))?;
     }
     println!("{}", pace::measure()?);
     Ok(())

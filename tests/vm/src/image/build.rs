@@ -195,7 +195,12 @@ pub(super) fn ingredients(take: &mut dyn FnMut(&[u8])) {
 }
 
 /// Makes it in an empty directory.
-pub(super) fn build(to: &Path, more: &[&str], say: &mut dyn FnMut(&str)) -> Result<()> {
+pub(super) fn build(
+    to: &Path,
+    more: &[&str],
+    customize: &str,
+    say: &mut dyn FnMut(&str),
+) -> Result<()> {
     let work = Work { dir: to.join("work") };
     fs::create_dir_all(&work.dir)?;
     let (root, kernel_root) = (work.dir.join("root"), work.dir.join("kernel"));
@@ -211,6 +216,7 @@ pub(super) fn build(to: &Path, more: &[&str], say: &mut dyn FnMut(&str)) -> Resu
     say(&format!("Debian packages and kernel {version} are unpacked"));
     modules(&root, &kernel_root, &version)?;
     furnish(&root)?;
+    run("chroot", &[text(&root)?, "sh", "-ec", customize], None)?;
     fs::write(to.join("initrd"), archive(&root, &version)?)?;
     uncompressed(&kernel_root.join(format!("boot/vmlinuz-{version}")), &to.join("vmlinux"))?;
     let used = output("du", &["-sm", text(&root)?], None)?;

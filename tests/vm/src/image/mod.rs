@@ -31,14 +31,15 @@ pub struct Image {
 }
 
 impl Image {
-    /// Finds it in the cache, or makes it. `more`: Debian packages beside the usual ones. `say` hears what takes time.
+    /// Finds it in the cache, or makes it. `more`: Debian packages beside the usual ones. `customize`: a shell
+    /// script that runs in it. `say` hears what takes time.
     ///
     /// # Errors
     /// A program is missing (which, and its package), or a package cannot be had: what was said.
-    pub fn get(more: &[&str], say: &mut dyn FnMut(&str)) -> Result<Self> {
+    pub fn get(more: &[&str], customize: &str, say: &mut dyn FnMut(&str)) -> Result<Self> {
         let cache = cache_dir()?;
         fs::create_dir_all(&cache).with_context(|| format!("making {}", cache.display()))?;
-        let key = key(more);
+        let key = key(more, customize);
         let dir = cache.join(&key);
         // One builds, the others wait for it and find what it made.
         let lock = cache.join("lock");
@@ -60,7 +61,7 @@ impl Image {
             fs::remove_dir_all(&half)?;
         }
         fs::create_dir_all(&half)?;
-        build::build(&half, more, say)?;
+        build::build(&half, more, customize, say)?;
         fs::rename(&half, &image.dir)?;
         ensure!(image.whole(), "the image in {} is not whole", image.dir.display());
         forget_old(&cache, &image.dir);
@@ -144,10 +145,11 @@ pub fn requirements() -> Result<()> {
 }
 
 /// What an image is made from, as a name.
-fn key(more: &[&str]) -> String {
+fn key(more: &[&str], customize: &str) -> String {
     let mut hash = Sha256::new();
     hash.update(FORMAT);
     hash.update(more.join(" "));
+    hash.update(customize);
     build::ingredients(&mut |part| {
         hash.update(part.len().to_le_bytes());
         hash.update(part);
@@ -184,9 +186,9 @@ mod tests {
 
     #[test]
     fn the_name_of_an_image_is_a_hash_and_stays_the_same() {
-        let usual = key(&[]);
-        assert_eq!(usual, key(&[]));
-        assert_ne!(usual, key(&["pacemaker"]));
+        let usual = key(&[], "");
+        assert_eq!(usual, key(&[], ""));
+        assert_ne!(usual, key(&["pacemaker"], ""));
         assert!(usual.len() == 16 && usual.bytes().all(|b| b.is_ascii_hexdigit()));
     }
 

@@ -1,0 +1,33 @@
+//! Makes the text of a file the same, whichever editor saved it.
+
+/// A text in UTF-16, as Windows' shell writes what a command prints: it begins with its mark.
+#[must_use]
+pub fn utf16(bytes: &[u8]) -> Option<String> {
+    let unit: fn([u8; 2]) -> u16 = match bytes {
+        [0xff, 0xfe, ..] => u16::from_le_bytes,
+        [0xfe, 0xff, ..] => u16::from_be_bytes,
+        _ => return None,
+    };
+    let (units, rest) = bytes.as_chunks::<2>();
+    let units: Vec<u16> = units.iter().map(|&two| unit(two)).collect();
+    String::from_utf16(&units).ok().filter(|_| rest.is_empty())
+}
+
+/// Without the mark that some editors put before a text, the carriage returns of others, and blanks at the end.
+/// Lines keep their numbers.
+#[must_use]
+pub fn plain(mut text: String) -> String {
+    if text.starts_with('\u{feff}') {
+        text.drain(..'\u{feff}'.len_utf8());
+    }
+    if text.contains('\r') {
+        text = text.replace("\r\n", "\n");
+        // The only ends of lines there are.
+        if !text.contains('\n') {
+            text = text.replace('\r', "\n");
+        }
+    }
+    text.truncate(text.trim_end().len());
+    text.push('\n');
+    text
+}

@@ -1,0 +1,141 @@
+//! What a step waits for, judged by the cluster's status.
+
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+use wolfpack_insight::readiness;
+use wolfpack_types::api::{ClusterStatus, GroupStatus, NodeState, ResourceStatus};
+use wolfpack_types::copies::Health;
+use wolfpack_types::objects::{GroupState, ResourceState, Wanted};
+
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) enum Goal {
+    Online(String),
+    Offline(String),
+    /// The mirror has a good copy and a file system.
+    Usable(String),
+    /// The node runs no group, and all groups run.
+    Drained(String),
+    /// All nodes are members, all copies are good, and all groups run.
+    Whole,
+    /// The same, and the cluster could do without any one node.
+    Redundant,
+}
+
+/// Why a goal is not reached.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) enum Delay {
+    /// Work is under way that has a limit of its own, or grows with the data.
+    Working(String),
+    /// This may pass, within [`PATIENCE`].
+    Waiting(String),
+    Failed(String),
+}
+
+pub(crate) const PATIENCE: Duration = Duration::from_mins(3);
+
+impl Goal {
+    pub(crate) fn check(&self, s: &ClusterStatus) -> Result<(), Delay> {
+        match self {
+            Self::Online(name) => match s.groups.iter().find(|g| g.name == *name) {
+                Some(group) => runs(s, group),
+                None => Err(Delay::Failed(format!("group '{name}' no longer exists"))),
+            },
+            Self::Offline(name) => resources(s, name).try_for_each(|r| match r.state {
+                ResourceState::Offline => Ok(()),
+                ResourceState::Failed if r.not_ended => Err(Delay::Failed(describe(r))),
+                ResourceState::Failed if r.restarts_in_ms.is_none() => Ok(()),
+                _ => Err(pending(s, name).unwrap_or_else(|| Delay::Waiting(describe(r)))),
+            }),
+            Self::Usable(name) => usable(s, name),
+            Self::Drained(node) => {
+                all_run(s)?;
+                wanted(s).find(|g| g.owner.as_ref() == Some(node)).map_or(Ok(()), |g| {
+                    Err(Delay::Waiting(format!("group '{}' is on {node}: {}", g.name, g.because)))
+                })
+            }
+            Self::Whole => whole(s),
+            Self::Redundant => whole(s).and_then(|()| redundant(s)),
+        }
+    }
+}
+
+/// The groups that are to be online, and have something to run.
+pub(crate) fn wanted(s: &ClusterStatus) -> impl Iterator<Item = &GroupStatus> {
+    let is_idle = |g: &GroupStatus| {
+        g.state == GroupState::Offline && (g.as_wanted || resources(s, &g.name).next().is_none())
+    };
+    s.groups.iter().filter(move |g| g.wanted == Wanted::Online && !is_idle(g))
+}
+
+pub(crate) fn resources<'a>(
+    s: &'a ClusterStatus,
+    group: &'a str,
+) -> impl Iterator<Item = &'a ResourceStatus> {
+    s.resources.iter().filter(move |r| r.group == group)
+}
+
+fn describe(r: &ResourceStatus) -> String {
+    let colon = if r.why.is_empty() { "" } else { ": " };
+    format!("resource '{}' is {}{colon}{}", r.name, r.state, r.why)
+}
+
+fn pending(s: &ClusterStatus, group: &str) -> Option<Delay> {
+    let settled = [ResourceState::Online, ResourceState::Offline, ResourceState::Failed];
+    resources(s, group).find(|r| !settled.contains(&r.state)).map(|r| Delay::Working(describe(r)))
+}
+
+fn runs(s: &ClusterStatus, g: &GroupStatus) -> Result<(), Delay> {
+    if (g.state == GroupState::Online || g.as_wanted) && g.moving_to.is_none() {
+        return Ok(());
+    }
+    let failed = resources(s, &g.name).find(|r| r.state == ResourceState::Failed);
+    let delay = failed.map(|r| Delay::Failed(describe(r))).or_else(|| pending(s, &g.name));
+    Err(delay.unwrap_or_else(|| Delay::Waiting(format!("group '{}' is {}", g.name, g.state))))
+}
+
+pub(crate) fn all_run(s: &ClusterStatus) -> Result<(), Delay> {
+    wanted(s).try_for_each(|group| runs(s, group))
+}
+
+fn usable(s: &ClusterStatus, name: &str) -> Result<(), Delay> {
+    let mirror = s.mirrors.iter().find(|m| m.name == name);
+    let mirror = mirror.ok_or_else(|| Delay::Failed(format!("disk '{name}' no longer exists")))?;
+    if let Some((node, why)) =
+        mirror.copies.iter().find_map(|c| Some((&c.node, c.trouble.as_ref()?)))
+    {
+        return Err(Delay::Failed(format!("disk '{name}' on node {node}: {why}")));
+    }
+    match (mirror.health, &mirror.blank) {
+        (Health::InSync | Health::Syncing, None) => Ok(()),
+        (Health::InSync | Health::Syncing, Some(kind)) => {
+            Err(Delay::Working(format!("making the {kind} file system")))
+        }
+        _ => Err(Delay::Waiting(format!("disk '{name}': {}", mirror.summary))),
+    }
+}
+
+fn whole(s: &ClusterStatus) -> Result<(), Delay> {
+    if let Some(n) =
+        s.nodes.iter().find(|n| matches!(n.state, NodeState::Down | NodeState::Joining))
+    {
+        return Err(Delay::Waiting(format!("node '{}' is not a member", n.name)));
+    }
+    for m in &s.mirrors {
+        let what = format!("disk '{}': {}", m.name, m.summary);
+        match m.health {
+            Health::InSync if m.copies.iter().all(|c| c.good && c.state.is_some()) => {}
+            Health::Syncing => return Err(Delay::Working(what)),
+            _ => return Err(Delay::Waiting(what)),
+        }
+    }
+    all_run(s)
+}
+
+fn redundant(s: &ClusterStatus) -> Result<(), Delay> {
+    let critical = s.quorum.critical.iter().find(|voter| s.nodes.iter().any(|n| n.name == **voter));
+    let quorum = critical.map(|node| format!("the quorum cannot do without node '{node}'"));
+    let problems = readiness::exposed(s).into_iter().chain(readiness::unready(s)).map(|p| p.what);
+    quorum.into_iter().chain(problems).next().map_or(Ok(()), |why| Err(Delay::Waiting(why)))
+}

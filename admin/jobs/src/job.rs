@@ -1,0 +1,248 @@
+//! A job and its steps, as the database keeps them, and how it advances or is undone.
+//!
+//! During an update of Wolfpack two releases work on one job, so new fields need defaults.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use serde::{Deserialize, Serialize};
+use wolfpack_insight::clean;
+use wolfpack_types::api::Request;
+use wolfpack_types::jobs::NewJob;
+
+use crate::goal::Goal;
+use crate::machine::Script;
+use crate::role::Instance;
+
+/// Bounds what a script or a large cluster adds to the record.
+const LINE_CHARS_MAX: usize = 1000;
+
+/// What [`Script::Inspect`] has printed on one node, such as `user postgres` = `105`.
+pub(crate) type Facts = BTreeMap<String, String>;
+
+/// One job.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Job {
+    pub asked: NewJob,
+    /// Microseconds since 1970.
+    pub began_us: u64,
+    /// What it has said so far.
+    pub lines: Vec<String>,
+    /// Why it has failed. Its remaining steps then undo the former ones.
+    pub failure: Option<String>,
+    /// The first one is under way.
+    pub(crate) steps: VecDeque<Step>,
+    /// How many have ended.
+    pub(crate) ended: u32,
+    /// The boot of the machine in which the present step has begun, if it has.
+    pub(crate) begun: Option<String>,
+    /// What a failure leads to, the last one first.
+    undo: Vec<Step>,
+    /// How often a quorum had been forced at its start.
+    pub(crate) forced: String,
+    pub(crate) role: Option<Instance>,
+    /// By node.
+    pub(crate) facts: BTreeMap<String, Facts>,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct Step {
+    /// None: any member.
+    pub(crate) node: Option<String>,
+    /// An imperative clause. A step without one is not announced.
+    pub(crate) says: String,
+    pub(crate) action: Action,
+    /// Counts from the step's beginning, because it may fail halfway.
+    pub(crate) undo: Option<Box<Self>>,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) enum Action {
+    /// Checks the order, and adds the first steps.
+    Open,
+    /// Judges the facts of all nodes, and adds the remaining steps.
+    Decide,
+    /// Makes requests, and waits for a goal.
+    Change(Vec<Request>, Option<Goal>),
+    Run(Script),
+    /// Reboots the machine or restarts Wolfpack, if an update needs that.
+    Restart,
+    /// Stores the role for later jobs.
+    Remember,
+    Forget,
+    /// Deletes the role's group with its resources.
+    DeleteGroup,
+    /// Moves groups to these nodes, one after the other.
+    Return(BTreeMap<String, String>),
+    /// Reports the outages since the job began.
+    Outages,
+    /// Adds a line.
+    Say(String),
+    /// What was done so far is no longer undone.
+    Commit,
+}
+
+impl Step {
+    pub(crate) fn new(says: impl Into<String>, action: Action) -> Self {
+        Self { node: None, says: says.into(), action, undo: None }
+    }
+
+    pub(crate) fn silent(action: Action) -> Self {
+        Self::new("", action)
+    }
+
+    pub(crate) fn change(says: impl Into<String>, requests: Vec<Request>, goal: Goal) -> Self {
+        Self::new(says, Action::Change(requests, Some(goal)))
+    }
+
+    pub(crate) fn run(node: &str, says: impl Into<String>, script: Script) -> Self {
+        Self::new(says, Action::Run(script)).on(node)
+    }
+
+    pub(crate) fn on(self, node: &str) -> Self {
+        Self { node: Some(node.into()), ..self }
+    }
+
+    pub(crate) fn undone_by(self, undo: Self) -> Self {
+        Self { undo: Some(Box::new(undo)), ..self }
+    }
+
+    fn title(&self) -> Option<String> {
+        let place = self.node.as_ref().map(|node| format!("on {node}: ")).unwrap_or_default();
+        (!self.says.is_empty()).then(|| place + &self.says)
+    }
+}
+
+impl Job {
+    pub(crate) fn new(asked: NewJob, began_us: u64, forced: String) -> Self {
+        Self {
+            steps: [Step::silent(Action::Open).on(&asked.node)].into(),
+            asked,
+            began_us,
+            lines: Vec::new(),
+            failure: None,
+            ended: 0,
+            begun: None,
+            undo: Vec::new(),
+            forced,
+            role: None,
+            facts: BTreeMap::new(),
+        }
+    }
+
+    #[must_use]
+    pub fn is_over(&self) -> bool {
+        self.steps.is_empty()
+    }
+
+    #[must_use]
+    pub fn state(&self) -> &'static str {
+        match (self.is_over(), self.failure.is_some()) {
+            (false, false) => "running",
+            (false, true) => "undoing",
+            (true, false) => "done",
+            (true, true) => "failed",
+        }
+    }
+
+    pub(crate) fn say(&mut self, line: &str) {
+        self.lines.push(clean(&format!("{line:.LINE_CHARS_MAX$}")));
+    }
+
+    /// Announces the steps that change something, and takes them unless only the plan is wanted.
+    pub(crate) fn plan(&mut self, steps: Vec<Step>) {
+        self.say("Plan:");
+        for (title, number) in steps.iter().filter_map(Step::title).zip(1..) {
+            self.say(&format!("{number:>4}. {title}"));
+        }
+        match self.asked.plan_only {
+            true => self.say("Nothing was changed."),
+            false => self.steps.extend(steps),
+        }
+    }
+
+    pub(crate) fn begin_step(&mut self, boot: String) {
+        let Some(step) = self.steps.front_mut() else { return };
+        self.undo.extend(step.undo.take().map(|undo| *undo));
+        self.begun = Some(boot);
+        if let Some(title) = step.title() {
+            let mark = if self.failure.is_some() { "undo:" } else { "->" };
+            self.say(&format!("{mark} {title}"));
+        }
+    }
+
+    pub(crate) fn end_step(&mut self, outcome: Result<(), String>) {
+        let Some(step) = self.steps.pop_front() else { return };
+        (self.ended, self.begun) = (self.ended + 1, None);
+        match outcome {
+            Ok(()) if step.action == Action::Commit => self.undo.clear(),
+            Ok(()) => {}
+            Err(why) => self.fail(&step, &format!("{why:.*}", 4 * LINE_CHARS_MAX)),
+        }
+    }
+
+    fn fail(&mut self, step: &Step, why: &str) {
+        let what = step.title().map_or_else(|| why.into(), |title| format!("{title}: {why}"));
+        let Some(failure) = &mut self.failure else {
+            self.failure = Some(what);
+            self.steps = self.undo.drain(..).rev().collect();
+            return;
+        };
+        *failure += &format!("\nThis could not be undone: {what}");
+        match step.node {
+            // The other nodes are still restored, and the role stays known for 'role remove'.
+            Some(_) => self.steps.retain(|step| step.action != Action::Forget),
+            // The original must not start while the group may run.
+            None => self.steps.clear(),
+        }
+    }
+
+    /// Ends it without undoing anything.
+    pub(crate) fn abandon(&mut self, why: &str) {
+        self.failure = Some(why.into());
+        self.steps.clear();
+    }
+}
+
+#[cfg(test)]
+pub(crate) mod tests {
+    use wolfpack_types::jobs::{NodeUpdate, Order};
+
+    use super::*;
+
+    pub(crate) fn job_of(order: Order) -> Job {
+        Job::new(NewJob { node: "a".into(), plan_only: false, order }, 0, String::new())
+    }
+
+    /// The steps that are taken, when those fail for which `fails` says so.
+    pub(crate) fn play(job: &mut Job, mut fails: impl FnMut(&Step) -> bool) -> Vec<Step> {
+        let mut taken = Vec::new();
+        while let Some(step) = job.steps.front().cloned() {
+            job.begin_step("boot".into());
+            job.end_step(if fails(&step) { Err("no".into()) } else { Ok(()) });
+            taken.push(step);
+        }
+        taken
+    }
+
+    #[test]
+    fn a_failure_undoes_what_has_begun_since_the_last_commit_in_reverse() {
+        let step = |name: &str| {
+            Step::new(name, Action::Outages)
+                .undone_by(Step::new(name.to_uppercase(), Action::Outages))
+        };
+        for (failing, taken) in [("", "abcd"), ("a", "aA"), ("c", "abcCB"), ("cC", "abcC")] {
+            let mut job = job_of(Order::NodeUpdate(NodeUpdate::default()));
+            job.plan(vec![
+                step("a"),
+                Step::silent(Action::Commit),
+                step("b"),
+                step("c"),
+                step("d"),
+            ]);
+            let steps = play(&mut job, |s| !s.says.is_empty() && failing.contains(&s.says));
+            assert_eq!(steps.into_iter().map(|s| s.says).collect::<String>(), taken);
+            assert_eq!(job.state(), if failing.is_empty() { "done" } else { "failed" });
+        }
+    }
+}

@@ -1,0 +1,98 @@
+//! Roles: files that describe an application, and the plans that make a group of one, check it and
+//! remove it.
+
+pub(crate) mod create;
+mod expand;
+pub mod file;
+mod fitness;
+#[cfg(test)]
+mod tests;
+pub(crate) mod upkeep;
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+use wolfpack_types::api::{ClusterStatus, GroupStatus, Request};
+use wolfpack_types::jobs::Order;
+
+use self::file::Scripts;
+use crate::job::{Action, Job, Step};
+use crate::machine::Script;
+use crate::step::role_of;
+
+/// A role with the values of one group. The database keeps it, so that a later change of the file
+/// does not change what `role remove` cleans up.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Instance {
+    pub role: String,
+    /// That of the group at its creation.
+    pub name: String,
+    pub(crate) group_id: Option<String>,
+    /// The possible owners. The first one has the data.
+    pub(crate) nodes: Vec<String>,
+    pub(crate) values: BTreeMap<String, String>,
+    pub(crate) packages: Vec<String>,
+    pub(crate) users: Vec<String>,
+    /// All that must not start by themselves.
+    pub(crate) units: Vec<String>,
+    pub(crate) data: Vec<String>,
+    /// Content by path, for every node.
+    pub(crate) files: BTreeMap<String, String>,
+    pub(crate) scripts: Scripts,
+    mount_options: String,
+    changes: String,
+    note: String,
+    /// What creates the role's own resources.
+    requests: Vec<Request>,
+}
+
+impl Instance {
+    /// Its group, which may have been renamed.
+    #[must_use]
+    pub fn group<'a>(&self, s: &'a ClusterStatus) -> Option<&'a GroupStatus> {
+        s.groups
+            .iter()
+            .find(|g| self.group_id.as_ref().map_or(g.name == self.name, |id| g.id == *id))
+    }
+
+    pub(crate) fn resource(&self, name: &str) -> String {
+        format!("{}-{name}", self.name)
+    }
+
+    pub(crate) fn mount_point(&self) -> String {
+        format!("/srv/wolfpack/{}", self.name)
+    }
+
+    fn inspection(&self) -> impl Iterator<Item = Step> {
+        let inspect =
+            |node: &String| Step::run(node, "check packages, users and units", Script::Inspect);
+        self.nodes.iter().map(inspect).chain([Step::silent(Action::Decide)])
+    }
+
+    fn preparation(&self, node: &str) -> Step {
+        Step::run(
+            node,
+            format!("let only the cluster start {}", self.units.join(", ")),
+            Script::Prepare,
+        )
+    }
+}
+
+/// Goes on when all nodes are inspected.
+pub(crate) fn decide(s: &ClusterStatus, job: &mut Job) -> Result<(), String> {
+    let role = role_of(job)?.clone();
+    match job.asked.order.clone() {
+        Order::RoleCreate(new) => create::decide(s, &role, &new, job),
+        Order::RoleCheck { repair, .. } => upkeep::decide(s, &role, repair, job),
+        Order::RoleRemove { .. } | Order::NodeUpdate(_) => Ok(()),
+    }
+}
+
+pub(crate) fn set(resource: &str, property: &str, value: &str) -> Request {
+    let set = [(property.into(), value.into())].into();
+    Request::ResourceSet { resource: resource.into(), set, expect: BTreeMap::new() }
+}
+
+pub(crate) const fn together(changes: Vec<Request>, dry_run: bool) -> Request {
+    Request::ConfigApply { changes, dry_run, text: None }
+}

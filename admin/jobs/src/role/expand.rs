@@ -1,0 +1,268 @@
+//! Puts the values of one group into a role file. There is only substitution: no loops, no conditions.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use ipnet::IpNet;
+use toml::{Spanned, Value};
+use wolfpack_insight::declared::RESOURCE;
+use wolfpack_types::api::Request;
+use wolfpack_types::jobs::NewRole;
+use wolfpack_types::kinds::{self, ResourceType, generic_service};
+use wolfpack_types::{valid_name, values};
+
+use super::file::{RoleFile, Text};
+use super::{Instance, set};
+
+type Values = BTreeMap<String, String>;
+type Fields = BTreeMap<String, Spanned<Value>>;
+
+const BUILT_IN: [&str; 4] = ["name", "address", "host", "subnet"];
+/// The resources that a role has without naming them.
+const GIVEN: [&str; 2] = ["address", "data"];
+
+/// The drop-in that refuses a start unless the cluster has permitted it.
+fn start_guard(unit: &str, group: &str) -> (String, String) {
+    let content = format!(
+        "# This unit belongs to group '{group}' of the cluster, and may only start on its owner.\n\
+         [Unit]\nAssertPathExists=/run/wolfpack/{}/%n\nBefore=wolfpackd.service\n[Service]\nRestart=no\n",
+        generic_service::PERMITS
+    );
+    (format!("/etc/systemd/system/{unit}.d/wolfpack-role.conf"), content)
+}
+
+fn substitute(text: &str, values: &Values) -> Result<String, String> {
+    let mut parts = text.split("${");
+    let mut done = parts.next().unwrap_or_default().to_owned();
+    for part in parts {
+        let (name, rest) = part.split_once('}').ok_or("'${' lacks its '}'")?;
+        done += values.get(name).ok_or_else(|| format!("there is no parameter '{name}'"))?;
+        done += rest;
+    }
+    Ok(done)
+}
+
+fn is_plain_path(path: &str) -> bool {
+    path.strip_prefix('/')
+        .is_some_and(|p| p.split('/').all(|part| !["", ".", ".."].contains(&part)))
+}
+
+impl RoleFile {
+    /// Finds the mistakes that do not depend on values.
+    pub(super) fn check(&self) -> Result<(), String> {
+        let mut values: Values = BUILT_IN.map(|name| (name.into(), "x".into())).into();
+        self.list(self.parameter.values().flat_map(|p| &p.default), &values)?;
+        for name in self.parameter.keys() {
+            let text = name.get_ref();
+            let plain =
+                !text.is_empty() && text.bytes().all(|b| b.is_ascii_lowercase() || b == b'_');
+            if !plain || values.insert(text.clone(), "x".into()).is_some() {
+                let taken = BUILT_IN.join(", ");
+                let why =
+                    format!("a parameter's name has only a to z and '_', and is none of {taken}");
+                return Err(self.wrong(name, &why));
+            }
+        }
+        let lists = [&self.packages, &self.users, &self.disable, &self.data].into_iter().flatten();
+        let single = [&self.mount_options, &self.changes, &self.note].into_iter().flatten();
+        self.list(lists.chain(single).chain(self.file.keys()).chain(self.file.values()), &values)?;
+        let mut known = GIVEN.to_vec();
+        for (name, fields) in self.resources() {
+            let given = self.fields(fields, &values)?;
+            if !valid_name(name.get_ref()) || known.contains(&name.get_ref().as_str()) {
+                return Err(self.wrong(name, "this name of a resource is invalid or taken"));
+            }
+            let kind =
+                given.get("type").ok_or_else(|| self.wrong(name, "the resource needs 'type'"))?;
+            for (key, field) in fields {
+                let is_common = ["type", "depends_on"].iter().chain(&RESOURCE).any(|k| k == key);
+                let has = kinds::built_in(kind)
+                    .is_none_or(|s| s.properties.iter().any(|p| p.name == *key));
+                if !is_common && !has {
+                    return Err(self.wrong(field, &format!("type {kind} has no property '{key}'")));
+                }
+            }
+            let mut needs = given.get("depends_on").into_iter().flat_map(|all| all.split(','));
+            if let Some(unknown) = needs.find(|need| !known.contains(need)) {
+                let why =
+                    format!("'{unknown}' is none of the resources before it: {}", known.join(", "));
+                return Err(self.wrong(&fields["depends_on"], &why));
+            }
+            known.push(name.get_ref());
+        }
+        Ok(())
+    }
+
+    /// In the order of the file.
+    fn resources(&self) -> Vec<(&Text, &Fields)> {
+        let mut all: Vec<_> = self.resource.iter().collect();
+        all.sort_by_key(|(name, _)| name.span().start);
+        all
+    }
+
+    fn fill(&self, text: Option<&Text>, values: &Values) -> Result<String, String> {
+        let Some(text) = text else { return Ok(String::new()) };
+        substitute(text.get_ref(), values).map_err(|why| self.wrong(text, &why))
+    }
+
+    /// One parameter may stand for several items, separated by commas, or for none.
+    fn list<'a>(
+        &self,
+        texts: impl IntoIterator<Item = &'a Text>,
+        values: &Values,
+    ) -> Result<Vec<String>, String> {
+        let all: Result<Vec<_>, _> =
+            texts.into_iter().map(|t| self.fill(Some(t), values)).collect();
+        let all = all?.join(",");
+        Ok(all.split(',').map(str::trim).filter(|item| !item.is_empty()).map(Into::into).collect())
+    }
+
+    /// Empty ones are left out.
+    fn fields(&self, fields: &Fields, values: &Values) -> Result<Values, String> {
+        let mut all = Values::new();
+        for (key, field) in fields {
+            let text = match field.get_ref() {
+                Value::String(text) => Some(text.clone()),
+                plain @ (Value::Integer(_) | Value::Boolean(_)) => Some(plain.to_string()),
+                Value::Array(items) => items
+                    .iter()
+                    .map(Value::as_str)
+                    .collect::<Option<Vec<_>>>()
+                    .map(|all| all.join(",")),
+                _ => None,
+            };
+            let text =
+                text.ok_or_else(|| "expected a text, a whole number, true, false or names".into());
+            let value =
+                text.and_then(|t| substitute(&t, values)).map_err(|why| self.wrong(field, &why))?;
+            all.extend((!value.is_empty()).then(|| (key.clone(), value)));
+        }
+        Ok(all)
+    }
+
+    fn values(&self, new: &NewRole) -> Result<Values, String> {
+        let net: IpNet = values::with_prefix(new.address.trim()).parse().map_err(|_| {
+            format!("'{}' is no address with its prefix length, such as 10.0.0.50/24", new.address)
+        })?;
+        let address = net.addr().to_string();
+        let host = if net.addr().is_ipv6() { format!("[{address}]") } else { address.clone() };
+        let built_in = [new.group.clone(), address, host, net.trunc().to_string()];
+        let mut all: Values = BUILT_IN.map(String::from).into_iter().zip(built_in).collect();
+        if let Some(name) = new.parameters.keys().find(|n| !self.parameter.contains_key(n.as_str()))
+        {
+            return Err(format!(
+                "there is no parameter '{name}'; see 'wolfpack role show {}'",
+                new.role
+            ));
+        }
+        for (name, parameter) in &self.parameter {
+            let name = name.get_ref();
+            let value = match (new.parameters.get(name), &parameter.default) {
+                (Some(given), _) => given.expose().to_owned(),
+                (None, Some(default)) => self.fill(Some(default), &all)?,
+                (None, None) => return Err(format!("add --set {name}=VALUE: {}", parameter.about)),
+            };
+            if value.contains(char::is_control) {
+                return Err(format!("parameter '{name}' has a control character"));
+            }
+            all.insert(name.clone(), value);
+        }
+        Ok(all)
+    }
+
+    pub(super) fn expand(&self, new: &NewRole, nodes: Vec<String>) -> Result<Instance, String> {
+        let values = self.values(new)?;
+        let with_ending = |unit: String| if unit.contains('.') { unit } else { unit + ".service" };
+        let mut role = Instance {
+            role: new.role.to_lowercase(),
+            name: new.group.clone(),
+            group_id: None,
+            nodes,
+            packages: self.list(&self.packages, &values)?,
+            users: self.list(&self.users, &values)?,
+            units: self.list(&self.disable, &values)?.into_iter().map(with_ending).collect(),
+            data: self.directories(&values)?,
+            files: Values::new(),
+            scripts: self.script.clone(),
+            mount_options: self.fill(self.mount_options.as_ref(), &values)?,
+            changes: self.fill(self.changes.as_ref(), &values)?,
+            note: self.fill(self.note.as_ref(), &values)?,
+            requests: Vec::new(),
+            values,
+        };
+        for (path, content) in &self.file {
+            let filled = self.fill(Some(path), &role.values)?;
+            if !is_plain_path(&filled) {
+                return Err(
+                    self.wrong(path, &format!("'{filled}' is no absolute path without '..'"))
+                );
+            }
+            role.files.insert(filled, self.fill(Some(content), &role.values)?);
+        }
+        for (name, fields) in self.resources() {
+            let fields = self.fields(fields, &role.values)?;
+            role.add(name.get_ref(), fields).map_err(|why| self.wrong(name, &why))?;
+        }
+        if self.address_last {
+            let all: Vec<_> =
+                self.resource.keys().map(|name| role.resource(name.get_ref())).collect();
+            role.requests.push(set(&role.resource("address"), "depends_on", &all.join(",")));
+        }
+        Ok(role)
+    }
+
+    fn directories(&self, values: &Values) -> Result<Vec<String>, String> {
+        let mut all: Vec<String> = Vec::new();
+        for item in &self.data {
+            for path in self.list([item], values)? {
+                let path = path.trim_end_matches('/');
+                let nested =
+                    |o: &String| Path::new(o).starts_with(path) || Path::new(path).starts_with(o);
+                if !is_plain_path(path) || path.contains('=') || all.iter().any(nested) {
+                    let why =
+                        "must be an absolute path without '..' and '=', apart from the other ones";
+                    return Err(self.wrong(item, &format!("directory '{path}' {why}")));
+                }
+                all.push(path.into());
+            }
+        }
+        Ok(all)
+    }
+}
+
+impl Instance {
+    fn add(&mut self, name: &str, mut fields: Values) -> Result<(), String> {
+        let (resource, kind) = (self.resource(name), fields.remove("type").unwrap_or_default());
+        let needs = fields.remove("depends_on").unwrap_or_default();
+        let needs =
+            needs.split_terminator(',').filter(|need| *need != "data" || !self.data.is_empty());
+        let depends_on = needs.map(|need| self.resource(need)).collect();
+        let (policy, mut properties): (Values, Values) =
+            fields.into_iter().partition(|(key, _)| RESOURCE.contains(&key.as_str()));
+        for known in kinds::built_in(&kind).iter().flat_map(|schema| &schema.properties) {
+            if let Some(value) = properties.get_mut(&*known.name) {
+                *value = values::property(&known.name, &known.value, value);
+            }
+        }
+        let known =
+            ResourceType::parse(&kind).ok_or_else(|| format!("'{kind}' is no resource type"))?;
+        kinds::validate(known, &properties)?;
+        if kind == generic_service::NAME {
+            let unit = generic_service::read(&properties).map_err(|e| e.to_string())?.unit;
+            self.files.extend(unit.ends_with(".service").then(|| start_guard(&unit, &self.name)));
+            self.units.push(unit);
+        }
+        let settings: Vec<_> =
+            policy.iter().map(|(key, value)| set(&resource, key, value)).collect();
+        let group = self.name.clone();
+        self.requests.push(Request::ResourceCreate {
+            resource,
+            group,
+            kind,
+            properties,
+            depends_on,
+        });
+        self.requests.extend(settings);
+        Ok(())
+    }
+}

@@ -1,0 +1,116 @@
+//! Finds and parses role files. `docs/roles.md` describes the format.
+
+use std::collections::BTreeMap;
+use std::fs::{self, File};
+use std::io::Read;
+use std::ops::Range;
+use std::path::{Path, PathBuf};
+
+use serde::{Deserialize, Serialize};
+use toml::{Spanned, Value};
+use wolfpack_insight::lines::Lines;
+use wolfpack_insight::text::{plain, utf16};
+use wolfpack_types::values::plain_blanks;
+
+/// A later one overrides.
+const DIRECTORIES: [&str; 2] = ["/usr/share/wolfpack/roles", "/etc/wolfpack/roles"];
+const BYTES_MAX: u64 = 32 << 10;
+
+pub(super) type Text = Spanned<String>;
+
+/// A role file.
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct RoleFile {
+    #[serde(skip)]
+    pub path: PathBuf,
+    #[serde(skip)]
+    text: String,
+    pub about: String,
+    #[serde(default)]
+    pub packages: Vec<Text>,
+    #[serde(default)]
+    pub(super) users: Vec<Text>,
+    #[serde(default)]
+    pub(super) disable: Vec<Text>,
+    #[serde(default)]
+    pub data: Vec<Text>,
+    pub(super) mount_options: Option<Text>,
+    pub changes: Option<Text>,
+    pub(super) note: Option<Text>,
+    #[serde(default)]
+    pub(super) address_last: bool,
+    #[serde(default)]
+    pub parameter: BTreeMap<Text, Parameter>,
+    #[serde(default)]
+    pub(super) script: Scripts,
+    #[serde(default)]
+    pub(super) file: BTreeMap<Text, Text>,
+    pub(super) resource: BTreeMap<Text, BTreeMap<String, Spanned<Value>>>,
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Parameter {
+    pub about: String,
+    /// None: it is required.
+    pub default: Option<Text>,
+}
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+pub(crate) struct Scripts {
+    pub(crate) verify: String,
+    pub(crate) prepare: String,
+    pub(crate) restore: String,
+    pub(crate) configure: String,
+}
+
+/// The role files of this machine, by name.
+#[must_use]
+pub fn all() -> BTreeMap<String, PathBuf> {
+    let files = DIRECTORIES.iter().flat_map(fs::read_dir).flatten().flatten().map(|e| e.path());
+    let files =
+        files.filter(|path| path.extension().is_some_and(|e| e.eq_ignore_ascii_case("toml")));
+    files.filter_map(|path| Some((path.file_stem()?.to_str()?.to_lowercase(), path))).collect()
+}
+
+/// # Errors
+/// There is no such role, or as [`read`].
+pub fn find(name: &str) -> Result<RoleFile, String> {
+    let missing = || format!("there is no role '{name}'; 'wolfpack role list' shows them all");
+    read(all().get(&name.to_lowercase()).ok_or_else(missing)?)
+}
+
+/// # Errors
+/// What is wrong with the file, and in which line.
+pub fn read(path: &Path) -> Result<RoleFile, String> {
+    let (mut bytes, shown) = (Vec::new(), path.display());
+    let read = File::open(path).and_then(|file| file.take(BYTES_MAX + 1).read_to_end(&mut bytes));
+    if read.map_err(|e| format!("cannot read {shown}: {e}"))? as u64 > BYTES_MAX {
+        return Err(format!("{shown} is longer than {} KiB", BYTES_MAX >> 10));
+    }
+    let text = utf16(&bytes).or_else(|| String::from_utf8(bytes).ok());
+    parse(path, text.ok_or_else(|| format!("{shown} is not valid UTF-8"))?)
+}
+
+pub(super) fn parse(path: &Path, text: String) -> Result<RoleFile, String> {
+    let attempt = |text: String| match toml::from_str(&text) {
+        Ok(file) => Ok(RoleFile { path: path.into(), text, ..file }),
+        Err(e) => Err(at(path, &text, &e.span().unwrap_or_default(), e.message())),
+    };
+    let text = plain(text);
+    let file = attempt(text.clone()).or_else(|_| attempt(plain_blanks(&text)))?;
+    file.check().map(|()| file)
+}
+
+fn at(path: &Path, text: &str, span: &Range<usize>, why: &str) -> String {
+    format!("{}:{}: {why}", path.display(), Lines::new(text).of(span.start))
+}
+
+impl RoleFile {
+    /// A mistake, with the place of the item that has it.
+    pub(super) fn wrong<T>(&self, item: &Spanned<T>, why: &str) -> String {
+        at(&self.path, &self.text, &item.span(), why)
+    }
+}

@@ -1,0 +1,70 @@
+//! Judges the facts that the nodes have reported about a role.
+
+use std::collections::BTreeMap;
+
+use super::Instance;
+use crate::job::Facts;
+
+/// What only a person can repair, one line each: missing packages, other versions, other user numbers.
+pub(super) fn differences(role: &Instance, all: &BTreeMap<String, Facts>) -> Vec<String> {
+    let nodes: Vec<_> = role.nodes.iter().filter_map(|node| all.get_key_value(node)).collect();
+    let Some(&(first, model)) = nodes.first() else { return Vec::new() };
+    let mut found = Vec::new();
+    for (node, facts) in nodes {
+        let missing = facts.iter().filter(|(_, value)| value.is_empty());
+        let missing: Vec<_> =
+            missing.filter_map(|(fact, _)| fact.strip_prefix("package ")).collect();
+        if !missing.is_empty() {
+            // Its users and units come with them.
+            found.push(format!(
+                "node {node} lacks packages: run 'apt install {}' there",
+                missing.join(" ")
+            ));
+            continue;
+        }
+        for (fact, value) in facts {
+            let other = model.get(fact).filter(|other| *other != value && !other.is_empty());
+            let problem = match (fact.split_once(' ').unwrap_or((fact, "")), other) {
+                (("problem", _), _) => value.clone(),
+                (("user" | "group", _), _) if value.is_empty() => format!("there is no {fact}"),
+                (("package", _), Some(other)) => {
+                    format!("{fact} has version {value}, but {other} on {first}: update it")
+                }
+                ((kind @ ("user" | "group"), name), Some(other)) => format!(
+                    "{fact} has the number {value}, but {other} on {first}: change it with \
+                     '{kind}mod -{kind:.1} {other} {name}', and the owner of its files with it"
+                ),
+                (("unit", unit), _) => match value.split(' ').next().unwrap_or_default() {
+                    "loaded" => continue,
+                    _ if role.files.keys().any(|path| path.rsplit('/').next() == Some(unit)) => {
+                        continue;
+                    }
+                    state => format!("{fact} is {state}"),
+                },
+                _ => continue,
+            };
+            found.push(format!("on node {node}, {problem}"));
+        }
+    }
+    found
+}
+
+/// What a node lacks of the preparation that `role create` gives it.
+pub(super) fn unprepared(role: &Instance, facts: &Facts, is_owner: bool) -> Vec<String> {
+    let files = role.files.keys().filter(|path| !facts.contains_key(&format!("file {path}")));
+    let mut found: Vec<String> = files.map(|path| format!("{path} is missing")).collect();
+    for unit in &role.units {
+        let states = facts.get(&format!("unit {unit}")).into_iter().flat_map(|all| all.split(' '));
+        found.extend(states.filter_map(|state| match state {
+            "enabled" | "enabled-runtime" => Some(format!("{unit} starts at boot")),
+            "active" if !is_owner => Some(format!("{unit} runs outside the cluster")),
+            _ => None,
+        }));
+    }
+    found
+}
+
+/// A fact that is a number; 0 without it.
+pub(super) fn number(all: &BTreeMap<String, Facts>, node: &str, fact: &str) -> u64 {
+    all.get(node).and_then(|facts| facts.get(fact)?.parse().ok()).unwrap_or(0)
+}

@@ -1,0 +1,138 @@
+use std::path::Path;
+
+use wolfpack_types::api::{ClusterStatus, NodeState};
+use wolfpack_types::jobs::{NewRole, Order, Storage};
+
+use super::file::{self, RoleFile};
+use super::{create, decide};
+use crate::fixtures;
+use crate::job::tests::{job_of, play};
+use crate::job::{Action, Job};
+use crate::machine::Script;
+
+const ROLE: &str = r#"about = "A server"
+packages = ["db-${version}"]
+data = ["/var/lib/db"]
+[parameter]
+version = { default = "1", about = "Version" }
+[resource.server]
+type = "generic-service"
+depends_on = ["data", "address"]
+unit = "db@${version}"
+"#;
+const FIT: &str = "package db-1=1.2;user db=105;unit db@1.service=loaded active enabled;bytes=1000";
+
+fn parse(text: &str) -> Result<RoleFile, String> {
+    file::parse(Path::new("db.toml"), text.into())
+}
+
+fn order() -> NewRole {
+    let storage = Some(Storage::Disk { name: "data".into(), format: false });
+    let (role, group, address) = ("db".into(), "shop".into(), "10.0.0.50/24".into());
+    NewRole { role, group, address, storage, ..NewRole::default() }
+}
+
+/// The job after its checks, where node b differs by this fact.
+fn planned(new: &NewRole, on_b: &str) -> Result<Job, String> {
+    let nodes = vec![fixtures::node(1, "a", NodeState::Up), fixtures::node(2, "b", NodeState::Up)];
+    let s = ClusterStatus { node: "a".into(), nodes, ..fixtures::status() };
+    let mut job = job_of(Order::RoleCreate(new.clone()));
+    create::open(&s, &[], &parse(ROLE)?, new, &mut job)?;
+    job.steps.clear();
+    for (node, more) in [("a", ""), ("b", on_b)] {
+        let facts = FIT.split(';').chain([more]).filter_map(|fact| fact.split_once('='));
+        job.facts.insert(node.into(), facts.map(|(k, v)| (k.into(), v.into())).collect());
+    }
+    decide(&s, &mut job).map(|()| job)
+}
+
+#[test]
+fn every_shipped_role_expands_and_has_its_page_and_its_scenario() {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
+    for entry in root.join("roles").read_dir().unwrap() {
+        let role = file::read(&entry.unwrap().path()).unwrap();
+        let name = role.path.file_stem().unwrap().display();
+        let required = role.parameter.iter().filter(|(_, p)| p.default.is_none());
+        let parameters = required.map(|(name, _)| (name.get_ref().clone(), "x".into())).collect();
+        let mut new = NewRole { parameters, ..order() };
+        for address in ["10.0.0.50/24", "fd00::50/64"] {
+            new.address = address.into();
+            let files = role.expand(&new, Vec::new()).unwrap().files;
+            assert!(files.values().any(|file| file.contains("AssertPathExists")), "{name}");
+        }
+        for file in [format!("docs/roles/{name}.md"), format!("tests/vm/roles/{name}.sh")] {
+            assert!(root.join(&file).exists(), "{file} is missing");
+        }
+    }
+}
+
+#[test]
+fn a_wrong_file_is_refused_with_line_and_reason() {
+    for (right, wrong, said) in [
+        ("packages", "pakages", "2: unknown field"),
+        ("db-${version}", "db-${verison}", "2: there is no parameter 'verison'"),
+        ("db@${version}", "db@${version", "9: '${' lacks"),
+        ("version =", "name =", "5: a parameter's name"),
+        ("resource.server", "resource.data", "6: this name"),
+        ("type =", "#", "6: the resource needs 'type'"),
+        ("unit =", "units =", "9: type generic-service has no property"),
+        ("\"address\"", "\"ip\"", "8: 'ip' is none of"),
+        ("/var/lib/db", "/var/../db", "3: directory"),
+    ] {
+        let role = parse(&ROLE.replace(right, wrong)).and_then(|f| f.expand(&order(), Vec::new()));
+        let why = role.unwrap_err();
+        assert!(why.starts_with(&format!("db.toml:{said}")), "{why}");
+    }
+    parse(&format!("\u{feff}{}", ROLE.replace('\n', " \r\n").replace(" = ", "\u{a0}= "))).unwrap();
+}
+
+#[test]
+fn an_unfit_node_or_a_wrong_order_is_refused_before_any_change() {
+    for (fact, said) in [
+        ("package db-1=", "apt install db-1"),
+        ("package db-1=1.3", "version 1.3, but 1.2 on a"),
+        ("user db=106", "'usermod -u 105 db'"),
+        ("user db=", "there is no user db"),
+        ("unit db@1.service=masked inactive masked", "is masked"),
+        ("bytes=100000000", "choose with --from"),
+    ] {
+        assert!(planned(&order(), fact).unwrap_err().contains(said), "{fact}");
+    }
+    let set = |name: &str, value: &str| NewRole {
+        parameters: [(name.into(), value.into())].into(),
+        ..order()
+    };
+    for (new, said) in [
+        (NewRole { group: "web".into(), ..order() }, "already exists"),
+        (NewRole { storage: None, ..order() }, "--mirror"),
+        (NewRole { address: "shop".into(), ..order() }, "no address"),
+        (NewRole { from: Some("c".into()), ..order() }, "will not be an owner"),
+        (set("port", "1"), "no parameter 'port'"),
+        (set("version", "1\n2"), "control character"),
+    ] {
+        assert!(planned(&new, "").unwrap_err().contains(said), "{said}");
+    }
+}
+
+#[test]
+fn after_any_failure_the_original_runs_again_and_never_beside_the_group() {
+    let job = planned(&order(), "").unwrap();
+    for failing in 1..=job.steps.iter().position(|s| s.action == Action::Commit).unwrap() {
+        let (mut count, mut exists, mut serves, mut prepared) = (0, false, false, 0);
+        for step in play(&mut job.clone(), |_| {
+            count += 1;
+            count == failing
+        }) {
+            exists |= step.says.starts_with("create group");
+            serves |= step.says.starts_with("start the application");
+            match step.action {
+                Action::DeleteGroup => (exists, serves) = (false, false),
+                Action::Run(Script::Prepare) => prepared += 1,
+                Action::Run(Script::Restore) if serves => panic!("step {failing}: two servers"),
+                Action::Run(Script::Restore) => prepared -= 1,
+                _ => {}
+            }
+        }
+        assert_eq!((exists, prepared), (false, 0), "step {failing}");
+    }
+}

@@ -1,0 +1,11 @@
+# Fetches the updates before the node is drained. After a new major version of the system or of a
+# role's package, the other nodes might no longer read the data.
+apt_get update --error-on=any
+plan=$(apt_get --simulate --with-new-pkgs upgrade)
+for package in base-files $WOLFPACK_PACKAGES; do
+    printf '%s\n' "$plan" | awk -v package="$package" '
+        function major(version) { sub(/^.([0-9]+:)?/, "", version); sub(/[^0-9].*/, "", version); return version }
+        $1 == "Inst" && $2 == package && $3 ~ /^\[/ && major($3) != major($4) { exit 1 }' ||
+        fail "$package would get a new major version, which is no rolling update"
+done
+apt_get --download-only --with-new-pkgs upgrade

@@ -1,0 +1,233 @@
+//! Carries out one step, without blocking. A step may be repeated: its node can lose the quorum, or
+//! this program can be restarted, before its end is recorded.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::time::Instant;
+
+use wolfpack_client::ClientError;
+use wolfpack_insight::Service;
+use wolfpack_types::api::{ClusterStatus, ErrorKind, Reply, Request};
+use wolfpack_types::jobs::Order;
+
+use crate::goal::{self, Delay, Goal, PATIENCE};
+use crate::job::{Action, Job};
+use crate::machine::{self, Script};
+use crate::process::Process;
+use crate::role::{self, Instance};
+use crate::{stored, update};
+
+/// Why a step has not ended well.
+#[derive(Debug)]
+pub(crate) enum Trouble {
+    /// With its progress.
+    NotYet(String),
+    Failed(String),
+}
+
+impl From<String> for Trouble {
+    fn from(why: String) -> Self {
+        Self::Failed(why)
+    }
+}
+
+impl From<ClientError> for Trouble {
+    fn from(error: ClientError) -> Self {
+        match error {
+            ClientError::Refused(e) if !matches!(e.kind, ErrorKind::Busy | ErrorKind::NoQuorum) => {
+                Self::Failed(e.to_string())
+            }
+            passing => Self::NotYet(passing.to_string()),
+        }
+    }
+}
+
+/// What this node remembers of the step that it is at.
+#[derive(Debug)]
+pub(crate) struct Attempt {
+    pub(crate) began: Instant,
+    /// When work was last under way.
+    worked: Instant,
+    /// The requests that were answered.
+    asked: usize,
+    process: Process,
+}
+
+impl Attempt {
+    pub(crate) fn new(files: PathBuf) -> Self {
+        Self {
+            began: Instant::now(),
+            worked: Instant::now(),
+            asked: 0,
+            process: Process::new(files),
+        }
+    }
+
+    pub(crate) fn advance(
+        &mut self,
+        service: &Service,
+        s: &ClusterStatus,
+        job: &mut Job,
+        action: &Action,
+    ) -> Result<(), Trouble> {
+        match action {
+            Action::Open => open(service, s, job)?,
+            Action::Decide => role::decide(s, job)?,
+            Action::Change(requests, goal) => self.change(service, s, requests, goal.as_ref())?,
+            Action::Run(script) => self.run(service, s, job, *script)?,
+            Action::Restart => self.restart(job)?,
+            Action::Remember => {
+                let mut role = role_of(job)?.clone();
+                role.group_id = role.group(s).map(|group| group.id.clone());
+                stored::remember(service, &role)?;
+            }
+            Action::Forget => stored::forget(service, role_of(job)?)?,
+            Action::DeleteGroup => self.delete_group(service, s, role_of(job)?)?,
+            Action::Return(homes) => self.move_groups(service, s, homes)?,
+            Action::Outages => update::report_outages(&service.story()?, job),
+            Action::Say(line) => job.say(line),
+            Action::Commit => {}
+        }
+        Ok(())
+    }
+
+    fn change(
+        &mut self,
+        service: &Service,
+        s: &ClusterStatus,
+        requests: &[Request],
+        goal: Option<&Goal>,
+    ) -> Result<(), Trouble> {
+        let status_is_older = self.asked < requests.len();
+        for request in requests.iter().skip(self.asked) {
+            ask(service, request)?;
+            self.asked += 1;
+        }
+        match goal {
+            Some(_) if status_is_older => Err(Trouble::NotYet(String::new())),
+            Some(goal) => self.wait(goal.check(s)),
+            None => Ok(()),
+        }
+    }
+
+    fn wait(&mut self, reached: Result<(), Delay>) -> Result<(), Trouble> {
+        reached.map_err(|delay| match delay {
+            Delay::Working(what) => {
+                self.worked = Instant::now();
+                Trouble::NotYet(what)
+            }
+            Delay::Waiting(what) if self.worked.elapsed() < PATIENCE => Trouble::NotYet(what),
+            Delay::Waiting(what) => format!("after {} s, {what}", PATIENCE.as_secs()).into(),
+            Delay::Failed(why) => why.into(),
+        })
+    }
+
+    fn run(
+        &mut self,
+        service: &Service,
+        s: &ClusterStatus,
+        job: &mut Job,
+        script: Script,
+    ) -> Result<(), Trouble> {
+        if machine::has_rebooted(job) && job.failure.is_none() {
+            return Err(Trouble::Failed("the machine has rebooted meanwhile".into()));
+        }
+        if !self.process.has_begun() {
+            let environment = machine::set_up(script, job, s, &stored::roles(service)?)?;
+            self.process.start(&script.text(), &environment)?;
+        }
+        let output = match self.process.outcome(script.may_be_killed()) {
+            // Its lines are not for people.
+            Err(Trouble::NotYet(_)) if script == Script::Inspect => {
+                Err(Trouble::NotYet(String::new()))
+            }
+            outcome => outcome,
+        }?;
+        if script == Script::Inspect {
+            let facts = machine::facts(role_of(job)?, &output);
+            job.facts.insert(s.node.clone(), facts);
+        }
+        Ok(())
+    }
+
+    /// Both kinds of restart end this program, which afterwards finds nothing to do.
+    fn restart(&mut self, job: &mut Job) -> Result<(), Trouble> {
+        if machine::has_rebooted(job) {
+            job.say("   the machine has rebooted");
+            return Ok(());
+        }
+        let Some(command) = machine::restart_command(job) else { return Ok(()) };
+        if !self.process.has_begun() {
+            self.process.start(command, &BTreeMap::new())?;
+        }
+        self.process.outcome(false)?;
+        Err(match self.began.elapsed() < update::reboot_timeout(job) {
+            true => Trouble::NotYet(command.into()),
+            false => format!("'{command}' has had no effect").into(),
+        })
+    }
+
+    fn delete_group(
+        &mut self,
+        service: &Service,
+        s: &ClusterStatus,
+        role: &Instance,
+    ) -> Result<(), Trouble> {
+        let Some(group) = role.group(s).map(|group| &group.name) else { return Ok(()) };
+        let offline = Request::GroupOffline { group: group.clone() };
+        self.change(service, s, &[offline], Some(&Goal::Offline(group.clone())))?;
+        let names = || goal::resources(s, group).map(|r| r.name.clone());
+        let detached = names().map(|resource| role::set(&resource, "depends_on", ""));
+        let deleted = names().map(|resource| Request::ResourceDelete { resource, force: false });
+        let last = Request::GroupDelete { group: group.clone() };
+        ask(service, &role::together(detached.chain(deleted).chain([last]).collect(), false))
+    }
+
+    fn move_groups(
+        &mut self,
+        service: &Service,
+        s: &ClusterStatus,
+        homes: &BTreeMap<String, String>,
+    ) -> Result<(), Trouble> {
+        self.wait(goal::all_run(s))?;
+        let owners: BTreeMap<_, _> = goal::wanted(s).map(|g| (&g.name, &g.owner)).collect();
+        let mut rest = homes.iter().enumerate().skip(self.asked);
+        let away =
+            rest.find(|(_, (g, home))| owners.get(g).is_some_and(|o| o.as_ref() != Some(home)));
+        let Some((index, (group, home))) = away else { return Ok(()) };
+        let to = Some(home.clone());
+        ask(service, &Request::GroupMove { group: group.clone(), to, force: false })?;
+        (self.asked, self.worked) = (index + 1, Instant::now());
+        Err(Trouble::NotYet(format!("group '{group}' moves to {home}")))
+    }
+}
+
+fn open(service: &Service, s: &ClusterStatus, job: &mut Job) -> Result<(), Trouble> {
+    match job.asked.order.clone() {
+        Order::NodeUpdate(order) => update::open(s, &service.story()?, &order, job)?,
+        Order::RoleCreate(new) => {
+            let file = role::file::find(&new.role)?;
+            role::create::open(s, &stored::roles(service)?, &file, &new, job)?;
+        }
+        Order::RoleCheck { group, .. } | Order::RoleRemove { group } => {
+            role::upkeep::open(&service.status()?, &stored::roles(service)?, &group, job)?;
+        }
+    }
+    Ok(())
+}
+
+pub(crate) fn role_of(job: &Job) -> Result<&Instance, String> {
+    job.role.as_ref().ok_or_else(|| "the job has no role".into())
+}
+
+/// Names are checked before a job changes anything, so what exists is from a former attempt.
+fn ask(service: &Service, request: &Request) -> Result<(), Trouble> {
+    match service.ask(request) {
+        Ok(Reply::Mistakes { mistakes }) => {
+            let wrong = mistakes.into_iter().find(|m| m.error.kind != ErrorKind::Exists);
+            wrong.map_or(Ok(()), |m| Err(ClientError::Refused(m.error).into()))
+        }
+        Err(ClientError::Refused(e)) if e.kind == ErrorKind::Exists => Ok(()),
+        answer => Ok(answer.map(drop)?),
+    }
+}

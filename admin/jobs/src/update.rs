@@ -1,0 +1,146 @@
+//! The plan of `wolfpack node update`, and its outages.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use wolfpack_insight::clock;
+use wolfpack_insight::incident::incidents;
+use wolfpack_insight::story::Story;
+use wolfpack_types::api::{ClusterStatus, NodeState, Request};
+use wolfpack_types::jobs::{NodeUpdate, Order, Reboot};
+
+use crate::goal::{Delay, Goal, wanted};
+use crate::job::{Action, Job, Step};
+use crate::machine::Script;
+
+const REBOOT_TIMEOUT: Duration = Duration::from_mins(30);
+/// So many groups get a line.
+const GROUPS_SHOWN: usize = 50;
+/// The homes of so many groups fit into the job's record.
+const HOMES_MAX: usize = 1000;
+
+/// How long a job waits for a node that is down.
+pub(crate) fn reboot_timeout(job: &Job) -> Duration {
+    match job.asked.order {
+        Order::NodeUpdate(NodeUpdate { reboot_timeout_s: Some(s), .. }) => Duration::from_secs(s),
+        _ => REBOOT_TIMEOUT,
+    }
+}
+
+pub(crate) fn open(
+    s: &ClusterStatus,
+    story: &Story,
+    order: &NodeUpdate,
+    job: &mut Job,
+) -> Result<(), String> {
+    if let Some(n) = s.nodes.iter().find(|n| n.state == NodeState::Paused) {
+        return Err(format!("node '{0}' is paused; first run 'wolfpack node resume {0}'", n.name));
+    }
+    if let Err(Delay::Waiting(why) | Delay::Failed(why)) = Goal::Redundant.check(s) {
+        return Err(format!("an update would risk an outage: {why}"));
+    }
+    if order.command.as_ref().is_some_and(|command| command.expose().trim().is_empty()) {
+        return Err("the command is empty".into());
+    }
+    let nodes = nodes(s, &order.nodes)?;
+    let homes = wanted(s).filter_map(|g| Some((g.name.clone(), g.owner.clone()?)));
+    let homes: BTreeMap<_, _> = homes.filter(|(_, owner)| nodes.contains(owner)).collect();
+    if homes.len() > HOMES_MAX && !order.stay {
+        return Err(format!("at most {HOMES_MAX} groups can be moved back; use --stay"));
+    }
+    let outages = outages(story, 0, true);
+    for (group, home) in homes.iter().take(GROUPS_SHOWN) {
+        let then = if order.stay { "" } else { " and returns" };
+        let last = outages.get(group.as_str()).and_then(|all| all.first());
+        let took = last.map_or_else(
+            || "the log has no planned move of it".into(),
+            |&us| format!("its last planned move took {}", clock::span(us)),
+        );
+        job.say(&format!("group '{group}' leaves node {home}{then}; {took}"));
+    }
+    let mut steps: Vec<Step> = nodes.iter().flat_map(|node| steps_of(node, order)).collect();
+    steps.push(redundant());
+    if !order.stay && !homes.is_empty() {
+        steps.push(Step::new("move the groups back", Action::Return(homes)));
+    }
+    steps.push(Step::silent(Action::Outages));
+    job.plan(steps);
+    Ok(())
+}
+
+/// Idle nodes go first, so that groups move to nodes that are updated already.
+fn nodes(s: &ClusterStatus, named: &[String]) -> Result<Vec<String>, String> {
+    let up = s.nodes.iter().filter(|n| n.state == NodeState::Up);
+    let mut all: Vec<String> = up.map(|n| n.name.clone()).collect();
+    let mut seen = BTreeSet::new();
+    if let Some(wrong) = named.iter().find(|node| !all.contains(node) || !seen.insert(*node)) {
+        return Err(format!(
+            "'{wrong}' is no node, or is named twice; the nodes are {}",
+            all.join(", ")
+        ));
+    }
+    all.sort_by_cached_key(|node| wanted(s).filter(|g| g.owner.as_ref() == Some(node)).count());
+    Ok(if named.is_empty() { all } else { named.to_vec() })
+}
+
+fn redundant() -> Step {
+    Step::change("wait until the cluster could lose any node", Vec::new(), Goal::Redundant)
+}
+
+fn steps_of(node: &str, order: &NodeUpdate) -> Vec<Step> {
+    let pause = Request::NodePause { node: node.into(), drain: true };
+    let resume = Action::Change(vec![Request::NodeResume { node: node.into() }], None);
+    let resume = Step::new(format!("resume node {node}"), resume);
+    let stays = format!(
+        "Node {node} stays paused. When it is repaired, run 'wolfpack node resume {node}'."
+    );
+    let download = Step::run(node, "download the packages", Script::Download);
+    let update = if order.command.is_some() { "run the command" } else { "upgrade the packages" };
+    let restart = match order.reboot {
+        Reboot::IfNeeded => "reboot, or restart Wolfpack, if the update needs it",
+        Reboot::Always => "reboot",
+        Reboot::Never => "restart Wolfpack if it was updated",
+    };
+    let steps = [
+        redundant(),
+        // A group that fails on its new node must be able to return to this one.
+        Step::change(format!("drain node {node}"), vec![pause], Goal::Drained(node.into()))
+            .undone_by(resume.clone()),
+        Step::silent(Action::Commit),
+        Step::silent(Action::Change(Vec::new(), Some(Goal::Whole)))
+            .undone_by(Step::silent(Action::Say(stays))),
+        Step::run(node, update, Script::Update),
+        Step::new(restart, Action::Restart).on(node),
+        Step::change(
+            format!("wait until node {node} is a member with good copies"),
+            Vec::new(),
+            Goal::Whole,
+        ),
+        resume,
+        Step::silent(Action::Commit),
+    ];
+    order.command.is_none().then_some(download).into_iter().chain(steps).collect()
+}
+
+/// Microseconds of each group's incidents, the newest first. Groups that moved together all have the
+/// time of the slowest.
+fn outages(story: &Story, since_us: u64, only_planned: bool) -> BTreeMap<&str, Vec<u64>> {
+    let mut all: BTreeMap<&str, Vec<u64>> = BTreeMap::new();
+    for incident in incidents(story) {
+        let counts =
+            incident.began_us() >= since_us && (!only_planned || incident.planned() == Some(true));
+        if let Some(online_us) = incident.online_us().filter(|_| counts) {
+            let took = online_us.saturating_sub(incident.began_us());
+            incident.groups.iter().for_each(|group| all.entry(group).or_default().push(took));
+        }
+    }
+    all
+}
+
+pub(crate) fn report_outages(story: &Story, job: &mut Job) {
+    job.say("The update is complete.");
+    for (group, all) in outages(story, job.began_us, false).into_iter().take(GROUPS_SHOWN) {
+        let each: Vec<String> = all.into_iter().rev().map(clock::span).collect();
+        job.say(&format!("group '{group}' was away for {}", each.join(" + ")));
+    }
+}

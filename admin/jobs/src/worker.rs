@@ -1,0 +1,167 @@
+//! The loop of `wolfpack-jobs`: it takes the present step of the job if that is this node's, and
+//! otherwise watches that the other node is alive. Without a job it sleeps until one is ordered.
+
+use std::path::{Path, PathBuf};
+use std::sync::mpsc::{SyncSender, sync_channel};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use wolfpack_client::ClientError;
+use wolfpack_insight::{Service, clock};
+use wolfpack_types::api::{Request, ViewStatus};
+use wolfpack_types::jobs::KEY;
+
+use crate::job::{Action, Job, Step};
+use crate::machine;
+use crate::step::{Attempt, Trouble};
+use crate::stored::{Jobs, Record};
+use crate::update::reboot_timeout;
+
+/// For an answer of the service.
+const PATIENCE: Duration = Duration::from_secs(30);
+/// Between two looks at an own step: a quarter of its time so far, within these bounds.
+const PACE: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(2));
+/// Between two looks at another node's step, and two attempts to reach the service.
+const LOOK: Duration = Duration::from_secs(5);
+/// Without a job. This catches an order that came just before the watch began.
+const IDLE: Duration = Duration::from_secs(30);
+/// Between two reports of a step's progress.
+const REPORT: Duration = Duration::from_secs(5);
+/// A member that has not reported for so long has no `wolfpack-jobs`.
+const SILENCE: Duration = Duration::from_secs(60);
+
+struct Worker {
+    service: Service,
+    /// For the output of scripts.
+    directory: PathBuf,
+    /// The step that this node is at, by the number of the job and its own.
+    attempt: Option<((u64, u32), Attempt)>,
+    /// The record's last change, whether its step's node was a member, and since when both hold.
+    quiet: Option<((u64, bool), Instant)>,
+}
+
+/// Runs until the process is killed.
+pub fn run(socket: &Path) -> ! {
+    let (service, (wake, woken)) = (Service::new(socket, PATIENCE), sync_channel(1));
+    let watched = service.clone();
+    thread::spawn(move || watch(&watched, &wake));
+    let directory = socket.with_file_name("jobs");
+    let (mut worker, mut said) = (Worker { service, directory, attempt: None, quiet: None }, None);
+    loop {
+        let round = worker.round().map_err(|e| e.to_string());
+        if let Some(why) = round.as_ref().err().filter(|why| said.as_ref() != Some(*why)) {
+            eprintln!("{why}; it is tried again");
+        }
+        // A change of the job and the end of the pause both lead to the next round.
+        let _ = woken.recv_timeout(*round.as_ref().unwrap_or(&LOOK));
+        said = round.err();
+    }
+}
+
+fn watch(service: &Service, wake: &SyncSender<()>) -> ! {
+    let request = Request::TreeWatch { key: KEY.into(), recursive: true };
+    loop {
+        let changes = service.connect().and_then(|client| client.watch(&request));
+        // A full channel wakes the worker already.
+        let _ = wake.try_send(());
+        for _ in changes.into_iter().flatten() {
+            let _ = wake.try_send(());
+        }
+        thread::sleep(LOOK);
+    }
+}
+
+/// The part of a ballot such as `f1:13.2` that counts forced quorums and restores.
+fn forced(view: &ViewStatus) -> &str {
+    view.ballot.split_once(':').map_or("", |(forced, _)| forced)
+}
+
+fn node_of<'a>(step: &'a Step, job: &'a Job, view: &'a ViewStatus) -> &'a String {
+    let planner = Some(&job.asked.node).filter(|node| view.members.contains(node));
+    step.node.as_ref().or(planner).unwrap_or(&view.leader)
+}
+
+impl Worker {
+    /// Returns the pause until the next round.
+    fn round(&mut self) -> Result<Duration, ClientError> {
+        // Time in which this node cannot see the job does not count against another one.
+        let quiet = self.quiet.take();
+        let jobs = Jobs::read(&self.service)?;
+        let Some((number, asked)) = jobs.current.clone() else {
+            self.attempt = None;
+            return Ok(IDLE);
+        };
+        // The status is read last, so that it has the effects of all former steps.
+        let (record, status) = (Record::read(&self.service, number)?, self.service.summary()?);
+        let Some(view) = status.view.as_ref().filter(|_| status.quorum.has_quorum) else {
+            return Ok(PACE.1);
+        };
+        let Some(mut record) = record else {
+            if asked.node == status.node {
+                let job = Job::new(asked, clock::now_us(), forced(view).into());
+                jobs.add(&self.service, number, &job)?;
+            }
+            return Ok(PACE.1);
+        };
+        let Some(step) = record.job.steps.front().cloned() else { return Ok(LOOK) };
+        let (node, at) = (node_of(&step, &record.job, view).clone(), (number, record.job.ended));
+        let (is_member, is_own) = (view.members.contains(&node), node == status.node);
+        let seen = (record.changed, is_member);
+        let since = quiet.filter(|(was, _)| *was == seen).map_or_else(Instant::now, |(_, at)| at);
+        self.quiet = Some((seen, since));
+        self.attempt.take_if(|(of, _)| *of != at || !is_own);
+
+        let job = &mut record.job;
+        let cancelled = jobs.cancelled == Some(number);
+        let may_stop = !matches!(step.action, Action::Run(script) if !script.may_be_killed());
+        if job.forced != forced(view) {
+            job.abandon("a quorum was forced or a backup restored meanwhile; nothing was undone");
+        } else if cancelled && !is_member {
+            job.end_step(Err(format!("the job was cancelled while node '{node}' was down")));
+        } else if !is_own {
+            let Some(why) = silence(job, &step, (&node, is_member), since.elapsed()) else {
+                return Ok(LOOK);
+            };
+            job.end_step(Err(why));
+        } else if cancelled
+            && job.failure.is_none()
+            && !step.says.is_empty()
+            && (may_stop || job.begun.is_none())
+        {
+            job.end_step(Err("the job was cancelled".into()));
+        } else if job.begun.is_none() && (step.undo.is_some() || !step.says.is_empty()) {
+            job.begin_step(machine::boot());
+        } else {
+            let files = self.directory.join(format!("{}-{}", at.0, at.1));
+            let (_, attempt) = self.attempt.get_or_insert_with(|| (at, Attempt::new(files)));
+            match attempt.advance(&self.service, &status, job, &step.action) {
+                Ok(()) => job.end_step(Ok(())),
+                Err(Trouble::Failed(why)) => job.end_step(Err(why)),
+                Err(Trouble::NotYet(progress)) => {
+                    if since.elapsed() >= REPORT {
+                        record.report(&self.service, &progress)?;
+                    }
+                    return Ok((attempt.began.elapsed() / 4).clamp(PACE.0, PACE.1));
+                }
+            }
+        }
+        record.write(&self.service).map(|()| Duration::ZERO)
+    }
+}
+
+/// Why the step of another node has failed, if that node has been silent for too long.
+fn silence(
+    job: &Job,
+    step: &Step,
+    (node, is_member): (&str, bool),
+    time: Duration,
+) -> Option<String> {
+    let seconds = time.as_secs();
+    if is_member && step.action != Action::Restart {
+        let advice = "see 'systemctl status wolfpack-jobs' there";
+        return (time >= SILENCE)
+            .then(|| format!("node '{node}' has not answered for {seconds} s; {advice}"));
+    }
+    (time >= reboot_timeout(job))
+        .then(|| format!("node '{node}' has not returned within {seconds} s"))
+}

@@ -1,0 +1,130 @@
+//! Jobs: changes that take several steps on several machines. The service only stores the order;
+//! `wolfpack-jobs` on the nodes plans it and carries it out.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+use crate::mirror::asked::NewCopy;
+use crate::secrets::Secret;
+
+/// Has a subkey for each recent job, and the following values while one is under way.
+pub const KEY: &str = "ClusterJobs";
+/// Its [`NewJob`]. The update that has set this value is the job's number.
+pub const ORDER_VALUE: &str = "Order";
+/// The number of a job that is to stop.
+pub const CANCEL_VALUE: &str = "Cancel";
+pub const ORDER_BYTES_MAX: usize = 16 << 10;
+
+#[must_use]
+pub fn key(number: u64) -> String {
+    format!("{KEY}/{number}")
+}
+
+/// A job that is asked for.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct NewJob {
+    /// The member that plans it, and whose role files count.
+    pub node: String,
+    /// It ends after its checks, with the plan.
+    #[serde(default)]
+    pub plan_only: bool,
+    pub order: Order,
+}
+
+/// What a job is to achieve.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case", deny_unknown_fields)]
+pub enum Order {
+    RoleCreate(NewRole),
+    RoleCheck {
+        group: String,
+        /// Nodes that lack the role's preparation get it.
+        #[serde(default)]
+        repair: bool,
+    },
+    RoleRemove {
+        group: String,
+    },
+    NodeUpdate(NodeUpdate),
+}
+
+/// As the command that asks for it, without values.
+impl fmt::Display for Order {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::RoleCreate(new) => write!(f, "role create {:.64} {:.64}", new.role, new.group),
+            Self::RoleCheck { group, .. } => write!(f, "role check {group:.64}"),
+            Self::RoleRemove { group } => write!(f, "role remove {group:.64}"),
+            Self::NodeUpdate(_) => f.write_str("node update"),
+        }
+    }
+}
+
+/// A group that is to be made from a role file.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+pub struct NewRole {
+    pub role: String,
+    pub group: String,
+    /// With its prefix length.
+    pub address: String,
+    pub network: Option<String>,
+    pub storage: Option<Storage>,
+    /// What happens to data of the role that the disk has already. None: it is refused.
+    pub existing_data: Option<ExistingData>,
+    /// The possible owners. None: those of the mirror, or all nodes.
+    pub nodes: Vec<String>,
+    /// The node whose data moves in. None: the one that plans.
+    pub from: Option<String>,
+    pub parameters: BTreeMap<String, Secret>,
+}
+
+/// Where the data of a role is kept.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case", deny_unknown_fields)]
+pub enum Storage {
+    /// A new mirror with the group's name.
+    Mirror { bytes: u64, on: Vec<NewCopy> },
+    /// A disk or mirror of the cluster.
+    Disk {
+        name: String,
+        /// It gets a file system if it is blank.
+        #[serde(default)]
+        format: bool,
+    },
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum ExistingData {
+    Keep,
+    /// It is renamed, not deleted.
+    Replace,
+}
+
+/// An update of one node after the other.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+pub struct NodeUpdate {
+    /// In this order. None: all, the idle ones first.
+    pub nodes: Vec<String>,
+    /// A shell command in place of apt.
+    pub command: Option<Secret>,
+    pub reboot: Reboot,
+    /// How long a node may take to return. None: 30 minutes.
+    pub reboot_timeout_s: Option<u64>,
+    /// Groups do not return to the nodes that had them.
+    pub stay: bool,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Reboot {
+    #[default]
+    IfNeeded,
+    Always,
+    Never,
+}
