@@ -185,8 +185,6 @@ pub(crate) fn facts(role: &Instance, output: &str) -> Facts {
 mod tests {
     use std::process::Command;
 
-    use super::*;
-
     #[test]
     fn the_last_pass_copies_what_size_and_time_do_not_show() {
         let dir = tempfile::tempdir().unwrap();

@@ -503,6 +503,6 @@ fn a_stop_past_the_cluster_uses_up_no_restart() {
         rig.pass(1000);
         rig.done(3, Ok(()));
         let local = &rig.manager.locals[&rid(3)];
-        assert!(local.phase == Phase::Online && local.failures.is_empty());
+        assert!(local.state() == ResourceState::Online && local.failures.is_empty());
     }
 }

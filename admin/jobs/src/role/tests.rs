@@ -1,3 +1,5 @@
+//! Role files, and the plan of `role create` with a failure at each step.
+
 use std::path::Path;
 
 use wolfpack_types::api::{ClusterStatus, NodeState};
@@ -83,7 +85,7 @@ fn a_wrong_file_is_refused_with_line_and_reason() {
         let why = role.unwrap_err();
         assert!(why.starts_with(&format!("db.toml:{said}")), "{why}");
     }
-    parse(&format!("\u{feff}{}", ROLE.replace('\n', " \r\n").replace(" = ", "\u{a0}= "))).unwrap();
+    parse(&format!("\u{feff}{}", ROLE.replace('\n', " \r\n\u{a0}"))).unwrap();
 }
 
 #[test]
