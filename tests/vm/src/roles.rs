@@ -15,6 +15,7 @@ const PACKAGES: &[&str] = &[
     "mariadb-server",
     "nginx",
     "podman",
+    "podman-compose",
     "postfix",
     "postgresql",
     "python3-pika",

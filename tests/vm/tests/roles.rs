@@ -26,6 +26,8 @@ use xtask::step::root;
 const ROLES_VARIABLE: &str = "WOLFPACK_VM_ROLES";
 /// So many roles share a cluster. Six are too many for an emulated processor.
 const TOGETHER: usize = 2;
+/// The time between two requests of a client.
+const PAUSE: Duration = Duration::from_secs(1);
 /// Clients run from the machines' image, but at the host's speed.
 const CLIENT: &str = r#"mount -o ro,loop,noload "$1" "$2/root"; mount --bind "$2/tmp" "$2/root/tmp"
 mount --rbind /dev "$2/root/dev"; mount -t proc proc "$2/root/proc"; mount -t tmpfs run "$2/root/run"
@@ -35,6 +37,9 @@ struct Role {
     name: String,
     functions: String,
     acknowledged: u32,
+    last_acknowledged: Instant,
+    /// The longest time between two acknowledgements since [`Role::begin_measuring`].
+    outage: Duration,
 }
 
 impl Role {
@@ -56,7 +61,13 @@ impl Role {
     fn put(&mut self, cluster: &Cluster) -> Result<(), String> {
         self.client(cluster, &format!("put {}", self.acknowledged + 1))?;
         self.acknowledged += 1;
+        self.outage = self.outage.max(self.last_acknowledged.elapsed());
+        self.last_acknowledged = Instant::now();
         Ok(())
+    }
+
+    fn begin_measuring(&mut self) {
+        (self.last_acknowledged, self.outage) = (Instant::now(), Duration::ZERO);
     }
 
     fn has_all(&mut self, cluster: &Cluster) -> Result<()> {
@@ -88,6 +99,7 @@ impl Role {
         {
             cluster.wolfpack("a", &format!("resource set {} --looks-alive-ms 300000", r.name))?;
         }
+        self.begin_measuring();
         let moving = cluster
             .lab
             .machine("a")
@@ -95,7 +107,7 @@ impl Role {
         loop {
             // It fails during the move.
             let _ = self.put(cluster);
-            std::thread::sleep(Duration::from_secs(1));
+            std::thread::sleep(PAUSE);
             if let Some(moved) = moving.poll()? {
                 return moved.ok().and_then(|_| self.has_all(cluster));
             }
@@ -151,34 +163,40 @@ fn play(names: &[&str]) -> Result<()> {
             let verdict =
                 outcome.as_ref().map_or_else(|e| format!("FAILED: {e:#}"), |()| "good".into());
             println!(
-                "{:.0?} {}, {what}: {} acknowledged, {verdict}",
+                "{:.0?} {}, {what}: {} acknowledged, outage {:.0?}, {verdict}",
                 began.elapsed(),
                 role.name,
-                role.acknowledged
+                role.acknowledged,
+                role.outage
             );
             outcome.map_err(|_| failed.push(role.name.clone())).is_ok()
         };
         for (&name, host) in names.iter().zip(60..) {
             let table = fs::read_to_string(root().join(format!("tests/vm/roles/{name}.sh")))?;
             let functions = format!("ip=10.77.0.{host}\neverywhere() {{ :; }}\n{table}");
-            let mut role = Role { name: name.into(), functions, acknowledged: 0 };
+            let mut role = Role { name: name.into(), functions, acknowledged: 0, last_acknowledged: began, outage: Duration::ZERO };
             let outcome = role.create_and_move(cluster);
             roles.extend(passes(&role, "move", outcome).then_some(role));
         }
         // All write until just before the cut, so that what is not flushed is lost.
-        let (until, shared) = (Instant::now() + Duration::from_secs(20), &*cluster);
+        let (until, shared) = (Instant::now() + Duration::from_secs(10), &*cluster);
         std::thread::scope(|scope| {
             for role in &mut roles {
                 scope.spawn(move || {
                     while role.put(shared).is_ok() && Instant::now() < until {
-                        std::thread::sleep(Duration::from_secs(1));
+                        std::thread::sleep(PAUSE);
                     }
                 });
             }
         });
         cluster.lab.machine_mut("b").power_cut()?;
-        for role in &mut roles {
-            let outcome = role.has_all(cluster);
+        let shared = &*cluster;
+        let outcomes: Vec<_> = std::thread::scope(|scope| {
+            roles.iter_mut().for_each(Role::begin_measuring);
+            let clients: Vec<_> = roles.iter_mut().map(|role| scope.spawn(|| role.has_all(shared))).collect();
+            clients.into_iter().map(|client| client.join().expect("the client has panicked")).collect()
+        });
+        for (role, outcome) in roles.iter().zip(outcomes) {
             passes(role, "power cut", outcome);
         }
         ensure!(failed.is_empty(), "these roles have failed: {failed:?}");

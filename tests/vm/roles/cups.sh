@@ -1,0 +1,15 @@
+options() { echo "--mirror 16M --on a:vg0,b:vg0"; }
+before() {
+    systemctl start cups
+    lpadmin -p lab -v file:/dev/null -o printer-is-shared=true
+    cupsaccept lab
+    lp -d lab -U u0 /etc/hosts
+    sed -i 's/JobPrivateValues default/JobPrivateValues none/' /etc/cups/cupsd.conf
+}
+put() {
+    lp -h "$ip" -U "u$1" -d lab /etc/hosts
+}
+get() {
+    jobs=$(lpstat -h "$ip" -o lab)
+    echo "$jobs" | awk '$3 > 0 { print substr($2, 2) }'
+}

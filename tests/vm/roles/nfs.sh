@@ -1,0 +1,12 @@
+options() { echo "--mirror 16M --on a:vg0,b:vg0"; }
+before() {
+    install -d -m 777 /srv/nfs /srv/nfs/d
+    cp /etc/hosts /srv/nfs/d/0.first
+}
+put() {
+    nfs-cp /etc/hosts "nfs://$ip/d/$1.$$?version=4"
+}
+get() {
+    files=$(nfs-ls "nfs://$ip/d?version=4")
+    echo "$files" | awk '$5 > 0 { print $6 }' | cut -d. -f1
+}
