@@ -5,6 +5,7 @@
 //! ([`crate::database::Database::check`]). An invalid request is refused with a message that
 //! explains what to do.
 
+mod instances;
 mod membership;
 mod moves;
 mod noted;
@@ -19,7 +20,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use wolfpack_types::api::{ErrorKind, ErrorReply, Request};
 use wolfpack_types::event::Cause;
-use wolfpack_types::kinds;
 use wolfpack_types::objects::{Group, Policy, Resource, ResourceState, ResourceType, Wanted};
 use wolfpack_types::policy::{Decision, GroupPolicy, Placing};
 use wolfpack_types::properties::{checkpoints, outside};
@@ -27,7 +27,7 @@ use wolfpack_types::schema::{TypeSchema, ValueKind};
 use wolfpack_types::tree::{Transaction, TreeOp};
 use wolfpack_types::update::{Object, PropertyChange, Refusal, Update};
 use wolfpack_types::values;
-use wolfpack_types::{GroupId, Guid, NodeId, ResourceId, Seq, VersionRange};
+use wolfpack_types::{GroupId, Guid, NodeId, ResourceId, Seq, VersionRange, replica};
 
 use crate::database::Database;
 use crate::level::changes_level;
@@ -57,14 +57,17 @@ pub(crate) fn translate(
             advice: "create it with 'wolfpack cluster create NAME'".into(),
         });
     }
+    instances::check(database, request).map_err(|refusal| refused(&refusal))?;
     let update = match request {
         Request::ClusterShutdown => Ok(Update::ShutDown),
         Request::ClusterSet { set, expect } => {
             set_properties(database, Object::Cluster, set, expect).map(policies::stored)
         }
-        Request::GroupCreate { group, preferred } => {
-            create_group(database, group, preferred, entropy)
+        Request::GroupCreate { group, preferred, every } => {
+            let made = create_group(database, group, preferred, entropy);
+            made.map(|made| policies::created(made, every.as_deref()))
         }
+        Request::GroupChoose { group, keep } => database.choose_copy(group, keep, up, entropy),
         Request::GroupSet { group, set, expect } => database
             .group_by_name(group)
             .and_then(|g| set_properties(database, Object::Group(g.id), set, expect))
@@ -181,7 +184,9 @@ pub(crate) fn translate(
         | Request::NodeDiscard
         | Request::Events(_) => return Ok(None),
     };
-    update.map(Some).map_err(|refusal| refused(&refusal))
+    update
+        .map(|update| Some(instances::spread(database, update)))
+        .map_err(|refusal| refused(&refusal))
 }
 
 /// A refusal as the administrator gets it: what, and what to do.
@@ -220,11 +225,16 @@ fn create_group(
     name: &str,
     preferred: &[String],
     entropy: u128,
-) -> Result<Update, Refusal> {
+) -> Result<Group, Refusal> {
     let preferred =
         preferred.iter().map(|n| Ok(database.node_by_name(n)?.id)).collect::<Result<_, _>>()?;
-    Ok(Update::CreateGroup(Group {
-        id: GroupId(Guid(entropy)),
+    Ok(new_group(GroupId(Guid(entropy)), name, preferred))
+}
+
+/// A group as it begins: offline, and without an owner.
+pub(crate) fn new_group(id: GroupId, name: &str, preferred: Vec<NodeId>) -> Group {
+    Group {
+        id,
         name: name.into(),
         wanted: Wanted::Offline,
         owner: None,
@@ -238,7 +248,7 @@ fn create_group(
         preempted: None,
         because: Cause::Created,
         decision: Decision::default(),
-    }))
+    }
 }
 
 /// New values beside those that the asker saw: the ones it names, else the present ones.
@@ -339,7 +349,6 @@ fn delete_resource(
             resource.state_why
         )));
     }
-    let key = checkpoints::key(id);
     let mut parts = Vec::new();
     if failed && resource.wanted == Wanted::Online {
         parts.push(Update::SetResourceWanted { resource: id, wanted: Wanted::Offline });
@@ -352,7 +361,9 @@ fn delete_resource(
     {
         parts.push(Update::RetryGroup { group: group.id, since: group.owned_since });
     }
-    if database.is_key(&key) {
+    for key in
+        [checkpoints::key(id), replica::key(id)].into_iter().filter(|key| database.is_key(key))
+    {
         // One that is gone meanwhile is as good.
         let ops =
             vec![TreeOp::CreateKey { key: key.clone() }, TreeOp::DeleteKey { key, subkeys: true }];
@@ -408,7 +419,8 @@ fn create_resource(
 
 fn add_type(database: &Database, schema: &TypeSchema) -> Result<Update, Refusal> {
     schema.is_sound().map_err(|why| Refusal::Invalid(format!("the resource type: {why}")))?;
-    if kinds::built_in(&schema.name).is_some() || schema.is_built_in() {
+    let known = ResourceType::parse(&schema.name).and_then(|kind| database.schema(kind));
+    if known.is_some_and(TypeSchema::is_built_in) || schema.is_built_in() {
         return Err(Refusal::Invalid(format!("resource type '{}' is built in", schema.name)));
     }
     // What exists must still make sense under the new schema: a resource that nobody can start any

@@ -8,6 +8,7 @@ use std::collections::VecDeque;
 
 use wolfpack_types::api::Reply;
 use wolfpack_types::event::{Event, EventKind, Severity};
+use wolfpack_types::objects::ResourceState;
 use wolfpack_types::peer::PeerMessage;
 use wolfpack_types::update::Refusal;
 use wolfpack_types::{Instant, NodeId, View, micros, millis};
@@ -129,8 +130,14 @@ impl<'a> Context<'a> {
     /// Logs what happened.
     pub(crate) fn event(&mut self, severity: Severity, kind: EventKind, text: String) {
         let about = about(self.config, self.database, &kind);
+        let failed = about.1.filter(|_| {
+            matches!(kind, EventKind::ResourceState { state: ResourceState::Failed, .. })
+        });
         let event = Event { kind, severity, text };
         let node = self.config.node_name(self.config.me.node);
         self.events.log(self.clock, node, about, event, self.out);
+        for user in failed.into_iter().flat_map(|group| self.database.users_of(group)) {
+            self.events.last_drives(user);
+        }
     }
 }

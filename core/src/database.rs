@@ -15,6 +15,7 @@ mod check;
 mod circle;
 mod history;
 mod index;
+pub(crate) mod instances;
 mod jobs;
 mod key;
 #[cfg(test)]
@@ -29,6 +30,7 @@ pub(crate) mod properties;
 mod proptests;
 mod quorum;
 mod rename;
+mod replicas;
 mod sole;
 #[cfg(test)]
 mod sole_tests;
@@ -44,6 +46,7 @@ mod view;
 mod work;
 
 pub(crate) use apply::failover_period_ms;
+pub(crate) use check::check_name;
 pub(crate) use key::is_value_below;
 pub(crate) use lookup::unknown;
 pub(crate) use mirrors::{copy_bar, mirror_name};
@@ -405,7 +408,9 @@ impl Database {
     /// A group that must be online before this one starts, and is not.
     pub(crate) fn waits_for(&self, group: &Group) -> Option<&Group> {
         let ready = |g: &&Group| g.wanted == Wanted::Online && self.is_as_wanted(g);
-        group.policy.after.iter().filter_map(|id| self.groups.get(id)).find(|g| !ready(g))
+        let after =
+            self.definition(group).policy.after.iter().filter(|&&id| self.every(id).is_none());
+        after.filter_map(|id| self.groups.get(id)).find(|g| !ready(g))
     }
 
     /// All resources of the group that are to be online are, and it has not failed.

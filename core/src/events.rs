@@ -115,6 +115,12 @@ impl Events {
         }
     }
 
+    /// What happens to the group from now on follows from the last event.
+    pub(crate) fn last_drives(&mut self, group: GroupId) {
+        let last = self.next.saturating_sub(1);
+        self.causes.drives(last, group, Some(EventId::new(self.me, last)));
+    }
+
     /// The event that an update follows from which this node asks for.
     pub(crate) fn cause_of_update(&self, update: &Update) -> Option<EventId> {
         self.causes.of_update(update)
@@ -295,6 +301,10 @@ pub(crate) fn about(
             about.resource = Some(resource.clone())
         }
         _ => {}
+    }
+    // Instances are shown as their definition.
+    for name in about.group.iter_mut().chain(&mut about.resource) {
+        name.truncate(wolfpack_types::instances::definition(name).len());
     }
     (about, id)
 }

@@ -12,6 +12,7 @@ mod connected;
 mod failback;
 #[cfg(test)]
 mod figures;
+mod instances;
 mod lead;
 mod outside;
 #[cfg(test)]
@@ -37,6 +38,7 @@ use wolfpack_types::policy::{Choice, Decision, Rejection};
 use wolfpack_types::update::Update;
 use wolfpack_types::{GroupId, Instant, NodeId, NodeInc, Rule, Rules, VersionRange, View};
 
+use crate::database::instances::node_of_instance;
 use crate::database::{Database, failover_period_ms};
 use crate::fencing::FENCE_AGAIN;
 
@@ -146,6 +148,12 @@ impl<'a> Planner<'a> {
         if self.settled.contains(&group.id) {
             return;
         }
+        if s.database.every(group.id).is_some() {
+            return self.definition(group);
+        }
+        if let Some(node) = node_of_instance(group) {
+            return self.instance(group, node);
+        }
         let Some(owner) = group.owner else {
             let chosen = self.choose(group, Need::Best { home: None, not: None });
             return self.assign(group, chosen, Cause::Created);
@@ -165,6 +173,8 @@ impl<'a> Planner<'a> {
                 self.hand_over(group, owner);
             } else if group.preempted.is_some() {
                 self.bring_back(group, owner);
+            } else if s.database.is_on_standby(group.id) {
+                self.follow_standby(group, owner.node);
             } else {
                 self.fail_back(group, owner);
             }
@@ -437,6 +447,9 @@ pub(crate) fn after_failure(
     wall_ms: u64,
     random: u64,
 ) -> AfterFailure {
+    if node_of_instance(group).is_some() {
+        return AfterFailure::Stay("an instance does not move".into());
+    }
     if trouble.blocked == Some(Obstacle::Everywhere) {
         return AfterFailure::Stay("it would fail on every other node too".into());
     }

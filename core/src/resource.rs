@@ -28,6 +28,7 @@ mod load;
 mod local;
 mod maintenance;
 mod monitors;
+mod needs;
 mod reconcile;
 mod retry;
 mod sole;
@@ -40,14 +41,16 @@ use std::time::Duration;
 
 use wolfpack_types::event::{Cause, Event, EventKind, Severity};
 use wolfpack_types::hold::{HoldCommand, HoldEvent};
+use wolfpack_types::instances::definition;
 use wolfpack_types::monitor::{MonitorCommand, MonitorEvent, ResourceSpec};
 use wolfpack_types::objects::{Group, GroupState, Wanted};
 use wolfpack_types::policy::RestartAction;
 use wolfpack_types::properties::{outside, resolved};
-use wolfpack_types::schema::TypeSchema;
+use wolfpack_types::schema::{Origin, TypeSchema};
 use wolfpack_types::update::Update;
 use wolfpack_types::{GroupId, Instant, NodeId, NodeInc, ResourceId, Rules, Seq};
 
+use crate::database::instances::{counterpart, node_of_instance};
 use crate::database::{Change, Database};
 use crate::failover::Nodes;
 use crate::random::Random;
@@ -186,8 +189,10 @@ pub(crate) struct ResourceManager {
     offers: BTreeMap<GroupId, Offer>,
     /// Of the groups that have failed here and have not run steadily since.
     retries: BTreeMap<GroupId, retry::Retries>,
-    /// Of the groups that I own and that have mirrored disks.
+    /// Of the groups that I own and that have mirrored disks or need instances.
     copies: BTreeMap<GroupId, copies::Copies>,
+    /// Instances that are drained, and groups whose instance does not run.
+    unserved: BTreeSet<GroupId>,
     /// States of groups as told last.
     groups: BTreeMap<GroupId, GroupState>,
     output: VecDeque<ResourceOutput>,
@@ -213,6 +218,7 @@ impl ResourceManager {
             offers: BTreeMap::new(),
             retries: BTreeMap::new(),
             copies: BTreeMap::new(),
+            unserved: BTreeSet::new(),
             groups: BTreeMap::new(),
             output: VecDeque::new(),
             deadline: None,
@@ -637,6 +643,8 @@ fn stop_is_proven(database: &Database, because: &Cause) -> bool {
         | Cause::Failback { .. }
         | Cause::NetworkLost { .. }
         | Cause::MadeRoom { .. }
+        | Cause::NoInstance { .. }
+        | Cause::Standby { .. }
         | Cause::Room { .. } => true,
     }
 }
@@ -662,10 +670,20 @@ fn spec(
     } else if database.mirror_of(resource).is_some() {
         resolved::add_mirror(&mut properties);
     }
+    let group = database.groups.get(&resource.group)?;
+    let knows_others =
+        schema.traits.first_copy.is_some() || matches!(schema.origin, Origin::Agent { .. });
+    if let Some(node) = node_of_instance(group).filter(|_| knows_others) {
+        let nodes = database.instance_nodes(database.definition(group).id);
+        let names: Vec<_> = nodes.into_iter().map(|node| database.node_name(node)).collect();
+        properties.insert(resolved::INSTANCES.into(), names.join(" "));
+        properties
+            .insert(resolved::DEFINITION.into(), ResourceId(counterpart(id.0, node)).to_string());
+    }
     Some(ResourceSpec {
         id,
-        name: resource.name.clone(),
-        group: database.groups.get(&resource.group)?.name.clone(),
+        name: definition(&resource.name).into(),
+        group: definition(&group.name).into(),
         kind: resource.kind,
         properties,
         policy: resource.policy,

@@ -7,6 +7,7 @@ mod explain;
 mod exposure;
 mod forecast;
 pub(crate) mod holds;
+mod instances;
 mod mirrors;
 mod quorum;
 mod since;
@@ -24,6 +25,7 @@ use wolfpack_types::api::{
 use wolfpack_types::equipment::FULL_VALUE;
 use wolfpack_types::forecast::DecisionStatus;
 use wolfpack_types::heartbeat::Reach;
+use wolfpack_types::instances::is_instance;
 use wolfpack_types::membership::{QuorumType, Stage};
 use wolfpack_types::objects::{Group, GroupState, Node, Resource, ResourceState, Wanted};
 use wolfpack_types::register::Exclusion;
@@ -177,8 +179,16 @@ pub(crate) fn cluster(facts: &Facts<'_>, database: &Database) -> ClusterStatus {
         damaged_mirrors: database.mirrors().filter_map(|m| m.as_ref().err().cloned()).collect(),
         api: database.api_status(),
         nodes: nodes(facts),
-        groups: groups_of(facts, database, database.groups.values()),
-        resources: resources_of(facts, database, database.resources.values()),
+        groups: groups_of(
+            facts,
+            database,
+            database.groups.values().filter(|g| !is_instance(&g.name)),
+        ),
+        resources: resources_of(
+            facts,
+            database,
+            database.resources.values().filter(|r| !is_instance(&r.name)),
+        ),
         quorum: quorum::status(facts),
     }
 }
@@ -259,7 +269,9 @@ pub(crate) fn groups(
     name: Option<&str>,
 ) -> Result<Vec<GroupStatus>, Refusal> {
     Ok(match name {
-        None => groups_of(facts, database, database.groups.values()),
+        None => {
+            groups_of(facts, database, database.groups.values().filter(|g| !is_instance(&g.name)))
+        }
         Some(name) => groups_of(facts, database, [database.group_by_name(name)?]),
     })
 }
@@ -279,7 +291,8 @@ fn groups_of<'a>(
     let mut list: Vec<_> = groups
         .into_iter()
         .map(|g| {
-            group(facts, database, &nodes, g, members.get(&g.id).map_or(&[][..], Vec::as_slice))
+            let members = members.get(&g.id).map_or(&[][..], Vec::as_slice);
+            instances::group(facts, database, g, group(facts, database, &nodes, g, members))
         })
         .collect();
     list.sort_by(|a, b| a.name.cmp(&b.name));
@@ -321,6 +334,8 @@ fn group(
             .and_then(|owner| database.would_wait(group.id, owner))
             .map(|r| r.name.clone()),
         failed: group.failed.clone(),
+        instances: Vec::new(),
+        needs: database.needs(group).iter().map(|needed| needed.name.clone()).collect(),
         retries_in_ms: next_attempt(facts, members).filter(|_| known && group.failed.is_some()),
         as_wanted: known
             && facts.living_view().is_some()
@@ -362,7 +377,9 @@ fn because(facts: &Facts<'_>, database: &Database, nodes: &Nodes<'_>, group: &Gr
     if let Some(why) = group.failed.as_ref().filter(|_| !lost) {
         return why.clone();
     }
-    if let Some(why) = mirrors::waits(facts, database, group) {
+    if let Some(why) = mirrors::waits(facts, database, group)
+        .or_else(|| instances::waits(facts, database, nodes, group))
+    {
         return why;
     }
     let Some(owner) = group.owner else {
@@ -452,7 +469,11 @@ pub(crate) fn resources(
     name: Option<&str>,
 ) -> Result<Vec<ResourceStatus>, Refusal> {
     Ok(match name {
-        None => resources_of(facts, database, database.resources.values()),
+        None => resources_of(
+            facts,
+            database,
+            database.resources.values().filter(|r| !is_instance(&r.name)),
+        ),
         Some(name) => resources_of(facts, database, [database.resource_by_name(name)?]),
     })
 }
@@ -462,7 +483,8 @@ fn resources_of<'a>(
     database: &'a Database,
     resources: impl IntoIterator<Item = &'a Resource>,
 ) -> Vec<ResourceStatus> {
-    let mut list: Vec<_> = resources.into_iter().map(|r| resource(facts, database, r)).collect();
+    let one = |r| instances::resource(facts, database, r, resource(facts, database, r));
+    let mut list: Vec<_> = resources.into_iter().map(one).collect();
     list.sort_by(|a, b| (&a.group, &a.name).cmp(&(&b.group, &b.name)));
     list
 }

@@ -23,7 +23,7 @@ fn start(rig: &mut Rig, i: u8) {
 }
 
 fn group(name: String) -> Request {
-    Request::GroupCreate { group: name, preferred: vec![] }
+    Request::GroupCreate { group: name, preferred: vec![], every: None }
 }
 
 #[test]

@@ -98,7 +98,7 @@ fn shop() -> Rig {
     assert_eq!(status(&mut rig).damaged_mirrors.len(), 1, "it has no record");
     record(&mut rig, Good::Both);
     let preferred = ["node1", "node2", "node3"].map(Into::into).into();
-    done(&mut rig, Request::GroupCreate { group: "shop".into(), preferred });
+    done(&mut rig, Request::GroupCreate { group: "shop".into(), preferred, every: None });
     rig.run(Duration::from_secs(1));
     done(&mut rig, disk("files"));
     done(&mut rig, Request::GroupOnline { group: "shop".into() });

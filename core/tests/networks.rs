@@ -35,7 +35,7 @@ fn cluster(level: u16) -> Rig {
     assert!(matches!(rig.create(1), Reply::Done { .. }), "{}", rig.tell());
     rig.run(A_WHILE);
     let preferred = ["node1", "node2", "node3"].map(String::from).into();
-    done(&mut rig, Request::GroupCreate { group: "web".into(), preferred });
+    done(&mut rig, Request::GroupCreate { group: "web".into(), preferred, every: None });
     let properties = [("address", "10.0.0.5/24"), ("network", "private")];
     let address = Request::ResourceCreate {
         resource: "address".into(),
@@ -66,8 +66,8 @@ fn web(rig: &mut Rig) -> GroupStatus {
 fn at_every_level_a_group_moves_uncounted_and_in_words_that_all_releases_read() {
     let lacks = "it does not have a carrier on network 'private'";
     for (level, because, not_second) in [
-        (VersionRange::FIRST, "node node1 left", "it could take the group"),
-        (VersionRange::SECOND, "node node1 left", lacks),
+        (VersionRange::FIRST, "node node1 was drained or left", "it could take the group"),
+        (VersionRange::SECOND, "node node1 was drained or left", lacks),
         (VersionRange::THIRD, "network 'private' did not work on node node1", lacks),
     ] {
         let mut rig = cluster(level);

@@ -27,7 +27,10 @@ fn with_group() -> Rig {
     assert!(matches!(rig.create(1), Reply::Done { .. }), "{}", rig.tell());
     let all = |r: &Rig| r.see(1).installed.is_some_and(|v| v.members.len() == 3);
     rig.until(LONG, "all are members", all);
-    done(&mut rig, Request::GroupCreate { group: "web".into(), preferred: vec!["node2".into()] });
+    done(
+        &mut rig,
+        Request::GroupCreate { group: "web".into(), preferred: vec!["node2".into()], every: None },
+    );
     done(
         &mut rig,
         Request::ResourceCreate {
@@ -89,4 +92,49 @@ fn a_leave_waits_for_what_ends_slowly() {
     rig.linger(2, false);
     rig.until(LONG, "it has left", |r| r.nodes[&n(2)].exit == Some(ExitReason::Left));
     rig.until(LONG, "online elsewhere", |r| runs_on(r, 1) || runs_on(r, 3));
+}
+
+#[test]
+fn instances_follow_the_nodes_and_then_cause_no_updates() {
+    const GROUPS: usize = 40;
+    let mut rig = with_group();
+    done(&mut rig, Request::GroupOffline { group: "web".into() });
+    for i in 0..GROUPS {
+        let (group, every) = (format!("g{i}"), Some("all".into()));
+        done(&mut rig, Request::GroupCreate { group: group.clone(), preferred: vec![], every });
+        let (resource, kind) = (format!("r{i}"), "generic-application".into());
+        let properties = [("command".to_owned(), "/bin/true".to_owned())].into();
+        done(
+            &mut rig,
+            Request::ResourceCreate {
+                resource,
+                group: group.clone(),
+                kind,
+                properties,
+                depends_on: vec![],
+            },
+        );
+        if i > 0 {
+            // Needs may branch and join: a walk along every path would never end.
+            let set = [("needs".into(), format!("g{},g{}", i - 1, i.saturating_sub(2)))].into();
+            done(&mut rig, Request::GroupSet { group: group.clone(), set, expect: [].into() });
+        }
+        done(&mut rig, Request::GroupOnline { group });
+    }
+    let running = |rig: &Rig| rig.nodes.values().map(|node| node.running.len()).collect::<Vec<_>>();
+    rig.until(LONG, "all instances run", |r| running(r) == [GROUPS; 3]);
+    done(&mut rig, Request::NodeEvict { node: "node3".into() });
+    rig.run(LONG);
+    assert_eq!(running(&rig), [GROUPS, GROUPS, 0]);
+    assert!(matches!(
+        rig.ask(1, Request::GroupStatus { group: Some("g0@node3".into()) }),
+        Reply::Error(_)
+    ));
+    let position = |rig: &mut Rig| match rig.ask(1, Request::ClusterSummary) {
+        Reply::Cluster(status) => status.commit_seq,
+        other => panic!("{other:?}"),
+    };
+    let before = position(&mut rig);
+    rig.run(LONG);
+    assert_eq!(position(&mut rig), before);
 }

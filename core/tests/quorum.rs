@@ -62,7 +62,7 @@ fn set(kind: Option<QuorumType>, witness: Option<&str>, dynamic: Option<bool>) -
 }
 
 fn create_group(rig: &mut Rig, i: u8, name: &str) {
-    done(rig, i, Request::GroupCreate { group: name.into(), preferred: vec![] });
+    done(rig, i, Request::GroupCreate { group: name.into(), preferred: vec![], every: None });
 }
 
 #[test]
@@ -279,7 +279,8 @@ fn a_leader_whose_disk_stands_still_does_not_hold_up_the_others() {
     rig.run(Duration::from_secs(15));
     assert!(rig.see(1).leader);
     rig.slow_disk(1, Duration::from_secs(8));
-    let id = rig.request(2, Request::GroupCreate { group: "web".into(), preferred: vec![] });
+    let id = rig
+        .request(2, Request::GroupCreate { group: "web".into(), preferred: vec![], every: None });
     rig.until(LONG, "another leads", |r| r.see(2).leader || r.see(3).leader);
     rig.until(LONG, "an answer", |r| r.has_reply(id));
     assert!(matches!(rig.reply_to(id), Some(Reply::Done { .. })), "{}", rig.tell());

@@ -36,7 +36,8 @@ fn cluster() -> Rig {
 
 fn with_group() -> Rig {
     let mut rig = cluster();
-    let create = Request::GroupCreate { group: "web".into(), preferred: vec!["node2".into()] };
+    let create =
+        Request::GroupCreate { group: "web".into(), preferred: vec!["node2".into()], every: None };
     assert!(matches!(rig.ask(3, create), Reply::Done { .. }));
     let create = Request::ResourceCreate {
         resource: "app".into(),
@@ -143,7 +144,7 @@ fn a_returning_node_learns_what_it_missed() {
     rig.power_cut(3);
     rig.until(LONG, "out", |r| members(r, 1) == 2);
     for i in 0..20 {
-        let group = Request::GroupCreate { group: format!("g{i}"), preferred: vec![] };
+        let group = Request::GroupCreate { group: format!("g{i}"), preferred: vec![], every: None };
         assert!(matches!(rig.ask(1, group), Reply::Done { .. }));
     }
     rig.start(3);

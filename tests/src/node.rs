@@ -101,9 +101,10 @@ struct Power {
     guard: Supervisor,
 }
 
-/// Runs a program after directories were put in the place of others: pairs of them, then `--`.
-const OWN_FILES: &str =
-    r#"while [ "$1" != -- ]; do mount --bind "$1" "$2" || exit 1; shift 2; done; shift; exec "$@""#;
+/// Runs a program after directories were put in the place of others: pairs of them, then `--`. A node
+/// with an `/etc` of its own may have its own name there.
+const OWN_FILES: &str = r#"while [ "$1" != -- ]; do mount --bind "$1" "$2" || exit 1; shift 2; done; shift
+[ ! -e /etc/node-name ] || hostname -F /etc/node-name; exec "$@""#;
 
 /// Names of the nodes, by their number from 1 on.
 pub const NODE_NAMES: [&str; 4] = ["a", "b", "c", "d"];
@@ -334,7 +335,7 @@ impl Node {
             let mut command = if !places.is_empty() {
                 // What the guard starts sees the node's own files at the place that all nodes have.
                 let mut command = ns.command("unshare")?;
-                command.args(["--mount", "sh", "-c", OWN_FILES, "sh"]);
+                command.args(["--mount", "--uts", "sh", "-c", OWN_FILES, "sh"]);
                 for (own, place) in &places {
                     command.arg(own).arg(place);
                 }

@@ -87,6 +87,17 @@ fn a_person_moves_a_group_makes_one_and_sees_a_power_cut() {
 #[test]
 fn the_console_goes_on_at_another_node_when_its_own_is_lost() {
     before_the_console("a", |stage, browser| {
+        for line in [
+            "group create cache --every all",
+            "resource create one --group cache --type ocf:heartbeat:Stateful --set promoted=true",
+            "resource create first --group web --type primary --set of=cache",
+            "group online cache",
+            "group online web",
+        ] {
+            wolfpack_lab::replicated::run(&stage.lab, line).unwrap();
+        }
+        browser.shows("(primary)");
+        browser.shows("(standby");
         stage.lab.power_cut("a").unwrap();
         browser.shows("No answer from node a");
         browser.shows("Live from b");

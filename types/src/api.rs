@@ -81,6 +81,9 @@ pub enum Request {
     GroupCreate {
         group: String,
         preferred: Vec<String>,
+        /// It runs on each of these nodes, separated by commas, or on `all`.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        every: Option<String>,
     },
     /// Properties of a group by name, as text; all or none.
     GroupSet {
@@ -421,6 +424,11 @@ pub enum Request {
     JobStart(NewJob),
     /// Has the job stop, and undo what it can.
     JobCancel,
+    /// A replicated group goes on with the data on the node `keep`, and loses what only others have.
+    GroupChoose {
+        group: String,
+        keep: String,
+    },
 }
 
 /// What the service answers.

@@ -54,6 +54,14 @@ pub enum Cause {
         node: NodeId,
         network: String,
     },
+    /// The instance of this group, which it needs, could not serve it. From functional level 3 on.
+    NoInstance {
+        group: String,
+    },
+    /// It follows the standby of this group. From functional level 3 on.
+    Standby {
+        group: String,
+    },
 }
 
 impl Cause {
@@ -72,7 +80,10 @@ impl Cause {
         self.is_failure()
             || matches!(
                 self,
-                Self::ResourceFailed { .. } | Self::NetworkLost { .. } | Self::NoGoodCopy { .. }
+                Self::ResourceFailed { .. }
+                    | Self::NetworkLost { .. }
+                    | Self::NoGoodCopy { .. }
+                    | Self::NoInstance { .. }
             )
     }
 
@@ -91,7 +102,9 @@ impl Cause {
             Self::OwnerProvenDead { node, proof } => {
                 format!("node {} stopped running its resources ({proof})", name(*node))
             }
-            Self::OwnerLeft { node } => format!("node {} left the cluster", name(*node)),
+            Self::OwnerLeft { node } => {
+                format!("node {} was drained or left the cluster", name(*node))
+            }
             Self::ResourceFailed { resource } => {
                 format!("resource '{resource}' failed on its former node")
             }
@@ -108,6 +121,10 @@ impl Cause {
             Self::NetworkLost { node, network } => {
                 format!("network '{network}' did not work on node {}", name(*node))
             }
+            Self::NoInstance { group } => {
+                format!("group '{group}' could not serve it on its former node")
+            }
+            Self::Standby { group } => format!("it follows the standby of group '{group}'"),
             Self::NoGoodCopy { disk } => {
                 format!("its former node had no good copy of disk '{disk}'")
             }

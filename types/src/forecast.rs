@@ -39,6 +39,9 @@ pub struct Forecast {
     /// moment: one clause for each resource.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub not_held: Vec<String>,
+    /// Groups that would lose an instance, each with the nodes on which it would go on.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub reduced: BTreeMap<String, Vec<String>>,
 }
 
 /// A group that would go to another node.

@@ -20,9 +20,9 @@ pub const PROPERTY: &str = "may_be_held";
 pub const INHERITED_MAX: usize = 2048;
 
 /// OCF agents, whoever provides them, whose work is only in the processes that they start.
-const AGENTS: [&str; 14] = [
-    "Dummy", "anything", "apache", "mariadb", "mysql", "named", "nginx", "pgsql", "postfix",
-    "redis", "rsyncd", "slapd", "Squid", "tomcat",
+const AGENTS: [&str; 16] = [
+    "Dummy", "anything", "apache", "mariadb", "mysql", "named", "nginx", "pgsql", "pgsqlms",
+    "postfix", "redis", "rsyncd", "slapd", "Squid", "Stateful", "tomcat",
 ];
 
 /// Whether a resource type can be held.
@@ -80,7 +80,9 @@ pub fn obstacle(
     }
     let agent = kind.strip_prefix(AGENT_PREFIX).and_then(|rest| rest.split(':').nth(1));
     let known = agent.filter(|name| AGENTS.contains(name)).map(|_| Held::Yes);
-    let by_type = kinds::held(kind, properties).or(known).unwrap_or(Held::IfSet);
+    let built_in =
+        kinds::held(kind, properties).filter(|_| schema.is_none_or(TypeSchema::is_built_in));
+    let by_type = built_in.or(known).unwrap_or(Held::IfSet);
     match (by_type, properties.get(PROPERTY).map(String::as_str)) {
         (Held::Never(why), _) => Some(why),
         (_, Some("true")) | (Held::Yes, None) => None,

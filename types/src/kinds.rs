@@ -9,7 +9,9 @@ pub mod generic_service;
 pub mod ip_address;
 pub mod network_name;
 pub mod physical_disk;
+pub mod primary;
 mod reference;
+pub mod replica;
 
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
@@ -42,7 +44,7 @@ struct BuiltIn {
 }
 
 /// All of them, in the order in which they are listed.
-static TYPES: [BuiltIn; 7] = [
+static TYPES: [BuiltIn; 9] = [
     physical_disk::TYPE,
     ip_address::TYPE,
     generic_application::TYPE,
@@ -50,6 +52,8 @@ static TYPES: [BuiltIn; 7] = [
     generic_script::TYPE,
     file_share::TYPE,
     network_name::TYPE,
+    replica::TYPE,
+    primary::TYPE,
 ];
 
 static SCHEMAS: LazyLock<Vec<TypeSchema>> =

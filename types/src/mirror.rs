@@ -235,16 +235,29 @@ impl MirrorRecord {
     /// Holds while this is the record of the mirror.
     #[must_use]
     pub fn unchanged(&self, name: &str) -> Precondition {
-        // The number alone: the text of the record may have fields that this release does not know.
-        let (key, value) = (Mirror::key(name), TreeValue::Qword(self.version));
-        Precondition::ValueEquals { key, name: "Version".into(), value }
+        self.unchanged_in(&Mirror::key(name))
     }
 
-    /// Writes it.
+    /// Holds while this is the record in that key of the tree.
+    #[must_use]
+    pub fn unchanged_in(&self, key: &str) -> Precondition {
+        // The number alone: the text of the record may have fields that this release does not know.
+        let value = TreeValue::Qword(self.version);
+        Precondition::ValueEquals { key: key.into(), name: "Version".into(), value }
+    }
+
+    /// Writes it for the mirror.
     #[must_use]
     pub fn to_tree(&self, name: &str) -> [TreeOp; 2] {
-        let (key, value) = (Mirror::key(name), TreeValue::Qword(self.version));
-        [set(name, STANDING_VALUE, self), TreeOp::SetValue { key, name: "Version".into(), value }]
+        self.to_key(&Mirror::key(name))
+    }
+
+    /// Writes it to that key of the tree.
+    #[must_use]
+    pub fn to_key(&self, key: &str) -> [TreeOp; 2] {
+        let value = TreeValue::Qword(self.version);
+        let version = TreeOp::SetValue { key: key.into(), name: "Version".into(), value };
+        [crate::notify::set(key.into(), STANDING_VALUE, self), version]
     }
 }
 

@@ -162,11 +162,25 @@ pub enum Rule {
     Exposure,
     /// A forecast includes the wait for the witness's lease (P10.35).
     ForecastWitness,
+    /// A server always starts as a standby (P14, R1).
+    ReplicaStandby,
+    /// A promotion follows an own record (P14, R2).
+    ReplicaRecord,
+    /// Commits stop to wait only after an own record (P14, R3).
+    ReplicaAlone,
+    /// A standby is recorded as good only on proof (P14, R4).
+    ReplicaProof,
+    /// A copy that is not good is not promoted (P14, R5).
+    ReplicaWaits,
+    /// After a choice the other copies are cloned (P14, R5).
+    ReplicaLineage,
+    /// A copy is rebuilt only after an own record (P14, R6).
+    ReplicaRebuild,
 }
 
 impl Rule {
     /// All of them, for the simulator's table of mutants.
-    pub const EVERY: [Self; 75] = [
+    pub const EVERY: [Self; 82] = [
         Self::Mask,
         Self::MaskBeforePromise,
         Self::Drift,
@@ -242,6 +256,13 @@ impl Rule {
         Self::SharedLoss,
         Self::Exposure,
         Self::ForecastWitness,
+        Self::ReplicaStandby,
+        Self::ReplicaRecord,
+        Self::ReplicaAlone,
+        Self::ReplicaProof,
+        Self::ReplicaWaits,
+        Self::ReplicaLineage,
+        Self::ReplicaRebuild,
     ];
 }
 

@@ -66,7 +66,10 @@ pub(crate) fn redacted(message: &impl Serialize) -> serde_json::Value {
 /// Whether a private property of this type may contain a password. Any may, unless the type is built in.
 #[must_use]
 pub fn is_secret_property(kind: &str, name: &str) -> bool {
-    kinds::built_in(kind).is_none_or(|schema| schema.traits.secret.iter().any(|s| s == name))
+    // A plug-in that is older than a built-in type may have its name.
+    let known =
+        kinds::built_in(kind).filter(|schema| schema.properties.iter().any(|p| p.name == name));
+    known.is_none_or(|schema| schema.traits.secret.iter().any(|s| s == name))
 }
 
 /// Whether a value of the tree is a private key, which no reply of the tree contains.
@@ -78,6 +81,7 @@ fn is_private_key(key: &str, name: &str) -> bool {
 #[must_use]
 pub fn is_secret_value(key: &str, name: &str) -> bool {
     is_private_key(key, name)
+        || (key.starts_with(crate::replica::KEY) && name == crate::replica::PASSWORD_VALUE)
         || (key.starts_with(MIRRORS_KEY) && name == PLAN_VALUE)
         || (key.starts_with(notify::KEY) && name == notify::CHANNEL_VALUE)
 }

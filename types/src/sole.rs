@@ -65,7 +65,8 @@ impl Sole {
     #[must_use]
     pub fn of(schema: &TypeSchema, properties: &BTreeMap<String, String>) -> Vec<Self> {
         let properties = outside::without(properties);
-        if let Some(sole) = kinds::sole(&schema.name, &properties) {
+        if let Some(sole) = kinds::sole(&schema.name, &properties).filter(|_| schema.is_built_in())
+        {
             return sole;
         }
         let disk = schema.disk(&properties).map(|text| match DiskSpec::parse(text) {

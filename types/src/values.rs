@@ -133,7 +133,10 @@ pub fn property(name: &str, kind: &ValueKind, value: &str) -> String {
 pub fn policy(name: &str, value: &str) -> String {
     let trimmed = value.trim();
     let read = match name {
-        "maintenance" => parse_switch(trimmed).map(|on| if on { "yes" } else { "no" }.to_owned()),
+        "maintenance" | "on_standby" => {
+            parse_switch(trimmed).map(|on| if on { "yes" } else { "no" }.to_owned())
+        }
+        "every" if trimmed.eq_ignore_ascii_case("all") => Some("all".into()),
         "restart_action" | "failback" | "failover_threshold" | "capacity" | "retry_period_ms"
             if trimmed.chars().all(|c| c.is_ascii_alphabetic()) =>
         {

@@ -75,7 +75,7 @@ impl Request {
             Self::NodeDiscard => row(Superuser, Core, Change),
 
             Self::GroupStatus { .. } => row(Viewer, Core, Question),
-            Self::GroupCreate { .. } => row(Administrator, Core, Change),
+            Self::GroupCreate { .. } | Self::GroupChoose { .. } => row(Administrator, Core, Change),
             Self::GroupSet { set, .. } => row(to_set(set), Core, Change),
             Self::GroupRename { .. } => row(Administrator, Core, Change),
             Self::GroupDelete { .. } => row(Administrator, Core, Change),

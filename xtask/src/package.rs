@@ -194,6 +194,7 @@ impl Stage<'_> {
             ("wolfpack-mirror", 8, "mirrored disks of a Wolfpack node", mirror),
             ("wolfpack-notify", 8, "notifications of a Wolfpack cluster", notify),
             ("wolfpack-probe", 8, "health checks of Wolfpack", page("resources/checks.md")?),
+            ("wolfpack-replica", 8, "replicated databases of Wolfpack", page("replication.md")?),
             ("wolfpack-resmon", 8, "guard and resource monitors of a Wolfpack node", monitor),
             ("wolfpack.toml", 5, "configuration of a Wolfpack node", keys),
         ] {
@@ -327,6 +328,7 @@ fn fill(stage: &Stage<'_>, programs: &Path, work: &Path, packing: Packing) -> Re
         "wolfpack-mirror",
         "wolfpack-notify",
         "wolfpack-probe",
+        "wolfpack-replica",
     ] {
         stage.program(&programs.join(name), "usr/sbin")?;
     }

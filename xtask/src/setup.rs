@@ -47,7 +47,8 @@ const TESTS: &[Package] = &[
     ("nginx", "a web server for an OCF agent"),
     ("apache2-bin", "another one"),
     ("mariadb-server-core", "another database for one"),
-    ("mariadb-client-core", "what its agent asks it with"),
+    ("mariadb-client", "what asks it, and clones it"),
+    ("resource-agents-paf", "a promotable agent (pgsqlms)"),
     ("libxml2-utils", "what ocf-tester reads the agents' descriptions with (xmllint)"),
     ("kmod", "what the agent Filesystem asks for (modprobe)"),
     ("rpm", "packages of the other kind (rpmbuild)"),
@@ -130,6 +131,19 @@ pub fn witness_peers() -> Result<()> {
     ])
 }
 
+/// Installs what the benchmark of replicated databases lacks.
+///
+/// # Errors
+/// As [`run`].
+pub fn database_peers() -> Result<()> {
+    demo(&[
+        ("postgresql", "the database (benchmark)"),
+        ("patroni", "the peer of replicated databases (benchmark)"),
+        ("etcd-server", "where it keeps its state (benchmark)"),
+        ("python3-etcd", "what it asks that with (benchmark)"),
+    ])
+}
+
 /// Installs what the benchmark of the Cluster API lacks.
 ///
 /// # Errors
@@ -165,6 +179,10 @@ fn install_quietly(packages: &[Package]) -> Result<()> {
 /// somebody had them before.
 const SERVERS: &[(&str, &str)] = &[
     ("prometheus", "prometheus"),
+    ("corosync", "corosync"),
+    ("pacemaker", "pacemaker"),
+    ("patroni", "patroni"),
+    ("etcd-server", "etcd"),
     ("corosync-qnetd", "corosync-qnetd"),
     ("corosync-qdevice", "corosync-qdevice"),
     ("pcs", "pcsd"),

@@ -6,11 +6,12 @@ use xtask::step::{output, root};
 
 /// Code that names built-in resource types, and why it must. All other code of the product knows types by their
 /// schemas, so that a new type needs no change there.
-const NAMES_TYPES: [(&str, &str); 10] = [
+const NAMES_TYPES: [(&str, &str); 11] = [
     ("types/src/kinds/", "their schemas"),
     ("types/src/kinds.rs", "the table of them"),
     ("types/src/properties/outside.rs", "advice: what to use instead of some commands"),
     ("node/resmon/src/kinds/", "what their resources do"),
+    ("node/replica/", "what the resources of one type do"),
     ("node/resmon/src/daemons.rs", "advice"),
     ("node/resmon/src/storage/", "mounts and checks what is on a disk"),
     ("admin/cli/src/import.rs", "makes resources of what other clusters have"),
@@ -36,7 +37,16 @@ fn types_named(file: &str, text: &str) -> Vec<(usize, String)> {
     for (i, line) in lines[..tests.unwrap_or(lines.len())].iter().enumerate() {
         let code = line.split("//").next().unwrap_or_default();
         let named = |name: &str| {
-            code.contains(name) || code.contains(&format!("{}::", name.replace('-', "_")))
+            let module = name.replace('-', "_");
+            match name.contains('-') {
+                true => code.contains(name) || code.contains(&format!("{module}::")),
+                // An ordinary word.
+                false => {
+                    [format!("kinds::{name}"), format!("{name}::NAME"), format!("== {name:?}")]
+                        .iter()
+                        .any(|text| code.contains(text))
+                }
+            }
         };
         if let Some(schema) = kinds::all().iter().find(|schema| named(&schema.name)) {
             let what =

@@ -214,11 +214,13 @@ pub(crate) struct NewGroup {
     name: String,
     #[serde(default)]
     preferred: Vec<String>,
+    /// It runs on each of these nodes, separated by commas, or on `all`.
+    every: Option<String>,
 }
 
 pub(crate) fn create_group(context: &Context, call: &Call) -> Answered {
-    let NewGroup { name, preferred } = call.body()?;
-    let request = Request::GroupCreate { group: name.clone(), preferred };
+    let NewGroup { name, preferred, every } = call.body()?;
+    let request = Request::GroupCreate { group: name.clone(), preferred, every };
     Ok(made(call, context.change(call, &request)?, "/v1/groups", &name))
 }
 

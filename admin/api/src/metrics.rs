@@ -13,7 +13,9 @@ use wolfpack_insight::story::Story;
 use wolfpack_types::api::{ClusterStatus, NetworkStatus, NodeState};
 use wolfpack_types::copies::{Health, MirrorStatus};
 use wolfpack_types::event::Severity;
+use wolfpack_types::instances::InstanceStatus;
 use wolfpack_types::objects::{GroupState, ResourceState, Wanted};
+use wolfpack_types::replica::Role;
 
 use crate::counters::{Counters, Counts};
 
@@ -188,6 +190,28 @@ fn groups(page: &mut Page, s: &ClusterStatus) {
         let count = group.failovers_wall_ms.len();
         page.sample("group_recent_failovers", &[("group", &group.name)], count);
     }
+    instances(page, s);
+}
+
+fn instances(page: &mut Page, s: &ClusterStatus) {
+    let mut each = |name: &str, help: &str, value: fn(&InstanceStatus) -> Option<u64>| {
+        page.gauge(name, help);
+        for group in &s.groups {
+            for (node, value) in group.instances.iter().filter_map(|i| Some((&i.node, value(i)?))) {
+                page.sample(name, &[("group", &group.name), ("node", node)], value);
+            }
+        }
+    };
+    each("instance_online", "Whether the group is online on this one of its nodes.", |i| {
+        Some((i.state == GroupState::Online).into())
+    });
+    each("instance_primary", "Whether it is the primary there.", |i| {
+        Some((i.replica?.role == Role::Primary).into())
+    });
+    each("instance_good", "Whether it may be the primary there.", |i| Some(i.replica?.good.into()));
+    each("instance_lag_bytes", "What the standby has still to apply, roughly.", |i| {
+        Some(i.replica?.lag_bytes)
+    });
 }
 
 fn history(page: &mut Page, s: &ClusterStatus, counters: &Counters) {

@@ -105,7 +105,11 @@ fn create(
     };
     let mut changes = Vec::new();
     if !groups.iter().any(|known| known.name == group) {
-        changes.push(Request::GroupCreate { group: group.to_owned(), preferred: Vec::new() });
+        changes.push(Request::GroupCreate {
+            group: group.to_owned(),
+            preferred: Vec::new(),
+            every: None,
+        });
     }
     let kind = kinds::all().iter().find(|schema| schema.traits.address.is_some());
     changes.push(Request::ResourceCreate {

@@ -203,6 +203,19 @@ pub(crate) enum Group {
         /// Preferred owners, best first
         #[arg(long, value_name = "NODE,...", value_delimiter = ',')]
         preferred: Vec<String>,
+        /// Run it on each of these nodes at the same time
+        #[arg(long, value_name = "NODE,...|all", conflicts_with = "preferred")]
+        every: Option<String>,
+    },
+    /// Go on with one node's copy of a replicated database when no good copy is left
+    Choose {
+        name: String,
+        /// The node whose data all others get
+        #[arg(long, value_name = "NODE")]
+        keep: String,
+        /// Confirm that commits which only other copies have are lost
+        #[arg(long, required = true)]
+        yes: bool,
     },
     /// Change properties of a group
     Set(Box<GroupSet>),

@@ -164,7 +164,7 @@ mod tests {
             assert_eq!(kinds(path), wanted, "{path:?}");
         };
         is(&["group", "move"], &[("name", Kind::Group), ("to", Kind::Node)]);
-        is(&["group", "create"], &[("preferred", Kind::Node)]);
+        is(&["group", "create"], &[("preferred", Kind::Node), ("every", Kind::Node)]);
         is(&["why", "resource"], &[("name", Kind::Resource)]);
         is(&["what-if", "network-fails"], &[("network", Kind::Network)]);
         is(&["cluster", "create"], &[]);

@@ -207,7 +207,7 @@ fn groups(groups: &[GroupLine], screen: Screen, rows: Option<usize>) -> String {
         table.tinted(&[
             (&g.name, Tint::Strong),
             (&state, tint),
-            (g.owner.as_deref().unwrap_or(""), Tint::Plain),
+            (g.owner.as_deref().or(g.instances.as_deref()).unwrap_or(""), Tint::Plain),
             (&resources(g), Tint::Plain),
         ]);
     }

@@ -73,6 +73,15 @@ pub(crate) struct GroupSet {
     /// Groups that must be online before this one starts; '' for none
     #[arg(long, value_name = "GROUP,...")]
     after: Option<String>,
+    /// The nodes of a group that was created with --every
+    #[arg(long, value_name = "NODE,...|all")]
+    every: Option<String>,
+    /// Groups on several nodes that must be online on this one's node; '' for none
+    #[arg(long, value_name = "GROUP,...")]
+    needs: Option<String>,
+    /// Run with the good standby of the group that it needs, and without one with the primary
+    #[arg(long, value_name = "yes|no")]
+    on_standby: Option<String>,
     /// After a stop of the whole cluster, how long to wait for its best preferred owner
     #[arg(long, value_name = "SECONDS")]
     start_wait_s: Option<String>,
@@ -194,6 +203,9 @@ pub(crate) fn group(
         ("patience_ms", &flags.patience),
         ("anti_affinity", &flags.anti_affinity),
         ("after", &flags.after),
+        ("every", &flags.every),
+        ("needs", &flags.needs),
+        ("on_standby", &flags.on_standby),
         ("start_wait_s", &flags.start_wait_s),
         ("maintenance", &flags.maintenance),
     ]);

@@ -138,7 +138,7 @@ fn group_table(groups: &[GroupStatus], indent: usize) -> String {
             &g.name,
             &g.unknown.as_ref().map_or_else(|| g.state.to_string(), |_| UNKNOWN.into()),
             wanted(g.wanted),
-            g.owner.as_deref().unwrap_or(""),
+            &wolfpack_insight::instances::place(g).unwrap_or_default(),
             g.moving_to.as_deref().unwrap_or(""),
             &g.preferred.join(", "),
         ]);

@@ -143,9 +143,17 @@ fn upgrade(session: &Session, output: &mut Output, if_needed: bool) -> Result<()
 
 fn group(session: &Session, output: &mut Output, command: &Group) -> Result<(), Failure> {
     match command {
-        Group::Create { name, preferred } => {
-            let request =
-                Request::GroupCreate { group: name.clone(), preferred: preferred.clone() };
+        Group::Choose { name, keep, .. } => {
+            let request = Request::GroupChoose { group: name.clone(), keep: keep.clone() };
+            let done = format!("the copy on {keep} is chosen; the others are set aside and cloned");
+            session.change(output, &request, &done)
+        }
+        Group::Create { name, preferred, every } => {
+            let request = Request::GroupCreate {
+                group: name.clone(),
+                preferred: preferred.clone(),
+                every: every.clone(),
+            };
             session.change(output, &request, &format!("group '{name}' is created"))
         }
         Group::Set(flags) => policy::group(session, output, flags),

@@ -179,6 +179,8 @@ mod tests {
                 unproven: None,
                 failed: None,
                 retries_in_ms: None,
+                instances: Vec::new(),
+                needs: Vec::new(),
                 protection: Protection::Lease,
                 decision: Default::default(),
                 failovers_wall_ms: Vec::new(),

@@ -75,6 +75,14 @@ fn told(forecast: &Forecast, what: &WhatIf, story: &Story) -> String {
         }
         let _ = writeln!(out, "  {}", outage(forecast, m.online, story, &m.group));
     }
+    for (group, nodes) in &forecast.reduced {
+        let _ = writeln!(
+            out,
+            "Group '{}' would keep running on {}.",
+            clean(group),
+            clean(&nodes.join(", "))
+        );
+    }
     for (group, by) in &forecast.preempted {
         let (group, by) = (clean(group), clean(by));
         let _ = writeln!(

@@ -113,7 +113,7 @@ fn json_is_the_answer_of_the_service_unchanged() {
     assert_eq!(output.status.code(), Some(0));
     assert_eq!(text(&output.stdout), "{\"reply\":\"done\",\"seq\":12}\n");
     let preferred = vec!["a".into(), "b".into()];
-    let asked = Request::GroupCreate { group: "web".into(), preferred };
+    let asked = Request::GroupCreate { group: "web".into(), preferred, every: None };
     assert_eq!(served.join().unwrap(), [asked]);
 }
 
@@ -132,6 +132,8 @@ fn group(state: GroupState) -> Reply {
         unproven: None,
         failed: None,
         retries_in_ms: None,
+        instances: Vec::new(),
+        needs: Vec::new(),
         protection: Protection::Lease,
         decision: Default::default(),
         failovers_wall_ms: Vec::new(),

@@ -174,7 +174,11 @@ fn steps(s: &ClusterStatus, wanted: &Declared, delete: bool) -> Result<Vec<Step>
     for (name, object) in
         wanted.groups.iter().filter(|(name, _)| !groups.contains_key(name.as_str()))
     {
-        let request = Request::GroupCreate { group: name.clone(), preferred: Vec::new() };
+        let request = Request::GroupCreate {
+            group: name.clone(),
+            preferred: Vec::new(),
+            every: object.get("every").map(|nodes| values::policy("every", nodes)),
+        };
         steps.push(Step { request, line: object.line, words: vec![format!("+ group '{name}'")] });
     }
     for (name, object) in &wanted.groups {

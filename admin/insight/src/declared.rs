@@ -10,7 +10,7 @@ use wolfpack_types::api::ClusterStatus;
 use crate::lines::Lines;
 
 /// Properties that every group has, as `group set` takes them.
-const GROUP: [&str; 11] = [
+const GROUP: [&str; 14] = [
     "preferred",
     "priority",
     "failover_threshold",
@@ -20,6 +20,9 @@ const GROUP: [&str; 11] = [
     "patience_ms",
     "anti_affinity",
     "after",
+    "every",
+    "needs",
+    "on_standby",
     "start_wait_s",
     "maintenance",
 ];
@@ -40,7 +43,8 @@ pub const RESOURCE: [&str; 11] = [
 /// What a resource is, beside its properties.
 pub const IDENTITY: [&str; 3] = ["group", "type", "depends_on"];
 /// Values that are lists.
-const LISTS: [&str; 5] = ["preferred", "anti_affinity", "after", "possible_owners", "depends_on"];
+const LISTS: [&str; 7] =
+    ["preferred", "anti_affinity", "after", "every", "needs", "possible_owners", "depends_on"];
 
 /// A value and where it stands.
 #[derive(Clone, PartialEq, Eq, Debug)]

@@ -50,6 +50,8 @@ pub(crate) fn group(state: GroupState) -> GroupStatus {
         unproven: None,
         failed: None,
         retries_in_ms: None,
+        instances: Vec::new(),
+        needs: Vec::new(),
         protection: Protection::Reserved,
         decision: Default::default(),
         failovers_wall_ms: Vec::new(),

@@ -144,9 +144,7 @@ impl Progress {
 
 /// The groups that a node still runs. One that is offline is no work of its owner.
 fn left<'a>(node: &str, groups: &'a [GroupStatus]) -> impl Iterator<Item = &'a GroupStatus> {
-    groups
-        .iter()
-        .filter(move |g| g.owner.as_deref() == Some(node) && g.state != GroupState::Offline)
+    groups.iter().filter(move |g| crate::instances::nodes(g).any(|on| on == node))
 }
 
 fn drain_progress(node: &str, groups: &[GroupStatus]) -> Progress {
@@ -168,7 +166,7 @@ fn drain_progress(node: &str, groups: &[GroupStatus]) -> Progress {
 }
 
 fn group_progress(target: &Target, group: &GroupStatus) -> Progress {
-    let on = group.owner.as_deref().unwrap_or("no node");
+    let on = crate::instances::place(group).unwrap_or_else(|| "no node".into());
     let state = format!("{} on {on}", group.state);
     let moved = match target {
         Target::Moved { to: Some(to), .. } => group.owner.as_ref() == Some(to),

@@ -136,11 +136,15 @@ fn incident<'a>(
     (!groups.is_empty()).then_some(Incident { events, groups, torn })
 }
 
-/// Whether a group changed hands, or something of it failed. (Its first owner is no change.)
+/// Whether a group changed hands, or something of it failed. Its first owner is no change, nor is
+/// the return of an instance.
 #[must_use]
 pub fn hits(e: &StampedEvent) -> bool {
     match &e.event.kind {
-        EventKind::GroupOwner { .. } => !e.event.text.ends_with("it was created there"),
+        EventKind::GroupOwner { name, .. } => {
+            !wolfpack_types::instances::is_instance(name)
+                && !e.event.text.ends_with("it was created there")
+        }
         EventKind::GroupMoving { .. } => true,
         _ => fails(e),
     }

@@ -16,6 +16,7 @@ mod fixtures;
 pub mod forecast;
 pub mod goal;
 pub mod incident;
+pub mod instances;
 pub mod lines;
 pub mod mirrors;
 pub mod moment;

@@ -61,6 +61,9 @@ pub struct GroupLine {
     pub wanted: Wanted,
     pub moving_to: Option<String>,
     pub owner: Option<String>,
+    /// Of a group that runs on several nodes: these, with their roles.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub instances: Option<String>,
     pub resources: usize,
     /// Those of its resources that are not online, with their states.
     pub not_online: Vec<(String, ResourceState)>,
@@ -92,8 +95,8 @@ impl Overview {
             members.entry(&r.group).or_default().push(r);
         }
         let mut runs: BTreeMap<&str, Vec<String>> = BTreeMap::new();
-        for g in s.groups.iter().filter(|g| g.state != GroupState::Offline && g.unknown.is_none()) {
-            if let Some(owner) = &g.owner {
+        for g in s.groups.iter().filter(|g| g.unknown.is_none()) {
+            for owner in crate::instances::nodes(g) {
                 runs.entry(owner).or_default().push(g.name.clone());
             }
         }
@@ -159,6 +162,7 @@ impl GroupLine {
             wanted: g.wanted,
             moving_to: g.moving_to.clone(),
             owner: g.owner.clone(),
+            instances: crate::instances::place(g).filter(|_| g.owner.is_none()),
             resources: members.len(),
             not_online: others.map(|r| (r.name.clone(), r.state)).collect(),
             well: match g.wanted {

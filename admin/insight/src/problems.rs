@@ -14,7 +14,7 @@ use wolfpack_types::heartbeat::Reach;
 use wolfpack_types::monitor::WatchdogState;
 use wolfpack_types::objects::{GroupState, ResourceState, UNTIL_RESTART, Wanted};
 
-use crate::{clean, clock, mirrors};
+use crate::{clean, clock, instances, mirrors};
 
 /// Failed resources named with their group.
 const REASONS_MAX: usize = 3;
@@ -80,6 +80,7 @@ pub fn present(s: &ClusterStatus) -> Vec<Problem> {
     if s.quorum.has_quorum {
         out.extend(mirrors::problems(s, clock::now_us()));
         out.extend(of_groups(s));
+        out.extend(s.groups.iter().flat_map(instances::problems));
         out.extend(s.groups.iter().filter_map(unproven));
         out.extend(s.resources.iter().filter_map(|r| resource(r, &s.groups)));
         out.extend(s.resources.iter().filter_map(concern));
@@ -229,6 +230,7 @@ fn group(g: &GroupStatus, resources: &[ResourceStatus]) -> Option<Problem> {
         None => why.clone(),
     };
     match g.state {
+        _ if !g.instances.is_empty() => instances::outage(g),
         GroupState::Failed => {
             // Where it has not failed for good, `because` says why it is on its node.
             let known = match (&g.failed, failed()) {

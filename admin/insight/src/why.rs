@@ -166,11 +166,14 @@ impl<'a> Scene<'a> {
         let group = self.status.and_then(|s| s.groups.iter().find(|g| g.name == name));
         // The log may not have heard yet what the database knows.
         let owner = owner.filter(|e| {
-            group.is_none_or(|g| g.owner.is_none() || g.owner.as_ref() == e.about.nodes.first())
+            group.is_none_or(|g| {
+                g.owner.is_none() && g.instances.is_empty()
+                    || g.owner.as_ref() == e.about.nodes.first()
+            })
         });
         let state = state.filter(|e| group.is_none_or(|g| said_state(e) == g.state.to_string()));
         let (is, on) = match group {
-            Some(g) => (g.state.to_string(), g.owner.clone()),
+            Some(g) => (g.state.to_string(), crate::instances::place(g)),
             None => (
                 state.map_or_else(|| "in an unknown state".into(), said_state),
                 owner.and_then(|e| e.about.nodes.first().cloned()),
@@ -216,8 +219,8 @@ impl<'a> Scene<'a> {
         });
         let is = match resource {
             Some(r) => {
-                let on = r.node.as_deref().unwrap_or("no node");
-                format!("{} on node {on}", r.state)
+                let on = r.node.as_ref().map(|node| format!(" on node {node}"));
+                format!("{}{}", r.state, on.unwrap_or_default())
             }
             None => state.map_or_else(|| "in an unknown state".into(), said_state),
         };
@@ -384,6 +387,12 @@ fn group_notes(g: &GroupStatus, s: &ClusterStatus, now_us: u64) -> Vec<String> {
             g.name
         ));
     }
+    let troubled = g.instances.iter().filter(|i| !i.why.is_empty());
+    notes.extend(troubled.map(|i| format!("On node {} it is {}: {}.", i.node, i.state, i.why)));
+    for needed in s.groups.iter().filter(|other| g.needs.contains(&other.name)) {
+        let place = crate::instances::place(needed).unwrap_or_default();
+        notes.push(format!("It needs group '{}' on its node, which is on {place}.", needed.name));
+    }
     if let Some(owner) = g.owner.as_ref().filter(|_| !g.decision.because.is_empty()) {
         notes.push(format!("Node {owner} was chosen because {}.", g.decision.because));
         let rejected = g.decision.rejected.iter();
@@ -441,7 +450,10 @@ fn resource_notes(r: &ResourceStatus, s: &ClusterStatus) -> Vec<String> {
 }
 
 fn node_note(n: &NodeStatus, s: Option<&ClusterStatus>) -> Option<String> {
-    let runs = s?.groups.iter().filter(|g| g.owner.as_ref() == Some(&n.name));
+    let runs = s?
+        .groups
+        .iter()
+        .filter(|g| g.owner.iter().chain(crate::instances::nodes(g)).any(|node| *node == n.name));
     let runs: Vec<&str> = runs.map(|g| g.name.as_str()).collect();
     match n.state {
         NodeState::Paused => Some(format!("'wolfpack node resume {}' ends the pause.", n.name)),

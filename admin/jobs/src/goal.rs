@@ -3,10 +3,11 @@
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use wolfpack_insight::readiness;
+use wolfpack_insight::{instances, readiness};
 use wolfpack_types::api::{ClusterStatus, GroupStatus, NodeState, ResourceStatus};
 use wolfpack_types::copies::Health;
 use wolfpack_types::objects::{GroupState, ResourceState, Wanted};
+use wolfpack_types::replica::Role;
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
@@ -15,6 +16,8 @@ pub(crate) enum Goal {
     Offline(String),
     /// The mirror has a good copy and a file system.
     Usable(String),
+    /// All instances of the group are online, and a standby is good.
+    Copied(String),
     /// The node runs no group, and all groups run.
     Drained(String),
     /// All nodes are members, all copies are good, and all groups run.
@@ -49,9 +52,12 @@ impl Goal {
                 _ => Err(pending(s, name).unwrap_or_else(|| Delay::Waiting(describe(r)))),
             }),
             Self::Usable(name) => usable(s, name),
+            Self::Copied(name) => wanted(s)
+                .filter(|g| g.name == *name)
+                .try_for_each(|g| runs(s, g).and_then(|()| copied(g))),
             Self::Drained(node) => {
                 all_run(s)?;
-                wanted(s).find(|g| g.owner.as_ref() == Some(node)).map_or(Ok(()), |g| {
+                wanted(s).find(|g| instances::nodes(g).any(|on| on == node)).map_or(Ok(()), |g| {
                     Err(Delay::Waiting(format!("group '{}' is on {node}: {}", g.name, g.because)))
                 })
             }
@@ -90,13 +96,27 @@ fn runs(s: &ClusterStatus, g: &GroupStatus) -> Result<(), Delay> {
     if (g.state == GroupState::Online || g.as_wanted) && g.moving_to.is_none() {
         return Ok(());
     }
-    let failed = resources(s, &g.name).find(|r| r.state == ResourceState::Failed);
-    let delay = failed.map(|r| Delay::Failed(describe(r))).or_else(|| pending(s, &g.name));
+    let groups = || [&g.name].into_iter().chain(&g.needs);
+    let failed =
+        groups().flat_map(|name| resources(s, name)).find(|r| r.state == ResourceState::Failed);
+    let delay = failed
+        .map(|r| Delay::Failed(describe(r)))
+        .or_else(|| groups().find_map(|name| pending(s, name)));
     Err(delay.unwrap_or_else(|| Delay::Waiting(format!("group '{}' is {}", g.name, g.state))))
 }
 
 pub(crate) fn all_run(s: &ClusterStatus) -> Result<(), Delay> {
     wanted(s).try_for_each(|group| runs(s, group))
+}
+
+fn copied(g: &GroupStatus) -> Result<(), Delay> {
+    let Some(what) = instances::single_copy(g) else { return Ok(()) };
+    let catches_up = g
+        .instances
+        .iter()
+        .filter_map(|i| i.replica)
+        .any(|r| r.role == Role::Rebuilding || r.lag_bytes > 0);
+    Err(if catches_up { Delay::Working(what) } else { Delay::Waiting(what) })
 }
 
 fn usable(s: &ClusterStatus, name: &str) -> Result<(), Delay> {
@@ -134,6 +154,7 @@ fn whole(s: &ClusterStatus) -> Result<(), Delay> {
 }
 
 fn redundant(s: &ClusterStatus) -> Result<(), Delay> {
+    wanted(s).try_for_each(copied)?;
     let critical = s.quorum.critical.iter().find(|voter| s.nodes.iter().any(|n| n.name == **voter));
     let quorum = critical.map(|node| format!("the quorum cannot do without node '{node}'"));
     let problems = readiness::exposed(s).into_iter().chain(readiness::unready(s)).map(|p| p.what);

@@ -153,6 +153,7 @@ fn variables(role: &Instance, job: &Job, s: &ClusterStatus) -> Vec<(&'static str
         ("ENABLED", were("enabled")),
         ("ACTIVE", were("active")),
         ("DATA", lines(&role.data)),
+        ("REPLICATED", lines(&role.replicated)),
         ("ROLE", role.role.clone()),
         ("MOUNT", role.mount_point()),
         ("DEVICE", format!("/dev/wolfpack/{}", role.resource("data"))),

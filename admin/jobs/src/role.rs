@@ -20,6 +20,10 @@ use crate::job::{Action, Job, Step};
 use crate::machine::Script;
 use crate::step::role_of;
 
+/// What follows a role's name in those of its groups on every node and with the standby.
+const SERVERS: &str = "servers";
+const READ: &str = "read";
+
 /// A role with the values of one group. The database keeps it, so that a later change of the file
 /// does not change what `role remove` cleans up.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -36,6 +40,14 @@ pub struct Instance {
     /// All that must not start by themselves.
     pub(crate) units: Vec<String>,
     pub(crate) data: Vec<String>,
+    /// Directories that the application copies by itself.
+    #[serde(default)]
+    pub(crate) replicated: Vec<String>,
+    /// Its other groups, in the order of their start.
+    #[serde(default)]
+    pub(crate) more_groups: Vec<String>,
+    #[serde(default)]
+    read_address: String,
     /// Content by path, for every node.
     pub(crate) files: BTreeMap<String, String>,
     pub(crate) scripts: Scripts,
@@ -53,6 +65,12 @@ impl Instance {
         s.groups
             .iter()
             .find(|g| self.group_id.as_ref().map_or(g.name == self.name, |id| g.id == *id))
+    }
+
+    /// The names of all its groups that exist.
+    pub(crate) fn groups<'a>(&self, s: &'a ClusterStatus) -> Vec<&'a String> {
+        let more = s.groups.iter().filter(|g| self.more_groups.contains(&g.name));
+        self.group(s).into_iter().chain(more).map(|g| &g.name).collect()
     }
 
     pub(crate) fn resource(&self, name: &str) -> String {

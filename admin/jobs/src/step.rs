@@ -100,7 +100,11 @@ impl Attempt {
     ) -> Result<(), Trouble> {
         let status_is_older = self.asked < requests.len();
         for request in requests.iter().skip(self.asked) {
-            ask(service, request)?;
+            match ask(service, request) {
+                // Some refusals that ask for another attempt last.
+                Err(Trouble::NotYet(why)) => self.wait(Err(Delay::Waiting(why)))?,
+                answer => answer?,
+            }
             self.asked += 1;
         }
         match goal {
@@ -173,14 +177,21 @@ impl Attempt {
         s: &ClusterStatus,
         role: &Instance,
     ) -> Result<(), Trouble> {
-        let Some(group) = role.group(s).map(|group| &group.name) else { return Ok(()) };
-        let offline = Request::GroupOffline { group: group.clone() };
-        self.change(service, s, &[offline], Some(&Goal::Offline(group.clone())))?;
-        let names = || goal::resources(s, group).map(|r| r.name.clone());
+        let groups = role.groups(s);
+        if groups.is_empty() {
+            return Ok(());
+        }
+        let offline: Vec<_> =
+            groups.iter().map(|&group| Request::GroupOffline { group: group.clone() }).collect();
+        for &group in &groups {
+            self.change(service, s, &offline, Some(&Goal::Offline(group.clone())))?;
+        }
+        let names =
+            || groups.iter().flat_map(|group| goal::resources(s, group)).map(|r| r.name.clone());
         let detached = names().map(|resource| role::set(&resource, "depends_on", ""));
         let deleted = names().map(|resource| Request::ResourceDelete { resource, force: false });
-        let last = Request::GroupDelete { group: group.clone() };
-        ask(service, &role::together(detached.chain(deleted).chain([last]).collect(), false))
+        let last = groups.iter().map(|&group| Request::GroupDelete { group: group.clone() });
+        ask(service, &role::together(detached.chain(deleted).chain(last).collect(), false))
     }
 
     fn move_groups(
@@ -204,7 +215,9 @@ impl Attempt {
 
 fn open(service: &Service, s: &ClusterStatus, job: &mut Job) -> Result<(), Trouble> {
     match job.asked.order.clone() {
-        Order::NodeUpdate(order) => update::open(s, &service.story()?, &order, job)?,
+        Order::NodeUpdate(order) => {
+            update::open(&service.status()?, &service.story()?, &order, job)?
+        }
         Order::RoleCreate(new) => {
             let file = role::file::find(&new.role)?;
             role::create::open(s, &stored::roles(service)?, &file, &new, job)?;

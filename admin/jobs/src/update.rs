@@ -7,6 +7,7 @@ use wolfpack_insight::clock;
 use wolfpack_insight::incident::incidents;
 use wolfpack_insight::story::Story;
 use wolfpack_types::api::{ClusterStatus, NodeState, Request};
+use wolfpack_types::instances::ON_STANDBY;
 use wolfpack_types::jobs::{NodeUpdate, Order, Reboot};
 
 use crate::goal::{Delay, Goal, wanted};
@@ -27,6 +28,7 @@ pub(crate) fn reboot_timeout(job: &Job) -> Duration {
     }
 }
 
+/// `s` must have the policies.
 pub(crate) fn open(
     s: &ClusterStatus,
     story: &Story,
@@ -43,7 +45,10 @@ pub(crate) fn open(
         return Err("the command is empty".into());
     }
     let nodes = nodes(s, &order.nodes)?;
-    let homes = wanted(s).filter_map(|g| Some((g.name.clone(), g.owner.clone()?)));
+    // A group that follows a standby finds its place by itself.
+    let homes = wanted(s)
+        .filter(|g| g.policy.get(ON_STANDBY).is_none_or(|set| set != "yes"))
+        .filter_map(|g| Some((g.name.clone(), g.owner.clone()?)));
     let homes: BTreeMap<_, _> = homes.filter(|(_, owner)| nodes.contains(owner)).collect();
     if homes.len() > HOMES_MAX && !order.stay {
         return Err(format!("at most {HOMES_MAX} groups can be moved back; use --stay"));

@@ -2,6 +2,8 @@
 //! new fields. They are validated like any other property and written by the same update.
 
 use wolfpack_types::GroupId;
+use wolfpack_types::instances::{EVERY, ON_STANDBY};
+use wolfpack_types::objects::Group;
 use wolfpack_types::policy::{FAILBACK_LIMIT, PATIENCE, POLICIES_KEY};
 use wolfpack_types::tree::{Transaction, TreeOp, TreeValue};
 use wolfpack_types::update::{Object, PropertyChange, Update};
@@ -23,16 +25,27 @@ pub(super) fn stored(update: Update) -> Update {
         }
         _ => return update,
     };
-    let in_tree = |c: &&PropertyChange| [FAILBACK_LIMIT, PATIENCE].contains(&&*c.name);
+    let in_tree =
+        |c: &&PropertyChange| [FAILBACK_LIMIT, PATIENCE, EVERY, ON_STANDBY].contains(&&*c.name);
     let write = |change: &PropertyChange| {
-        // The first part refuses what is neither a number nor 'auto'.
-        let text = |_| TreeValue::Sz(change.value.clone());
-        let value = change.value.parse().map_or_else(text, TreeValue::Dword);
+        // The first part refuses wrong values. The name of a node may look like a number.
+        let number = change.value.parse().ok().filter(|_| change.name != EVERY);
+        let value = number.map_or_else(|| TreeValue::Sz(change.value.clone()), TreeValue::Dword);
         TreeOp::SetValue { key: key.clone(), name: change.name.clone(), value }
     };
     let ops: Vec<_> =
         changes.iter().filter(in_tree).filter(|c| c.was != c.value).map(write).collect();
     if ops.is_empty() { update } else { with(update, ops) }
+}
+
+/// The creation of a group, which is a definition if it has nodes.
+pub(super) fn created(group: Group, every: Option<&str>) -> Update {
+    let (key, update) = (format!("{POLICIES_KEY}/{}", group.id), Update::CreateGroup(group));
+    let Some(nodes) = every else { return update };
+    with(
+        update,
+        vec![TreeOp::SetValue { key, name: EVERY.into(), value: TreeValue::Sz(nodes.into()) }],
+    )
 }
 
 pub(super) fn delete_group(database: &Database, id: GroupId) -> Update {

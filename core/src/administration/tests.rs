@@ -47,7 +47,7 @@ fn create(resource: &str, kind: &str, depends_on: &[&str]) -> Request {
 fn objects_are_created_with_their_names_resolved() {
     let mut db = cluster(3);
     let preferred = vec!["n3".into(), "n1".into()];
-    let made = update(&db, &Request::GroupCreate { group: "web".into(), preferred });
+    let made = update(&db, &Request::GroupCreate { group: "web".into(), preferred, every: None });
     let Update::CreateGroup(group) = &made else { panic!("{made:?}") };
     assert_eq!((group.id, &group.policy.preferred), (gid(77), &vec![node(3), node(1)]));
     assert_eq!(group.wanted, Wanted::Offline);

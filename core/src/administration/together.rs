@@ -134,7 +134,8 @@ mod tests {
     #[test]
     fn later_changes_build_on_earlier_ones_and_all_are_made_at_once() {
         let mut db = web(2);
-        let group = Request::GroupCreate { group: "db".into(), preferred: vec!["n2".into()] };
+        let group =
+            Request::GroupCreate { group: "db".into(), preferred: vec!["n2".into()], every: None };
         let changes =
             [group, create("one", "db", &[]), create("two", "db", &["one"]), set("db", "7")];
         let before = db.clone();

@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use wolfpack_types::config::valid_name;
 use wolfpack_types::equipment::Equipment;
 use wolfpack_types::hold;
+use wolfpack_types::instances::{definition, is_instance};
 use wolfpack_types::kinds;
 use wolfpack_types::objects::{
     Cluster, Group, Node, OBJECTS_MAX, Policy, Resource, ResourceState, ResourceType, Wanted,
@@ -97,18 +98,21 @@ impl Database {
             return self.possible_volatile(update);
         }
         self.possible(update)?;
+        self.check_definitions(update)?;
         match update {
             Update::CreateCluster { cluster, nodes } => check_cluster(cluster, nodes),
             Update::CreateGroup(group) => {
-                check_name("group", &group.name)?;
+                check_name("group", definition(&group.name))?;
                 self.check_room()
             }
             Update::CreateResource(resource) => {
                 self.check_room()?;
-                check_resource(resource)?;
+                check_resource(resource, self.schema(resource.kind))?;
                 self.check_outside(resource, None)?;
                 self.check_type(resource)
             }
+            // The leader waits for that, unless its node is lost.
+            Update::DeleteResource(id) if is_instance(&self.resource(*id)?.name) => Ok(()),
             Update::DeleteResource(id) => self.check_stopped(*id),
             Update::MoveResources { resources, .. } => self.check_at_rest(resources),
             Update::Rename { object, name } => {
@@ -117,7 +121,7 @@ impl Database {
             }
             Update::SetProperties { object, changes } => match self.changed(*object, changes)? {
                 Changed::Resource(resource) => {
-                    check_resource(&resource)?;
+                    check_resource(&resource, self.schema(resource.kind))?;
                     self.check_outside(&resource, self.resources.get(&resource.id))?;
                     self.check_goes_on(&resource)?;
                     self.check_type(&resource)
@@ -170,6 +174,8 @@ impl Database {
         {
             return Err(refuse(format!("property '{new}' {UPGRADE_FIRST}")));
         }
+        self.check_defined(resource).map_err(refuse)?;
+        self.check_replicated(resource, schema).map_err(refuse)?;
         // What brings an address can stand for any other type that does.
         let address = |name: &str| {
             let schema = ResourceType::parse(name).and_then(|kind| self.schema(kind));
@@ -508,7 +514,7 @@ impl Database {
     }
 }
 
-pub(super) fn check_name(what: &str, name: &str) -> Result<(), Refusal> {
+pub(crate) fn check_name(what: &str, name: &str) -> Result<(), Refusal> {
     if valid_name(name) {
         return Ok(());
     }
@@ -535,8 +541,8 @@ fn check_cluster(cluster: &Cluster, nodes: &[Node]) -> Result<(), Refusal> {
     Ok(())
 }
 
-fn check_resource(resource: &Resource) -> Result<(), Refusal> {
-    check_name("resource", &resource.name)?;
+fn check_resource(resource: &Resource, schema: Option<&TypeSchema>) -> Result<(), Refusal> {
+    check_name("resource", definition(&resource.name))?;
     if resource.depends_on.len() > ENTRIES_MAX || resource.properties.len() > ENTRIES_MAX {
         return Err(invalid(format!(
             "resource '{}' has more than {ENTRIES_MAX} dependencies or properties",
@@ -551,8 +557,11 @@ fn check_resource(resource: &Resource) -> Result<(), Refusal> {
         let key: String = key.chars().take(80).collect();
         return Err(invalid(format!("property '{key}' is longer than {STRING_BYTES_MAX} bytes")));
     }
-    kinds::validate(resource.kind, &resource.properties)
-        .map_err(|why| invalid(format!("resource '{}': {why}", resource.name)))?;
+    let shadows = schema.is_some_and(|s| !s.is_built_in() && kinds::built_in(&s.name).is_some());
+    if !shadows {
+        kinds::validate(resource.kind, &resource.properties)
+            .map_err(|why| invalid(format!("resource '{}': {why}", resource.name)))?;
+    }
     check_policy(&resource.policy)
 }
 

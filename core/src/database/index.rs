@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use wolfpack_types::mirror::Mirror;
 use wolfpack_types::{GroupId, ResourceId};
 
+use super::instances::Definitions;
 use super::key::Key;
 use super::sole::Holders;
 use super::types::Types;
@@ -31,6 +32,7 @@ pub(super) struct Index {
     followers: BTreeSet<(GroupId, GroupId)>,
     pub(super) holders: Holders,
     pub(super) types: Types,
+    pub(super) definitions: Definitions,
     /// By name; or why one cannot be read.
     pub(super) mirrors: BTreeMap<String, Result<Mirror, String>>,
     groups: BTreeMap<GroupId, (String, BTreeSet<GroupId>)>,
@@ -135,6 +137,7 @@ impl Database {
             Key::Path(path) | Key::Value(path, _) => {
                 self.reindex_disk(path);
                 self.reindex_mirror(path);
+                self.reindex_definition(path);
                 self.reindex_type(path);
             }
             _ => {}

@@ -15,7 +15,7 @@ use wolfpack_types::policy::Rejection;
 use wolfpack_types::store::Snapshot;
 use wolfpack_types::tree::{Precondition, Transaction, TreeOp};
 use wolfpack_types::update::{LogEntry, Refusal, Update};
-use wolfpack_types::{Force, GroupId, NodeId, VersionRange};
+use wolfpack_types::{Force, GroupId, NodeId, VersionRange, replica};
 
 use super::Database;
 use super::check::invalid;
@@ -62,19 +62,27 @@ impl Database {
         force: Force,
         wall_s: u64,
     ) -> Vec<Update> {
-        let mut names: BTreeSet<&str> = copy.map_or_else(
-            || self.mirrors().flatten().map(|mirror| mirror.name.as_str()).collect(),
-            |copy| copy.rows.iter().filter_map(|(row, _)| mirror_planned_in(row)).collect(),
+        let mut keys: BTreeSet<String> = copy.map_or_else(
+            || {
+                let replicas = self.tree.subkeys(replica::KEY).into_iter().map(replica::key);
+                let replicas = replicas.filter(|key| self.content(key, PLAN_VALUE).is_some());
+                self.mirrors()
+                    .flatten()
+                    .map(|mirror| Mirror::key(&mirror.name))
+                    .chain(replicas)
+                    .collect()
+            },
+            |copy| copy.rows.iter().filter_map(|(row, _)| planned_in(row)).collect(),
         );
-        names.extend(entries.iter().flat_map(|entry| mirrors_set_by(&entry.update)));
+        keys.extend(entries.iter().flat_map(|entry| planned_by(&entry.update)));
         // Above every version of an earlier force, and unlike those of a force that was made beside this one.
         let version = u64::from(force.count) << 40 | force.random >> 32;
-        let reset = |name| {
-            let ops = MirrorRecord::after_reset(version, wall_s).to_tree(name).into();
-            let preconditions = vec![Precondition::KeyExists { key: Mirror::key(name) }];
+        let reset = |key: String| {
+            let ops = MirrorRecord::after_reset(version, wall_s).to_key(&key).into();
+            let preconditions = vec![Precondition::KeyExists { key }];
             Update::Tree(Transaction { preconditions, ops })
         };
-        names.into_iter().map(reset).collect()
+        keys.into_iter().map(reset).collect()
     }
 
     /// Releases of the first version know no mirrors: there the key is one like any other.
@@ -159,17 +167,23 @@ impl Database {
     }
 }
 
-/// The mirror whose plan is in this row of a copy.
-fn mirror_planned_in(row: &str) -> Option<&str> {
-    let (key, value) = row.strip_prefix("value/")?.split_once(SEPARATOR)?;
-    mirror_name(key).filter(|_| value == PLAN_VALUE)
+/// The key, if this value is the plan of a mirror or of a replicated group.
+fn planned(key: &str, value: &str) -> Option<String> {
+    let name = mirror_name(key).or_else(|| name_below(replica::KEY, key));
+    (name.is_some() && value == PLAN_VALUE).then(|| key.into())
 }
 
-/// The mirrors whose plan an update writes.
-fn mirrors_set_by(update: &Update) -> Vec<&str> {
+/// The key whose plan is in this row of a copy.
+fn planned_in(row: &str) -> Option<String> {
+    let (key, value) = row.strip_prefix("value/")?.split_once(SEPARATOR)?;
+    planned(key, value)
+}
+
+/// The keys whose plans an update writes.
+fn planned_by(update: &Update) -> Vec<String> {
     let Update::Tree(transaction) = update else { return Vec::new() };
     let plans = transaction.ops.iter().filter_map(|op| match op {
-        TreeOp::SetValue { key, name, .. } if name == PLAN_VALUE => mirror_name(key),
+        TreeOp::SetValue { key, name, .. } => planned(key, name),
         _ => None,
     });
     plans.collect()

@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::str::FromStr;
 
 use wolfpack_types::config::valid_name;
+use wolfpack_types::instances::{EVERY, NEEDS, ON_STANDBY, is_instance};
 use wolfpack_types::objects::{Cluster, Group, Node, Resource};
 use wolfpack_types::policy::{
     FAILBACK_LIMIT, FAILBACK_LIMIT_DEFAULT, PATIENCE, PERIOD_HOURS_MAX, POLICIES_KEY, PRIORITY_MAX,
@@ -81,7 +82,7 @@ impl Database {
         nodes.into_iter().map(|n| self.node_name(n)).collect::<Vec<_>>().join(",")
     }
 
-    fn node_ids(&self, value: &str) -> Result<Vec<NodeId>, String> {
+    pub(super) fn node_ids(&self, value: &str) -> Result<Vec<NodeId>, String> {
         let mut ids = Vec::new();
         for name in items(value) {
             let id = self.node_by_name(name).map_err(|e| e.to_string())?.id;
@@ -104,7 +105,11 @@ impl Database {
     /// The properties of a group.
     pub(crate) fn group_properties(&self, group: &Group) -> Texts {
         let p = &group.policy;
-        let after = p.after.iter().filter_map(|id| self.groups.get(id)).map(|g| g.name.clone());
+        let before = |definitions: bool| {
+            let ids = p.after.iter().filter(|&&id| self.every(id).is_some() == definitions);
+            let names = ids.filter_map(|id| self.groups.get(id)).map(|g| g.name.as_str());
+            names.collect::<Vec<_>>().join(",")
+        };
         let mut all = texts([
             ("preferred", self.node_names(p.preferred.iter().copied())),
             ("priority", p.priority.to_string()),
@@ -115,7 +120,7 @@ impl Database {
             ("failover_period_hours", p.failover_period_hours.to_string()),
             ("failback", p.failback.to_string()),
             ("anti_affinity", p.anti_affinity.iter().cloned().collect::<Vec<_>>().join(",")),
-            ("after", after.collect::<Vec<_>>().join(",")),
+            ("after", before(false)),
             ("start_wait_s", p.start_wait_s.to_string()),
             ("maintenance", shown(p.maintenance).into()),
         ]);
@@ -123,6 +128,11 @@ impl Database {
             all.insert(FAILBACK_LIMIT.into(), self.failback_limit(group.id).to_string());
         }
         all.extend(self.patience_property(Some(group.id)));
+        if self.functional_level() >= VersionRange::THIRD {
+            all.insert(NEEDS.into(), before(true));
+            all.insert(ON_STANDBY.into(), shown(self.is_on_standby(group.id)).into());
+        }
+        all.extend(self.every(group.id).map(|nodes| (EVERY.into(), nodes.into())));
         all
     }
 
@@ -166,10 +176,24 @@ impl Database {
                 }
                 p.anti_affinity = classes;
             }
-            "after" => {
-                let ids = items(value).map(|g| Ok(self.group_by_name(g)?.id));
-                let ids: Result<BTreeSet<GroupId>, Refusal> = ids.collect();
-                p.after = ids.map_err(|e| e.to_string())?;
+            NEEDS | ON_STANDBY if self.functional_level() < VersionRange::THIRD => {
+                return Err(format!("it {UPGRADE_FIRST}"));
+            }
+            ON_STANDBY => drop(yes_or_no(value)?),
+            EVERY if self.every(group.id).is_none() => {
+                return Err("only 'group create --every' makes a group for several nodes".into());
+            }
+            EVERY => self.check_every(value)?,
+            "after" | NEEDS => {
+                let fits = |id: &GroupId| self.every(*id).is_some() == (name == NEEDS);
+                p.after.retain(|id| !fits(id));
+                for other in items(value) {
+                    let id = self.group_by_name(other).map_err(|e| e.to_string())?.id;
+                    if !fits(&id) || is_instance(other) {
+                        return Err("'needs' takes groups that run on several nodes, and 'after' the others".into());
+                    }
+                    p.after.insert(id);
+                }
                 if let Some(circle) = self.circle(group) {
                     return Err(format!("that is a cycle: {circle}"));
                 }
@@ -207,6 +231,14 @@ impl Database {
             ("is_alive_ms", p.is_alive_ms.to_string()),
             ("pending_timeout_ms", p.pending_timeout_ms.to_string()),
         ])
+    }
+
+    /// Those, the private ones, and its dependencies.
+    pub(crate) fn all_properties(&self, resource: &Resource) -> Texts {
+        let mut all = self.resource_properties(resource);
+        all.extend(resource.properties.clone());
+        all.insert("depends_on".into(), self.dependencies(resource).join(","));
+        all
     }
 
     fn set_of_resource(&self, r: &mut Resource, name: &str, value: &str) -> Result<(), String> {
@@ -289,10 +321,7 @@ impl Database {
             }
             Object::Resource(id) => {
                 let resource = self.resource(id)?;
-                let mut all = self.resource_properties(resource);
-                all.extend(resource.properties.clone());
-                all.insert("depends_on".into(), self.dependencies(resource).join(","));
-                (format!("resource '{}'", resource.name), all)
+                (format!("resource '{}'", resource.name), self.all_properties(resource))
             }
             Object::Node(id) => {
                 let node =

@@ -127,6 +127,10 @@ fn what_an_agent_calls_unique_is_given_once() {
     let kind = "ocf:heartbeat:IPaddr2";
     let mut schema = kinds::built_in("ip-address").unwrap().clone();
     (schema.name, schema.requires) = (kind.into(), Vec::new());
+    schema.origin = wolfpack_types::schema::Origin::Agent {
+        agent: "heartbeat/IPaddr2".into(),
+        version: "1".into(),
+    };
     schema.properties = ["ip", "port", "nic"].map(|name| optional(name, "", None)).into();
     schema.traits = Traits::default();
     schema.unique = vec![vec!["ip".into(), "port".into()]];

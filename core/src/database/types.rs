@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 
 use wolfpack_types::disks::readiness_key;
 use wolfpack_types::equipment::LACKING_VALUE;
+use wolfpack_types::instances::is_instance;
 use wolfpack_types::kinds;
 use wolfpack_types::objects::{Resource, ResourceType};
 use wolfpack_types::schema::{
@@ -25,12 +26,13 @@ pub(super) struct Types(BTreeMap<String, TypeSchema>);
 
 impl Types {
     fn schema(&self, kind: ResourceType) -> Option<&TypeSchema> {
-        kinds::built_in(kind.name()).or_else(|| self.0.get(kind.name()))
+        // A plug-in that is older than a built-in type keeps its name.
+        self.0.get(kind.name()).or_else(|| kinds::built_in(kind.name()))
     }
 
-    /// What a resource has for itself.
+    /// What a resource has for itself. A definition has it for its instances.
     pub(super) fn sole(&self, resource: &Resource) -> Vec<Sole> {
-        let schema = self.schema(resource.kind);
+        let schema = self.schema(resource.kind).filter(|_| !is_instance(&resource.name));
         schema.map_or_else(Vec::new, |schema| Sole::of(schema, &resource.properties))
     }
 }
@@ -129,7 +131,9 @@ impl Database {
     /// A registered type as the tree has it.
     fn registration(&self, name: &str) -> Option<TypeSchema> {
         let value = |value: &str| self.content(&format!("{REGISTRY_KEY}/{name}"), value);
-        let schema = TypeSchema::of_value(value(SCHEMA_VALUE)?).ok().filter(|s| s.name == name)?;
+        let schema = TypeSchema::of_value(value(SCHEMA_VALUE)?)
+            .ok()
+            .filter(|s| s.name == name && !s.is_built_in())?;
         let unique = TypeSchema::unique_of(value(UNIQUE_VALUE));
         Some(TypeSchema { unique, traits: Traits::of_value(value(TRAITS_VALUE)), ..schema })
     }

@@ -177,11 +177,13 @@ impl Causes {
                 | Cause::Administrator
                 | Cause::ResourceFailed { .. }
                 | Cause::NetworkLost { .. }
-                | Cause::NoGoodCopy { .. } => story(group),
+                | Cause::NoGoodCopy { .. }
+                | Cause::NoInstance { .. }
+                | Cause::Standby { .. } => story(group),
             },
             Update::MoveGroup { group, cause, .. } => match cause {
                 Cause::OwnerLeft { node } => self.leaving.get(node).copied(),
-                Cause::ResourceFailed { .. } => story(group),
+                Cause::ResourceFailed { .. } | Cause::NoInstance { .. } => story(group),
                 _ => None,
             },
             Update::GroupOffline { group, .. }

@@ -64,6 +64,7 @@ impl Database {
     pub(crate) fn may_own(&self, group: GroupId, node: NodeId) -> bool {
         let mut owners = self.resources_in(group).map(|r| &r.placing.possible_owners);
         owners.all(|owners| owners.is_empty() || owners.contains(&node))
+            && self.absent_from(group, node).is_none()
     }
 
     /// Those of a node's faults that concern a group.

@@ -6,6 +6,7 @@
 //!   - accepts no groups: not a member, leaving, paused, in maintenance or evicted
 //!   - is not a possible owner of one of the resources
 //!   - has no good copy of one of the mirrored disks
+//!   - has no online instance, or no good copy, of a group that it needs
 //!   - is the former owner                                 unless no other node would remain
 //!   - lacks the group's disk                              likewise
 //!   - lacks a required program, unit, agent or network    likewise
@@ -193,7 +194,9 @@ impl<'a> Nodes<'a> {
         if marks.is_some_and(|n| n.policy.maintenance) {
             return Some(Rejection::Maintenance);
         }
-        self.not_possible(group, node).or_else(|| self.database.copy_bars(group.id, node))
+        self.not_possible(group, node)
+            .or_else(|| self.database.copy_bars(group.id, node))
+            .or_else(|| self.database.need_bars(group, node))
     }
 
     /// The group could go there at this moment, and nothing speaks against it.
@@ -237,6 +240,11 @@ impl<'a> Nodes<'a> {
             self.database.mirrors_in(group.id).find(|m| m.place_of(node).is_none())
         {
             return Some(Rejection::NoCopy { disk: mirror.name.clone() });
+        }
+        if let Some(needed) = self.database.absent_from(group.id, node) {
+            return Some(Rejection::Lacks {
+                what: format!("an instance of group '{}'", needed.name),
+            });
         }
         let barred = |owners: &BTreeSet<NodeId>| !owners.is_empty() && !owners.contains(&node);
         let resource =

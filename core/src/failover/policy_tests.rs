@@ -192,7 +192,8 @@ impl World {
     /// A group with one resource, which has its name: possible owners and weight are properties of
     /// resources.
     fn make_group(&mut self, name: &str, at: &str, properties: &[&str]) {
-        self.ask(&Request::GroupCreate { group: name.into(), preferred: vec![] }).unwrap();
+        self.ask(&Request::GroupCreate { group: name.into(), preferred: vec![], every: None })
+            .unwrap();
         let id = self.group(name);
         self.make_resource(name, name, &[]);
         self.set(name, properties).unwrap();

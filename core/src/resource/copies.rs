@@ -1,6 +1,6 @@
-//! Groups whose owner has no good copy of their mirrored disk (P12, M5). No resource of such a
-//! group is started: the group moves to a node with a good copy, or waits until the record or a
-//! report changes.
+//! Groups whose owner has no good copy of their mirrored disk (P12, M5), or no instance that can
+//! serve them (P14). No resource of such a group is started: the group moves to a node that has what
+//! it needs, or waits.
 //!
 //! A running group is left alone, unless it has failed on a volume that hangs (M10). Only the owner
 //! knows for certain what runs, so the owner makes this decision, not the leader.
@@ -15,9 +15,10 @@ use wolfpack_types::{GroupId, Instant};
 use super::local::Phase;
 use super::{Here, REPEAT, ResourceManager, ResourceOutput};
 use crate::database::copy_bar;
+use crate::database::instances::node_of_instance;
 use crate::failover::{Need, random_for};
 
-/// What is remembered of an owned group that has mirrors.
+/// What is remembered of an owned group that has mirrors or needs instances.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Copies {
     /// Nothing of it is started here.
@@ -31,23 +32,30 @@ impl ResourceManager {
     pub(super) fn mind_copies(&mut self, now: Instant, here: &Here<'_>) {
         let (database, me) = (here.database, self.me);
         let before: BTreeMap<GroupId, Copies> = std::mem::take(&mut self.copies);
-        if !database.has_mirrors() {
+        if !database.has_mirrors() && !database.has_definitions() {
             return;
         }
         let running: BTreeSet<_> =
             self.locals.values().filter(|l| !l.phase.is_down()).map(|l| l.group).collect();
         let mine = database.groups.values().filter(|g| g.owner == Some(me));
-        for group in mine.filter(|g| database.mirrors_in(g.id).next().is_some()) {
+        for group in mine
+            .filter(|g| database.mirrors_in(g.id).next().is_some() || !database.needs(g).is_empty())
+        {
             let before = before.get(&group.id);
             let wanted = database.resources_in(group.id).filter(|r| r.wanted == Wanted::Online);
             let mut mirrors = wanted.filter_map(|r| database.mirror_of(r));
             let barred = mirrors
                 .find(|mirror| copy_bar(mirror, me.node).is_some())
+                .map(|mirror| Cause::NoGoodCopy { disk: mirror.name.clone() })
+                .or_else(|| {
+                    self.unmet_need(here, group)
+                        .map(|g| Cause::NoInstance { group: g.name.clone() })
+                })
                 .filter(|_| !running.contains(&group.id) && !self.has_strays(database, group.id));
             let mut again = before.map_or(now, |b| b.again);
-            if let Some(mirror) = barred
+            if let Some(cause) = barred.clone()
                 && now >= again
-                && self.send_on(here, group, &mirror.name)
+                && self.send_on(here, group, cause)
             {
                 again = now + REPEAT;
             }
@@ -78,10 +86,11 @@ impl ResourceManager {
     }
 
     /// Proposes to move the group to a good copy, if it may go and there is one.
-    fn send_on(&mut self, here: &Here<'_>, group: &Group, disk: &str) -> bool {
+    fn send_on(&mut self, here: &Here<'_>, group: &Group, cause: Cause) -> bool {
         let stays = group.wanted == Wanted::Offline
             || group.moving.is_some()
             || group.released
+            || node_of_instance(group).is_some()
             || here.database.is_worked_on(group);
         if stays || !self.authority || self.leaving || self.ended {
             return false;
@@ -89,7 +98,6 @@ impl ResourceManager {
         let (from, random) = (self.me.node, random_for(self.random.next(), group.id));
         let chosen = here.nodes().choose(group, Need::Loss { from }, random);
         let Some((to, decision)) = chosen.ok().filter(|(to, _)| *to != from) else { return false };
-        let cause = Cause::NoGoodCopy { disk: disk.into() };
         let update = Update::MoveGroup { group: group.id, to, cause, decision };
         self.output.push_back(ResourceOutput::Propose(update));
         true

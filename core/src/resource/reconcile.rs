@@ -50,6 +50,7 @@ impl ResourceManager {
     }
 
     pub(super) fn reconcile(&mut self, now: Instant, here: &Here<'_>) {
+        self.mind_needs(here);
         let desired = Desired::new(here.database, self.me, self.locals.keys().copied(), |group| {
             self.may_run(here, group)
         });
@@ -67,13 +68,14 @@ impl ResourceManager {
 
     /// Whether resources of a group that I own may run at all. Of one that has failed for good all run that
     /// can do so without what has failed.
-    fn may_run(&self, here: &Here<'_>, group: &Group) -> bool {
+    pub(super) fn may_run(&self, here: &Here<'_>, group: &Group) -> bool {
         group.wanted == Wanted::Online
             && (group.moving.is_none() || self.has_strays(here.database, group.id))
             && group.preempted.is_none()
             && !group.released
             && !self.leaving
             && !self.offers.contains_key(&group.id)
+            && !self.unserved.contains(&group.id)
     }
 
     /// What is down and not wanted is plainly offline, and its next start is a first one.
@@ -105,6 +107,7 @@ impl ResourceManager {
 
     /// Ends what is not wanted or has lost what it depends on: dependents first.
     fn end(&mut self, now: Instant, here: &Here<'_>, desired: &Desired) {
+        let in_use = self.instances_in_use(here);
         for &id in desired.order.iter().rev() {
             if !self.monitor_is_up(id) {
                 continue;
@@ -118,7 +121,7 @@ impl ResourceManager {
             let stop = !desired.online.contains(&id) || unsupported;
             let dependents = desired.dependents.get(&id).map_or(&[][..], Vec::as_slice);
             let alone = !dependents.iter().any(|&d| self.needs(here, d, id));
-            if !alone {
+            if !alone || in_use.contains(&local.group) {
                 continue;
             }
             match local.phase {

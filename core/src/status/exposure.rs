@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 
 use wolfpack_types::NodeId;
 use wolfpack_types::api::Exposure;
+use wolfpack_types::instances::is_instance;
 use wolfpack_types::objects::{Group, Wanted};
 
 use super::{Facts, forecast};
@@ -21,7 +22,8 @@ pub(crate) fn exposed(facts: &Facts<'_>, database: &Database) -> Vec<Exposure> {
     }
     let (members, nobody) = (facts.members(), BTreeSet::new());
     let nodes = Nodes::new(database, &members, &nobody, facts.wall_ms);
-    let matters = |g: &&Group| g.wanted == Wanted::Online && g.policy.priority > 0;
+    let matters =
+        |g: &&Group| g.wanted == Wanted::Online && g.policy.priority > 0 && !is_instance(&g.name);
     let groups = database.groups.values().filter(matters);
     let mut all: Vec<_> =
         groups.filter_map(|g| without_standby(facts, database, &nodes, g)).collect();

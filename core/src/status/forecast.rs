@@ -6,13 +6,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use wolfpack_types::api::Request;
 use wolfpack_types::event::Proof;
 use wolfpack_types::forecast::{DecisionStatus, Forecast, ForecastMove, Supposition};
-use wolfpack_types::objects::{Group, Wanted};
+use wolfpack_types::objects::{Group, ResourceState, Wanted};
 use wolfpack_types::policy::Decision;
 use wolfpack_types::update::{Refusal, Update};
 use wolfpack_types::{GroupId, NodeId, NodeInc, Rule, Rules, Times, millis};
 
 use super::Facts;
 use crate::database::Database;
+use crate::database::instances::node_of_instance;
 use crate::failover::{LocalTime, Need, Nodes, Silences, Situation, plan};
 
 /// Later than any loss: nothing is said of quarantines, which may be over by then.
@@ -133,6 +134,10 @@ pub(super) fn node_fails(
     let leaving = BTreeSet::new();
     let nodes = Nodes::new(database, &members, &leaving, NO_CLOCK);
     for group in left.into_values() {
+        if node_of_instance(group).is_some() {
+            lose_instance(facts, database, database.definition(group), &members, &mut forecast);
+            continue;
+        }
         let stays = instance.and_then(|instance| database.would_wait(group.id, instance));
         let why = match nodes.choose(group, Need::Loss { from: node }, 0) {
             Ok(_) if let Some(resource) = stays => {
@@ -156,6 +161,25 @@ pub(super) fn node_fails(
     }
     forecast.moves.sort_by(|a, b| a.group.cmp(&b.group));
     forecast
+}
+
+fn lose_instance(
+    facts: &Facts<'_>,
+    database: &Database,
+    group: &Group,
+    rest: &BTreeSet<NodeId>,
+    forecast: &mut Forecast,
+) {
+    let online = |&&node: &&NodeId| {
+        database.instance_runs(group, node, |r| r.state == ResourceState::Online)
+    };
+    let nodes: Vec<String> = rest.iter().filter(online).map(|&node| facts.name(node)).collect();
+    if !nodes.is_empty() {
+        forecast.reduced.insert(group.name.clone(), nodes);
+    } else if group.wanted == Wanted::Online {
+        let why = rest.iter().map(|&node| (facts.name(node), "it has no online instance".into()));
+        forecast.stranded.insert(group.name.clone(), why.collect());
+    }
 }
 
 fn group_moves(

@@ -50,14 +50,18 @@ pub(super) fn waits(facts: &Facts<'_>, database: &Database, group: &Group) -> Op
     Some(format!("it waits: no node has good copies of all its disks, {}", disks.join(" and ")))
 }
 
-/// Why a group stays on a node that is drained, if its mirrors are the reason: a further clause.
+/// Why a group stays on a node that is drained, if its mirrors or instances are the reason: a further clause.
 pub(super) fn stays(facts: &Facts<'_>, database: &Database, group: &Group) -> Option<String> {
     let owner = group.owner.filter(|o| group.moving.is_none() && database.drains(o.node))?;
     let others = facts.members().into_iter().filter(|&node| node != owner.node);
-    let bars: Option<Vec<_>> =
-        others.map(|n| Some((n, database.copy_bars(group.id, n)?))).collect();
-    let (node, why) =
-        bars?.into_iter().find(|(_, why)| matches!(why, Rejection::BadCopy { .. }))?;
+    let bars: Option<Vec<_>> = others
+        .map(|n| {
+            Some((n, database.copy_bars(group.id, n).or_else(|| database.need_bars(group, n))?))
+        })
+        .collect();
+    let (node, why) = bars?
+        .into_iter()
+        .find(|(_, why)| matches!(why, Rejection::BadCopy { .. } | Rejection::Lacks { .. }))?;
     Some(format!("; {STAYS} '{}': {}", facts.name(node), why.in_words()))
 }
 

@@ -35,7 +35,7 @@ fn a_trial_is_judged_like_the_real_request_and_changes_nothing() {
     }
     for request in [
         set("priority", "high"),
-        Request::GroupCreate { group: "web".into(), preferred: Vec::new() },
+        Request::GroupCreate { group: "web".into(), preferred: Vec::new(), every: None },
         Request::GroupDelete { group: "web".into() },
         Request::GroupMove { group: "web".into(), to: Some("node9".into()), force: false },
         Request::ClusterUpgrade,

@@ -163,7 +163,7 @@ impl Node {
 
     /// A group with one application, online as far as this monitor says.
     fn run_application(&self) -> wolfpack_types::ResourceId {
-        self.done(&Request::GroupCreate { group: "g".into(), preferred: Vec::new() });
+        self.done(&Request::GroupCreate { group: "g".into(), preferred: Vec::new(), every: None });
         self.done(&Request::ResourceCreate {
             resource: "app".into(),
             group: "g".into(),
@@ -233,7 +233,7 @@ fn a_cluster_is_created_kept_and_left() {
     let again = Request::ClusterCreate { name: "two".into(), overwrite: true };
     let refusal = node.ask(&again).unwrap_err().to_string();
     assert!(refusal.contains("already belongs to a cluster"), "{refusal}");
-    node.done(&Request::GroupCreate { group: "kept".into(), preferred: Vec::new() });
+    node.done(&Request::GroupCreate { group: "kept".into(), preferred: Vec::new(), every: None });
 
     node.sigterm();
     node.end_everything();
@@ -408,7 +408,7 @@ fn the_cluster_key_is_changed_under_a_running_service() {
 fn objects_are_logged_with_their_times() {
     let node = Node::start();
     node.create_cluster();
-    node.done(&Request::GroupCreate { group: "web".into(), preferred: Vec::new() });
+    node.done(&Request::GroupCreate { group: "web".into(), preferred: Vec::new(), every: None });
     node.done(&Request::GroupRename { group: "web".into(), to: "www".into() });
     let log = || fs::read_to_string(node.dir.path().join("state/objects.jsonl")).unwrap();
     node.until("logged", &Request::NodeStatus, |_| log().contains(r#""name":"web","to":"www""#));

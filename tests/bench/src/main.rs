@@ -6,6 +6,7 @@
 #![forbid(unsafe_code)]
 
 mod apply;
+mod database;
 mod disk;
 mod failover;
 mod idle;
@@ -37,6 +38,8 @@ enum Bench {
     Config(apply::Options),
     /// Global updates beside etcd and Pacemaker in the same run; the simulator's speed.
     Core(updates::Options),
+    /// Replicated PostgreSQL: time without commits beside Patroni, speed beside bare replication.
+    Database(database::Options),
     /// Holding and taking disks: both exclusions, one disk and many, at a target on loopback.
     Disk(disk::Options),
     /// A mirrored disk on virtual machines: outage beside Pacemaker with DRBD, speed beside bare DRBD.
@@ -64,6 +67,7 @@ impl Bench {
             Self::Failover(options) => failover::run(options),
             Self::Config(options) => apply::run(options),
             Self::Core(options) => updates::run(options),
+            Self::Database(options) => database::run(options),
             Self::Disk(options) => disk::run(options),
             Self::Mirror(options) => mirror::run(options),
             Self::Net(options) => net::run(options),

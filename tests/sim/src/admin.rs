@@ -95,6 +95,7 @@ impl Admin {
         for group in &groups {
             let app = resource_of(group);
             tasks.push(Task::Ask(Request::GroupCreate {
+                every: None,
                 group: group.clone(),
                 preferred: Vec::new(),
             }));

@@ -41,6 +41,7 @@ pub mod points;
 pub mod recovery;
 pub mod regressions;
 pub mod replay;
+pub mod replica;
 pub mod run;
 pub mod scenes;
 pub mod sight;

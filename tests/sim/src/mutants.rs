@@ -6,7 +6,7 @@ use std::ops::Range;
 use wolfpack_types::{Rule, Rules};
 
 use crate::invariants::Violation;
-use crate::{many, mirror, scenes};
+use crate::{many, mirror, replica, scenes};
 
 /// Where a missing rule is found.
 #[derive(Clone, Debug)]
@@ -15,6 +15,8 @@ pub enum Found {
     Seeds(Range<u64>),
     /// In random runs of mirrored disks; within these seeds.
     MirrorSeeds(Range<u64>),
+    /// In random runs of replicated servers.
+    Replicas,
     /// In a directed scene.
     Scene(&'static str),
     /// Nowhere here, and why; another test looks at it.
@@ -28,6 +30,7 @@ impl std::fmt::Display for Found {
             Self::MirrorSeeds(seeds) => {
                 write!(f, "`--mirror`, a seed from {} to {}", seeds.start, seeds.end - 1)
             }
+            Self::Replicas => f.write_str("random runs of replicated servers"),
             Self::Scene(name) => write!(f, "scene `{name}`"),
             Self::NotHere(why) => write!(f, "not here: {why}"),
         }
@@ -111,7 +114,8 @@ pub fn table() -> Vec<Mutant> {
             ),
         ),
     ];
-    let all = mutants.into_iter().chain(OF_HOLDS).chain(OF_STATUS).chain(OF_MIRRORS);
+    let all =
+        mutants.into_iter().chain(OF_HOLDS).chain(OF_STATUS).chain(OF_MIRRORS).chain(OF_REPLICAS);
     all.map(|(name, without, found)| Mutant { name, without, found }).collect()
 }
 
@@ -158,6 +162,16 @@ const OF_MIRRORS: [(&str, Rule, Found); 16] = [
     ("StaysUnrelated", Rule::MirrorForgets, Found::MirrorSeeds(0..500)),
 ];
 
+const OF_REPLICAS: [(&str, Rule, Found); 7] = [
+    ("RestartsAsPrimary", Rule::ReplicaStandby, Found::Replicas),
+    ("PromotedUnrecorded", Rule::ReplicaRecord, Found::Replicas),
+    ("AloneUnrecorded", Rule::ReplicaAlone, Found::Replicas),
+    ("GoodUnproven", Rule::ReplicaProof, Found::Replicas),
+    ("OutdatedPromoted", Rule::ReplicaWaits, Found::Replicas),
+    ("FollowsAfterChoice", Rule::ReplicaLineage, Found::Replicas),
+    ("RebuiltUnrecorded", Rule::ReplicaRebuild, Found::Replicas),
+];
+
 /// The table, as it stands in `docs/internals/testing.md`.
 #[must_use]
 pub fn markdown() -> String {
@@ -174,6 +188,7 @@ pub fn hunt(mutant: &Mutant) -> Option<Violation> {
         Found::MirrorSeeds(seeds) => {
             seeds.clone().find_map(|seed| mirror::run(seed, &rules, false).violation)
         }
+        Found::Replicas => (0..5000).find_map(|seed| replica::run(seed, &rules).err()),
         Found::Scene(name) => scenes::Scene::named(name)?.play(&rules, false).violation,
         Found::NotHere(_) => None,
     }

@@ -1,4 +1,4 @@
-//! The rules of mirrored disks hold. Their mutants are hunted with all others, in `rules.rs`.
+//! The rules of mirrored disks and replicated servers hold. Their mutants are hunted in `rules.rs`.
 
 use wolfpack_sim::Rules;
 use wolfpack_sim::mirror::{Tally, run};
@@ -22,4 +22,14 @@ fn the_same_mirror_seed_gives_the_same_run() {
     assert!(told.lines.len() > 100);
     assert_eq!(told.digest, run(7, &Rules::ALL, false).digest);
     assert_ne!(told.digest, run(8, &Rules::ALL, false).digest);
+}
+
+#[test]
+fn replicated_servers_hold_in_random_runs() {
+    let seeds =
+        std::env::var("WOLFPACK_REPLICA_SEEDS").map_or(1000, |count| count.parse().unwrap());
+    for seed in 0..seeds {
+        wolfpack_sim::replica::run(seed, &Rules::ALL)
+            .unwrap_or_else(|found| panic!("seed {seed}: {found}"));
+    }
 }

@@ -1,4 +1,4 @@
-options() { echo "--mirror 16M --on a:vg0,b:vg0 --set directory=/srv/app --set check=tcp:85"; }
+options() { echo "--mirror 16M --on a:vg0,b:vg0 --set directory=/srv/app --set check=http://$ip:85/numbers"; }
 everywhere() {
     # The machine's root is an overlay itself.
     printf '%s\n' '[storage]' 'driver = "vfs"' 'runroot = "/run/containers"' 'graphroot = "/var/lib/containers"' > /etc/containers/storage.conf
@@ -12,7 +12,7 @@ before() {
     chmod +x /srv/app/data/cgi-bin/put
     echo 0 > /srv/app/data/numbers
     echo 'services: {web: {image: localhost/lab, command: /bin/httpd -f -p 85 -h /data, stop_signal: KILL,
-        network_mode: host, volumes: ["./data:/data"]}}' > /srv/app/compose.yaml
+        ports: ["85:85"], volumes: ["./data:/data"]}}' > /srv/app/compose.yaml
 }
 put() {
     curl -fsS "http://$ip:85/cgi-bin/put?$1" | grep stored

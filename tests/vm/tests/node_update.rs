@@ -34,6 +34,9 @@ fn on(cluster: &Cluster, node: &str, command: &str) -> Result<String> {
 fn apt_updates_an_application_and_wolfpack() -> Result<()> {
     with_cluster("node-update", ClusterOptions { packaged: true, ..roles::options() }, |cluster| {
         cluster.make_by_commands()?;
+        cluster
+            .nodes()
+            .try_for_each(|machine| cluster.lab.target.login(machine, true).map(drop))?;
         let (image, share) = (cluster.lab.image().root(), cluster.lab.share_dir());
         let (image, share) = (image.display().to_string(), share.display().to_string());
         run("unshare", &["-m", "sh", "-ec", PUBLISH, "publish", &image, &share], None)?;
@@ -49,7 +52,11 @@ fn apt_updates_an_application_and_wolfpack() -> Result<()> {
 
         let process = || on(cluster, "a", "systemctl show -p MainPID redis-server");
         let former = process()?;
-        on(cluster, "a", "rm -f /usr/sbin/policy-rc.d; dpkg -i --force-confold /share/by-hand.deb")?;
+        on(
+            cluster,
+            "a",
+            "rm -f /usr/sbin/policy-rc.d; dpkg -i --force-confold /share/by-hand.deb",
+        )?;
         says(cluster, "a", "status", "all is well")?;
         ensure!(process()? != former, "the former server still runs");
 

@@ -109,9 +109,19 @@ impl Role {
             let _ = self.put(cluster);
             std::thread::sleep(PAUSE);
             if let Some(moved) = moving.poll()? {
-                return moved.ok().and_then(|_| self.has_all(cluster));
+                moved.ok()?;
+                break;
             }
         }
+        self.has_all(cluster)?;
+        wait_for("a good standby", || {
+            let groups = cluster.status("a").map_err(|e| e.to_string())?.groups;
+            let mut instances =
+                groups.iter().filter(|g| g.name.starts_with(&name)).flat_map(|g| &g.instances);
+            instances
+                .find(|i| i.replica.is_some_and(|r| !r.good))
+                .map_or(Ok(()), |i| Err(format!("{i:?}")))
+        })
     }
 }
 
@@ -122,7 +132,7 @@ fn client_directory(cluster: &Cluster) -> PathBuf {
 /// Installs what the package has for roles.
 fn install(cluster: &Cluster, names: &[&str]) -> Result<()> {
     let lab = &cluster.lab;
-    for program in ["wolfpack-jobs", "wolfpack-probe"] {
+    for program in ["wolfpack-jobs", "wolfpack-probe", "wolfpack-replica"] {
         let shared = lab.share(&Binaries::find()?.directory().join(program))?;
         lab.install_link(&format!("/usr/sbin/{program}"), &shared)?;
     }
@@ -145,7 +155,8 @@ fn every_role_keeps_what_it_has_acknowledged() -> Result<()> {
     let files = fs::read_dir(root().join("roles"))?.flatten();
     let mut all: Vec<_> =
         files.map(|f| f.file_name().to_string_lossy().replace(".toml", "")).collect();
-    all.sort();
+    // Two roles of one application cannot share a cluster.
+    all.sort_by_key(|name| (name.contains('-'), name.clone()));
     let names = std::env::var(ROLES_VARIABLE).unwrap_or_else(|_| all.join(","));
     let outcomes: Vec<_> =
         names.split(',').collect::<Vec<_>>().chunks(TOGETHER).map(play).collect();
@@ -174,7 +185,13 @@ fn play(names: &[&str]) -> Result<()> {
         for (&name, host) in names.iter().zip(60..) {
             let table = fs::read_to_string(root().join(format!("tests/vm/roles/{name}.sh")))?;
             let functions = format!("ip=10.77.0.{host}\neverywhere() {{ :; }}\n{table}");
-            let mut role = Role { name: name.into(), functions, acknowledged: 0, last_acknowledged: began, outage: Duration::ZERO };
+            let mut role = Role {
+                name: name.into(),
+                functions,
+                acknowledged: 0,
+                last_acknowledged: began,
+                outage: Duration::ZERO,
+            };
             let outcome = role.create_and_move(cluster);
             roles.extend(passes(&role, "move", outcome).then_some(role));
         }
@@ -193,8 +210,12 @@ fn play(names: &[&str]) -> Result<()> {
         let shared = &*cluster;
         let outcomes: Vec<_> = std::thread::scope(|scope| {
             roles.iter_mut().for_each(Role::begin_measuring);
-            let clients: Vec<_> = roles.iter_mut().map(|role| scope.spawn(|| role.has_all(shared))).collect();
-            clients.into_iter().map(|client| client.join().expect("the client has panicked")).collect()
+            let clients: Vec<_> =
+                roles.iter_mut().map(|role| scope.spawn(|| role.has_all(shared))).collect();
+            clients
+                .into_iter()
+                .map(|client| client.join().expect("the client has panicked"))
+                .collect()
         });
         for (role, outcome) in roles.iter().zip(outcomes) {
             passes(role, "power cut", outcome);

@@ -10,6 +10,7 @@ use crate::copies::MirrorStatus;
 use crate::disks::DiskId;
 use crate::forecast::DecisionStatus;
 use crate::heartbeat::Reach;
+use crate::instances::InstanceStatus;
 use crate::membership::{Illegal, NodeState, QuorumType, Stage};
 use crate::notify::NotifyStatus;
 use crate::objects::{GroupState, ResourceState, Wanted};
@@ -241,6 +242,12 @@ pub struct GroupStatus {
     /// It stays failed, and when it is tried again at the latest; none: not by itself.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub retries_in_ms: Option<u64>,
+    /// Of a group that runs on several nodes at once. It has no owner.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub instances: Vec<InstanceStatus>,
+    /// The groups whose instances must be online on its node.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub needs: Vec<String>,
 }
 
 /// P7: computed and shown.

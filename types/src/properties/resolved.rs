@@ -16,11 +16,15 @@ pub const DISK_EXCLUSION: &str = "disk_exclusion";
 pub const DISK_MIRRORED: &str = "disk_mirrored";
 /// Addresses, separated by blanks.
 pub const ADDRESSES: &str = "ip_addresses";
+/// Of an instance: the nodes of its group, separated by blanks, and the identity of its definition.
+pub const INSTANCES: &str = "wolfpack_instances";
+pub const DEFINITION: &str = "wolfpack_definition";
 
 /// Whether the core adds a property of this name; it is in no schema.
 #[must_use]
 pub fn is_resolved(name: &str) -> bool {
-    [DISK_SPEC, DISK_ID, DISK_EXCLUSION, DISK_MIRRORED, ADDRESSES].contains(&name)
+    [DISK_SPEC, DISK_ID, DISK_EXCLUSION, DISK_MIRRORED, ADDRESSES, INSTANCES, DEFINITION]
+        .contains(&name)
 }
 
 /// The properties as their type knows them.

@@ -28,6 +28,12 @@ pub struct Traits {
     /// The command line that it runs. Some commands only ask another daemon to do the work.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub command: Option<Text>,
+    /// The node whose data is copied first. It runs on every node, and a record says which copies are good.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub first_copy: Option<Text>,
+    /// The group whose instance it promotes. Its own group runs only where that is allowed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub promotes: Option<Text>,
     /// May contain passwords. Of types that are not built in, all properties may.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub secret: Vec<Text>,
@@ -146,6 +152,7 @@ mod tests {
             takes_addresses: true,
             runs_outside: true,
             stops_outside: true,
+            ..Traits::default()
         };
         for traits in [all, Traits::default()] {
             let schema = TypeSchema { traits, ..kinds::all()[0].clone() };

@@ -46,7 +46,7 @@ pub(super) fn group(context: &Context, call: &Call) -> Result<Answer, Problem> {
 
 fn changes(wanted: Group) -> Vec<Request> {
     let Group { name: group, preferred, resources } = wanted;
-    let mut changes = vec![Request::GroupCreate { group: group.clone(), preferred }];
+    let mut changes = vec![Request::GroupCreate { group: group.clone(), preferred, every: None }];
     changes.extend(resources.into_iter().map(|r| Request::ResourceCreate {
         resource: r.name,
         group: group.clone(),

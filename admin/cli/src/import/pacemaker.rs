@@ -8,6 +8,7 @@
 
 mod alerts;
 mod circles;
+mod clones;
 mod constraints;
 mod drbd;
 mod element;
@@ -20,6 +21,8 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use roxmltree::{Document, Node, ParsingOptions};
+use wolfpack_types::instances::{ALL, EVERY, NEEDS};
+use wolfpack_types::kinds::primary;
 
 use super::{Imported, Names, Networks, Report, list, object};
 use crate::declared::{Declared, Wrong};
@@ -61,6 +64,7 @@ struct Unit {
     /// The highest of its resources'.
     priority: Option<i64>,
     stickiness: i64,
+    cloned: Option<clones::Cloned>,
 }
 
 /// A resource.
@@ -282,30 +286,22 @@ impl<'a> Cib<'a> {
             return;
         }
         match tag {
-            "primitive" => self.unit(id, element, &[element]),
+            "primitive" => self.unit(id, element, &[element], Inherited::default()),
             "group" => {
                 let members = self.children(element, "primitive");
-                self.unit(id, element, &members);
+                self.unit(id, element, &members, Inherited::default());
             }
             _ if self.is_drbd(element) => self.close(element),
             _ => {
-                let meta = self.pairs(element, "meta_attributes");
-                let roles = tag == "master" || meta.get("promotable").is_some_and(|v| is_true(v));
-                let why = match tag {
-                    "clone" | "master" if roles => {
-                        "it runs on several nodes and is promoted on one (replication), \
-                         but resources have no roles; for a disk that all nodes reach, use \
-                         a 'physical-disk'"
-                    }
-                    "clone" => {
-                        "a clone runs on several nodes at the same time, but a resource runs on \
-                         one; let systemd start what runs on all nodes"
-                    }
+                let converted = match tag {
+                    "clone" | "master" => self.convert_clone(id, element),
                     "bundle" => {
-                        "container bundles are not supported: use 'generic-service' resources"
+                        Err("container bundles are not supported: use 'generic-service' resources"
+                            .into())
                     }
-                    _ => "this kind of resource is unknown",
+                    _ => Err("this kind of resource is unknown".into()),
                 };
+                let Err(why) = converted else { return };
                 self.report.left_out(line, format!("{tag} '{id}': {why}"));
                 let inside = element.descendants().filter_map(|n| n.attribute("id"));
                 self.places.extend(inside.map(|id| (id, None)));
@@ -315,15 +311,21 @@ impl<'a> Cib<'a> {
     }
 
     /// A group with these resources, each of which starts after the one before it.
-    fn unit(&mut self, id: &'a str, element: Node<'a, 'a>, primitives: &[Node<'a, 'a>]) {
+    fn unit(
+        &mut self,
+        id: &'a str,
+        element: Node<'a, 'a>,
+        primitives: &[Node<'a, 'a>],
+        mut inherited: Inherited,
+    ) {
         let (at, line) = (self.units.len(), self.line(element));
         self.units.push(Unit { line, name: id.to_owned(), ..Unit::default() });
         let grouped = element.has_tag_name("group");
-        let mut inherited = Inherited::default();
         if grouped {
-            inherited.parameters = self.pairs(element, "instance_attributes");
-            inherited.meta = self.pairs(element, "meta_attributes");
-            self.unknown_meta(line, id, &inherited.meta);
+            inherited.parameters.extend(self.pairs(element, "instance_attributes"));
+            let meta = self.pairs(element, "meta_attributes");
+            self.unknown_meta(line, id, &meta);
+            inherited.meta.extend(meta);
         }
         let is_off = |name: &str| inherited.meta.get(name).is_some_and(|v| !is_true(v));
         let ordered = !is_off("ordered");
@@ -402,6 +404,7 @@ impl<'a> Cib<'a> {
         for unit in self.units.iter_mut().filter(|unit| !unit.members.is_empty()) {
             unit.name = taken.take(&unit.name, unit.line, &mut self.report);
         }
+        self.finish_clones();
         let priorities = self.priorities();
         for unit in self.units.iter().filter(|unit| !unit.members.is_empty()) {
             if self.possible(unit).is_none() {
@@ -417,7 +420,10 @@ impl<'a> Cib<'a> {
             let names = member.depends_on.keys().map(|&m| &self.members[m].name);
             fields.insert("depends_on", list(names));
             fields.insert("group", unit.name.clone());
-            fields.insert("possible_owners", list(self.possible(unit).unwrap_or_default()));
+            fields.insert(
+                "possible_owners",
+                list(self.possible(unit).filter(|_| unit.cloned.is_none()).unwrap_or_default()),
+            );
             let what = format!("resource '{}' in group '{}'", member.name, unit.name);
             self.report.carried.push((member.line, what));
             let parameters = member.parameters.iter().map(|(k, v)| (k.as_str(), v.clone()));
@@ -434,9 +440,11 @@ impl<'a> Cib<'a> {
 
     /// Where a unit can run; an empty list: everywhere; none: nowhere.
     fn possible(&self, unit: &Unit) -> Option<Vec<&'a str>> {
+        let promotes =
+            unit.members.iter().all(|&m| self.members[m].fields.contains_key(primary::OF));
         let may = |n: &&str| match unit.scores.get(*n) {
             Some(&score) => score >= 0,
-            None => !self.opt_in,
+            None => !self.opt_in || promotes,
         };
         let possible: Vec<&str> = self.nodes.iter().copied().filter(may).collect();
         if possible.len() == self.nodes.len() {
@@ -481,13 +489,27 @@ impl<'a> Cib<'a> {
             _ => false,
         };
         let priority = unit.priority.and_then(|p| priorities.get(&p));
-        let after = unit.after.keys().map(|&u| self.units[self.joined(u)].name.clone());
-        BTreeMap::from([
-            ("preferred", list(preferred.into_iter().map(|(n, _)| n))),
-            ("failback", if back { "immediate".into() } else { String::new() }),
+        let before = |clones: bool| {
+            let all = unit.after.keys().map(|&u| &self.units[self.joined(u)]);
+            list(
+                all.filter(|u| u.cloned.is_some() == clones)
+                    .map(|u| &u.name)
+                    .collect::<BTreeSet<_>>(),
+            )
+        };
+        let mut fields = BTreeMap::from([
             ("priority", priority.map(ToString::to_string).unwrap_or_default()),
-            ("after", list(after.collect::<BTreeSet<_>>())),
-            ("anti_affinity", list(&unit.classes)),
-        ])
+            ("after", before(false)),
+            (NEEDS, before(true)),
+        ]);
+        fields.extend(match unit.cloned {
+            Some(_) => vec![(EVERY, if possible.is_empty() { ALL.into() } else { list(possible) })],
+            None => vec![
+                ("preferred", list(preferred.into_iter().map(|(n, _)| n))),
+                ("failback", if back { "immediate".into() } else { String::new() }),
+                ("anti_affinity", list(&unit.classes)),
+            ],
+        });
+        fields
     }
 }

@@ -43,7 +43,7 @@ fn a_cib_becomes_groups_and_resources() {
             "f:17: resource 'ClusterIP' in group 'ClusterIP'",
             "f:17: 'ClusterIP' becomes an 'ip-address' on network 'public'",
             "f:50: 'WebSite' is in group 'ClusterIP'",
-            "f:45: clone 'dlm-clone': a clone runs on several nodes",
+            "f:45: clone 'dlm-clone': 'controld' needs Pacemaker or Corosync",
             "f:46: fencing agent 'fence_ipmilan' ('ipmi')",
             "f:52: constraint 'cli-prefer-WebSite': it remains from a manual move",
             "f:60: constraint 'dlm-first': it refers to 'dlm-clone', which is left out",
@@ -187,7 +187,7 @@ fn nothing_of_a_cib_is_lost_without_a_word() {
             &[],
             &["do not depend on each other"],
         ),
-        (&both, &set("role='Master'"), &["[group.\"b\"]"], &[], &["no roles"]),
+        (&both, &set("role='Master'"), &["[group.\"b\"]"], &[], &["has that role"]),
         (&both, &with("score='infinity'"), &[], &["[group.\"b\"]"], &["'b' is in group 'a'"]),
         (
             &both,
@@ -465,4 +465,73 @@ fn alerts_become_commands_that_add_receivers() {
         commands(keepalived::read(&conf.replace("alert", "alert off"), &networks).unwrap())
             .is_empty()
     );
+}
+
+fn two_nodes(resources: &str, constraints: &str) -> (String, String) {
+    let cib = format!(
+        "<configuration><nodes><node uname='a'/><node uname='b'/></nodes><resources>{resources}</resources>\
+         <constraints>{constraints}</constraints></configuration>"
+    );
+    imported(pacemaker::read(&cib, &networks(&[])))
+}
+
+#[test]
+fn clones_run_on_every_node_and_constraints_follow_their_roles() {
+    let (text, report) = two_nodes(
+        "<master id='db'><primitive id='pg' class='ocf' provider='heartbeat' type='pgsqlms'/></master>\
+         <clone id='web'><primitive id='httpd' class='systemd' type='httpd'/></clone>\
+         <primitive id='app' class='systemd' type='app'/><primitive id='front' class='systemd' type='front'/>\
+         <master id='many'><primitive id='g' class='ocf' provider='heartbeat' type='galera'/></master>",
+        "<rsc_colocation id='1' rsc='app' with-rsc='db' with-rsc-role='Master' score='INFINITY'/>\
+         <rsc_order id='2' first='db' first-action='promote' then='app' then-action='start'/>\
+         <rsc_colocation id='3' rsc='front' with-rsc='web' score='INFINITY'/>\
+         <rsc_colocation id='4' rsc='web' with-rsc='app' score='INFINITY'/>\
+         <rsc_location id='5' rsc='web' node='a' score='-INFINITY'/>\
+         <rsc_location id='6' rsc='db' role='Master' node='b' score='50'/>",
+    );
+    let made = declared::parse(&text).unwrap();
+    let groups = [
+        ("db", "every", "all"),
+        ("web", "every", "b"),
+        ("front", "needs", "web"),
+        ("db-primary", "preferred", "b"),
+    ];
+    for (name, key, value) in groups {
+        assert_eq!(made.groups[name].get(key), Some(value), "{text}");
+    }
+    for (name, key, value) in [
+        ("pg", "promoted", "true"),
+        ("db-primary", "of", "db"),
+        ("app", "depends_on", "db-primary"),
+    ] {
+        assert_eq!(made.resources[name].get(key), Some(value), "{text}");
+    }
+    says(&report, &["constraint '4': a clone can only be needed", "master 'many': 'galera' needs"]);
+}
+
+#[test]
+fn drbd_with_several_volumes_is_left_out_whole() {
+    let primitive = |id: &str, kind: &str, pairs: &[(&str, &str)]| {
+        let pairs: String = pairs
+            .iter()
+            .map(|(name, value)| format!("<nvpair name='{name}' value='{value}'/>"))
+            .collect();
+        format!(
+            "<primitive id='{id}' class='ocf' provider='linbit' type='{kind}'><instance_attributes>{pairs}</instance_attributes></primitive>"
+        )
+    };
+    for device in ["/dev/drbd", "/dev/drbd/by-res/r0/"] {
+        let mounts = [0, 1].map(|n| {
+            primitive(
+                &format!("fs{n}"),
+                "Filesystem",
+                &[("device", &format!("{device}{n}")), ("directory", "/x"), ("fstype", "xfs")],
+            )
+        });
+        let clone = primitive("p", "drbd", &[("drbd_resource", "r0")]);
+        let (text, report) =
+            two_nodes(&format!("<master id='ms'>{clone}</master>{}", mounts.concat()), "");
+        says(&report, &["'fs0' is on one of several volumes", "a mirror has one volume"]);
+        assert!(text.is_empty() && !report.contains("drbdadm down"), "{text}{report}");
+    }
 }

@@ -59,7 +59,9 @@ fn log_bytes(request: &Request) -> usize {
         all.iter().map(|(k, v)| k.len() + v.len() + 4).sum::<usize>()
     };
     match request {
-        Request::GroupCreate { group, preferred } => 60 + group.len() + preferred.len(),
+        Request::GroupCreate { group, preferred, every } => {
+            60 + group.len() + preferred.len() + every.as_ref().map_or(0, |nodes| 80 + nodes.len())
+        }
         Request::ResourceCreate { resource, kind, properties, depends_on, .. } => {
             let kind = if kinds::built_in(kind).is_none() { kind.len() } else { 0 };
             76 + resource.len() + kind + 20 * depends_on.len() + text(properties)

@@ -6,6 +6,7 @@ use std::path::Path;
 
 use wolfpack_types::api::{ClusterStatus, NodeState, Request};
 use wolfpack_types::copies::size;
+use wolfpack_types::instances::{NEEDS, ON_STANDBY};
 use wolfpack_types::jobs::{ExistingData, NewRole, Storage};
 use wolfpack_types::kinds::{ip_address, physical_disk};
 use wolfpack_types::mirror::asked::{Line, NewMirror};
@@ -13,7 +14,7 @@ use wolfpack_types::valid_name;
 
 use super::file::RoleFile;
 use super::fitness::{differences, number};
-use super::{Instance, set, together};
+use super::{Instance, READ, SERVERS, set, together};
 use crate::goal::Goal;
 use crate::job::{Action, Job, Step};
 use crate::machine::Script;
@@ -94,16 +95,19 @@ fn check_names(s: &ClusterStatus, role: &Instance) -> Result<(), String> {
         Request::ResourceCreate { resource, .. } => Some(resource.clone()),
         _ => None,
     });
-    let names: Vec<String> =
-        own.chain(["address", "data"].map(|name| role.resource(name))).collect();
+    let names: Vec<String> = own
+        .chain(["address", "data"].map(|name| role.resource(name)))
+        .chain(role.more_groups.clone())
+        .collect();
     if let Some(name) = [&role.name, &role.role].into_iter().chain(&names).find(|n| !valid_name(n))
     {
         return Err(format!(
             "'{name}' is too long, or has more than letters, digits, '-', '_' and '.'"
         ));
     }
-    let groups =
-        s.groups.iter().map(|g| &g.name).filter(|name| name.eq_ignore_ascii_case(&role.name));
+    let groups = s.groups.iter().map(|g| &g.name).filter(|name| {
+        role.more_groups.iter().chain([&role.name]).any(|own| own.eq_ignore_ascii_case(name))
+    });
     let is_own = |name: &&String| names.iter().any(|own| own.eq_ignore_ascii_case(name));
     let taken = groups.chain(s.resources.iter().map(|r| &r.name).filter(is_own)).next();
     taken.map_or(Ok(()), |name| Err(format!("'{name}' already exists; choose another name")))
@@ -200,6 +204,7 @@ pub(super) fn decide(
     }
     let plan = Plan { role, new, source };
     let mut steps = plan.group();
+    steps.extend(plan.read_group());
     steps.extend(new_mirror.and_then(|_| plan.mirror()));
     steps.extend(disk_of(new).into_iter().flat_map(|disk| plan.disk(disk)));
     steps.extend(plan.move_in(moves_in.then_some(bytes)));
@@ -243,14 +248,58 @@ impl Plan<'_> {
         }
     }
 
+    fn address(&self, address: &str) -> BTreeMap<String, String> {
+        let network = self.new.network.clone().map(|network| ("network".into(), network));
+        network.into_iter().chain([("address".into(), address.into())]).collect()
+    }
+
+    fn read_group(&self) -> Option<Step> {
+        let (group, address) = (self.role.resource(READ), &self.role.read_address);
+        let requests = vec![
+            Request::GroupCreate {
+                group: group.clone(),
+                preferred: self.role.nodes.clone(),
+                every: None,
+            },
+            Request::ResourceCreate {
+                resource: group.clone(),
+                group: group.clone(),
+                kind: ip_address::NAME.into(),
+                properties: self.address(address),
+                depends_on: Vec::new(),
+            },
+        ];
+        let says =
+            format!("create group '{group}' with the address {address}, which follows the standby");
+        (!address.is_empty()).then(|| Step::new(says, Action::Change(requests, None)))
+    }
+
+    /// Makes the role's own resources, and starts its other groups.
+    fn start(&self, mut changes: Vec<Request>) -> Vec<Request> {
+        let role = self.role;
+        if !role.read_address.is_empty() {
+            let set =
+                [(NEEDS.into(), role.resource(SERVERS)), (ON_STANDBY.into(), "yes".into())].into();
+            changes.push(Request::GroupSet {
+                group: role.resource(READ),
+                set,
+                expect: BTreeMap::new(),
+            });
+        }
+        let online =
+            role.more_groups.iter().map(|group| Request::GroupOnline { group: group.clone() });
+        [together(changes, false)].into_iter().chain(online).collect()
+    }
+
     fn group(&self) -> Vec<Step> {
         let Self { role, new, .. } = self;
-        let network = new.network.clone().map(|network| ("network".into(), network));
-        let address =
-            network.into_iter().chain([("address".into(), new.address.clone())]).collect();
         let requests = vec![
-            Request::GroupCreate { group: role.name.clone(), preferred: role.nodes.clone() },
-            self.create("address", ip_address::NAME, address),
+            Request::GroupCreate {
+                group: role.name.clone(),
+                preferred: role.nodes.clone(),
+                every: None,
+            },
+            self.create("address", ip_address::NAME, self.address(&new.address)),
             // A node that joins later is not prepared.
             set(&role.resource("address"), "possible_owners", &role.nodes.join(",")),
         ];
@@ -312,8 +361,10 @@ impl Plan<'_> {
         let &Self { role, source, .. } = self;
         let (data, has_data) = (role.data.join(", "), !role.data.is_empty());
         let mut requests = role.requests.clone();
-        let mut steps =
-            vec![Step::silent(Action::Change(vec![together(requests.clone(), true)], None))];
+        // The address is online now, and cannot get dependencies that are not.
+        let mut trial = requests.clone();
+        trial.retain(|r| !matches!(r, Request::ResourceSet { resource, .. } if *resource == role.resource("address")));
+        let mut steps = vec![Step::silent(Action::Change(vec![together(trial, true)], None))];
         if has_data {
             requests.push(set(&role.resource("data"), physical_disk::BINDS, &binds(role)));
             let says = match bytes {
@@ -334,8 +385,7 @@ impl Plan<'_> {
             let says = format!("copy the last changes{then}{}", role.changes);
             steps.push(Step::run(source, says, Script::FinishCopy));
         }
-        let start = self
-            .online("start the application in the group".into(), vec![together(requests, false)]);
+        let start = self.online("start the application in the group".into(), self.start(requests));
         steps.extend([
             self.offline(),
             start.undone_by(self.deletion()),
@@ -348,6 +398,13 @@ impl Plan<'_> {
         );
         let lines = [online.trim_end().to_owned()].into_iter().chain(copies.then_some(original));
         steps.extend(lines.map(|line| Step::silent(Action::Say(line))));
+        if !role.replicated.is_empty() && role.nodes.len() > 1 {
+            let says = format!(
+                "clone the data to {}; what is there now is renamed",
+                role.nodes[1..].join(", ")
+            );
+            steps.push(Step::change(says, Vec::new(), Goal::Copied(role.resource(SERVERS))));
+        }
         steps
     }
 }

@@ -7,24 +7,25 @@ use ipnet::IpNet;
 use toml::{Spanned, Value};
 use wolfpack_insight::declared::RESOURCE;
 use wolfpack_types::api::Request;
+use wolfpack_types::instances::NEEDS;
 use wolfpack_types::jobs::NewRole;
 use wolfpack_types::kinds::{self, ResourceType, generic_service};
 use wolfpack_types::{valid_name, values};
 
 use super::file::{RoleFile, Text};
-use super::{Instance, set};
+use super::{Instance, READ, SERVERS, set};
 
 type Values = BTreeMap<String, String>;
 type Fields = BTreeMap<String, Spanned<Value>>;
 
-const BUILT_IN: [&str; 4] = ["name", "address", "host", "subnet"];
+const BUILT_IN: [&str; 5] = ["name", "address", "host", "subnet", "source"];
 /// The resources that a role has without naming them.
 const GIVEN: [&str; 2] = ["address", "data"];
 
 /// The drop-in that refuses a start unless the cluster has permitted it.
 fn start_guard(unit: &str, group: &str) -> (String, String) {
     let content = format!(
-        "# This unit belongs to group '{group}' of the cluster, and may only start on its owner.\n\
+        "# This unit belongs to group '{group}' of the cluster, which alone may start it.\n\
          [Unit]\nAssertPathExists=/run/wolfpack/{}/%n\nBefore=wolfpackd.service\n[Service]\nRestart=no\n",
         generic_service::PERMITS
     );
@@ -63,8 +64,12 @@ impl RoleFile {
                 return Err(self.wrong(name, &why));
             }
         }
-        let lists = [&self.packages, &self.users, &self.disable, &self.data].into_iter().flatten();
-        let single = [&self.mount_options, &self.changes, &self.note].into_iter().flatten();
+        let lists = [&self.packages, &self.users, &self.disable, &self.data, &self.replicated]
+            .into_iter()
+            .flatten();
+        let single = [&self.mount_options, &self.changes, &self.note, &self.read_address]
+            .into_iter()
+            .flatten();
         self.list(lists.chain(single).chain(self.file.keys()).chain(self.file.values()), &values)?;
         let mut known = GIVEN.to_vec();
         for (name, fields) in self.resources() {
@@ -75,7 +80,8 @@ impl RoleFile {
             let kind =
                 given.get("type").ok_or_else(|| self.wrong(name, "the resource needs 'type'"))?;
             for (key, field) in fields {
-                let is_common = ["type", "depends_on"].iter().chain(&RESOURCE).any(|k| k == key);
+                let is_common =
+                    ["type", "depends_on", "every"].iter().chain(&RESOURCE).any(|k| k == key);
                 let has = kinds::built_in(kind)
                     .is_none_or(|s| s.properties.iter().any(|p| p.name == *key));
                 if !is_common && !has {
@@ -140,13 +146,13 @@ impl RoleFile {
         Ok(all)
     }
 
-    fn values(&self, new: &NewRole) -> Result<Values, String> {
+    fn values(&self, new: &NewRole, source: String) -> Result<Values, String> {
         let net: IpNet = values::with_prefix(new.address.trim()).parse().map_err(|_| {
             format!("'{}' is no address with its prefix length, such as 10.0.0.50/24", new.address)
         })?;
         let address = net.addr().to_string();
         let host = if net.addr().is_ipv6() { format!("[{address}]") } else { address.clone() };
-        let built_in = [new.group.clone(), address, host, net.trunc().to_string()];
+        let built_in = [new.group.clone(), address, host, net.trunc().to_string(), source];
         let mut all: Values = BUILT_IN.map(String::from).into_iter().zip(built_in).collect();
         if let Some(name) = new.parameters.keys().find(|n| !self.parameter.contains_key(n.as_str()))
         {
@@ -171,7 +177,7 @@ impl RoleFile {
     }
 
     pub(super) fn expand(&self, new: &NewRole, nodes: Vec<String>) -> Result<Instance, String> {
-        let values = self.values(new)?;
+        let values = self.values(new, nodes.first().cloned().unwrap_or_default())?;
         let with_ending = |unit: String| if unit.contains('.') { unit } else { unit + ".service" };
         let mut role = Instance {
             role: new.role.to_lowercase(),
@@ -182,6 +188,9 @@ impl RoleFile {
             users: self.list(&self.users, &values)?,
             units: self.list(&self.disable, &values)?.into_iter().map(with_ending).collect(),
             data: self.directories(&values)?,
+            replicated: self.list(&self.replicated, &values)?,
+            more_groups: Vec::new(),
+            read_address: self.fill(self.read_address.as_ref(), &values)?,
             files: Values::new(),
             scripts: self.script.clone(),
             mount_options: self.fill(self.mount_options.as_ref(), &values)?,
@@ -203,9 +212,21 @@ impl RoleFile {
             let fields = self.fields(fields, &role.values)?;
             role.add(name.get_ref(), fields).map_err(|why| self.wrong(name, &why))?;
         }
+        if !role.replicated.is_empty() {
+            let services = role.units.iter().filter(|unit| unit.ends_with(".service"));
+            role.files.extend(services.map(|unit| start_guard(unit, &role.name)));
+        }
+        if !role.read_address.is_empty() {
+            role.more_groups.push(role.resource(READ));
+        }
         if self.address_last {
-            let all: Vec<_> =
-                self.resource.keys().map(|name| role.resource(name.get_ref())).collect();
+            let own = role.requests.iter().filter_map(|request| match request {
+                Request::ResourceCreate { resource, group, .. } if *group == role.name => {
+                    Some(&**resource)
+                }
+                _ => None,
+            });
+            let all: Vec<&str> = own.collect();
             role.requests.push(set(&role.resource("address"), "depends_on", &all.join(",")));
         }
         Ok(role)
@@ -231,12 +252,31 @@ impl RoleFile {
 }
 
 impl Instance {
+    /// The group that runs on every node, which is made for its first resource.
+    fn servers(&mut self) -> String {
+        let group = self.resource(SERVERS);
+        if self.more_groups.is_empty() {
+            self.more_groups.push(group.clone());
+            let (every, set) = (Some(self.nodes.join(",")), [(NEEDS.into(), group.clone())].into());
+            self.requests.extend([
+                Request::GroupCreate { group: group.clone(), preferred: Vec::new(), every },
+                Request::GroupSet { group: self.name.clone(), set, expect: Values::new() },
+            ]);
+        }
+        group
+    }
+
     fn add(&mut self, name: &str, mut fields: Values) -> Result<(), String> {
         let (resource, kind) = (self.resource(name), fields.remove("type").unwrap_or_default());
         let needs = fields.remove("depends_on").unwrap_or_default();
         let needs =
             needs.split_terminator(',').filter(|need| *need != "data" || !self.data.is_empty());
         let depends_on = needs.map(|need| self.resource(need)).collect();
+        let group = match fields.remove("every").as_deref() {
+            Some("true") => self.servers(),
+            Some("false") | None => self.name.clone(),
+            Some(_) => return Err("'every' is true or false".into()),
+        };
         let (policy, mut properties): (Values, Values) =
             fields.into_iter().partition(|(key, _)| RESOURCE.contains(&key.as_str()));
         for known in kinds::built_in(&kind).iter().flat_map(|schema| &schema.properties) {
@@ -254,7 +294,6 @@ impl Instance {
         }
         let settings: Vec<_> =
             policy.iter().map(|(key, value)| set(&resource, key, value)).collect();
-        let group = self.name.clone();
         self.requests.push(Request::ResourceCreate {
             resource,
             group,

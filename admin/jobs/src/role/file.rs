@@ -35,6 +35,9 @@ pub struct RoleFile {
     pub(super) disable: Vec<Text>,
     #[serde(default)]
     pub data: Vec<Text>,
+    #[serde(default)]
+    pub(super) replicated: Vec<Text>,
+    pub(super) read_address: Option<Text>,
     pub(super) mount_options: Option<Text>,
     pub changes: Option<Text>,
     pub(super) note: Option<Text>,

@@ -55,11 +55,18 @@ fn every_shipped_role_expands_and_has_its_page_and_its_scenario() {
         let role = file::read(&entry.unwrap().path()).unwrap();
         let name = role.path.file_stem().unwrap().display();
         let required = role.parameter.iter().filter(|(_, p)| p.default.is_none());
-        let parameters = required.map(|(name, _)| (name.get_ref().clone(), "x".into())).collect();
+        let parameters = required
+            .map(|(name, _)| {
+                (
+                    name.get_ref().clone(),
+                    if name.get_ref() == "directory" { "/x" } else { "x" }.into(),
+                )
+            })
+            .collect();
         let mut new = NewRole { parameters, ..order() };
         for address in ["10.0.0.50/24", "fd00::50/64"] {
             new.address = address.into();
-            let files = role.expand(&new, Vec::new()).unwrap().files;
+            let files = role.expand(&new, vec!["a".into()]).unwrap().files;
             assert!(files.values().any(|file| file.contains("AssertPathExists")), "{name}");
         }
         for file in [format!("docs/roles/{name}.md"), format!("tests/vm/roles/{name}.sh")] {

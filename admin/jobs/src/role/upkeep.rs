@@ -2,6 +2,7 @@
 
 use wolfpack_types::api::{ClusterStatus, NodeState};
 use wolfpack_types::jobs::Order;
+use wolfpack_types::replica::Role;
 
 use super::Instance;
 use super::fitness::{differences, unprepared};
@@ -50,9 +51,11 @@ fn may_own(s: &ClusterStatus, group: &str, node: &str) -> bool {
 
 fn removal(s: &ClusterStatus, role: &Instance) -> Vec<Step> {
     let mut steps = Vec::new();
-    if let Some(group) = role.group(s) {
-        let all: Vec<&str> = resources(s, &group.name).map(|r| r.name.as_str()).collect();
-        let says = format!("stop and delete group '{}' with {}", group.name, all.join(", "));
+    let groups = role.groups(s);
+    if let Some(group) = groups.first() {
+        let all: Vec<&str> =
+            groups.iter().flat_map(|group| resources(s, group)).map(|r| r.name.as_str()).collect();
+        let says = format!("stop and delete group '{group}' with {}", all.join(", "));
         steps.push(Step::new(says, Action::DeleteGroup));
     }
     let release =
@@ -65,6 +68,13 @@ fn removal(s: &ClusterStatus, role: &Instance) -> Vec<Step> {
             role.role,
             role.data.join(", ")
         );
+    }
+    let instances =
+        s.groups.iter().filter(|g| groups.contains(&&g.name)).flat_map(|g| &g.instances);
+    let good = instances
+        .filter_map(|i| Some((i.replica.filter(|r| r.good)?.role == Role::Primary, &i.node)));
+    if let Some((_, node)) = good.max().filter(|_| !role.replicated.is_empty()) {
+        end += &format!(" Its newest data is in {} on node {node}.", role.replicated.join(", "));
     }
     steps.extend([Action::Forget, Action::Say(end)].map(Step::silent));
     steps

@@ -24,7 +24,7 @@ for unit in $WOLFPACK_UNITS; do
 done
 
 set --
-for path in $WOLFPACK_DATA; do
+for path in $WOLFPACK_DATA $WOLFPACK_REPLICATED; do
     if [ -d "$path" ]; then
         set -- "$@" "$path/"
     elif [ -e "$path" ]; then
@@ -41,6 +41,7 @@ if [ $# -gt 0 ]; then
         END { printf "fact bytes=%.0f\n", sum * 1024 > "/dev/stderr" }')
 fi
 [ -n "$WOLFPACK_FIRST" ] || accounts=
+[ -n "$WOLFPACK_DATA" ] || accounts=
 for account in $({
     for name in $WOLFPACK_USERS; do printf 'user %s\n' "$name"; done
     for name in $WOLFPACK_GROUPS; do printf 'group %s\n' "$name"; done

@@ -53,6 +53,18 @@ pub(super) fn roles() -> BTreeMap<String, String> {
     all.map(|(name, value)| (format!("OCF_RESKEY_CRM_meta_{name}"), value.to_owned())).collect()
 }
 
+/// What agents know of a clone on these nodes. Only keepers send notifications.
+pub(super) fn clones(nodes: &str, own: &str, notified: bool) -> BTreeMap<String, String> {
+    let all = [
+        ("clone", nodes.split(' ').position(|node| node == own).unwrap_or(0).to_string()),
+        ("clone_max", nodes.split(' ').count().to_string()),
+        ("clone_node_max", "1".into()),
+        ("globally_unique", "false".into()),
+        ("notify", notified.to_string()),
+    ];
+    all.map(|(name, value)| (format!("OCF_RESKEY_CRM_meta_{name}"), value)).into()
+}
+
 #[cfg(test)]
 mod tests {
     use roxmltree::Document;

@@ -10,13 +10,11 @@ use super::abilities::Abilities;
 use roxmltree::{Document, Node, ParsingOptions};
 use wolfpack_types::objects::Policy;
 use wolfpack_types::properties::{COMMON, LIMITS, measure_load};
+use wolfpack_types::replica::PROMOTED;
 use wolfpack_types::schema::{
     DOC_BYTES_MAX, NAME_BYTES_MAX, Origin, PropertySchema, Text, Traits, TypeSchema, ValueKind,
     common,
 };
-
-/// The property by which a promotable agent is promoted.
-pub(crate) const PROMOTED: &str = "promoted";
 
 /// Longer texts are refused. The longest of the package `resource-agents` has 30 KiB.
 pub(crate) const BYTES_MAX: usize = 256 << 10;

@@ -20,12 +20,12 @@ use wolfpack_os::lock;
 use wolfpack_resource::equipment::OCF_ROOT;
 use wolfpack_resource::kind::Fault;
 use wolfpack_types::config::valid_name;
-use wolfpack_types::properties::ProcessProperties;
+use wolfpack_types::properties::{ProcessProperties, resolved};
 use wolfpack_types::schema::{AGENT_PREFIX, TypeSchema};
 
 use self::abilities::Abilities;
-pub(crate) use self::metadata::PROMOTED;
 use crate::action::{Action, Keep, Outcome, PATH};
+pub(crate) use wolfpack_types::replica::PROMOTED;
 
 /// How long an agent may take to describe itself.
 const DESCRIBE_TIMEOUT: Duration = Duration::from_secs(20);
@@ -189,6 +189,13 @@ impl Agent {
         }
         if self.is_promoted(instance.properties) {
             environment.extend(abilities::roles());
+        }
+        if let Some(nodes) = instance.properties.get(resolved::INSTANCES) {
+            environment.extend(abilities::clones(
+                nodes,
+                instance.node,
+                self.is_promoted(instance.properties),
+            ));
         }
         let (program, arguments) = (self.path.clone(), vec![action.into()]);
         // An agent may have a parameter `user` of its own.

@@ -1,8 +1,8 @@
 //! A resource whose type is an OCF agent. Online maps to `start`, offline to `stop`, `LooksAlive`
 //! to `monitor`, and `IsAlive` to `monitor` at the depth `check_level`.
 //!
-//! An agent with roles is promoted after its start if the property `promoted` is set. There is only
-//! one instance, on the group's owner.
+//! An agent with roles is promoted after its start if the property `promoted` is set. In a group that
+//! runs on several nodes, a keeper runs it instead, and promotes one instance.
 
 use std::cell::Cell;
 use std::fs::DirBuilder;
@@ -11,9 +11,10 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use wolfpack_replica::control::{AgentSetup, Kept};
 use wolfpack_resource::kind::{Authority, Fault, ResourceType, Terminator};
 use wolfpack_types::monitor::{OnlineMode, ResourceSpec};
-use wolfpack_types::properties::ProcessProperties;
+use wolfpack_types::properties::{ProcessProperties, resolved};
 
 use super::Context;
 use super::program::End;
@@ -45,7 +46,7 @@ impl AgentResource {
     ) -> Result<Self, Fault> {
         let agent = context.agents.get(agent)?;
         // The agent on this node may be another version than the one that was registered.
-        agent.schema.check(&spec.properties).map_err(|e| Fault::of(&e))?;
+        agent.schema.check(&resolved::without(&spec.properties)).map_err(|e| Fault::of(&e))?;
         let state_dir = context.setup.config.run_dir.join("agents");
         let made = DirBuilder::new().recursive(true).mode(0o755).create(&state_dir);
         made.map_err(|e| Fault::of(&e).while_doing("making the agents' directory"))?;
@@ -55,6 +56,30 @@ impl AgentResource {
         let (end, load) = (Arc::new(End::new(spec.id)), Cell::new(None));
         let (promoted, unfit) = (agent.is_promoted(&spec.properties), false);
         Ok(Self { spec, agent, context, end, state_dir, check_level, promoted, unfit, load })
+    }
+
+    /// Gives an instance of a promotable agent to a keeper.
+    pub(super) fn kept(self) -> Result<Box<dyn ResourceType>, Fault> {
+        if !self.promoted || !self.spec.properties.contains_key(resolved::INSTANCES) {
+            return Ok(Box::new(self));
+        }
+        launch::startable(self.agent.path())?;
+        let mut action = self.action("monitor", Duration::ZERO, 0);
+        action.environment.insert("OCF_CHECK_LEVEL".into(), self.check_level.clone());
+        let kept = Kept::Agent(AgentSetup {
+            program: action.program,
+            start_timeout: self.time("start_timeout_ms"),
+            stop_timeout: self.time("stop_timeout_ms"),
+            monitor_timeout: self.time("monitor_timeout_ms"),
+            interval: Duration::from_millis(self.spec.policy.looks_alive_ms.into()),
+        });
+        super::replica::keeper(
+            self.spec,
+            self.context,
+            kept,
+            action.environment.into_iter().collect(),
+            action.process,
+        )
     }
 
     fn time(&self, name: &str) -> Duration {

@@ -133,7 +133,11 @@ impl Terminator for End {
 }
 
 impl GenericApplication {
-    fn new(spec: ResourceSpec, properties: ApplicationProperties, context: Arc<Context>) -> Self {
+    pub(super) fn new(
+        spec: ResourceSpec,
+        properties: ApplicationProperties,
+        context: Arc<Context>,
+    ) -> Self {
         let client = match daemons::work(command_of(&spec)) {
             Work::Passed(client) => Some(client),
             Work::Own | Work::Lost(_) => None,

@@ -10,6 +10,7 @@ mod disk;
 mod name;
 mod plugin;
 mod program;
+mod replica;
 mod script;
 mod service;
 mod share;
@@ -24,8 +25,8 @@ use wolfpack_os::{boottime, lock};
 use wolfpack_resource::kind::{Fault, ResourceType, Terminator};
 use wolfpack_resource::section::LeaseReader;
 use wolfpack_types::kinds::{
-    file_share, generic_application, generic_script, generic_service, ip_address, network_name,
-    physical_disk,
+    self, file_share, generic_application, generic_script, generic_service, ip_address,
+    network_name, physical_disk,
 };
 use wolfpack_types::monitor::ResourceSpec;
 use wolfpack_types::properties::CLUSTER_SOCKET;
@@ -45,7 +46,7 @@ use crate::storage::room;
 type Open = fn(ResourceSpec, Arc<Context>) -> Result<Box<dyn ResourceType>, Fault>;
 
 /// The built-in types.
-const BUILT_IN: [(&str, Open); 7] = [
+const BUILT_IN: [(&str, Open); 9] = [
     (physical_disk::NAME, disk::open),
     (ip_address::NAME, address::open),
     (generic_application::NAME, application::open),
@@ -53,6 +54,8 @@ const BUILT_IN: [(&str, Open); 7] = [
     (generic_script::NAME, script::open),
     (file_share::NAME, share::open),
     (network_name::NAME, name::open),
+    (kinds::replica::NAME, replica::open),
+    (kinds::primary::NAME, replica::open_primary),
 ];
 
 /// How long SIGKILL may take before it is said that something does not end.
@@ -229,7 +232,7 @@ pub(crate) fn open(
         }
         Origin::Agent { agent, .. } => {
             let agent = agent.clone();
-            Ok(Box::new(agent::AgentResource::open(spec, &agent, context)?))
+            agent::AgentResource::open(spec, &agent, context)?.kept()
         }
         Origin::BuiltIn => match BUILT_IN.iter().find(|(name, _)| *name == spec.kind.name()) {
             Some((_, open)) => open(spec, context),
@@ -292,7 +295,7 @@ mod tests {
 
     #[test]
     fn every_built_in_type_can_be_opened() {
-        let schemas = wolfpack_types::kinds::all().iter().map(|schema| &*schema.name);
+        let schemas = kinds::all().iter().map(|schema| &*schema.name);
         assert!(schemas.eq(BUILT_IN.iter().map(|(name, _)| *name)), "in the order of the schemas");
     }
 }

@@ -54,8 +54,11 @@ pub(crate) fn fill(stage: &mut Stage<'_>) -> Result<()> {
 }
 
 fn group(g: usize) -> Vec<Request> {
-    let mut all =
-        vec![Request::GroupCreate { group: format!("g{g}"), preferred: vec!["a".into()] }];
+    let mut all = vec![Request::GroupCreate {
+        group: format!("g{g}"),
+        preferred: vec!["a".into()],
+        every: None,
+    }];
     all.extend((0..RESOURCES).map(|r| Request::ResourceCreate {
         resource: format!("g{g}r{r}"),
         group: format!("g{g}"),

@@ -144,8 +144,11 @@ fn configure(client: &mut Client, kind: &str, count: usize) -> Result<()> {
 fn group(g: usize, kind: &str, count: usize) -> Vec<Request> {
     let mut preferred = ["a".to_owned(), "b".to_owned()];
     preferred.rotate_left(g % 2);
-    let mut all =
-        vec![Request::GroupCreate { group: format!("g{g}"), preferred: preferred.to_vec() }];
+    let mut all = vec![Request::GroupCreate {
+        group: format!("g{g}"),
+        preferred: preferred.to_vec(),
+        every: None,
+    }];
     let interval = INTERVAL.as_millis().to_string();
     let set = BTreeMap::from([("looks_alive_ms".to_owned(), interval)]);
     for r in (g * GROUP)..count.min((g + 1) * GROUP) {

@@ -243,9 +243,9 @@ export function groupActions(group) {
     offline: ["group online", "group move"],
     pending: ["group move", "group offline"],
   };
-  return (all[group.state] ?? ["group online", "group move", "group offline"]).map((words) =>
-    action(words, group.name, group.owner),
-  );
+  return (all[group.state] ?? ["group online", "group move", "group offline"])
+    .filter((words) => !group.instances || words !== "group move")
+    .map((words) => action(words, group.name, group.owner));
 }
 
 async function moving(name, to) {
@@ -279,6 +279,9 @@ async function draining(name, after) {
   const stay = Object.keys(forecast.stranded).map(
     (group) => `Group '${group}' has no other node: it keeps this one from being drained.`,
   );
-  const all = [...moves, ...stay];
+  const reduced = Object.entries(forecast.reduced ?? {}).map(
+    ([name, nodes]) => `Group '${name}' keeps running on ${nodes.join(", ")}.`,
+  );
+  const all = [...moves, ...reduced, ...stay];
   return [...(all.length ? all : ["No group runs there: nothing moves."]), after];
 }

@@ -91,6 +91,7 @@ function head(name, detail, screen, more) {
   const line = screen.groups.find((g) => g.name === name) ?? detail;
   const tones = { pending: "busy", online: "warning", unknown: "off" };
   const policy = detail.policy;
+  const where = detail.owner ?? line.instances;
   return h(
     "section",
     { className: "card stack" },
@@ -99,7 +100,7 @@ function head(name, detail, screen, more) {
       { className: "row" },
       h("h1", { className: "text" }, name),
       state(stateOf(detail), line.well === false ? (tones[stateOf(detail)] ?? "error") : undefined),
-      h("span", {}, detail.owner ? `${detail.unknown ? "was " : ""}on ${detail.owner}` : "on no node"),
+      h("span", {}, where ? `${detail.unknown ? "was " : ""}on ${where}` : "on no node"),
       h("small", {}, since(line.since_us)),
     ),
     h("p", { className: "soft text" }, words(`${detail.failed ?? detail.because}.`)),

@@ -149,7 +149,7 @@ function problem(p, screen) {
 }
 
 function row(g, screen, knows) {
-  const where = g.moving_to ? `${g.owner} → ${g.moving_to}` : (g.owner ?? "no node");
+  const where = g.moving_to ? `${g.owner} → ${g.moving_to}` : (g.owner ?? g.instances ?? "no node");
   const failed = g.not_online.filter(([, is]) => is === "failed").map(([name]) => name);
   const why = failed.length ? `failed: ${some(failed)}` : g.because;
   const [first] = groupActions(g);

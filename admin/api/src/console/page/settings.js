@@ -35,6 +35,8 @@ export const SETTINGS = {
       label: "Anti-affinity classes",
     }),
     text("after", "Groups that must be online before this one starts.", { label: "Starts after" }),
+    text("every", "The nodes on which it runs at the same time, or all.", { label: "Runs on" }),
+    text("needs", "Groups on several nodes that must be online on this one's node."),
     text(
       "start_wait_s",
       "After a stop of the whole cluster: how long it waits for its best preferred owner.",
@@ -80,7 +82,8 @@ export async function settings(screen, kind, name, own, done) {
       const now = written(property.name, is[property.name] ?? "");
       return { property, now, input: field(property, { now }) };
     });
-  const [first, second] = [inputs(own), inputs(SETTINGS[kind])];
+  const common = SETTINGS[kind].filter((property) => property.name !== "every" || is.every);
+  const [first, second] = [inputs(own), inputs(common)];
   const drawn = (all) =>
     h(
       "div",

@@ -2,6 +2,7 @@
 
 use roxmltree::Node;
 
+use super::clones::PROMOTED_WORDS;
 use super::values::{INFINITY, is_true, score};
 use super::{Cib, CibPlace};
 
@@ -35,7 +36,7 @@ impl<'a> Cib<'a> {
         }
     }
 
-    fn skip(&mut self, constraint: Node<'a, 'a>, why: &str) {
+    pub(super) fn skip(&mut self, constraint: Node<'a, 'a>, why: &str) {
         let id = constraint.attribute("id").unwrap_or_default();
         self.report.left_out(self.line(constraint), format!("constraint '{id}': {why}"));
         self.close(constraint);
@@ -61,7 +62,7 @@ impl<'a> Cib<'a> {
     }
 
     /// The group that a place is in.
-    fn unit_of(&self, place: CibPlace) -> usize {
+    pub(super) fn unit_of(&self, place: CibPlace) -> usize {
         match place {
             CibPlace::Unit(unit) => self.joined(unit),
             CibPlace::Member(member) => self.joined(self.members[member].unit),
@@ -72,18 +73,21 @@ impl<'a> Cib<'a> {
     fn has_roles(&mut self, constraint: Node<'a, 'a>, node: Node<'a, 'a>) -> bool {
         let mut plain = vec!["Started", "start"];
         // A mirrored disk is promoted by being started.
-        if self.is_about_a_mirror(constraint) {
-            plain.extend(["Master", "Promoted", "promote"]);
+        if self.is_about_a_mirror(constraint) || self.is_about_a_primary(constraint) {
+            plain.extend(PROMOTED_WORDS);
         }
         for name in ["role", "rsc-role", "with-rsc-role", "first-action", "then-action", "action"] {
             let Some(value) = self.get(node, name) else { continue };
             if !plain.iter().any(|p| value.eq_ignore_ascii_case(p)) {
                 let why = match value {
-                    "stop" => {
+                    "stop" | "demote" => {
                         "it refers to stops, which always happen in the reverse order of starts"
                             .into()
                     }
-                    _ => format!("{name}={value}: resources have no roles"),
+                    "Slave" | "Unpromoted" => {
+                        "to follow a standby, set 'needs' and 'on_standby' of the group".into()
+                    }
+                    _ => format!("{name}={value}: none of its resources has that role here"),
                 };
                 self.skip(constraint, &why);
                 return true;
@@ -103,7 +107,13 @@ impl<'a> Cib<'a> {
             let sequential = self.get(node, "sequential").is_none_or(is_true);
             let mut places = Vec::new();
             for one in self.children(node, "resource_ref") {
-                places.push(self.place(constraint, one.attribute("id"))?);
+                let place = self.place(constraint, one.attribute("id"))?;
+                let role = node.attribute(if constraint.has_tag_name("rsc_order") {
+                    "action"
+                } else {
+                    "role"
+                });
+                places.push(self.in_role(place, role));
             }
             sets.push(Set { places, sequential, node });
         }
@@ -128,7 +138,8 @@ impl<'a> Cib<'a> {
                 let (one, with) = (self.get(constraint, "rsc"), self.get(constraint, "with-rsc"));
                 let Some(one) = self.place(constraint, one) else { return };
                 let Some(with) = self.place(constraint, with) else { return };
-                vec![one, with]
+                let role = |name| constraint.attribute(name);
+                vec![self.in_role(one, role("rsc-role")), self.in_role(with, role("with-rsc-role"))]
             }
             // Each is bound to what other sets have, and there are none.
             [only] if !only.sequential => {
@@ -136,6 +147,9 @@ impl<'a> Cib<'a> {
             }
             all => all.iter().flat_map(|set| set.places.clone()).collect(),
         };
+        if places.iter().any(|&place| self.is_clone(place)) {
+            return self.colocate_with_clone(constraint, &places, score);
+        }
         let units: Vec<usize> = places.into_iter().map(|place| self.unit_of(place)).collect();
         let Some((&first, others)) = units.split_first().filter(|(_, o)| !o.is_empty()) else {
             return;
@@ -168,6 +182,7 @@ impl<'a> Cib<'a> {
         self.units[from].joined = Some(into);
         let unit = &mut self.units[into];
         unit.members.extend(gone.members);
+        unit.after.extend(gone.after);
         unit.classes.extend(gone.classes);
         unit.priority = unit.priority.max(gone.priority);
         unit.stickiness = unit.stickiness.saturating_add(gone.stickiness).min(INFINITY);
@@ -209,6 +224,7 @@ impl<'a> Cib<'a> {
             return;
         }
         let Some(units) = self.units_of_location(constraint) else { return };
+        let units = self.units_in_role(&units, constraint);
         let rules = self.children(constraint, "rule");
         if rules.is_empty() {
             let node = self.get(constraint, "node");
@@ -234,7 +250,9 @@ impl<'a> Cib<'a> {
             }
             let text = self.get(rule, "score").unwrap_or("0");
             match self.named_nodes(rule) {
-                Some(nodes) => self.prefer(constraint, &units, &nodes, text),
+                Some(nodes) => {
+                    self.prefer(constraint, &self.units_in_role(&units, rule), &nodes, text)
+                }
                 None => {
                     let id = constraint.attribute("id").unwrap_or_default();
                     let why = "a rule about more than names of nodes (#uname)";
@@ -243,6 +261,12 @@ impl<'a> Cib<'a> {
                 }
             }
         }
+    }
+
+    fn units_in_role(&self, units: &[usize], element: Node<'_, '_>) -> Vec<usize> {
+        let in_role =
+            |&unit| self.unit_of(self.in_role(CibPlace::Unit(unit), element.attribute("role")));
+        units.iter().map(in_role).collect()
     }
 
     /// A location may be about one resource, about a set, and about what a template or tag stands for.
@@ -330,6 +354,20 @@ impl<'a> Cib<'a> {
             let (first, then) = (self.get(constraint, "first"), self.get(constraint, "then"));
             let Some(first) = self.place(constraint, first) else { return };
             let Some(then) = self.place(constraint, then) else { return };
+            let action = constraint.attribute("first-action");
+            let then = self.in_role(then, constraint.attribute("then-action").or(action));
+            let (promotes, first) =
+                (self.in_role(first, action) != first, self.in_role(first, action));
+            if promotes
+                && self.unit_of(first) == self.unit_of(then)
+                && self.outlasts_primary(constraint, then)
+            {
+                self.report.changed(
+                    line,
+                    "the address starts before the promotion, so that it stops after the demotion",
+                );
+                return self.follows(line, then, first);
+            }
             return self.follows(line, first, then);
         }
         let mut before: Vec<CibPlace> = Vec::new();
@@ -360,7 +398,9 @@ impl<'a> Cib<'a> {
     fn follows(&mut self, line: usize, first: CibPlace, then: CibPlace) {
         let (before, after) = (self.unit_of(first), self.unit_of(then));
         if before != after {
-            self.units[after].after.entry(before).or_insert(line);
+            if self.orders_clone(line, before, after) {
+                self.units[after].after.entry(before).or_insert(line);
+            }
             return;
         }
         // A clone that became a resource of the group has its place there.

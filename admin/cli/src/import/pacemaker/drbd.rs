@@ -1,7 +1,7 @@
 //! Converts `ocf:linbit:drbd` under a `Filesystem` into one resource on a mirrored disk.
 //! Constraints on the promoted clone apply to that resource.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use roxmltree::Node;
 use wolfpack_types::kinds::physical_disk;
@@ -41,11 +41,15 @@ pub(super) fn clones<'a>(configuration: Node<'a, 'a>) -> Vec<Drbd<'a>> {
     all.filter(|n| n.has_tag_name("clone") || n.has_tag_name("master")).filter_map(one).collect()
 }
 
-/// Whether a constraint is about one of these.
-fn names(constraint: Node<'_, '_>, ids: &[&str]) -> bool {
+/// The resources that a constraint is about.
+pub(super) fn named<'a>(constraint: Node<'a, '_>) -> impl Iterator<Item = &'a str> {
     let sides = ["rsc", "with-rsc", "first", "then"].map(|side| constraint.attribute(side));
     let inner = constraint.descendants().filter(|n| n.has_tag_name("resource_ref"));
-    sides.into_iter().chain(inner.map(|n| n.attribute("id"))).flatten().any(|id| ids.contains(&id))
+    sides.into_iter().chain(inner.map(|n| n.attribute("id"))).flatten()
+}
+
+fn names(constraint: Node<'_, '_>, ids: &[&str]) -> bool {
+    named(constraint).any(|id| ids.contains(&id))
 }
 
 impl<'a> Cib<'a> {
@@ -61,7 +65,7 @@ impl<'a> Cib<'a> {
     /// The clone below a device: by its name, by a constraint, or as the only one.
     fn clone_below(&self, id: &str, device: &str) -> Option<usize> {
         if let Some(name) = device.strip_prefix("/dev/drbd/by-res/") {
-            let name = name.strip_suffix("/0").unwrap_or(name);
+            let name = name.split('/').next()?;
             return self.drbd.iter().position(|clone| clone.resource == name);
         }
         device.strip_prefix("/dev/drbd")?.parse::<u32>().ok()?;
@@ -78,6 +82,32 @@ impl<'a> Cib<'a> {
         let found = Some(bound(id)).filter(|own| !own.is_empty()).or_else(|| group.map(bound))?;
         // Of several only DRBD's own configuration knows which has this number.
         found.first().copied().filter(|_| found.len() == 1)
+    }
+
+    /// Whether the resources on a clone use several of its volumes, or another than the first.
+    fn has_volumes(&self, at: usize) -> bool {
+        let primitives = self.ids.iter().filter(|(_, n)| n.has_tag_name("primitive"));
+        let values = primitives.flat_map(|(id, n)| {
+            n.descendants().filter_map(move |pair| Some((id, pair.attribute("value")?.trim())))
+        });
+        let devices: BTreeSet<_> = values
+            .filter(|(id, value)| self.clone_below(id, value) == Some(at))
+            .map(|(_, device)| device)
+            .collect();
+        let is_later = |device: &&str| device.split('/').nth(5).is_some_and(|volume| volume != "0");
+        devices.len() > 1 || devices.iter().any(is_later)
+    }
+
+    /// Whether a `Filesystem` is on a DRBD resource with several volumes, which is said.
+    pub(super) fn is_on_a_volume(&mut self, line: usize, id: &str, parameters: &Texts) -> bool {
+        let below = parameters.get("device").and_then(|device| self.clone_below(id, device.trim()));
+        let Some(at) = below.filter(|&at| self.has_volumes(at)) else { return false };
+        let resource = self.drbd[at].resource;
+        self.report.left_out(
+            line,
+            format!("'{id}' is on one of several volumes of DRBD resource '{resource}'"),
+        );
+        true
     }
 
     /// The resource for a `Filesystem` that is on DRBD.
@@ -123,7 +153,7 @@ impl<'a> Cib<'a> {
         format!(
             "while its copies are in sync, stop it in Pacemaker, run 'drbdadm down {resource}' on both \
              nodes, then 'wolfpack disk mirror {disk} --on {a}:DEVICE,{b}:DEVICE --adopt' ('drbdadm \
-             sh-ll-dev {resource}' prints DEVICE)"
+             sh-ll-dev {resource}' prints DEVICE; if it prints several volumes, copy the data instead)"
         )
     }
 
@@ -139,7 +169,13 @@ impl<'a> Cib<'a> {
                 }
                 CibPlace::Member(_) => place,
             });
-            if place.is_none() {
+            if self.has_volumes(at) {
+                let what = format!(
+                    "clone '{}': a mirror has one volume. Create one for each, copy the data, and add them to the group",
+                    ids[0]
+                );
+                self.report.left_out(self.line(element), what);
+            } else if place.is_none() {
                 let what = format!(
                     "clone '{}': no Filesystem with ext4 or xfs was found directly on it. To keep its \
                      data: {}; then give the disk to a '{}'",

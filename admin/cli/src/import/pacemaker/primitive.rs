@@ -127,6 +127,7 @@ impl<'a> Cib<'a> {
                 self.report.left_out(line, what);
                 return None;
             }
+            ("ocf", "Filesystem") if self.is_on_a_volume(line, id, parameters) => return None,
             ("ocf", "Filesystem") => self.mirrored(line, id, parameters),
             ("ocf", _) => None,
             _ => {

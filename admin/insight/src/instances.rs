@@ -1,0 +1,113 @@
+//! Groups that run on several nodes: where they run, and what is wrong with their instances and copies.
+
+use wolfpack_types::api::GroupStatus;
+use wolfpack_types::copies::size;
+use wolfpack_types::instances::{InstanceStatus, ReplicaStatus};
+use wolfpack_types::objects::{GroupState, Wanted};
+use wolfpack_types::replica::Role;
+
+use crate::problems::Problem;
+
+/// A promotion has to apply the lag first, which takes seconds from about here on.
+const LAG_BYTES: u64 = 256 << 20;
+
+/// The nodes on which something of a group runs.
+pub fn nodes(g: &GroupStatus) -> impl Iterator<Item = &String> {
+    let running = g.instances.iter().filter(|i| i.state != GroupState::Offline).map(|i| &i.node);
+    g.owner.iter().filter(|_| g.state != GroupState::Offline).chain(running)
+}
+
+/// Its owner, or its instances in a few words each.
+#[must_use]
+pub fn place(g: &GroupStatus) -> Option<String> {
+    let one = |i: &InstanceStatus| match (i.state, i.replica) {
+        (GroupState::Online, None) => i.node.clone(),
+        (GroupState::Online, Some(replica)) => format!("{} ({})", i.node, part(replica)),
+        (state, _) => format!("{} ({state})", i.node),
+    };
+    let all: Vec<String> = g.instances.iter().map(one).collect();
+    if all.is_empty() { g.owner.clone() } else { Some(all.join(", ")) }
+}
+
+fn part(replica: ReplicaStatus) -> String {
+    let quality = match replica.role {
+        Role::Standby if !replica.good => ", cannot take over",
+        Role::Standby if replica.may_lose => ", may lack the last writes",
+        _ => "",
+    };
+    let lag = (replica.lag_bytes > 0).then(|| format!(", {} behind", size(replica.lag_bytes)));
+    format!("{}{quality}{}", replica.role, lag.unwrap_or_default())
+}
+
+fn good(g: &GroupStatus) -> impl Iterator<Item = &InstanceStatus> {
+    g.instances.iter().filter(|i| i.replica.is_some_and(|replica| replica.good))
+}
+
+/// Why a replicated group could not lose its primary.
+#[must_use]
+pub fn single_copy(g: &GroupStatus) -> Option<String> {
+    let primary =
+        g.instances.iter().find(|i| i.replica.is_some_and(|r| r.role == Role::Primary))?;
+    let is_alone = !good(g).any(|i| i.node != primary.node && i.state == GroupState::Online);
+    is_alone.then(|| {
+        format!("only one copy of group '{}' is good: that on node {}", g.name, primary.node)
+    })
+}
+
+/// Why no instance serves, if none does.
+pub(crate) fn outage(g: &GroupStatus) -> Option<Problem> {
+    let name = &g.name;
+    if g.wanted == Wanted::Offline
+        || g.as_wanted
+        || g.instances.iter().any(|i| i.state == GroupState::Online)
+    {
+        return None;
+    }
+    let what = format!("group '{name}' is online on no node: {}", g.because);
+    let choose = format!(
+        "'wolfpack group choose {name} --keep NODE' gives up what only the other copies have"
+    );
+    let is_starting = |i: &InstanceStatus| i.state == GroupState::Pending && i.why.is_empty();
+    let why = format!("'wolfpack why group {name}' has the details");
+    Some(match good(g).next() {
+        _ if g.instances.iter().any(is_starting) => Problem::warning(what, why),
+        Some(i) => Problem::error(
+            what,
+            format!(
+                "start or repair node {}, which has a good copy. If it is lost, {choose}",
+                i.node
+            ),
+        ),
+        None if g
+            .instances
+            .iter()
+            .any(|i| i.replica.is_some() && i.state == GroupState::Pending) =>
+        {
+            Problem::error(what, format!("no copy is known to be good: {choose}"))
+        }
+        None => Problem::error(what, why),
+    })
+}
+
+/// What is wrong with a group of which some instance serves.
+pub(crate) fn problems(g: &GroupStatus) -> Vec<Problem> {
+    let (name, mut all) = (&g.name, Vec::new());
+    if outage(g).is_some() {
+        return all;
+    }
+    let advice = || format!("'wolfpack why group {name}' has the details");
+    for i in g.instances.iter().filter(|i| i.expected) {
+        let (colon, lag) =
+            (if i.why.is_empty() { "" } else { ": " }, i.replica.map_or(0, |r| r.lag_bytes));
+        let what = match i.state {
+            GroupState::Online if lag < LAG_BYTES => continue,
+            GroupState::Online => format!("lags by {}, which delays a failover", size(lag)),
+            state => format!("is {state}{colon}{}", i.why),
+        };
+        let problem = Problem::warning(format!("group '{name}' on {} {what}", i.node), advice());
+        all.push(problem.about(format!("instance {name} {}", i.node)));
+    }
+    let remedy = || format!("it cannot fail over until a standby has caught up; {}", advice());
+    all.extend(single_copy(g).map(|what| Problem::warning(what, remedy())));
+    all
+}

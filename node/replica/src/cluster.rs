@@ -1,0 +1,209 @@
+//! Reads and writes the resource's key in the cluster database, and finds the other instances.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::thread;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, bail};
+use serde::{Deserialize, Serialize};
+use wolfpack_client::{Client, ClientError};
+use wolfpack_replica::control::Setup;
+use wolfpack_types::api::{ErrorKind, NodeState, NodeStatus, Reply, Request};
+use wolfpack_types::mirror::report_value;
+use wolfpack_types::notify::{decode, set};
+use wolfpack_types::objects::ResourceState;
+use wolfpack_types::replica::{self, Record};
+use wolfpack_types::tree::{Transaction, TreeKey, TreeOp, TreeValue};
+use wolfpack_types::{NodeId, instances};
+
+use crate::agent::notice::Notice;
+use crate::inbox::Inbox;
+
+/// The service answers a change within 10 s.
+const TIMEOUT: Duration = Duration::from_secs(15);
+/// An event can come a little before the change that it is about.
+const AFTER_NEWS: Duration = Duration::from_millis(500);
+const REFRESH: Duration = Duration::from_secs(2);
+
+/// What a keeper says to the core and to the other keepers.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Report {
+    #[serde(flatten)]
+    pub(crate) shown: replica::Report,
+    /// Of its node's service. The report of another one is old.
+    pub(crate) incarnation: Option<u64>,
+    pub(crate) addresses: Vec<IpAddr>,
+    pub(crate) lineage: Option<u64>,
+    /// The node whose log it receives.
+    pub(crate) streams_from: Option<NodeId>,
+    /// A checksum of the server's configuration files.
+    pub(crate) configuration: u32,
+    /// Of an agent: it was demoted, and no other instance has been promoted since.
+    pub(crate) demoted: bool,
+    pub(crate) notice: Option<Notice>,
+    /// The last notice of each node that this one's agent has been given.
+    pub(crate) heard: BTreeMap<String, u64>,
+}
+
+/// Another instance that runs on a member.
+#[derive(Clone, Debug)]
+pub(crate) struct Peer {
+    pub(crate) id: NodeId,
+    pub(crate) name: String,
+    pub(crate) report: Report,
+}
+
+/// The cluster at one look.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct View {
+    pub(crate) nodes: Vec<NodeStatus>,
+    pub(crate) peers: Vec<Peer>,
+    key: Option<TreeKey>,
+}
+
+impl View {
+    pub(crate) fn value(&self, name: &str) -> Option<&TreeValue> {
+        self.key.as_ref()?.value(name)
+    }
+
+    pub(crate) fn record(&self) -> Option<Record> {
+        Record::read(|name| self.value(name))
+    }
+
+    pub(crate) fn report(&self, node: NodeId) -> Option<Report> {
+        decode(self.value(&report_value(node)))
+    }
+
+    pub(crate) fn peer(&self, node: NodeId) -> Option<&Peer> {
+        self.peers.iter().find(|peer| peer.id == node)
+    }
+
+    /// None: the node is no member.
+    pub(crate) fn incarnation(&self, name: &str) -> Option<u64> {
+        let node = self.nodes.iter().find(|node| node.name.eq_ignore_ascii_case(name))?;
+        node.incarnation.filter(|_| matches!(node.state, NodeState::Up | NodeState::Paused))
+    }
+}
+
+#[derive(Debug)]
+pub(crate) struct Cluster<'a> {
+    setup: &'a Setup,
+    pub(crate) key: String,
+    pub(crate) view: View,
+    client: Option<Client>,
+    /// None: the view is known to be old.
+    read_at: Option<Instant>,
+}
+
+fn connect(setup: &Setup) -> Result<Client, ClientError> {
+    Client::connect(&setup.run_dir.join("api.sock"), TIMEOUT)
+}
+
+impl<'a> Cluster<'a> {
+    pub(crate) fn new(setup: &'a Setup) -> Self {
+        Self {
+            setup,
+            key: replica::key(&setup.definition),
+            view: View::default(),
+            client: None,
+            read_at: None,
+        }
+    }
+
+    /// Changes of the key and all events wake the keeper.
+    pub(crate) fn watching(setup: &'a Setup, inbox: &Inbox) -> Self {
+        let cluster = Self::new(setup);
+        let events = wolfpack_types::event::EventQuery { follow: true, ..Default::default() };
+        for request in [
+            Request::TreeWatch { key: cluster.key.clone(), recursive: false },
+            Request::Events(events),
+        ] {
+            let (setup, inbox) = (setup.clone(), inbox.clone());
+            thread::spawn(move || {
+                loop {
+                    let replies = connect(&setup).and_then(|client| client.watch(&request));
+                    replies.into_iter().flatten().for_each(|_| inbox.wake(|_| ()));
+                    thread::sleep(AFTER_NEWS);
+                }
+            });
+        }
+        cluster
+    }
+
+    /// None: there is no such thing.
+    fn ask(&mut self, request: &Request) -> Result<Option<Reply>> {
+        let mut client = self.client.take().map_or_else(|| connect(self.setup), Ok)?;
+        let reply = match client.request(request) {
+            Err(ClientError::Refused(e)) if e.kind == ErrorKind::Unknown => None,
+            reply => Some(reply?),
+        };
+        self.client = Some(client);
+        Ok(reply)
+    }
+
+    /// Reads the view if it may have changed. Without a service the last one stays.
+    pub(crate) fn refresh(&mut self, inbox: &Inbox) {
+        let news = inbox.state().news;
+        if self.read_at.is_none_or(|at| {
+            at.elapsed() > REFRESH || news.is_some_and(|news| at < news + AFTER_NEWS)
+        }) {
+            let began = Instant::now();
+            self.read_at = self.read().ok().map(|()| began);
+        }
+    }
+
+    pub(crate) fn read(&mut self) -> Result<()> {
+        let Some(Reply::Nodes { nodes }) = self.ask(&Request::NodeStatus)? else {
+            bail!("the service lists no nodes")
+        };
+        let mut view = View { nodes, ..View::default() };
+        if let Some(Reply::TreeKey(key)) =
+            self.ask(&Request::TreeGet { key: self.key.clone(), name: None })?
+        {
+            view.key = Some(key);
+        }
+        for node in &view.nodes {
+            let Some(id) = NodeId::new(node.id).ok().filter(|&id| id != self.setup.node) else {
+                continue;
+            };
+            let resource = Some(instances::name(&self.setup.resource, &node.name));
+            if let Some(Reply::Resources { resources }) =
+                self.ask(&Request::ResourceStatus { resource })?
+                && resources
+                    .iter()
+                    .any(|r| !matches!(r.state, ResourceState::Offline | ResourceState::Failed))
+            {
+                let report =
+                    view.report(id).filter(|r| r.incarnation == view.incarnation(&node.name));
+                view.peers.push(Peer {
+                    id,
+                    name: node.name.clone(),
+                    report: report.unwrap_or_default(),
+                });
+            }
+        }
+        self.view = view;
+        Ok(())
+    }
+
+    /// After an error it may still be carried out.
+    pub(crate) fn apply(&mut self, transaction: Transaction) -> Result<()> {
+        self.read_at = None;
+        self.ask(&Request::TreeApply { transaction })?.map(drop).context("its key was deleted")
+    }
+
+    pub(crate) fn write(&mut self, op: TreeOp) -> Result<()> {
+        self.apply(Transaction { preconditions: Vec::new(), ops: vec![op] })
+    }
+
+    /// Returns whether the database has this report.
+    pub(crate) fn publish(&mut self, report: &Report) -> bool {
+        let Setup { node, node_name, addresses, .. } = self.setup;
+        let incarnation = self.view.incarnation(node_name);
+        let report = Report { incarnation, addresses: addresses.clone(), ..report.clone() };
+        self.view.report(*node).as_ref() == Some(&report)
+            || self.write(set(self.key.clone(), &report_value(*node), &report)).is_ok()
+    }
+}

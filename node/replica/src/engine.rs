@@ -1,0 +1,157 @@
+//! The steps that a kind of server supplies, and what they all use.
+
+mod mariadb;
+mod postgresql;
+mod redis;
+
+use std::fs;
+use std::net::IpAddr;
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command};
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+use nix::unistd::User;
+use wolfpack_os::replace_file;
+use wolfpack_replica::control::Setup;
+use wolfpack_types::NodeId;
+use wolfpack_types::kinds::replica::{self, ReplicaProperties};
+
+use crate::cluster::Peer;
+use crate::inbox::Inbox;
+use crate::process::{Stopwatch, Tool};
+
+/// The user as which the servers log in to each other.
+const LOGIN: &str = "wolfpack";
+/// How long a look at the server may take.
+pub(crate) const LOOK: Duration = Duration::from_secs(10);
+/// Each new text of progress is sent to all nodes.
+const PROGRESS: Duration = Duration::from_secs(2);
+
+/// What a server says of itself.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Look {
+    pub(crate) is_primary: bool,
+    /// Of a primary: those that receive its log, and for which commits could wait.
+    pub(crate) standbys: Vec<NodeId>,
+    pub(crate) streams: bool,
+    /// Changes while a standby applies its log.
+    pub(crate) position: String,
+    pub(crate) lag_bytes: u64,
+    pub(crate) concern: Option<String>,
+}
+
+/// [`wolfpack_replica::keeper::Step`] says what each step must achieve.
+pub(crate) trait Engine {
+    /// A file that every data directory has.
+    fn sign(&self) -> &'static str;
+    /// Returns the command that runs the server as a standby.
+    fn prepare(&mut self) -> Result<Command>;
+    fn look(&mut self, peers: &[Peer]) -> Result<Look>;
+    /// Logs in to the primary as a standby would.
+    fn reach(&self, source: IpAddr) -> Result<()>;
+    fn follow(&mut self, source: IpAddr) -> Result<()>;
+    fn promote(&mut self) -> Result<()>;
+    fn wait_for(&mut self, standby: Option<NodeId>) -> Result<()>;
+    /// Returns a command whose success is the proof.
+    fn proof(&self, standby: NodeId) -> Command;
+    /// After `limit` it need not be orderly.
+    fn stop(&mut self, server: &mut Child, limit: Duration) -> Result<()>;
+    /// Returns the command that rewinds the stopped copy, if this kind of server has one.
+    fn rewind(&mut self, _source: IpAddr) -> Result<Option<Command>> {
+        Ok(None)
+    }
+    /// Fills the empty directory, durably.
+    fn clone_from(&mut self, source: IpAddr) -> Result<()>;
+}
+
+/// Where a server runs.
+#[derive(Debug)]
+pub(crate) struct Site<'a> {
+    pub(crate) setup: &'a Setup,
+    pub(crate) properties: &'a ReplicaProperties,
+    pub(crate) inbox: &'a Inbox,
+    pub(crate) user: User,
+    /// Hexadecimal digits.
+    pub(crate) password: String,
+}
+
+impl Site<'_> {
+    pub(crate) fn engine(&self) -> Box<dyn Engine + '_> {
+        match self.properties.engine {
+            replica::Engine::Postgresql => Box::new(postgresql::Postgresql::new(self)),
+            replica::Engine::Mariadb => Box::new(mariadb::Mariadb::new(self)),
+            replica::Engine::Redis => Box::new(redis::Redis::new(self)),
+        }
+    }
+
+    /// A program beside the server's, or in PATH.
+    fn tool(&self, name: &str) -> PathBuf {
+        Some(self.properties.program.with_file_name(name))
+            .filter(|path| path.exists())
+            .unwrap_or_else(|| name.into())
+    }
+
+    /// Runs as the server's user. Root writes no file where that user could have put a link.
+    fn command(&self, program: &Path) -> Command {
+        let (mut command, User { uid, gid, dir, .. }) = (Command::new("setpriv"), &self.user);
+        command
+            .args([format!("--reuid={uid}"), format!("--regid={gid}")])
+            .args(["--init-groups", "--"]);
+        command.arg(program).env("HOME", dir);
+        command
+    }
+
+    /// Runs a script in the data directory.
+    pub(crate) fn shell(&self, script: &str, arguments: &[&str]) -> Result<()> {
+        let mut command = self.command(Path::new("sh"));
+        command.args(["-ec", script, "sh"]).args(arguments).current_dir(&self.properties.data);
+        Tool::start(command)?.finish(|_| Ok(())).map(drop)
+    }
+
+    /// The keeper's configuration file, which includes the user's. A clone would overwrite it in the data.
+    fn own_config(&self) -> PathBuf {
+        self.setup.run_dir.join(format!("replicas/{}.conf", self.setup.group))
+    }
+
+    fn configure(&self, text: &str) -> Result<()> {
+        let new = self.own_config().with_extension("next");
+        replace_file(&new, text.as_bytes(), 0o600)?;
+        std::os::unix::fs::chown(&new, Some(self.user.uid.as_raw()), None)?;
+        fs::rename(new, self.own_config()).context("writing its configuration")
+    }
+
+    /// Runs a command whose time grows with the data, and shows its last line meanwhile.
+    pub(crate) fn rebuild(&self, doing: &str, command: Command) -> Result<()> {
+        let (mut time, mut due) = (Stopwatch::default(), Duration::ZERO);
+        let done = Tool::start(command)?.finish(|tool| {
+            let mut state = self.inbox.state();
+            if time.elapsed() >= due {
+                due += PROGRESS;
+                state.health.concern =
+                    Some(format!("{doing}: {}", tool.last_lines(1)).trim_end_matches(": ").into());
+            }
+            ensure!(!state.stops, "it was stopped");
+            Ok(())
+        });
+        done.map(drop).context(doing.to_owned())
+    }
+
+    /// Fails when a promotion under way is no longer wanted.
+    fn is_still_wanted(&self) -> Result<()> {
+        ensure!(self.inbox.state().is_wanted(), "its promotion was given up");
+        Ok(())
+    }
+}
+
+/// The value in a line `NAME: VALUE`.
+fn field<'a>(text: &'a str, name: &str) -> &'a str {
+    text.lines()
+        .find_map(|line| line.trim().strip_prefix(name)?.strip_prefix(':'))
+        .unwrap_or_default()
+        .trim()
+}
+
+fn number(text: &str, name: &str) -> u64 {
+    field(text, name).parse().unwrap_or_default()
+}

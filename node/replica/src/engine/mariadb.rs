@@ -1,0 +1,223 @@
+//! MariaDB with semi-synchronous replication by GTID. A copy that has left the primary's history is cloned.
+
+use std::net::IpAddr;
+use std::process::{Child, Command};
+use std::time::Duration;
+
+use anyhow::{Result, ensure};
+use nix::sys::signal::Signal;
+use wolfpack_types::NodeId;
+
+use super::{Engine, LOGIN, LOOK, Look, Site, field, number};
+use crate::cluster::Peer;
+use crate::process::{END, PATIENCE, Session, end, output, wait};
+
+/// By itself the primary would stop waiting after 10 s (R3). A server that starts as a semi-synchronous
+/// standby may cut its log, although it may have acknowledged those commits alone.
+const FIXED: &str = "--read-only --skip-slave-start --event-scheduler=OFF --bind-address=* --log-bin=wolfpack-bin \
+    --relay-log=wolfpack-relay --log-slave-updates --binlog-format=ROW --gtid-strict-mode --sync-binlog=1 \
+    --innodb-flush-log-at-trx-commit=1 --slave-net-timeout=5 --max-connect-errors=4294967295 \
+    --rpl-semi-sync-master-enabled=0 --rpl-semi-sync-slave-enabled=0 --rpl-semi-sync-master-wait-no-slave=1 \
+    --rpl-semi-sync-master-wait-point=AFTER_SYNC --rpl-semi-sync-master-timeout=4294967295 \
+    --rpl-semi-sync-slave-kill-conn-timeout=1";
+const STATE: &str = "SELECT @@read_only AS standby; SHOW SLAVE STATUS; SELECT variable_value AS standbys \
+    FROM information_schema.global_status WHERE variable_name = 'RPL_SEMI_SYNC_MASTER_CLIENTS'";
+/// The statement is logged, so it returns when the standby has it, and with it all earlier ones.
+const BARRIER: &str = "DROP VIEW IF EXISTS mysql.wolfpack_barrier";
+/// A dump of `$1` is loaded with `$2`; the rest are the dump's options.
+const LOAD: &str = r#"set -o pipefail; "$1" --no-defaults "${@:4}" --all-databases --routines --events --hex-blob \
+    --max-allowed-packet=1G --single-transaction --master-data --gtid --ignore-table=mysql.gtid_slave_pos |
+    dd bs=1M status=progress | env -u MYSQL_PWD "$2" "$3" --binary-mode --max-allowed-packet=1G"#;
+
+pub(super) struct Mariadb<'a> {
+    site: &'a Site<'a>,
+    session: Session,
+    is_primary: bool,
+}
+
+impl<'a> Mariadb<'a> {
+    pub(super) fn new(site: &'a Site<'a>) -> Self {
+        Self { site, session: Session::default(), is_primary: false }
+    }
+
+    fn defaults(&self) -> String {
+        format!("--defaults-file={}", self.site.properties.config.display())
+    }
+
+    fn with_data(&self, program: &std::path::Path) -> Command {
+        let mut command = self.site.command(program);
+        command
+            .arg(self.defaults())
+            .arg(format!("--datadir={}", self.site.properties.data.display()));
+        command
+    }
+
+    /// As root, whom the server knows by the socket.
+    fn local(&self) -> Command {
+        let mut command = Command::new(self.site.tool("mariadb"));
+        command.arg(self.defaults()).args([
+            "--batch",
+            "--vertical",
+            "--unbuffered",
+            "--skip-reconnect",
+        ]);
+        command
+    }
+
+    fn log_in(&self, command: &mut Command, source: IpAddr) {
+        command.args([
+            format!("-h{source}"),
+            format!("-P{}", self.site.properties.port),
+            format!("-u{LOGIN}"),
+        ]);
+        command.env("MYSQL_PWD", &self.site.password);
+    }
+
+    fn sql(&mut self, text: &str, limit: Duration) -> Result<String> {
+        // The client quotes a statement that fails.
+        let hide =
+            |e: anyhow::Error| anyhow::anyhow!(e.to_string().replace(&self.site.password, "..."));
+        self.session
+            .ask(self.local(), &format!("{text};\nSELECT '{END}' AS last;"), limit)
+            .map_err(hide)
+    }
+
+    fn load(&mut self, server: &mut Child, source: IpAddr) -> Result<()> {
+        while self.sql("SELECT 1", LOOK).is_err() {
+            let ended = wait(server, Duration::from_millis(200))?.is_some();
+            ensure!(!ended && !self.site.inbox.state().stops, "the empty server has not started");
+        }
+        let mut load = Command::new("bash");
+        load.args(["-c", LOAD, "load"])
+            .args(["mariadb-dump", "mariadb"].map(|name| self.site.tool(name)))
+            .arg(self.defaults());
+        self.log_in(&mut load, source);
+        self.site.rebuild("cloning", load)
+    }
+}
+
+impl Engine for Mariadb<'_> {
+    fn sign(&self) -> &'static str {
+        "mysql"
+    }
+
+    fn prepare(&mut self) -> Result<Command> {
+        *self = Self::new(self.site);
+        let mut server = self.with_data(&self.site.properties.program);
+        server.args(FIXED.split(' ')).arg(format!("--port={}", self.site.properties.port));
+        server.arg(format!("--server-id={}", self.site.setup.node.get()));
+        Ok(server)
+    }
+
+    fn look(&mut self, peers: &[Peer]) -> Result<Look> {
+        let state = self.sql(STATE, LOOK)?;
+        let (clients, error) = (number(&state, "standbys"), field(&state, "Last_SQL_Errno"));
+        // Any standby's acknowledgement counts, so of two neither is known to be good.
+        let concern = match peers.len() > 1 || clients > 1 {
+            true => Some("MariaDB can have only one standby".into()),
+            false => (!["", "0"].contains(&error))
+                .then(|| format!("it cannot apply the primary's log: error {error}")),
+        };
+        let same_file = field(&state, "Master_Log_File") == field(&state, "Relay_Master_Log_File");
+        let applied = if same_file { number(&state, "Exec_Master_Log_Pos") } else { 0 };
+        Ok(Look {
+            is_primary: field(&state, "standby") == "0",
+            standbys: peers
+                .iter()
+                .map(|peer| peer.id)
+                .filter(|_| clients == 1 && concern.is_none())
+                .collect(),
+            streams: ["Slave_IO_Running", "Slave_SQL_Running"]
+                .iter()
+                .all(|name| field(&state, name) == "Yes"),
+            position: String::new(),
+            lag_bytes: number(&state, "Read_Master_Log_Pos").saturating_sub(applied),
+            concern,
+        })
+    }
+
+    fn reach(&self, source: IpAddr) -> Result<()> {
+        let mut command = self.site.command(&self.site.tool("mariadb"));
+        self.log_in(command.args(["--no-defaults", "--connect-timeout=5", "-eSELECT 1"]), source);
+        output(command).map(drop)
+    }
+
+    fn follow(&mut self, source: IpAddr) -> Result<()> {
+        let (port, password) = (self.site.properties.port, &self.site.password);
+        let change = format!(
+            "STOP SLAVE; SET GLOBAL gtid_slave_pos = @@gtid_current_pos, GLOBAL rpl_semi_sync_slave_enabled = 1; \
+             CHANGE MASTER TO master_host = '{source}', master_port = {port}, master_user = '{LOGIN}', \
+             master_password = '{password}', master_use_gtid = slave_pos, master_connect_retry = 1, \
+             master_heartbeat_period = 1; START SLAVE"
+        );
+        self.sql(&change, PATIENCE).map(drop)
+    }
+
+    fn promote(&mut self) -> Result<()> {
+        self.sql("STOP SLAVE IO_THREAD", PATIENCE)?;
+        loop {
+            let state = self.sql("SHOW SLAVE STATUS", PATIENCE)?;
+            ensure!(
+                number(&state, "Last_SQL_Errno") == 0,
+                "it cannot apply all that it has received"
+            );
+            let applied =
+                format!("SELECT MASTER_GTID_WAIT('{}', 1) AS waited", field(&state, "Gtid_IO_Pos"));
+            if field(&state, "Slave_SQL_Running") != "Yes"
+                || field(&self.sql(&applied, PATIENCE)?, "waited") == "0"
+            {
+                break;
+            }
+            self.site.is_still_wanted()?;
+        }
+        self.is_primary = true;
+        let open = format!(
+            "STOP SLAVE; RESET SLAVE ALL; SET sql_log_bin = 0; CREATE OR REPLACE USER {LOGIN} IDENTIFIED BY '{}'; \
+             GRANT REPLICATION SLAVE, BINLOG MONITOR, RELOAD, SELECT, SHOW VIEW, TRIGGER, EVENT ON *.* TO {LOGIN}; \
+             SET GLOBAL rpl_semi_sync_slave_enabled = 0, GLOBAL read_only = 0",
+            self.site.password
+        );
+        self.sql(&open, PATIENCE).map(drop)
+    }
+
+    fn wait_for(&mut self, standby: Option<NodeId>) -> Result<()> {
+        self.sql(
+            &format!("SET GLOBAL rpl_semi_sync_master_enabled = {}", standby.is_some()),
+            PATIENCE,
+        )
+        .map(drop)
+    }
+
+    fn proof(&self, _: NodeId) -> Command {
+        let mut command = self.local();
+        command.args(["-e", BARRIER]);
+        command
+    }
+
+    /// An orderly stop would release the commits that wait. `read_only` returns only when there are none.
+    fn stop(&mut self, server: &mut Child, limit: Duration) -> Result<()> {
+        let is_quiet = !self.is_primary || self.sql("SET GLOBAL read_only = 1", limit).is_ok();
+        end(
+            server,
+            &[(Signal::SIGTERM, limit), (Signal::SIGKILL, PATIENCE)][usize::from(!is_quiet)..],
+        )
+    }
+
+    fn clone_from(&mut self, source: IpAddr) -> Result<()> {
+        *self = Self::new(self.site);
+        let mut install = self.with_data(&self.site.tool("mariadb-install-db"));
+        install.args(["--skip-test-db", "--skip-name-resolve", "--skip-log-bin"]);
+        self.site.rebuild("making an empty database", install)?;
+        let mut server = self.with_data(&self.site.properties.program);
+        server.args([
+            "--skip-networking",
+            "--skip-log-bin",
+            "--event-scheduler=OFF",
+            "--max-allowed-packet=1G",
+        ]);
+        let mut server = server.arg("--relay-log=wolfpack-relay").spawn()?;
+        let loaded = self.load(&mut server, source);
+        end(&mut server, &[(Signal::SIGTERM, Duration::MAX)])?;
+        loaded.and_then(|()| self.site.shell("sync -f .", &[]))
+    }
+}

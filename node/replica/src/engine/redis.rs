@@ -1,0 +1,143 @@
+//! Redis 7 and later. It acknowledges a write before it copies it, so a good copy is only a recent one.
+
+use std::net::{IpAddr, Ipv4Addr};
+use std::process::{Child, Command};
+use std::time::Duration;
+
+use anyhow::{Result, ensure};
+use nix::sys::signal::Signal;
+use wolfpack_types::NodeId;
+
+use super::{Engine, LOGIN, LOOK, Look, Site, field, number};
+use crate::cluster::Peer;
+use crate::process::{END, PATIENCE, Session, end, output};
+
+/// A standby that has been silent for so many seconds is no longer good.
+const SILENCE_S: u64 = 3;
+
+pub(super) struct Redis<'a> {
+    site: &'a Site<'a>,
+    session: Session,
+}
+
+impl<'a> Redis<'a> {
+    pub(super) fn new(site: &'a Site<'a>) -> Self {
+        Self { site, session: Session::default() }
+    }
+
+    fn client(&self, host: IpAddr, arguments: &[&str]) -> Command {
+        let mut command = self.site.command(&self.site.tool("redis-cli"));
+        command.args([
+            "-e",
+            "--user",
+            LOGIN,
+            "-h",
+            &host.to_string(),
+            "-p",
+            &self.site.properties.port.to_string(),
+        ]);
+        command.args(arguments).env("REDISCLI_AUTH", &self.site.password);
+        command
+    }
+
+    fn ask(&mut self, text: &str) -> Result<String> {
+        // Without a server the client would wait for its next command.
+        std::net::TcpStream::connect((Ipv4Addr::LOCALHOST, self.site.properties.port))?;
+        self.session.ask(
+            self.client(Ipv4Addr::LOCALHOST.into(), &[]),
+            &format!("{text}\nECHO {END}"),
+            LOOK,
+        )
+    }
+
+    fn set_source(&mut self, source: &str) -> Result<()> {
+        let answer = self.ask(&format!("REPLICAOF {source}"))?;
+        ensure!(answer.starts_with("OK"), "{answer}");
+        Ok(())
+    }
+}
+
+impl Engine for Redis<'_> {
+    /// It may keep nothing on disk.
+    fn sign(&self) -> &'static str {
+        "."
+    }
+
+    fn prepare(&mut self) -> Result<Command> {
+        *self = Self::new(self.site);
+        let Site { properties, password, .. } = self.site;
+        self.site.configure(&format!(
+            "include \"{}\"\ndir \"{}\"\nport {}\nbind * -::*\ndaemonize no\nsupervised no\npidfile \"\"\n\
+             replicaof 127.0.0.1 0\nreplica-read-only yes\nrepl-diskless-sync-delay 0\nmasteruser {LOGIN}\n\
+             masterauth {password}\nuser {LOGIN} on >{password} +psync +replconf +ping +info +echo +replicaof\n",
+            properties.config.display(),
+            properties.data.display(),
+            properties.port
+        ))?;
+        let mut server = self.site.command(&properties.program);
+        server.arg(self.site.own_config());
+        Ok(server)
+    }
+
+    fn look(&mut self, peers: &[Peer]) -> Result<Look> {
+        let state = self.ask("INFO replication persistence")?;
+        ensure!(!field(&state, "role").is_empty(), "{state}");
+        let is_recent = |line: &&str| {
+            let silence =
+                line.rsplit_once("lag=").and_then(|(_, seconds)| seconds.parse::<u64>().ok());
+            line.contains("state=online") && silence.is_some_and(|seconds| seconds < SILENCE_S)
+        };
+        let is_attached = |peer: &&Peer| {
+            state.lines().filter(is_recent).any(|line| {
+                peer.report.addresses.iter().any(|ip| line.contains(&format!("ip={ip},")))
+            })
+        };
+        let saves = ["rdb_last_bgsave_status", "aof_last_write_status"]
+            .iter()
+            .all(|name| field(&state, name) != "err");
+        Ok(Look {
+            is_primary: field(&state, "role") == "master",
+            standbys: peers.iter().filter(is_attached).map(|peer| peer.id).collect(),
+            streams: field(&state, "master_link_status") == "up",
+            position: String::new(),
+            lag_bytes: number(&state, "slave_read_repl_offset")
+                .saturating_sub(number(&state, "slave_repl_offset")),
+            concern: (!saves).then(|| "it cannot save its data: see its log".into()),
+        })
+    }
+
+    fn reach(&self, source: IpAddr) -> Result<()> {
+        output(self.client(source, &["PING"])).map(drop)
+    }
+
+    fn follow(&mut self, source: IpAddr) -> Result<()> {
+        self.set_source(&format!("{source} {}", self.site.properties.port))
+    }
+
+    fn promote(&mut self) -> Result<()> {
+        while field(&self.ask("INFO persistence")?, "loading") != "0" {
+            self.site.is_still_wanted()?;
+            std::thread::sleep(Duration::from_millis(100));
+        }
+        self.set_source("NO ONE")
+    }
+
+    fn wait_for(&mut self, _: Option<NodeId>) -> Result<()> {
+        Ok(())
+    }
+
+    /// No write waits, so all that can be shown is that the standby has been synchronised, as `look` has.
+    fn proof(&self, _: NodeId) -> Command {
+        self.client(Ipv4Addr::LOCALHOST.into(), &["PING"])
+    }
+
+    /// A primary that stops waits until its standbys have everything, and saves. Neither may be cut short.
+    fn stop(&mut self, server: &mut Child, _: Duration) -> Result<()> {
+        end(server, &[(Signal::SIGTERM, 8 * PATIENCE), (Signal::SIGKILL, PATIENCE)])
+    }
+
+    /// The server fetches the data itself when it follows.
+    fn clone_from(&mut self, _: IpAddr) -> Result<()> {
+        Ok(())
+    }
+}

@@ -1,0 +1,183 @@
+//! The rules of one replicated server (P14). Pure: its driver looks, takes the step that
+//! [`Keeper::next`] names, and looks again.
+
+use wolfpack_types::replica::Record;
+use wolfpack_types::{NodeId, Rule, Rules};
+
+/// What the data directory has.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Data {
+    /// Nothing, or the remains of a rewind or clone that was interrupted.
+    None,
+    /// A database that no keeper of this resource has made.
+    Foreign,
+    /// A whole copy of this lineage.
+    Stamped(u64),
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Server {
+    Stopped,
+    Standby { follows: Option<NodeId> },
+    Primary { waits_for: Option<NodeId> },
+}
+
+/// All that a step depends on. Any of it may be old.
+#[derive(Clone, Debug)]
+pub struct Sight {
+    pub record: Record,
+    /// This node is asked to be the primary.
+    pub wanted: bool,
+    pub data: Data,
+    pub server: Server,
+    /// The record's primary is another node, and says that it serves.
+    pub source: Option<NodeId>,
+    /// Of a primary: the members that receive its log.
+    pub standbys: Vec<NodeId>,
+    /// The version of the record under which a [`Step::Prove`] has begun that has succeeded.
+    pub proven: Option<u64>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Step {
+    /// Stamps the data with the record's lineage.
+    Adopt,
+    /// R1: always as a standby.
+    Start,
+    /// This acknowledges no commit that waits.
+    Stop,
+    Follow(NodeId),
+    /// Replaces the record that was seen.
+    Record {
+        primary: NodeId,
+        standby: Option<NodeId>,
+    },
+    Promote,
+    /// Commits are to wait for this standby, or for none.
+    WaitFor(Option<NodeId>),
+    /// Shows that they do, and that the standby has everything older. It does not block.
+    Prove(NodeId),
+    Rewind(NodeId),
+    Clone(NodeId),
+}
+
+#[derive(Debug)]
+pub struct Keeper {
+    me: NodeId,
+    rules: Rules,
+    /// The version of its last record, if that was confirmed. No earlier one can then still arrive.
+    own: Option<u64>,
+    /// The copy cannot follow the primary.
+    stuck: bool,
+    rewound: bool,
+}
+
+impl Keeper {
+    #[must_use]
+    pub const fn new(me: NodeId, rules: Rules) -> Self {
+        Self { me, rules, own: None, stuck: false, rewound: false }
+    }
+
+    /// A [`Step::Record`] is confirmed.
+    pub const fn recorded(&mut self, version: u64) {
+        self.own = Some(version);
+    }
+
+    /// The standby reaches its primary, but has left its history or lacks a part of its log.
+    pub const fn is_stuck(&mut self) {
+        self.stuck = true;
+    }
+
+    /// The standby receives the primary's log.
+    pub const fn streams(&mut self) {
+        (self.stuck, self.rewound) = (false, false);
+    }
+
+    /// A rewind or a clone has ended well.
+    pub const fn rebuilt(&mut self) {
+        (self.stuck, self.rewound) = (false, true);
+    }
+
+    /// Whether only a clone is left to try.
+    #[must_use]
+    pub const fn has_rebuilt(&self) -> bool {
+        self.rewound
+    }
+
+    /// The next step; none if there is nothing to do.
+    pub fn next(&mut self, s: &Sight) -> Option<Step> {
+        let good = s.record.is_good(self.me);
+        self.stuck &= !good;
+        let current = s.data == Data::Stamped(s.record.copies.lineage)
+            || !self.rules.holds(Rule::ReplicaLineage)
+                && !good
+                && matches!(s.data, Data::Stamped(_));
+        let step = match s.server {
+            Server::Stopped => self.stopped(s, good, current),
+            _ if !current || self.stuck => Some(Step::Stop),
+            Server::Standby { .. }
+                if s.wanted && (good || !self.rules.holds(Rule::ReplicaWaits)) =>
+            {
+                Some(self.alone(s, Rule::ReplicaRecord, Step::Promote))
+            }
+            Server::Standby { follows } => {
+                s.source.filter(|_| follows != s.source).map(Step::Follow)
+            }
+            Server::Primary { waits_for } => self.primary(s, waits_for),
+        };
+        // A standby that runs may be recorded as good without knowing it.
+        if matches!(step, Some(Step::Record { .. } | Step::Start)) {
+            self.own = None;
+        }
+        step
+    }
+
+    /// The step, once an own record calls this copy the only good one.
+    fn alone(&self, s: &Sight, rule: Rule, step: Step) -> Step {
+        let only = (s.record.primary(), s.record.standby()) == (Some(self.me), None);
+        match only && self.own == Some(s.record.standing.version) || !self.rules.holds(rule) {
+            true => step,
+            false => Step::Record { primary: self.me, standby: None },
+        }
+    }
+
+    fn stopped(&self, s: &Sight, good: bool, current: bool) -> Option<Step> {
+        if good && s.record.standing.choice.is_some() && s.data != Data::None {
+            return Some(if current {
+                Step::Record { primary: self.me, standby: None }
+            } else {
+                Step::Adopt
+            });
+        }
+        if current && !self.stuck {
+            return Some(Step::Start);
+        }
+        let source = s.source.filter(|_| !good)?;
+        Some(
+            match self.own == Some(s.record.standing.version)
+                || !self.rules.holds(Rule::ReplicaRebuild)
+            {
+                false => Step::Record { primary: source, standby: s.record.standby() },
+                true if current && !self.rewound => Step::Rewind(source),
+                true => Step::Clone(source),
+            },
+        )
+    }
+
+    fn primary(&self, s: &Sight, waits_for: Option<NodeId>) -> Option<Step> {
+        if !s.wanted || s.record.primary() != Some(self.me) {
+            return Some(Step::Stop);
+        }
+        let proven =
+            s.proven == Some(s.record.standing.version) || !self.rules.holds(Rule::ReplicaProof);
+        match waits_for {
+            None => s.standbys.first().map(|&node| Step::WaitFor(Some(node))),
+            Some(node) if !s.standbys.contains(&node) => {
+                Some(self.alone(s, Rule::ReplicaAlone, Step::WaitFor(None)))
+            }
+            Some(_) if s.record.standby() == waits_for => None,
+            Some(_) if proven => Some(Step::Record { primary: self.me, standby: waits_for }),
+            Some(node) => Some(Step::Prove(node)),
+        }
+    }
+}

@@ -1,0 +1,6 @@
+//! What the simulator and the resource monitor need of `wolfpack-replica`.
+
+#![forbid(unsafe_code)]
+
+pub mod control;
+pub mod keeper;

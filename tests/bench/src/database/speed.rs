@@ -1,0 +1,49 @@
+//! Commits a second, in turns with a bare synchronous pair on the same nodes. The cluster keeps running
+//! during the bare pair's turns, so the ratio leaves out what an idle node takes.
+
+use anyhow::{Context, Result, ensure};
+use wolfpack_lab::lab::{Lab, cluster_address};
+use wolfpack_lab::network::Wire;
+use wolfpack_lab::replicated::{BIN, client, whole};
+
+fn start_bare(lab: &Lab, node: &str, source_port: u16, options: &str) -> Result<()> {
+    let source = lab.node("a").address(Wire::Private);
+    let script = format!(
+        "{BIN}/pg_basebackup -cfast -h {source} -p {source_port} -D bare {options}
+         {BIN}/pg_ctl -D bare -l bare.log start -o \"-i -p 5433 -k $PWD --hba_file=$PWD/pg_hba.conf \
+         --dynamic_shared_memory_type=mmap --synchronous_standby_names=walreceiver --max_wal_size=1GB\""
+    );
+    let mut command = lab.node(node).netns()?.command("runuser")?;
+    let out = command
+        .args(["-u", "postgres", "--", "sh", "-ec", &script])
+        .current_dir(lab.node(node).own_files())
+        .output()?;
+    ensure!(out.status.success(), "{}", String::from_utf8_lossy(&out.stderr));
+    Ok(())
+}
+
+pub(super) fn run(lab: &Lab, pairs: usize) -> Result<()> {
+    ensure!(whole(lab)? == "a");
+    let pgbench = |options: &str| {
+        let line = format!("{BIN}/pgbench -Upostgres -h{} {options}", cluster_address());
+        client(lab, &line.split(' ').collect::<Vec<_>>())
+    };
+    pgbench("-i -s2")?;
+    start_bare(lab, "a", 5432, "")?;
+    start_bare(lab, "b", 5433, "-R")?;
+    let mut rates = [Vec::new(), Vec::new()];
+    for side in (0..pairs).flat_map(|pair| [pair % 2, 1 - pair % 2]) {
+        let said = pgbench(&format!("-nN -c4 -T2 -p{}", 5432 + side))?;
+        let rate = said
+            .split_once("tps = ")
+            .and_then(|(_, rest)| rest.split(' ').next()?.parse::<f64>().ok());
+        rates[side].push(rate.context(said)?);
+    }
+    let ratios = rates[0].iter().zip(&rates[1]).map(|(ours, bare)| ours / bare).collect();
+    let [ours, bare] = rates.map(super::spread);
+    println!(
+        "\ncommits a second: Wolfpack {ours}, bare {bare}; ratio of each pair {}",
+        super::spread(ratios)
+    );
+    Ok(())
+}

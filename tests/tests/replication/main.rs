@@ -1,0 +1,55 @@
+//! Groups on every node, with real databases and Debian's promotable agents.
+
+mod instances;
+mod postgresql;
+mod servers;
+
+use std::path::Path;
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+use wolfpack_lab::clock::wait_for;
+use wolfpack_lab::lab::{Lab, LabOptions};
+use wolfpack_lab::netns;
+use wolfpack_lab::replicated::{PATIENCE, run};
+use wolfpack_lab::scenarios::Stage;
+
+/// `needs`: a file of the package that the test uses.
+fn on_stage(nodes: u8, needs: &str, test: impl FnOnce(&mut Stage<'_>) -> Result<()>) -> Result<()> {
+    let present = |()| {
+        ensure!(Path::new(needs).exists(), "{needs} is missing: run 'cargo xtask setup'");
+        Ok(())
+    };
+    if let Err(e) = netns::requirements().and_then(present) {
+        eprintln!("SKIPPED: {e}");
+        return Ok(());
+    }
+    let mut say = |line: &str| eprintln!("{line}");
+    let mut stage = Stage::new(LabOptions { nodes, ..LabOptions::default() }, &mut say)?;
+    let name = std::thread::current().name().unwrap_or_default().replace("::", "-");
+    test(&mut stage).with_context(|| stage.keep_logs(&name))
+}
+
+fn eventually<T>(what: &str, mut look: impl FnMut() -> Result<T>) -> Result<T> {
+    wait_for(what, PATIENCE, || {
+        look()
+            .map_err(|e| format!("{e:#}"))
+            .inspect_err(|_| std::thread::sleep(Duration::from_millis(200)))
+    })
+}
+
+/// Repeats a command until it prints these words, whatever its exit status.
+fn says(lab: &Lab, line: &str, words: &str) -> Result<()> {
+    let node = lab.nodes.iter().find(|node| node.is_on()).context("all nodes are off")?.name();
+    eventually(&format!("'{line}' to say \"{words}\""), || {
+        let out = lab.wolfpack_raw(node, &line.split(' ').collect::<Vec<_>>())?;
+        let said = String::from_utf8_lossy(&[out.stdout, out.stderr].concat()).into_owned();
+        ensure!(said.split_whitespace().collect::<Vec<_>>().join(" ").contains(words), "{said}");
+        eprintln!("# wolfpack {line}\n{said}");
+        Ok(())
+    })
+}
+
+fn run_all(lab: &Lab, lines: &[&str]) -> Result<()> {
+    lines.iter().try_for_each(|line| run(lab, line).map(drop))
+}

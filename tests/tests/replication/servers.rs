@@ -1,0 +1,200 @@
+//! MariaDB, Redis and Debian's promotable agents: each is promoted, replicates, and takes over.
+
+use std::net::Ipv4Addr;
+
+use anyhow::{Result, ensure};
+use wolfpack_lab::lab::{Lab, cluster_address};
+use wolfpack_lab::network::Wire;
+use wolfpack_lab::replicated::{BIN, POSTGRESQL, client, create, run, serves, sql, whole};
+
+use crate::{eventually, on_stage, run_all, says};
+
+const AGENTS: &str = "/usr/lib/ocf/resource.d/heartbeat";
+/// Agents take the names of nodes for those of hosts.
+const HOSTS: &str =
+    "mkdir ../root; cp -a /etc ../root; printf '10.77.0.1 a\\n10.77.0.2 b\\n' >> ../root/etc/hosts
+echo $NODE > ../root/etc/node-name";
+const MARIADB: &str = r#"printf '%s\n' '[client-server]' "socket=$DIR/socket" '[mariadbd]' innodb_log_file_size=8M skip_name_resolve > my.cnf
+printf '%s;\n' 'FLUSH PRIVILEGES' 'CREATE DATABASE lab' 'CREATE TABLE lab.t (n int)' "GRANT ALL ON *.* TO lab IDENTIFIED BY 'lab'" > lab.sql
+mariadb-install-db --defaults-file=my.cnf --datadir="$PWD/data" --skip-test-db --extra-file="$PWD/lab.sql"; chown -R daemon: ."#;
+/// Debian's server is in the package of the tools, under another name.
+const REDIS: &str = r#"mkdir data; ln -s /usr/bin/redis-check-rdb redis-server
+printf '%s\n' 'requirepass lab' 'masterauth lab' "dir $DIR/data" 'repl-diskless-sync-delay 0' > redis.conf; chown -R redis ."#;
+/// Node b gets a copy of a's database, with the configuration in it.
+const COPIED: &str = r#"[ $NODE = a ] || cp -a ../../a/local/data .
+cp postgresql.conf data; echo "listen_addresses = '*'
+wal_retrieve_retry_interval = 200ms
+wal_receiver_timeout = 3s" >> data/postgresql.conf"#;
+
+/// Stores a number if it is given one, and otherwise prints how many there are.
+type Client = fn(&Lab, Ipv4Addr, Option<u32>) -> Result<String>;
+
+fn statement(number: Option<u32>) -> String {
+    number.map_or_else(
+        || "SELECT count(DISTINCT n) FROM t".into(),
+        |n| format!("INSERT INTO t VALUES ({n})"),
+    )
+}
+
+fn psql(lab: &Lab, address: Ipv4Addr, number: Option<u32>) -> Result<String> {
+    sql(lab, address, &statement(number))
+}
+
+fn mariadb(lab: &Lab, address: Ipv4Addr, number: Option<u32>) -> Result<String> {
+    client(
+        lab,
+        &[
+            "mariadb",
+            "--no-defaults",
+            "-BN",
+            "-ulab",
+            "-plab",
+            "lab",
+            &format!("-h{address}"),
+            "-e",
+            &statement(number),
+        ],
+    )
+}
+
+fn redis(lab: &Lab, address: Ipv4Addr, number: Option<u32>) -> Result<String> {
+    let command = number.map_or_else(|| "scard t".into(), |n| format!("sadd t {n}"));
+    client(
+        lab,
+        &format!("redis-cli -e -a lab -h {address} {command}").split(' ').collect::<Vec<_>>(),
+    )
+}
+
+/// Stores one more number, and waits until every node that has power has them all.
+fn replicates(lab: &Lab, client: Client, count: &mut u32) -> Result<()> {
+    *count += 1;
+    eventually("a write", || client(lab, cluster_address(), Some(*count)))?;
+    lab.nodes.iter().filter(|node| node.is_on()).try_for_each(|node| {
+        eventually("its copy", || {
+            let stored = client(lab, node.address(Wire::Public), None)?;
+            ensure!(stored == count.to_string(), "node {} has {stored} of {count}", node.name());
+            Ok(())
+        })
+    })
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Also {
+    /// The standby has a score while there is a primary.
+    Scores,
+    Moves,
+    Returns,
+}
+const ALL: &[Also] = &[Also::Scores, Also::Moves, Also::Returns];
+
+fn takes_over(
+    needs: &str,
+    script: &[&str],
+    resource: &str,
+    client: Client,
+    also: &[Also],
+) -> Result<()> {
+    on_stage(2, needs, |stage| {
+        create(stage, &script.join("\n"), resource)?;
+        let (lab, count) = (&mut stage.lab, &mut 0);
+        let ready = |lab: &Lab| {
+            if also.contains(&Also::Scores) { whole(lab) } else { serves(lab, |_| true) }
+        };
+        ready(lab)?;
+        if resource.contains("pgsql") {
+            // Their standbys replicate through the address.
+            run_all(
+                lab,
+                &[
+                    "resource set address --depends-on=",
+                    "resource set primary --depends-on address",
+                ],
+            )?;
+        }
+        replicates(lab, client, count)?;
+        if also.contains(&Also::Moves) {
+            run(lab, "group move shop --wait")?;
+            replicates(lab, client, count)?;
+            says(lab, "status", "(standby, may lack the last writes)")?;
+        }
+        let primary = ready(lab)?;
+        lab.power_cut(primary)?;
+        serves(lab, |_| true)?;
+        replicates(lab, client, count)?;
+        if also.contains(&Also::Returns) {
+            lab.start(primary)?;
+            ready(lab)?;
+            replicates(lab, client, count)?;
+        }
+        run(lab, "group offline db --wait").map(drop)
+    })
+}
+
+#[test]
+fn built_in_mariadb() -> Result<()> {
+    let resource =
+        "replica engine=mariadb first=a data=$DIR/data config=$DIR/my.cnf account=daemon";
+    takes_over("/usr/bin/mariadb-dump", &[MARIADB], resource, mariadb, ALL)
+}
+
+#[test]
+fn built_in_redis() -> Result<()> {
+    let resource = "replica engine=redis first=a data=$DIR/data config=$DIR/redis.conf program=$DIR/redis-server";
+    takes_over("/usr/bin/redis-cli", &[REDIS], resource, redis, ALL)
+}
+
+#[test]
+fn agent_redis() -> Result<()> {
+    let resource = "ocf:heartbeat:redis promoted=true bin=$DIR/redis-server config=$DIR/redis.conf rundir=$DIR/run";
+    takes_over("/usr/bin/redis-cli", &[HOSTS, REDIS], resource, redis, ALL)
+}
+
+#[test]
+fn agent_mariadb() -> Result<()> {
+    // The agent elects only among servers that have a position.
+    let own = r#"echo 'INSERT INTO mysql.gtid_slave_pos VALUES (0, 1, 1, 1);' |
+            mariadbd --defaults-file=my.cnf --datadir="$PWD/data" --user=daemon --bootstrap
+        printf '%s\n' log_bin=log log_slave_updates "server_id=$(printf %d "'$NODE")" >> my.cnf"#;
+    let resource = "ocf:heartbeat:mariadb promoted=true node_list=a+b binary=/usr/sbin/mariadbd config=$DIR/my.cnf \
+        datadir=$DIR/data socket=$DIR/socket pid=$DIR/pid log=$DIR/log user=daemon group=daemon \
+        replication_user=lab replication_passwd=lab";
+    takes_over("/usr/sbin/mariadbd", &[HOSTS, MARIADB, own], resource, mariadb, &[])
+}
+
+/// A former primary waits for a person, as under Pacemaker.
+#[test]
+fn agent_pgsql() -> Result<()> {
+    let resource = format!(
+        "ocf:heartbeat:pgsql promoted=true rep_mode=sync node_list=a+b pgctl={BIN}/pg_ctl psql={BIN}/psql pgdata=$DIR/data \
+         tmpdir=$DIR/tmp socketdir=$DIR logfile=$DIR/log master_ip={} restore_command=false xlog_check_count=1",
+        cluster_address()
+    );
+    let first = "mkdir -p tmp; chown postgres tmp";
+    takes_over(
+        &format!("{AGENTS}/pgsql"),
+        &[POSTGRESQL, COPIED, first],
+        &resource,
+        psql,
+        &[Also::Scores],
+    )
+}
+
+#[test]
+fn agent_pgsqlms() -> Result<()> {
+    let standby = format!(
+        r#"echo "primary_conninfo = 'host={} application_name=$NODE'" >> data/postgresql.conf
+        sed -i "1i host replication all {0}/32 reject" pg_hba.conf
+        [ $NODE = a ] || runuser -u postgres -- sh -ec "touch data/standby.signal
+            $BIN/pg_ctl -D data -l log -o '-k $PWD -h \"\" --hba_file=$PWD/pg_hba.conf' start; $BIN/pg_ctl -D data stop""#,
+        cluster_address()
+    );
+    let resource =
+        format!("ocf:heartbeat:pgsqlms promoted=true bindir={BIN} pgdata=$DIR/data pghost=$DIR");
+    takes_over(
+        &format!("{AGENTS}/pgsqlms"),
+        &[POSTGRESQL, COPIED, &standby],
+        &resource,
+        psql,
+        &[Also::Scores, Also::Moves],
+    )
+}

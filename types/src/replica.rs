@@ -1,0 +1,127 @@
+//! Servers that replicate by themselves, as stored in the database (P14): which copies are good, and
+//! what their keepers report. The rules are in `wolfpack_replica::keeper`.
+
+use std::fmt;
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::NodeId;
+use crate::mirror::{Choice, Good, MirrorRecord, PLAN_VALUE, STANDING_VALUE};
+use crate::notify::{decode, set};
+use crate::tree::{Precondition, Transaction, TreeValue};
+
+/// Has a subkey for each replicated resource, by the identity of its definition.
+pub const KEY: &str = "ClusterReplicas";
+/// The password with which the servers log in to each other.
+pub const PASSWORD_VALUE: &str = "Password";
+/// The property of an OCF agent by which it is promoted.
+pub const PROMOTED: &str = "promoted";
+
+#[must_use]
+pub fn key(resource: impl fmt::Display) -> String {
+    format!("{KEY}/{resource}")
+}
+
+/// The record of a mirror, and the copies that it is about.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Record {
+    pub standing: MirrorRecord,
+    pub copies: Copies,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Copies {
+    /// Random, and new with each choice. Every whole copy is stamped with it (R5).
+    pub lineage: u64,
+    /// The primary and the standby that [`Good::Both`] means.
+    pub pair: Option<[NodeId; 2]>,
+}
+
+impl Record {
+    /// None: there is none yet, or it is damaged.
+    pub fn read<'a>(value: impl Fn(&str) -> Option<&'a TreeValue>) -> Option<Self> {
+        Some(Self { standing: decode(value(STANDING_VALUE))?, copies: decode(value(PLAN_VALUE))? })
+    }
+
+    /// The record by which the data on `node` replaces all other copies.
+    #[must_use]
+    pub fn chosen(former: Option<&Self>, node: NodeId, lineage: u64, wall_s: u64) -> Self {
+        let former = former.map_or_else(|| MirrorRecord::new(0, Good::New, wall_s), |r| r.standing);
+        let standing = former.then(Good::Only(node), Some(Choice::Made), wall_s);
+        Self { standing, copies: Copies { lineage, pair: None } }
+    }
+
+    /// The record after this one.
+    #[must_use]
+    pub fn then(&self, primary: NodeId, standby: Option<NodeId>, wall_s: u64) -> Self {
+        let good = if standby.is_some() { Good::Both } else { Good::Only(primary) };
+        let copies = Copies { pair: standby.map(|standby| [primary, standby]), ..self.copies };
+        Self { standing: self.standing.then(good, None, wall_s), copies }
+    }
+
+    /// The node that was promoted or chosen last.
+    #[must_use]
+    pub fn primary(&self) -> Option<NodeId> {
+        match self.standing.good {
+            Good::New => None,
+            Good::Both => self.copies.pair.map(|[primary, _]| primary),
+            Good::Only(node) => Some(node),
+        }
+    }
+
+    /// The other good copy.
+    #[must_use]
+    pub fn standby(&self) -> Option<NodeId> {
+        self.copies.pair.filter(|_| self.standing.good == Good::Both).map(|[_, standby]| standby)
+    }
+
+    #[must_use]
+    pub fn is_good(&self, node: NodeId) -> bool {
+        [self.primary(), self.standby()].contains(&Some(node))
+    }
+
+    /// Writes it, on condition that `former` is still the record.
+    #[must_use]
+    pub fn replacing(&self, former: Option<&Self>, key: &str) -> Transaction {
+        let absent = || Precondition::ValueAbsent { key: key.into(), name: STANDING_VALUE.into() };
+        let unchanged = former.map_or_else(absent, |former| former.standing.unchanged_in(key));
+        let mut ops = Vec::from(self.standing.to_key(key));
+        ops.push(set(key.into(), PLAN_VALUE, &self.copies));
+        Transaction { preconditions: vec![unchanged], ops }
+    }
+}
+
+/// What the server of an instance does.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "kebab-case")]
+pub enum Role {
+    #[default]
+    Stopped,
+    /// Its data is being rewound or cloned.
+    Rebuilding,
+    Standby,
+    Primary,
+}
+
+impl fmt::Display for Role {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Stopped => "stopped",
+            Self::Rebuilding => "rebuilding",
+            Self::Standby => "standby",
+            Self::Primary => "primary",
+        })
+    }
+}
+
+/// What the core reads of a keeper's report. It stays when the keeper is gone.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Report {
+    pub role: Role,
+    /// It has whole data that a person could choose, or its agent would have it promoted.
+    pub eligible: bool,
+    pub lag_bytes: u64,
+    pub may_lose: bool,
+}
