@@ -27,7 +27,9 @@ use wolfpack_types::schema::{TypeSchema, ValueKind};
 use wolfpack_types::tree::{Transaction, TreeOp};
 use wolfpack_types::update::{Object, PropertyChange, Refusal, Update};
 use wolfpack_types::values;
-use wolfpack_types::{GroupId, Guid, NodeId, ResourceId, Seq, VersionRange, replica};
+use wolfpack_types::{
+    GroupId, Guid, NodeId, ResourceId, Seq, VersionRange, balance, guest, replica,
+};
 
 use crate::database::Database;
 use crate::level::changes_level;
@@ -361,8 +363,9 @@ fn delete_resource(
     {
         parts.push(Update::RetryGroup { group: group.id, since: group.owned_since });
     }
-    for key in
-        [checkpoints::key(id), replica::key(id)].into_iter().filter(|key| database.is_key(key))
+    for key in [checkpoints::key(id), replica::key(id), balance::key(id), guest::key(id)]
+        .into_iter()
+        .filter(|key| database.is_key(key))
     {
         // One that is gone meanwhile is as good.
         let ops =

@@ -11,8 +11,10 @@
 
 pub(crate) mod access;
 mod apply;
+mod balancers;
 mod check;
 mod circle;
+mod guests;
 mod history;
 mod index;
 pub(crate) mod instances;

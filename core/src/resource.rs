@@ -664,6 +664,11 @@ fn spec(
         let addresses = all.filter_map(|r| database.address_of(r).map(String::as_str));
         resolved::add_addresses(&mut properties, addresses);
     }
+    if schema.is_built_in() && schema.traits.address.is_some() {
+        let kept = database.balancers_on(id).filter(|(_, p)| p.keeps_connections());
+        let ports = kept.map(|(_, p)| p.port.to_string()).reduce(|all, port| all + " " + &port);
+        properties.extend(ports.map(|ports| (resolved::BALANCED_PORTS.into(), ports)));
+    }
     let disk = schema.disk(&properties).and_then(|text| resolved::disk_name(text));
     if let Some(disk) = disk.and_then(|name| database.disk(name)) {
         resolved::add_disk(&mut properties, &disk);

@@ -314,6 +314,12 @@ fn group(
         _ => crate::database::state_of(group, members.iter().map(|r| words::shown(r))),
     };
     let disks = members.iter().any(|r| database.has_disk(r) && database.mirror_of(r).is_none());
+    let is_other = |&node: &NodeId| {
+        group.owner.is_some_and(|o| o.node != node) && nodes.bars(group, node).is_none()
+    };
+    let guest = database.guest_status(group, database.nodes.keys().copied().filter(is_other));
+    let failure =
+        guest.iter().flat_map(|guest| &guest.failure).filter(|_| state == GroupState::Online);
     GroupStatus {
         name: group.name.clone(),
         id: group.id.to_string(),
@@ -323,7 +329,9 @@ fn group(
         owner: group.owner.map(|o| facts.name(o.node)),
         moving_to: group.moving.as_ref().map(|m| facts.name(m.to)),
         preferred: group.policy.preferred.iter().map(|&n| facts.name(n)).collect(),
-        because: because(facts, database, nodes, group),
+        because: failure
+            .fold(because(facts, database, nodes, group), |why, more| why + "; " + more),
+        guest,
         decision: DecisionStatus::new(&group.decision, |n| facts.name(n)),
         policy: facts.policy(group.policy.maintenance, || database.group_properties(group)),
         protection: if disks { Protection::Reserved } else { Protection::Lease },
@@ -522,6 +530,11 @@ fn resource(facts: &Facts<'_>, database: &Database, resource: &Resource) -> Reso
         node: owner.map(|o| facts.name(o.node)),
         why: reason.to_owned(),
         reported_load: resource.reported,
+        servers: if state == ResourceState::Online {
+            database.servers_of(resource)
+        } else {
+            Vec::new()
+        },
         depends_on: database.dependencies(resource),
         properties: resource.properties.clone(),
         policy: facts

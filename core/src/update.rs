@@ -502,9 +502,14 @@ impl Core {
             Change::Tree(change) => {
                 asks_for_a_copy(change)
                     || mirror_name(&change.key).is_some()
-                    || [READINESS_PREFIX, REGISTRY_KEY, wolfpack_types::replica::KEY]
-                        .iter()
-                        .any(|k| change.key.starts_with(k))
+                    || [
+                        READINESS_PREFIX,
+                        REGISTRY_KEY,
+                        wolfpack_types::replica::KEY,
+                        wolfpack_types::guest::KEY,
+                    ]
+                    .iter()
+                    .any(|k| change.key.starts_with(k))
             }
             _ => true,
         });

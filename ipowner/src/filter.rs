@@ -44,7 +44,7 @@ pub const LEASE_MIN: Duration = Duration::from_millis(20);
 const LINGER: Duration = LEASE_MAX.saturating_add(Duration::from_secs(10));
 
 /// Where nft is installed; the search path of a daemon need not name them.
-const NFT: [&str; 5] =
+pub(crate) const NFT: [&str; 5] =
     ["/usr/sbin/nft", "/sbin/nft", "/usr/local/sbin/nft", "/usr/bin/nft", "/bin/nft"];
 
 /// How a lease that runs is made longer.
@@ -387,7 +387,7 @@ flush chain inet {table} prerouting
 }
 
 /// Feeds a script to the first of the programs that is there.
-fn run_nft(programs: &[&str], script: &str) -> Result<(), IpError> {
+pub(crate) fn run_nft(programs: &[&str], script: &str) -> Result<(), IpError> {
     let what = "running nft";
     for program in programs {
         let spawned = Command::new(program)
@@ -401,7 +401,7 @@ fn run_nft(programs: &[&str], script: &str) -> Result<(), IpError> {
             Err(e) => return Err(IpError::kernel(what, e)),
             Ok(child) => child,
         };
-        // A script fits into a pipe: this does not block. An nft that has died is reported below.
+        // nft reads all before it writes. An nft that has died is reported below.
         let written = child.stdin.take().map(|mut stdin| stdin.write_all(script.as_bytes()));
         let output = child.wait_with_output().map_err(|e| IpError::kernel(what, e))?;
         if output.status.success() {

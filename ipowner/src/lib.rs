@@ -14,6 +14,7 @@
 mod address;
 pub mod announce;
 mod arp;
+pub mod balance;
 mod channel;
 mod connections;
 mod error;

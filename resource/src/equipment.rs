@@ -54,6 +54,12 @@ fn is_missing(equipment: &Equipment, config: Option<&Config>) -> bool {
         Equipment::Unit(name) => lacks_unit(UNITS, name),
         Equipment::Agent(name) => lacks(&Path::new(OCF_ROOT).join("resource.d").join(name), 0o111),
         Equipment::Plugin(file) => config.is_some_and(|c| lacks(&c.plugin_dir.join(file), 0o444)),
+        Equipment::Forwarding(family) => {
+            ["ipv4", "ipv6"].iter().filter(|f| f.starts_with(family)).all(|family| {
+                !fs::read(format!("/proc/sys/net/{family}/conf/all/forwarding"))
+                    .is_ok_and(|on| on != b"0\n")
+            })
+        }
         Equipment::User(name) => lacks_user(Path::new("/"), name),
         Equipment::SecretFile(path) => lacks(Path::new(path), u32::MAX),
         Equipment::Network(name) => {

@@ -148,6 +148,11 @@ pub trait ResourceType: Send {
         None
     }
 
+    /// Asked after each check: what has happened since the last one, for the event log.
+    fn news(&mut self) -> Vec<String> {
+        Vec::new()
+    }
+
     /// Asked after each check: whether a person or a tool is stopping or restarting it, past the cluster. It is
     /// then checked again soon, and a check that fails counts as no failure.
     fn is_interrupted(&self) -> bool {

@@ -91,6 +91,11 @@ fn the_console_goes_on_at_another_node_when_its_own_is_lost() {
             "group create cache --every all",
             "resource create one --group cache --type ocf:heartbeat:Stateful --set promoted=true",
             "resource create first --group web --type primary --set of=cache",
+            "group create front",
+            "resource create door --group front --type ip-address --set address=10.77.0.70/24",
+            "resource create spread --group front --type load-balancer --depends-on door \
+             --set port=80 --set mode=direct --set servers=10.77.0.200",
+            "group online front",
             "group online cache",
             "group online web",
         ] {
@@ -98,6 +103,33 @@ fn the_console_goes_on_at_another_node_when_its_own_is_lost() {
         }
         browser.shows("(primary)");
         browser.shows("(standby");
+        browser.shows("has no server");
+        let made = wolfpack_lab::replicated::run(
+            &stage.lab,
+            "--json access create metrics --right viewer",
+        )
+        .unwrap();
+        let made: serde_json::Value = serde_json::from_str(&made).unwrap();
+        let curl = [
+            "curl",
+            "-sSfk",
+            "--oauth2-bearer",
+            made["token"].as_str().unwrap(),
+            "https://10.77.0.1:3344/metrics",
+        ];
+        let metrics = wolfpack_lab::replicated::client(&stage.lab, &curl).unwrap();
+        for line in [
+            r#"server="10.77.0.200:80",state="down"} 1"#,
+            r#"instance_online{group="cache",node="b"} 1"#,
+        ] {
+            assert!(metrics.contains(line), "{metrics}");
+        }
+        browser.run("location.hash = '#/group/front'");
+        browser.shows("10.77.0.200:80 down");
+        browser.click("[data-key=spread]");
+        browser.shows("Server 10.77.0.200:80");
+        browser.run("location.hash = '#/'");
+        browser.shows("(primary)");
         stage.lab.power_cut("a").unwrap();
         browser.shows("No answer from node a");
         browser.shows("Live from b");

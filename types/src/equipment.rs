@@ -36,6 +36,8 @@ pub enum Equipment {
     User(String),
     /// Its path.
     SecretFile(String),
+    /// The kernel forwards packets of `ipv4` or `ipv6`; if this is empty, of either.
+    Forwarding(&'static str),
 }
 
 impl Equipment {
@@ -53,6 +55,7 @@ impl Equipment {
         let environment = properties.get("environment").and_then(|text| variables(text).ok());
         all.extend(environment.iter().flatten().filter_map(|(_, value)| file(value)));
         if let Ok(Some(Check { probe: Probe::Command { program, .. }, .. })) = Check::of(properties)
+            && !schema.traits.balances
         {
             all.push(Self::Program(program));
         }
@@ -80,6 +83,10 @@ impl fmt::Display for Equipment {
             Self::Plugin(name) => ("plug-in", name),
             Self::User(name) => ("user", name),
             Self::SecretFile(name) => ("secret file", name),
+            Self::Forwarding("ipv6") => {
+                return f.write_str("sysctl 'net.ipv6.conf.all.forwarding=1'");
+            }
+            Self::Forwarding(_) => return f.write_str("sysctl 'net.ipv4.ip_forward=1'"),
         };
         write!(f, "{what} '{name:.100}'")
     }

@@ -42,6 +42,9 @@ pub struct Forecast {
     /// Groups that would lose an instance, each with the nodes on which it would go on.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub reduced: BTreeMap<String, Vec<String>>,
+    /// Of a planned move: what would happen to the virtual machine, in a sentence.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub guest: Option<String>,
 }
 
 /// A group that would go to another node.

@@ -39,6 +39,9 @@ pub fn definition(name: &str) -> &str {
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct InstanceStatus {
     pub node: String,
+    /// Of that node, if it has joined a running cluster. The others are in every configuration.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub addresses: Vec<std::net::IpAddr>,
     pub state: GroupState,
     /// It is to run: the group is wanted online, and the node is a member that is not drained.
     pub expected: bool,

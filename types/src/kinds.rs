@@ -7,11 +7,13 @@ pub mod generic_application;
 pub mod generic_script;
 pub mod generic_service;
 pub mod ip_address;
+pub mod load_balancer;
 pub mod network_name;
 pub mod physical_disk;
 pub mod primary;
 mod reference;
 pub mod replica;
+pub mod virtual_machine;
 
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
@@ -44,7 +46,7 @@ struct BuiltIn {
 }
 
 /// All of them, in the order in which they are listed.
-static TYPES: [BuiltIn; 9] = [
+static TYPES: [BuiltIn; 11] = [
     physical_disk::TYPE,
     ip_address::TYPE,
     generic_application::TYPE,
@@ -54,6 +56,8 @@ static TYPES: [BuiltIn; 9] = [
     network_name::TYPE,
     replica::TYPE,
     primary::TYPE,
+    load_balancer::TYPE,
+    virtual_machine::TYPE,
 ];
 
 static SCHEMAS: LazyLock<Vec<TypeSchema>> =
@@ -76,6 +80,13 @@ pub fn built_in(name: &str) -> Option<&'static TypeSchema> {
 pub fn of_third_level(properties: &Given) -> Option<&String> {
     let is_check = |name: &str| crate::health::SCHEMA.iter().any(|p| p.name == name);
     properties.keys().find(|name| *name == physical_disk::BINDS || is_check(name))
+}
+
+/// How long a property may be, if that is longer than others.
+#[must_use]
+pub fn bytes_max(kind: &str, property: &str) -> Option<usize> {
+    ((kind, property) == (virtual_machine::NAME, virtual_machine::DOMAIN))
+        .then_some(crate::domain::BYTES_MAX)
 }
 
 fn find(name: &str) -> Option<&'static BuiltIn> {

@@ -176,11 +176,21 @@ pub enum Rule {
     ReplicaLineage,
     /// A copy is rebuilt only after an own record (P14, R6).
     ReplicaRebuild,
+    /// A guest runs only after its node has replaced the record (P15, V1).
+    GuestClaim,
+    /// Only the memory that the record names is resumed (P15, V2).
+    GuestReceipt,
+    /// Memory is recorded as sent only if it is whole, and the source has ended (P15, V3).
+    GuestSent,
+    /// The source resumes only a guest that has run there (P15, V3).
+    GuestOwn,
+    /// A planned move waits for the guest (P15, V4).
+    GuestWaits,
 }
 
 impl Rule {
     /// All of them, for the simulator's table of mutants.
-    pub const EVERY: [Self; 82] = [
+    pub const EVERY: [Self; 87] = [
         Self::Mask,
         Self::MaskBeforePromise,
         Self::Drift,
@@ -263,6 +273,11 @@ impl Rule {
         Self::ReplicaWaits,
         Self::ReplicaLineage,
         Self::ReplicaRebuild,
+        Self::GuestClaim,
+        Self::GuestReceipt,
+        Self::GuestSent,
+        Self::GuestOwn,
+        Self::GuestWaits,
     ];
 }
 

@@ -368,8 +368,9 @@ pub fn check_properties<'a>(
             return Err(PropertyError::Unknown { kind: kind.into(), name: name.clone(), known });
         };
         let bad = |why| PropertyError::Value { name: name.clone(), why };
-        if value.len() > VALUE_BYTES_MAX {
-            return Err(bad(format!("is longer than {VALUE_BYTES_MAX} bytes")));
+        let limit = crate::kinds::bytes_max(kind, name).unwrap_or(VALUE_BYTES_MAX);
+        if value.len() > limit {
+            return Err(bad(format!("is longer than {limit} bytes")));
         }
         if value.contains('\0') {
             return Err(bad("contains a NUL byte".into()));

@@ -161,6 +161,7 @@ mod tests {
             restarts_in_ms: None,
             not_ended: false,
             reported_load: None,
+            servers: Vec::new(),
             policy: BTreeMap::new(),
         };
         let resources = vec![

@@ -162,6 +162,11 @@ pub enum Update {
     /// Volatile class: as [`Self::ShutDown`], but every node then puts its database aside and starts again, so that a
     /// backup can be restored. From functional level 2 on.
     StartOver,
+    /// The group stays with its owner, because its guest has not left (P15). From functional level 3 on.
+    CancelMove {
+        group: GroupId,
+        since: Seq,
+    },
 }
 
 /// What has properties.

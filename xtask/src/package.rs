@@ -20,7 +20,7 @@ use crate::step::output;
 const DEPENDS: &str = "libc6 (>= 2.36), libgcc-s1, libiscsi7, libpam0g, nftables, systemd, udev";
 const RECOMMENDS: &str = "lvm2, e2fsprogs, rsync, iputils-ping, bash-completion, ca-certificates";
 const SUGGESTS: &str = "drbd-utils, tgt, fence-agents, open-iscsi, multipath-tools, nfs-kernel-server, samba, \
-     bind9-dnsutils";
+     bind9-dnsutils, conntrack, libvirt-daemon-system";
 
 /// What the control file of a package has, beside what all have.
 struct About {
@@ -190,6 +190,7 @@ impl Stage<'_> {
         for (name, section, about, text) in [
             ("wolfpackd", 8, "cluster service of a Wolfpack node", service),
             ("wolfpack-api", 8, "Cluster API of a Wolfpack node", api),
+            ("wolfpack-guests", 8, "virtual machines of Wolfpack", page("virtual-machines.md")?),
             ("wolfpack-jobs", 8, "roles and updates of a Wolfpack cluster", jobs),
             ("wolfpack-mirror", 8, "mirrored disks of a Wolfpack node", mirror),
             ("wolfpack-notify", 8, "notifications of a Wolfpack cluster", notify),
@@ -323,6 +324,7 @@ fn fill(stage: &Stage<'_>, programs: &Path, work: &Path, packing: Packing) -> Re
         "wolfpackd",
         "wolfpack-resmon",
         "wolfpack-api",
+        "wolfpack-guests",
         "wolfpack-jobs",
         "wolfpack-login",
         "wolfpack-mirror",
@@ -338,6 +340,10 @@ fn fill(stage: &Stage<'_>, programs: &Path, work: &Path, packing: Packing) -> Re
     for unit in ["wolfpack-api.service", "wolfpack-jobs.service", "wolfpack-notify.service"] {
         let wants = format!("usr/lib/systemd/system/wolfpackd.service.wants/{unit}");
         symlink(format!("../{unit}"), stage.place(&wants)?)?;
+    }
+    for with in ["wolfpackd", "libvirtd"] {
+        let wants = format!("usr/lib/systemd/system/{with}.service.wants/wolfpack-guests.service");
+        symlink("../wolfpack-guests.service", stage.place(&wants)?)?;
     }
     stage.all("systemd", "socket", "usr/lib/systemd/system")?;
     stage.all("systemd", "slice", "usr/lib/systemd/system")?;

@@ -55,6 +55,9 @@ const TESTS: &[Package] = &[
     ("libvirt-daemon", "virtual machines that another daemon runs (libvirtd)"),
     ("libvirt-daemon-driver-qemu", "the same, with QEMU"),
     ("libvirt-clients", "what their agent asks for them with (virsh)"),
+    ("qemu-utils", "the shared storage of their disks (qemu-nbd)"),
+    ("tini", "what reaps their processes"),
+    ("conntrack", "what takes UDP flows away from a dead server"),
     ("podman", "containers"),
     ("runc", "what runs them where control groups are of version 1"),
     ("bind9", "a DNS server that takes names"),
@@ -142,6 +145,29 @@ pub fn database_peers() -> Result<()> {
         ("etcd-server", "where it keeps its state (benchmark)"),
         ("python3-etcd", "what it asks that with (benchmark)"),
     ])
+}
+
+/// Installs what the benchmark of load balancing lacks.
+///
+/// # Errors
+/// As [`run`].
+pub fn balance_peers() -> Result<()> {
+    demo(&[
+        ("haproxy", "the peer of load balancers (benchmark)"),
+        ("keepalived", "what moves its address (benchmark)"),
+        ("nginx", "the servers (benchmark)"),
+        ("wrk", "their clients (benchmark)"),
+    ])
+}
+
+/// Installs what the benchmark of migrations lacks.
+///
+/// # Errors
+/// As [`run`].
+pub fn libvirt() -> Result<()> {
+    demo(&Vec::from_iter(TESTS.iter().copied().filter(|(name, _)| {
+        ["libvirt", "qemu", "tini"].iter().any(|start| name.starts_with(start))
+    })))
 }
 
 /// Installs what the benchmark of the Cluster API lacks.

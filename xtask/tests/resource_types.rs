@@ -6,12 +6,15 @@ use xtask::step::{output, root};
 
 /// Code that names built-in resource types, and why it must. All other code of the product knows types by their
 /// schemas, so that a new type needs no change there.
-const NAMES_TYPES: [(&str, &str); 11] = [
+const NAMES_TYPES: [(&str, &str); 14] = [
     ("types/src/kinds/", "their schemas"),
     ("types/src/kinds.rs", "the table of them"),
     ("types/src/properties/outside.rs", "advice: what to use instead of some commands"),
     ("node/resmon/src/kinds/", "what their resources do"),
     ("node/replica/", "what the resources of one type do"),
+    ("node/guests/", "the same"),
+    ("ipowner/src/balance", "the same"),
+    ("core/src/database/balancers.rs", "checks the resources of one type against other objects"),
     ("node/resmon/src/daemons.rs", "advice"),
     ("node/resmon/src/storage/", "mounts and checks what is on a disk"),
     ("admin/cli/src/import.rs", "makes resources of what other clusters have"),

@@ -11,6 +11,7 @@ use wolfpack_insight::incident::{Stage, incidents};
 use wolfpack_insight::readiness;
 use wolfpack_insight::story::Story;
 use wolfpack_types::api::{ClusterStatus, NetworkStatus, NodeState};
+use wolfpack_types::balance::ServerState;
 use wolfpack_types::copies::{Health, MirrorStatus};
 use wolfpack_types::event::Severity;
 use wolfpack_types::instances::InstanceStatus;
@@ -191,6 +192,25 @@ fn groups(page: &mut Page, s: &ClusterStatus) {
         page.sample("group_recent_failovers", &[("group", &group.name)], count);
     }
     instances(page, s);
+    servers(page, s);
+}
+
+fn servers(page: &mut Page, s: &ClusterStatus) {
+    page.gauge("server_state", "Whether a server of a load balancer is in this state.");
+    for (r, server) in
+        s.resources.iter().flat_map(|r| r.servers.iter().map(move |server| (r, server)))
+    {
+        for state in
+            [ServerState::Up, ServerState::Drained, ServerState::Down, ServerState::Fallback]
+        {
+            let labels = [
+                ("resource", &*r.name),
+                ("server", &server.address),
+                ("state", &state.to_string()),
+            ];
+            page.sample("server_state", &labels, u8::from(server.state == state));
+        }
+    }
 }
 
 fn instances(page: &mut Page, s: &ClusterStatus) {

@@ -242,7 +242,9 @@ fn resources(g: &GroupLine) -> String {
         return "none".into();
     }
     if g.not_online.is_empty() {
-        return format!("{online} online");
+        let details =
+            if g.details.is_empty() { String::new() } else { format!("; {}", names(&g.details)) };
+        return format!("{online} online{details}");
     }
     if g.state == GroupState::Offline && g.wanted == Wanted::Offline {
         return format!("{}", g.resources);

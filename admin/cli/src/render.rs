@@ -208,6 +208,16 @@ fn resource_details(resources: &[ResourceStatus]) -> String {
         if let Some(ms) = r.restarts_in_ms {
             out.push_str(&format!("  it restarts in {}\n", clock::span(ms.saturating_mul(1000))));
         }
+        for s in &r.servers {
+            let colon = if s.why.is_empty() { "" } else { ": " };
+            out.push_str(&format!(
+                "  server {}, weight {}, is {}{colon}{}\n",
+                clean(&s.address),
+                s.weight,
+                s.state,
+                clean(&s.why)
+            ));
+        }
         for (key, value) in &r.properties {
             out.push_str(&format!("  {} = {}\n", clean(key), clean(value)));
         }

@@ -1,11 +1,12 @@
 //! `wolfpack role`: shows the role files of this machine, and orders the jobs that use them.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use clap::{ArgGroup, Args, Subcommand, ValueEnum};
 use serde_json::json;
 use wolfpack_jobs::role::file;
 use wolfpack_jobs::stored;
+use wolfpack_types::domain::Domain;
 use wolfpack_types::jobs::{ExistingData, NewRole, Order, Storage};
 use wolfpack_types::mirror::asked::NewCopy;
 
@@ -14,7 +15,7 @@ use crate::exit::{Exit, Failure};
 use crate::output::Output;
 use crate::session::Session;
 use crate::table::{Table, clean};
-use crate::{flags, job};
+use crate::{flags, job, text_file};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -61,7 +62,10 @@ pub(crate) struct Create {
     group: String,
     /// A free address for its clients
     #[arg(long, value_name = "IP/PREFIX")]
-    address: String,
+    address: Option<String>,
+    /// Of a virtual machine: its definition, as 'virsh dumpxml --inactive' prints it
+    #[arg(long, value_name = "FILE")]
+    domain: Option<PathBuf>,
     /// The network of that address; default: the one whose subnet has it
     #[arg(long)]
     network: Option<String>,
@@ -98,7 +102,7 @@ pub(crate) struct Create {
 enum Existing {
     /// Use it, and copy nothing
     Keep,
-    /// Rename it, and copy the node's data
+    /// Rename it, and copy the node's data; the disk of a virtual machine is overwritten
     Replace,
 }
 
@@ -120,13 +124,20 @@ pub(crate) fn run(session: &Session, output: &mut Output, command: &Role) -> Res
 
 impl Create {
     fn order(&self) -> Result<NewRole, Failure> {
-        let set = flags::properties(&self.set).map_err(|e| Failure::new(Exit::Usage, e, ""))?;
+        let mut set = flags::properties(&self.set).map_err(|e| Failure::new(Exit::Usage, e, ""))?;
+        if let Some(file) = &self.domain {
+            let text = text_file::read(file)?;
+            Domain::parse(&text).map_err(|why| {
+                Failure::new(Exit::Invalid, format!("{}: {}", file.display(), clean(&why)), "")
+            })?;
+            set.insert("domain".into(), text);
+        }
         let mirror = self.mirror.map(|bytes| Storage::Mirror { bytes, on: self.on.clone() });
         let disk = self.disk.clone().map(|name| Storage::Disk { name, format: self.format });
         Ok(NewRole {
             role: self.role.clone(),
             group: self.group.clone(),
-            address: self.address.clone(),
+            address: self.address.clone().unwrap_or_default(),
             network: self.network.clone(),
             storage: mirror.or(disk),
             existing_data: self.existing_data.map(|existing| match existing {

@@ -181,6 +181,7 @@ mod tests {
                 retries_in_ms: None,
                 instances: Vec::new(),
                 needs: Vec::new(),
+                guest: None,
                 protection: Protection::Lease,
                 decision: Default::default(),
                 failovers_wall_ms: Vec::new(),

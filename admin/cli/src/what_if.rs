@@ -120,6 +120,9 @@ fn outage(forecast: &Forecast, online: bool, story: &Story, group: &str) -> Stri
     if !online {
         return "It is offline and would stay offline: no outage.".into();
     }
+    if let Some(guest) = &forecast.guest {
+        return clean(guest);
+    }
     let start = match last_start(story, group) {
         Some(us) => format!("then it starts, which took {} the last time", clock::span(us)),
         None => "then it starts".to_owned(),

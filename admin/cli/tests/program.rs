@@ -134,6 +134,7 @@ fn group(state: GroupState) -> Reply {
         retries_in_ms: None,
         instances: Vec::new(),
         needs: Vec::new(),
+        guest: None,
         protection: Protection::Lease,
         decision: Default::default(),
         failovers_wall_ms: Vec::new(),

@@ -52,6 +52,7 @@ pub(crate) fn group(state: GroupState) -> GroupStatus {
         retries_in_ms: None,
         instances: Vec::new(),
         needs: Vec::new(),
+        guest: None,
         protection: Protection::Reserved,
         decision: Default::default(),
         failovers_wall_ms: Vec::new(),
@@ -75,6 +76,7 @@ pub(crate) fn resource(state: ResourceState, why: &str) -> ResourceStatus {
         restarts_in_ms: None,
         not_ended: false,
         reported_load: None,
+        servers: Vec::new(),
         properties: BTreeMap::from([("address".into(), "10.0.0.5/24".into())]),
     }
 }

@@ -8,6 +8,7 @@ use wolfpack_types::api::{GroupStatus, Reply, Request, ResourceStatus};
 use wolfpack_types::copies::STAYS;
 use wolfpack_types::objects::{GroupState, ResourceState, Wanted};
 
+use crate::guests;
 use crate::problems::reasons;
 
 /// A failure must last this long before it is believed: right after the change the state may still be the one from
@@ -154,6 +155,8 @@ fn drain_progress(node: &str, groups: &[GroupStatus]) -> Progress {
     }
     let mut state = format!("not finished: {}", names.join(", "));
     for group in left(node, groups) {
+        state.extend(guests::progress(group).map(|copied| format!("; '{}': {copied}", group.name)));
+        state.extend(guests::stuck(group).map(|why| format!("; {why}")));
         if let Some((_, why)) = group.because.split_once(STAYS) {
             state += &format!("; '{}' waits for node{why}", group.name);
         }
@@ -167,7 +170,8 @@ fn drain_progress(node: &str, groups: &[GroupStatus]) -> Progress {
 
 fn group_progress(target: &Target, group: &GroupStatus) -> Progress {
     let on = crate::instances::place(group).unwrap_or_else(|| "no node".into());
-    let state = format!("{} on {on}", group.state);
+    let copied = guests::progress(group).map(|copied| format!(", {copied}")).unwrap_or_default();
+    let state = format!("{} on {on}{copied}", group.state);
     let moved = match target {
         Target::Moved { to: Some(to), .. } => group.owner.as_ref() == Some(to),
         Target::Moved { to: None, from } => group.owner.is_some() && group.owner != *from,
@@ -189,6 +193,9 @@ fn group_progress(target: &Target, group: &GroupStatus) -> Progress {
         (Target::Moved { .. }, GroupState::Online | GroupState::PartialOnline)
             if group.moving_to.is_none() =>
         {
+            if let Some(why) = group.guest.as_ref().and_then(|guest| guest.failure.clone()) {
+                return Progress::Failed(format!("it stays {state}"), why);
+            }
             let end = if moved { state } else { format!("it did not stay there, and is {state}") };
             Progress::Failed(end, group.because.clone())
         }

@@ -64,6 +64,9 @@ pub struct GroupLine {
     /// Of a group that runs on several nodes: these, with their roles.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub instances: Option<String>,
+    /// The servers of its load balancers, or the migration of its guest, in a few words each.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub details: Vec<String>,
     pub resources: usize,
     /// Those of its resources that are not online, with their states.
     pub not_online: Vec<(String, ResourceState)>,
@@ -163,6 +166,12 @@ impl GroupLine {
             moving_to: g.moving_to.clone(),
             owner: g.owner.clone(),
             instances: crate::instances::place(g).filter(|_| g.owner.is_none()),
+            details: members
+                .iter()
+                .flat_map(|r| &r.servers)
+                .map(|s| format!("{} {}", s.address, s.state))
+                .chain(crate::guests::progress(g))
+                .collect(),
             resources: members.len(),
             not_online: others.map(|r| (r.name.clone(), r.state)).collect(),
             well: match g.wanted {

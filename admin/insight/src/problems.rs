@@ -14,7 +14,7 @@ use wolfpack_types::heartbeat::Reach;
 use wolfpack_types::monitor::WatchdogState;
 use wolfpack_types::objects::{GroupState, ResourceState, UNTIL_RESTART, Wanted};
 
-use crate::{clean, clock, instances, mirrors};
+use crate::{clean, clock, guests, instances, mirrors, servers};
 
 /// Failed resources named with their group.
 const REASONS_MAX: usize = 3;
@@ -81,6 +81,8 @@ pub fn present(s: &ClusterStatus) -> Vec<Problem> {
         out.extend(mirrors::problems(s, clock::now_us()));
         out.extend(of_groups(s));
         out.extend(s.groups.iter().flat_map(instances::problems));
+        out.extend(s.groups.iter().flat_map(guests::problems));
+        out.extend(s.resources.iter().flat_map(servers::problems));
         out.extend(s.groups.iter().filter_map(unproven));
         out.extend(s.resources.iter().filter_map(|r| resource(r, &s.groups)));
         out.extend(s.resources.iter().filter_map(concern));

@@ -92,10 +92,19 @@ fn pending(s: &ClusterStatus, group: &str) -> Option<Delay> {
     resources(s, group).find(|r| !settled.contains(&r.state)).map(|r| Delay::Working(describe(r)))
 }
 
+fn not_migrating(g: &GroupStatus) -> Result<(), Delay> {
+    let copied = wolfpack_insight::guests::progress(g);
+    copied.map_or(Ok(()), |copied| Err(Delay::Working(format!("group '{}': {copied}", g.name))))
+}
+
 fn runs(s: &ClusterStatus, g: &GroupStatus) -> Result<(), Delay> {
     if (g.state == GroupState::Online || g.as_wanted) && g.moving_to.is_none() {
         return Ok(());
     }
+    if let Some(why) = wolfpack_insight::guests::stuck(g) {
+        return Err(Delay::Failed(why));
+    }
+    not_migrating(g)?;
     let groups = || [&g.name].into_iter().chain(&g.needs);
     let failed =
         groups().flat_map(|name| resources(s, name)).find(|r| r.state == ResourceState::Failed);
@@ -106,6 +115,8 @@ fn runs(s: &ClusterStatus, g: &GroupStatus) -> Result<(), Delay> {
 }
 
 pub(crate) fn all_run(s: &ClusterStatus) -> Result<(), Delay> {
+    // The other guests wait for their turn.
+    wanted(s).try_for_each(not_migrating)?;
     wanted(s).try_for_each(|group| runs(s, group))
 }
 

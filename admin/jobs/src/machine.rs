@@ -24,6 +24,7 @@ pub(crate) enum Script {
     Prepare,
     Stop,
     FinishCopy,
+    CopyImage,
     Restore,
     Release,
     Download,
@@ -39,6 +40,7 @@ impl Script {
             Self::Prepare => include_str!("scripts/prepare.sh"),
             Self::Stop => "stop_units",
             Self::FinishCopy => include_str!("scripts/finish-copy.sh"),
+            Self::CopyImage => include_str!("scripts/copy-image.sh"),
             Self::Restore => include_str!("scripts/restore.sh"),
             Self::Release => "systemctl daemon-reload; sync -f /etc",
             Self::Download => include_str!("scripts/download.sh"),
@@ -49,7 +51,10 @@ impl Script {
 
     /// Whether a job that is cancelled may end it halfway.
     pub(crate) const fn may_be_killed(self) -> bool {
-        matches!(self, Self::Inspect | Self::Copy | Self::FinishCopy | Self::Download)
+        matches!(
+            self,
+            Self::Inspect | Self::Copy | Self::FinishCopy | Self::CopyImage | Self::Download
+        )
     }
 }
 
@@ -103,7 +108,8 @@ pub(crate) fn set_up(
                 ExistingData::Keep => ("EXISTING", "keep".into()),
                 ExistingData::Replace => ("EXISTING", "replace".into()),
             }));
-            if let Some(Storage::Mirror { on, .. }) = &new.storage {
+            if let Some(Storage::Mirror { on, bytes }) = &new.storage {
+                all.push(("MIRROR_BYTES", bytes.to_string()));
                 let own = on.iter().filter(|copy| copy.node == s.node);
                 all.extend(own.map(|copy| ("VOLUME", copy.volume.clone())));
             }

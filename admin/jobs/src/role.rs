@@ -48,6 +48,8 @@ pub struct Instance {
     pub(crate) more_groups: Vec<String>,
     #[serde(default)]
     read_address: String,
+    #[serde(default)]
+    is_guest: bool,
     /// Content by path, for every node.
     pub(crate) files: BTreeMap<String, String>,
     pub(crate) scripts: Scripts,
@@ -71,6 +73,11 @@ impl Instance {
     pub(crate) fn groups<'a>(&self, s: &'a ClusterStatus) -> Vec<&'a String> {
         let more = s.groups.iter().filter(|g| self.more_groups.contains(&g.name));
         self.group(s).into_iter().chain(more).map(|g| &g.name).collect()
+    }
+
+    fn has_disk(&self) -> bool {
+        !self.data.is_empty()
+            || self.is_guest && self.values.get("device").is_some_and(|device| !device.is_empty())
     }
 
     pub(crate) fn resource(&self, name: &str) -> String {

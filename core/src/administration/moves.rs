@@ -31,6 +31,9 @@ pub(super) fn move_group(
     let (to, decision) = match to {
         Some(to) => {
             let node = database.node_by_name(to)?.id;
+            if node == owner.node && database.awaited_guest(group).is_some() {
+                return Ok(Update::CancelMove { group: group.id, since: group.owned_since });
+            }
             let cut_off = || nodes.cuts_off(group, node).filter(|_| !force);
             if let Some(why) = nodes.bars(group, node).or_else(cut_off) {
                 let why = why.in_words();

@@ -252,6 +252,12 @@ impl Database {
                 let to = Move { to: *to, cause: cause.clone(), decision: decision.clone() };
                 self.start_move(*group, to, entry.wall_ms, touched);
             }
+            Update::CancelMove { group, .. } => {
+                if let Some(g) = self.groups.get_mut(group) {
+                    g.moving = None;
+                    touched.group(*group);
+                }
+            }
             Update::GroupOffline { group, .. } => {
                 if let Some(g) = self.groups.get_mut(group) {
                     g.released = true;
@@ -357,6 +363,7 @@ impl Database {
             | Update::GroupOffline { group, .. }
             | Update::GroupFailed { group, .. }
             | Update::PreemptGroup { group, .. }
+            | Update::CancelMove { group, .. }
             | Update::RetryGroup { group, .. } => keys.push(Key::Group(*group)),
             Update::SetProperties { object, .. } | Update::Rename { object, .. } => {
                 keys.push(match object {

@@ -99,6 +99,7 @@ impl Database {
         }
         self.possible(update)?;
         self.check_definitions(update)?;
+        self.check_guests(update)?;
         match update {
             Update::CreateCluster { cluster, nodes } => check_cluster(cluster, nodes),
             Update::CreateGroup(group) => {
@@ -174,6 +175,12 @@ impl Database {
         {
             return Err(refuse(format!("property '{new}' {UPGRADE_FIRST}")));
         }
+        if self.functional_level() < VersionRange::THIRD
+            && (schema.traits.balances || schema.traits.migrates)
+        {
+            return Err(refuse(format!("type '{}' {UPGRADE_FIRST}", schema.name)));
+        }
+        self.check_balancer(resource).map_err(refuse)?;
         self.check_defined(resource).map_err(refuse)?;
         self.check_replicated(resource, schema).map_err(refuse)?;
         // What brings an address can stand for any other type that does.
@@ -315,6 +322,7 @@ impl Database {
             | Update::AssignOwner { .. }
             | Update::GroupFailed { .. }
             | Update::PreemptGroup { .. }
+            | Update::CancelMove { .. }
             | Update::RetryGroup { .. } => self.possible_ownership(update),
             Update::Batch(_) => Err(invalid("a batch cannot hold another batch")),
             Update::Tree(transaction) => self.possible_transaction(transaction),
@@ -446,6 +454,10 @@ impl Database {
                 }
                 Ok(())
             }
+            Update::CancelMove { group, since } => match self.group(*group)? {
+                g if g.owned_since == *since && self.awaited_guest(g).is_some() => Ok(()),
+                _ => late("the move is over, or its guest has left"),
+            },
             Update::RetryGroup { group, since } => {
                 let g = self.group(*group)?;
                 if g.failed.is_some() && g.owned_since == *since {
@@ -549,13 +561,11 @@ fn check_resource(resource: &Resource, schema: Option<&TypeSchema>) -> Result<()
             resource.name
         )));
     }
-    let long = resource
-        .properties
-        .iter()
-        .find(|(key, value)| key.len() > STRING_BYTES_MAX || value.len() > STRING_BYTES_MAX);
-    if let Some((key, _)) = long {
-        let key: String = key.chars().take(80).collect();
-        return Err(invalid(format!("property '{key}' is longer than {STRING_BYTES_MAX} bytes")));
+    for (key, value) in &resource.properties {
+        let limit = kinds::bytes_max(resource.kind.name(), key).unwrap_or(STRING_BYTES_MAX);
+        if key.len().max(value.len()) > limit {
+            return Err(invalid(format!("property '{key:.80}' is longer than {limit} bytes")));
+        }
     }
     let shadows = schema.is_some_and(|s| !s.is_built_in() && kinds::built_in(&s.name).is_some());
     if !shadows {

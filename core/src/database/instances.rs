@@ -167,6 +167,7 @@ impl Database {
         let claims = self.index.types.sole(resource);
         let is_single = self.has_disk(resource)
             || self.has_address(resource)
+            || self.is_guest(resource)
             || self.promotes(resource).is_some()
             || claims.iter().any(|sole| matches!(sole, Sole::Address(_)));
         let why = match () {

@@ -379,8 +379,11 @@ impl Database {
                 let wanted = format!("'{was}' (to become '{value}')");
                 return Err(Refusal::Precondition { what, wanted, found: format!("'{found}'") });
             }
-            if name.len() > STRING_BYTES_MAX || value.len() > STRING_BYTES_MAX {
-                return Err(invalid(format!("a property has at most {STRING_BYTES_MAX} bytes")));
+            let kind =
+                if let Changed::Resource(resource) = &changed { resource.kind.name() } else { "" };
+            let limit = wolfpack_types::kinds::bytes_max(kind, name).unwrap_or(STRING_BYTES_MAX);
+            if name.len().max(value.len()) > limit {
+                return Err(invalid(format!("a property has at most {limit} bytes")));
             }
             let set = match &mut changed {
                 Changed::Group(group) => self.set_of_group(group, name, value),

@@ -99,7 +99,7 @@ impl Database {
                 hold::obstacle(resource.kind.name(), Some(schema), &resource.properties)
         {
             return Err(format!(
-                "a lost primary is stopped by killing its processes, but {why}; if they do all its work, add '--set hold=true'"
+                "a lost primary is stopped by killing its processes, but {why}; if they do all its work, add '--hold yes'"
             ));
         }
         match self.replicated(resource.group).filter(|other| other.id != resource.id) {

@@ -45,8 +45,10 @@ impl ResourceManager {
         let Some(local) = self.locals.get_mut(&id).filter(|l| l.phase == Phase::Online) else {
             return;
         };
-        let built_in = here.database.schema(resource.kind).is_some_and(TypeSchema::is_built_in);
-        if built_in || local.given == resource.properties {
+        let is_fixed = |schema: &TypeSchema| schema.is_built_in() && !schema.traits.balances;
+        if here.database.schema(resource.kind).is_some_and(is_fixed)
+            || local.given == resource.properties
+        {
             return;
         }
         local.given.clone_from(&resource.properties);

@@ -70,12 +70,22 @@ impl ResourceManager {
     /// can do so without what has failed.
     pub(super) fn may_run(&self, here: &Here<'_>, group: &Group) -> bool {
         group.wanted == Wanted::Online
-            && (group.moving.is_none() || self.has_strays(here.database, group.id))
+            && (group.moving.is_none()
+                || self.has_strays(here.database, group.id)
+                || self.awaits_guest(here, group))
             && group.preempted.is_none()
             && !group.released
             && !self.leaving
             && !self.offers.contains_key(&group.id)
             && !self.unserved.contains(&group.id)
+    }
+
+    /// V4. A guest that is starting may be one that has just migrated here.
+    fn awaits_guest(&self, here: &Here<'_>, group: &Group) -> bool {
+        let local = here.database.awaited_guest(group).and_then(|guest| self.locals.get(&guest.id));
+        local.is_some_and(|l| {
+            matches!(l.phase, Phase::Online | Phase::Lost | Phase::Starting { .. })
+        })
     }
 
     /// What is down and not wanted is plainly offline, and its next start is a first one.
@@ -356,7 +366,9 @@ impl ResourceManager {
         let running: BTreeSet<_> =
             self.locals.values().filter(|l| !l.phase.is_down()).map(|l| l.group).collect();
         for group in here.database.groups.values() {
-            let going = group.moving.is_some() || self.leaving;
+            // An offer may still commit after its move was cancelled, so it is never taken back.
+            let going =
+                group.moving.is_some() || self.leaving || self.offers.contains_key(&group.id);
             let mine = group.owner == Some(self.me) && !group.released;
             let stays = || self.has_strays(here.database, group.id);
             if !going || !mine || running.contains(&group.id) || stays() {

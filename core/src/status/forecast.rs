@@ -197,6 +197,7 @@ fn group_moves(
     match update {
         Ok(Some(Update::MoveGroup { to, decision, .. })) => {
             forecast.moves.push(moved(facts, group, to, &decision));
+            forecast.guest = database.way_to(group.id, to).map(|way| way.to_string());
         }
         Ok(_) => {}
         Err(refusal) => return Err(Refusal::Invalid(refusal.what)),

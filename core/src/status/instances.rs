@@ -61,6 +61,13 @@ fn one(facts: &Facts<'_>, database: &Database, group: &Group, node: NodeId) -> I
         is_member && !database.drains(node) && group.wanted == Wanted::Online && !matter.is_empty();
     InstanceStatus {
         node: facts.name(node),
+        addresses: database
+            .nodes
+            .get(&node)
+            .iter()
+            .flat_map(|n| &n.contact)
+            .flat_map(|c| c.addresses.values().copied())
+            .collect(),
         state,
         expected,
         why: why.unwrap_or_default(),

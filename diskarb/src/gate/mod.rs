@@ -23,6 +23,7 @@
 mod control;
 mod devices;
 mod message;
+pub mod stand_in;
 mod sys;
 mod table;
 

@@ -92,6 +92,18 @@ const TIMEOUT: &str = "OCF_RESKEY_CRM_meta_timeout";
 const FORCE: [&str; 2] = ["OCF_RESKEY_force_stop", "OCF_RESKEY_force_kill"];
 
 impl Action {
+    /// A program of the machine, as root and with no environment but the search path.
+    pub(crate) fn tool(program: &str, arguments: &[&str], timeout: Duration) -> Self {
+        Self {
+            program: launch::place(program.as_ref()),
+            arguments: arguments.iter().map(|&word| word.into()).collect(),
+            environment: BTreeMap::from([("PATH".into(), PATH.into())]),
+            timeout,
+            inside: false,
+            process: ProcessProperties::default(),
+        }
+    }
+
     /// The same with no more than this time, and told so: an agent uses force when its time is nearly over.
     pub(crate) fn within(&self, limit: Duration) -> Self {
         let mut action = Self { timeout: self.timeout.min(limit), ..self.clone() };

@@ -180,6 +180,20 @@ impl Cgroup {
         places.into_iter().find(|p| p.join("cgroup.kill").exists()).map(|path| Self { path })
     }
 
+    /// The one that libvirt has made for a guest, with or without systemd. None if it makes none.
+    pub(crate) fn of_guest(pid: i32) -> Option<Self> {
+        let all = fs::read_to_string(format!("/proc/{pid}/cgroup")).ok()?;
+        Path::new(all.lines().find_map(|line| line.strip_prefix("0::"))?).ancestors().find_map(
+            |path| {
+                let name = path
+                    .file_name()?
+                    .to_str()
+                    .filter(|n| n.starts_with("machine-qemu") || n.ends_with(".libvirt-qemu"))?;
+                Self::of_unit(path.to_str()?, name)
+            },
+        )
+    }
+
     /// One that systemd makes whenever it starts a service, and removes after it. None without version 2.
     pub(crate) fn of_future(control_group: &str) -> Option<Self> {
         let relative = Path::new(control_group.strip_prefix('/')?);

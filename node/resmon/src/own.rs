@@ -104,6 +104,15 @@ impl Own {
         sets.iter().flat_map(|set| set.split('|')).nth(index).map_or(Ok(None), status)
     }
 
+    /// A request of a built-in type, which is not held to the scope.
+    ///
+    /// # Errors
+    /// The service refuses or does not answer.
+    pub(crate) fn ask_freely(&self, request: &Request) -> Result<Reply, ErrorReply> {
+        let _turn = lock(&TURN);
+        self.request(request)
+    }
+
     fn used(&self) -> Result<usize, ErrorReply> {
         let key = self.scope.key.clone();
         let top = match self.request(&Request::TreeGet { key: key.clone(), name: None }) {

@@ -6,16 +6,19 @@
 #![forbid(unsafe_code)]
 
 mod apply;
+mod balance;
 mod database;
 mod disk;
 mod failover;
 mod idle;
 mod load;
+mod migration;
 mod mirror;
 mod net;
 mod pcsd;
 mod policy;
 mod resources;
+mod spread;
 mod troubles;
 mod updates;
 mod witness;
@@ -40,6 +43,10 @@ enum Bench {
     Core(updates::Options),
     /// Replicated PostgreSQL: time without commits beside Patroni, speed beside bare replication.
     Database(database::Options),
+    /// Load balancing: requests a second and outage, beside HAProxy behind keepalived.
+    Balance(balance::Options),
+    /// The pause of a virtual machine that moves, beside a bare 'virsh migrate --live'.
+    Migration(migration::Options),
     /// Holding and taking disks: both exclusions, one disk and many, at a target on loopback.
     Disk(disk::Options),
     /// A mirrored disk on virtual machines: outage beside Pacemaker with DRBD, speed beside bare DRBD.
@@ -68,6 +75,8 @@ impl Bench {
             Self::Config(options) => apply::run(options),
             Self::Core(options) => updates::run(options),
             Self::Database(options) => database::run(options),
+            Self::Balance(options) => balance::run(options),
+            Self::Migration(options) => migration::run(options),
             Self::Disk(options) => disk::run(options),
             Self::Mirror(options) => mirror::run(options),
             Self::Net(options) => net::run(options),

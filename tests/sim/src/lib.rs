@@ -26,6 +26,7 @@ pub mod forgery;
 pub mod freeze;
 mod ghost;
 mod guard;
+pub mod guest;
 pub mod hold;
 pub mod invariants;
 pub mod liveness;

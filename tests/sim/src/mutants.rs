@@ -6,7 +6,7 @@ use std::ops::Range;
 use wolfpack_types::{Rule, Rules};
 
 use crate::invariants::Violation;
-use crate::{many, mirror, replica, scenes};
+use crate::{guest, many, mirror, replica, scenes};
 
 /// Where a missing rule is found.
 #[derive(Clone, Debug)]
@@ -17,6 +17,8 @@ pub enum Found {
     MirrorSeeds(Range<u64>),
     /// In random runs of replicated servers.
     Replicas,
+    /// In random runs of a virtual machine.
+    Guests,
     /// In a directed scene.
     Scene(&'static str),
     /// Nowhere here, and why; another test looks at it.
@@ -31,6 +33,7 @@ impl std::fmt::Display for Found {
                 write!(f, "`--mirror`, a seed from {} to {}", seeds.start, seeds.end - 1)
             }
             Self::Replicas => f.write_str("random runs of replicated servers"),
+            Self::Guests => f.write_str("random runs of a guest"),
             Self::Scene(name) => write!(f, "scene `{name}`"),
             Self::NotHere(why) => write!(f, "not here: {why}"),
         }
@@ -114,8 +117,13 @@ pub fn table() -> Vec<Mutant> {
             ),
         ),
     ];
-    let all =
-        mutants.into_iter().chain(OF_HOLDS).chain(OF_STATUS).chain(OF_MIRRORS).chain(OF_REPLICAS);
+    let all = mutants
+        .into_iter()
+        .chain(OF_HOLDS)
+        .chain(OF_STATUS)
+        .chain(OF_MIRRORS)
+        .chain(OF_REPLICAS)
+        .chain(OF_GUESTS);
     all.map(|(name, without, found)| Mutant { name, without, found }).collect()
 }
 
@@ -172,6 +180,14 @@ const OF_REPLICAS: [(&str, Rule, Found); 7] = [
     ("RebuiltUnrecorded", Rule::ReplicaRebuild, Found::Replicas),
 ];
 
+const OF_GUESTS: [(&str, Rule, Found); 5] = [
+    ("RunsUnclaimed", Rule::GuestClaim, Found::Guests),
+    ("AnyMemoryResumed", Rule::GuestReceipt, Found::Guests),
+    ("SentUnfinished", Rule::GuestSent, Found::Guests),
+    ("SourceResumesReceiver", Rule::GuestOwn, Found::Guests),
+    ("MoveDoesNotWait", Rule::GuestWaits, Found::Guests),
+];
+
 /// The table, as it stands in `docs/internals/testing.md`.
 #[must_use]
 pub fn markdown() -> String {
@@ -189,6 +205,7 @@ pub fn hunt(mutant: &Mutant) -> Option<Violation> {
             seeds.clone().find_map(|seed| mirror::run(seed, &rules, false).violation)
         }
         Found::Replicas => (0..5000).find_map(|seed| replica::run(seed, &rules).err()),
+        Found::Guests => (0..2000).find_map(|seed| guest::run(seed, &rules).err()),
         Found::Scene(name) => scenes::Scene::named(name)?.play(&rules, false).violation,
         Found::NotHere(_) => None,
     }

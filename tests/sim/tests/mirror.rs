@@ -1,4 +1,4 @@
-//! The rules of mirrored disks and replicated servers hold. Their mutants are hunted in `rules.rs`.
+//! The rules of mirrored disks, replicated servers and guests hold. Their mutants are hunted in `rules.rs`.
 
 use wolfpack_sim::Rules;
 use wolfpack_sim::mirror::{Tally, run};
@@ -30,6 +30,14 @@ fn replicated_servers_hold_in_random_runs() {
         std::env::var("WOLFPACK_REPLICA_SEEDS").map_or(1000, |count| count.parse().unwrap());
     for seed in 0..seeds {
         wolfpack_sim::replica::run(seed, &Rules::ALL)
+            .unwrap_or_else(|found| panic!("seed {seed}: {found}"));
+    }
+}
+
+#[test]
+fn guests_hold_in_random_runs() {
+    for seed in 0..2000 {
+        wolfpack_sim::guest::run(seed, &Rules::ALL)
             .unwrap_or_else(|found| panic!("seed {seed}: {found}"));
     }
 }

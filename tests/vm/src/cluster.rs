@@ -170,11 +170,15 @@ impl Cluster {
     /// # Errors
     /// As [`Lab::new`].
     pub fn new(options: ClusterOptions) -> Result<Self> {
-        let machines = LabOptions {
+        let mut machines = LabOptions {
             machines: options.nodes,
             programs: !options.packaged,
             ..options.lab.clone()
         };
+        if options.packaged {
+            // Their root is in memory, and has the debug programs twice during an upgrade.
+            machines.machine.memory = machines.machine.memory.max(1024);
+        }
         let mut lab = Lab::new(&machines)?;
         for (path, content) in &options.files {
             lab.install(path, content)?;

@@ -155,6 +155,8 @@ fn every_role_keeps_what_it_has_acknowledged() -> Result<()> {
     let files = fs::read_dir(root().join("roles"))?.flatten();
     let mut all: Vec<_> =
         files.map(|f| f.file_name().to_string_lossy().replace(".toml", "")).collect();
+    // It has a scenario of its own.
+    all.retain(|name| name != "virtual-machine");
     // Two roles of one application cannot share a cluster.
     all.sort_by_key(|name| (name.contains('-'), name.clone()));
     let names = std::env::var(ROLES_VARIABLE).unwrap_or_else(|_| all.join(","));

@@ -248,6 +248,9 @@ pub struct GroupStatus {
     /// The groups whose instances must be online on its node.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub needs: Vec<String>,
+    /// Its virtual machine, if it has one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub guest: Option<crate::guest::GuestStatus>,
 }
 
 /// P7: computed and shown.
@@ -287,6 +290,9 @@ pub struct ResourceStatus {
     /// The load that it reports.
     #[serde(default)]
     pub reported_load: Option<u32>,
+    /// Of a load balancer that is online.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub servers: Vec<crate::balance::ServerStatus>,
     /// Its common properties, as 'resource set' takes them.
     #[serde(default)]
     pub policy: BTreeMap<String, String>,

@@ -12,6 +12,7 @@ use std::collections::BTreeMap;
 
 use super::split_words;
 use crate::hold;
+use crate::kinds::virtual_machine;
 use crate::schema::{AGENT_PREFIX, PropertySchema, TypeSchema, ValueKind, common};
 
 /// `true`: another daemon does its work; `false`: no, whatever the type or the command looks like.
@@ -72,7 +73,7 @@ const CLIENTS: [(&str, &str); 14] = [
     ("systemctl", "type 'generic-service' with the unit"),
     ("systemd-run", "the program itself as the command, without systemd-run"),
     ("machinectl", "an OCF agent or a script that also stops it"),
-    ("virsh", "type 'ocf:heartbeat:VirtualDomain'"),
+    ("virsh", "type 'virtual-machine' or 'ocf:heartbeat:VirtualDomain'"),
     ("xl", "type 'ocf:heartbeat:Xen'"),
     ("lxc", "type 'ocf:heartbeat:lxc'"),
     ("lxc-start", "type 'ocf:heartbeat:lxc'"),
@@ -108,6 +109,9 @@ pub fn of(
         Some("false") => None,
         Some("true") => Some(how),
         _ if is_known(kind) || schema.is_some_and(|s| s.traits.runs_outside) => Some(how),
+        _ if schema?.traits.migrates => {
+            virtual_machine::has_shared_storage(properties).then_some(how)
+        }
         _ => client(schema?.command(properties)?).map(|_| Outside::Unseen),
     }
 }

@@ -19,12 +19,23 @@ pub const ADDRESSES: &str = "ip_addresses";
 /// Of an instance: the nodes of its group, separated by blanks, and the identity of its definition.
 pub const INSTANCES: &str = "wolfpack_instances";
 pub const DEFINITION: &str = "wolfpack_definition";
+/// Of an address: the TCP ports whose connections end at other servers, separated by blanks.
+pub const BALANCED_PORTS: &str = "wolfpack_balanced_ports";
 
 /// Whether the core adds a property of this name; it is in no schema.
 #[must_use]
 pub fn is_resolved(name: &str) -> bool {
-    [DISK_SPEC, DISK_ID, DISK_EXCLUSION, DISK_MIRRORED, ADDRESSES, INSTANCES, DEFINITION]
-        .contains(&name)
+    [
+        DISK_SPEC,
+        DISK_ID,
+        DISK_EXCLUSION,
+        DISK_MIRRORED,
+        ADDRESSES,
+        INSTANCES,
+        DEFINITION,
+        BALANCED_PORTS,
+    ]
+    .contains(&name)
 }
 
 /// The properties as their type knows them.

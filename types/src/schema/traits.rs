@@ -37,6 +37,12 @@ pub struct Traits {
     /// May contain passwords. Of types that are not built in, all properties may.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub secret: Vec<Text>,
+    /// It spreads connections over servers, and takes new properties while it is online.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub balances: bool,
+    /// A planned move waits until it has gone ahead to the new owner.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub migrates: bool,
     /// Its monitor gets the addresses of the resources on which it depends.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub takes_addresses: bool,

@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use crate::step::output;
 
 /// The packages whose programs are installed.
-const PROGRAMS: [&str; 10] = [
+const PROGRAMS: [&str; 11] = [
     "wolfpack-service",
     "wolfpack-resmon",
     "wolfpack-mirror",
@@ -21,6 +21,7 @@ const PROGRAMS: [&str; 10] = [
     "wolfpack-notify",
     "wolfpack-probe",
     "wolfpack-replica",
+    "wolfpack-guests",
 ];
 
 /// The bill for the repository at `root`.

@@ -247,6 +247,9 @@ impl Verdict {
             let since_us = times(&missing).into_iter().min();
             return Self { severity: Tone::Error, text, since_us };
         }
+        if let Some(r) = s.resources.iter().find(|r| wolfpack_insight::servers::serves_none(r)) {
+            return said(Tone::Error, format!("Load balancer '{}' has no server", r.name));
+        }
         let pending = |g: &&&GroupStatus| g.state == GroupState::Pending;
         let on_its_way: Vec<&GroupStatus> = wanted.iter().filter(pending).copied().collect();
         if let [first, more @ ..] = on_its_way.as_slice() {

@@ -3,6 +3,7 @@
 //!
 //! The file belongs to one node and names no nodes, so preferred owners must be set afterwards.
 
+mod servers;
 mod syntax;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -56,6 +57,7 @@ pub(super) fn read(text: &str, networks: &Networks) -> Result<Imported, Vec<Wron
         groups: Names::default(),
         resources: Names::default(),
         named: BTreeMap::new(),
+        addresses: BTreeMap::new(),
         report: Report::default(),
         wrong: Vec::new(),
     };
@@ -63,6 +65,7 @@ pub(super) fn read(text: &str, networks: &Networks) -> Result<Imported, Vec<Wron
     let instances: BTreeSet<&str> = of("vrrp_instance").filter_map(|s| s.word(1)).collect();
     of("vrrp_sync_group").for_each(|s| file.sync_group(s, &instances));
     of("vrrp_instance").for_each(|s| file.instance(s));
+    of("virtual_server").for_each(|s| file.virtual_server(s));
     file.mail(&statements);
     for other in &statements {
         file.other(other);
@@ -83,6 +86,8 @@ struct File<'a> {
     resources: Names,
     /// What groups are called here.
     named: BTreeMap<&'a str, String>,
+    /// The group and the resource of each.
+    addresses: BTreeMap<IpAddr, (String, String)>,
     report: Report,
     wrong: Vec<Wrong>,
 }
@@ -186,6 +191,7 @@ impl<'a> File<'a> {
             ("network", network.to_owned()),
         ]);
         self.declared.resources.insert(name.clone(), object(s.line, fields));
+        self.addresses.insert(ip, (group.into(), name.clone()));
         let what = format!("{ip}/{prefix} becomes resource '{name}' in group '{group}'");
         self.report.carried(s.line, what);
         if !from.is_empty() {
@@ -230,7 +236,7 @@ impl<'a> File<'a> {
     /// Whatever stands beside instances and their sync groups.
     fn other(&mut self, s: &Statement) {
         let keyword = s.keyword();
-        if !["vrrp_instance", "vrrp_sync_group"].contains(&keyword) {
+        if !["vrrp_instance", "vrrp_sync_group", "virtual_server"].contains(&keyword) {
             let what = [keyword, s.word(1).unwrap_or_default()].join(" ");
             self.report.left_out(s.line, format!("'{}': {}", what.trim_end(), instead(keyword)));
         }
@@ -242,9 +248,7 @@ fn instead(keyword: &str) -> &'static str {
     match keyword {
         "global_defs" => "settings of keepalived itself",
         "include" => "included files are not read: copy their text into this one",
-        "virtual_server" | "virtual_server_group" | "real_server" => {
-            "load balancing is not supported"
-        }
+        "virtual_server_group" => "write one 'virtual_server ADDRESS PORT' for each of its members",
         "vrrp_script" | "track_script" | "vrrp_track_process" | "track_process" => {
             "make the program that it checks a resource of the group ('generic-service' or \
              'generic-application'): the cluster then starts, checks and moves it"

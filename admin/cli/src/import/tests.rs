@@ -303,8 +303,61 @@ fn keepalived_becomes_addresses_that_move_together() {
             "f:22: priority 150 of 'outside'",
             "f:29: 203.0.113.10/24 becomes resource 'outside-address' in group 'VG1'",
             "f:32: 'track_script' of 'outside': make the program",
-            "f:57: 'virtual_server 203.0.113.10': load balancing",
+            "f:57: 203.0.113.10:80 becomes the load balancer 'VG1-80'",
         ],
+    );
+}
+
+#[test]
+fn a_virtual_server_keeps_weights_checks_and_its_fallback() {
+    let conf = "vrrp_instance web { virtual_ipaddress { 10.0.0.5/24 } }
+virtual_server 10.0.0.5 80 {
+  lb_algo wlc\n lb_kind DR\n persistence_timeout 50\n delay_loop 0.5\n sorry_server 10.0.0.9 80
+  real_server 10.0.0.6 80 { weight 3\n HTTP_GET { url { path /up\n digest 00 }\n connect_port 81 } }
+  real_server 10.0.0.7 80 { weight 0\n MISC_CHECK { } }
+}
+virtual_server fwmark 1 { }
+virtual_server 10.0.0.5 81 { lb_kind TUN }";
+    let (text, report) = imported(keepalived::read(conf, &networks(&[])));
+    says(
+        &text,
+        &[
+            "10.0.0.6:80=3,10.0.0.7:80",
+            "drain = \"10.0.0.7:80",
+            "http:81/up",
+            "\"direct",
+            "\"client",
+            "500",
+            "10.0.0.9:80",
+        ],
+    );
+    says(
+        &report,
+        &[
+            "'wlc'",
+            "'digest'",
+            "'MISC_CHECK'",
+            "check of the first server",
+            "fwmark 1'",
+            "TUN is not",
+        ],
+    );
+}
+
+#[test]
+fn a_virtual_domain_is_carried_over_if_its_file_is_here() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let cib = format!(
+        "<cib><configuration><resources><primitive id='erp' class='ocf' provider='heartbeat' type='VirtualDomain'>
+         <instance_attributes id='i'><nvpair id='c' name='config' value='{}'/></instance_attributes>
+         </primitive></resources></configuration></cib>",
+        file.path().display()
+    );
+    says(&imported(pacemaker::read(&cib, &networks(&[]))).1, &["'erp' keeps its agent"]);
+    std::fs::write(&file, "<domain type=\"kvm\">\r\n<name>erp</name><os/></domain>").unwrap();
+    says(
+        &imported(pacemaker::read(&cib, &networks(&[]))).0,
+        &["virtual-machine", "<name>erp</name>", "\"shared\""],
     );
 }
 

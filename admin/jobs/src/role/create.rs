@@ -9,7 +9,7 @@ use wolfpack_types::copies::size;
 use wolfpack_types::instances::{NEEDS, ON_STANDBY};
 use wolfpack_types::jobs::{ExistingData, NewRole, Storage};
 use wolfpack_types::kinds::{ip_address, physical_disk};
-use wolfpack_types::mirror::asked::{Line, NewMirror};
+use wolfpack_types::mirror::asked::{Filesystem, Line, NewMirror};
 use wolfpack_types::valid_name;
 
 use super::file::RoleFile;
@@ -114,7 +114,7 @@ fn check_names(s: &ClusterStatus, role: &Instance) -> Result<(), String> {
 }
 
 fn check_storage(s: &ClusterStatus, role: &Instance, new: &NewRole) -> Result<(), String> {
-    let disk = match (disk_of(new), role.data.is_empty()) {
+    let disk = match (disk_of(new), !role.has_disk()) {
         (Some(disk), false) => disk,
         (None, true) => return Ok(()),
         (Some(_), true) => {
@@ -142,6 +142,9 @@ fn check_storage(s: &ClusterStatus, role: &Instance, new: &NewRole) -> Result<()
                 "another mirror '{disk}' exists; use it with --disk {disk}, or remove it"
             ));
         }
+    }
+    if role.is_guest {
+        return Ok(());
     }
     let binds = [(physical_disk::BINDS.into(), binds(role))];
     let all = disk_properties(role, disk).into_iter().chain(binds).collect();
@@ -203,6 +206,10 @@ pub(super) fn decide(
         return Err(format!("nothing was changed:\n{}", problems.join("\n")));
     }
     let plan = Plan { role, new, source };
+    if role.is_guest {
+        job.plan(plan.guest(new_mirror.is_some(), moves_in));
+        return Ok(());
+    }
     let mut steps = plan.group();
     steps.extend(plan.read_group());
     steps.extend(new_mirror.and_then(|_| plan.mirror()));
@@ -320,7 +327,7 @@ impl Plan<'_> {
             disk: disk.clone(),
             on,
             bytes: Some(bytes),
-            filesystem: None,
+            filesystem: self.role.is_guest.then_some(Filesystem::None),
             line: Line::default(),
             port: None,
             rate_bytes: None,
@@ -354,6 +361,53 @@ impl Plan<'_> {
             self.offline(),
             self.online(says, vec![Request::ResourceSet { resource, set, expect }]),
         ]
+    }
+
+    /// The whole plan for a virtual machine.
+    fn guest(&self, needs_mirror: bool, moves_in: bool) -> Vec<Step> {
+        let Self { role, source, .. } = self;
+        let (name, nodes) = (&role.name, role.nodes.join(", "));
+        let create = Request::GroupCreate {
+            group: name.clone(),
+            preferred: role.nodes.clone(),
+            every: None,
+        };
+        let mut steps = vec![
+            Step::new(
+                format!("create group '{name}' for nodes {nodes}"),
+                Action::Change(vec![create], None),
+            )
+            .undone_by(self.deletion()),
+            Step::silent(Action::Remember).undone_by(Step::silent(Action::Forget)),
+        ];
+        steps.extend(
+            role.nodes
+                .iter()
+                .map(|node| Step::run(node, "prepare for migrations", Script::Prepare)),
+        );
+        steps.extend(self.mirror().filter(|_| needs_mirror));
+        if let Some(disk) = disk_of(self.new) {
+            let create =
+                self.create("data", physical_disk::NAME, [("disk".into(), disk.clone())].into());
+            steps.push(self.online(format!("bring disk '{disk}' online"), vec![create]));
+            let says = format!("copy {} to it; the original stays", role.values["image"]);
+            steps.extend(moves_in.then(|| Step::run(source, says, Script::CopyImage)));
+        }
+        let owners = role.requests.iter().filter_map(|request| match request {
+            Request::ResourceCreate { resource, .. } => {
+                Some(set(resource, "possible_owners", &role.nodes.join(",")))
+            }
+            _ => None,
+        });
+        steps.extend([
+            self.online(
+                "start the guest".into(),
+                self.start(role.requests.iter().cloned().chain(owners).collect()),
+            ),
+            Step::silent(Action::Commit),
+            Step::silent(Action::Say(format!("Group '{name}' is online. {}", role.note))),
+        ]);
+        steps
     }
 
     /// `bytes`: of the data that is copied; none if the disk's own is kept.

@@ -7,8 +7,10 @@ use ipnet::IpNet;
 use toml::{Spanned, Value};
 use wolfpack_insight::declared::RESOURCE;
 use wolfpack_types::api::Request;
+use wolfpack_types::domain::{Disk, Domain};
 use wolfpack_types::instances::NEEDS;
-use wolfpack_types::jobs::NewRole;
+use wolfpack_types::jobs::{NewRole, Storage};
+use wolfpack_types::kinds::virtual_machine::DOMAIN;
 use wolfpack_types::kinds::{self, ResourceType, generic_service};
 use wolfpack_types::{valid_name, values};
 
@@ -19,6 +21,7 @@ type Values = BTreeMap<String, String>;
 type Fields = BTreeMap<String, Spanned<Value>>;
 
 const BUILT_IN: [&str; 5] = ["name", "address", "host", "subnet", "source"];
+const OF_GUESTS: [&str; 5] = ["guest", "image", "image_format", "device", "storage"];
 /// The resources that a role has without naming them.
 const GIVEN: [&str; 2] = ["address", "data"];
 
@@ -43,6 +46,19 @@ fn substitute(text: &str, values: &Values) -> Result<String, String> {
     Ok(done)
 }
 
+/// The values of [`OF_GUESTS`].
+fn of_guest(new: &NewRole) -> Result<[String; 5], String> {
+    let text = new.parameters.get(DOMAIN).map_or("", |text| text.expose());
+    let domain = Domain::parse(text).map_err(|why| format!("--domain: {why}"))?;
+    let (image, format, device, storage) = match (&new.storage, &domain.disks[..]) {
+        (None, _) => ("", "", String::new(), "shared"),
+        (Some(Storage::Disk { format: true, .. }), _) => return Err("a guest needs no file system; leave out --format".into()),
+        (Some(_), [Disk { path: Some(image), format, .. }]) => (&**image, &**format, format!("/dev/wolfpack/{}-data", new.group), "group"),
+        (Some(_), _) => return Err("one disk moves in, so the domain must have exactly one, a file or device; add others later".into()),
+    };
+    Ok([&domain.name, image, format, &device, storage].map(Into::into))
+}
+
 fn is_plain_path(path: &str) -> bool {
     path.strip_prefix('/')
         .is_some_and(|p| p.split('/').all(|part| !["", ".", ".."].contains(&part)))
@@ -52,6 +68,8 @@ impl RoleFile {
     /// Finds the mistakes that do not depend on values.
     pub(super) fn check(&self) -> Result<(), String> {
         let mut values: Values = BUILT_IN.map(|name| (name.into(), "x".into())).into();
+        values
+            .extend(OF_GUESTS.iter().filter(|_| self.guest).map(|&name| (name.into(), "x".into())));
         self.list(self.parameter.values().flat_map(|p| &p.default), &values)?;
         for name in self.parameter.keys() {
             let text = name.get_ref();
@@ -146,13 +164,29 @@ impl RoleFile {
         Ok(all)
     }
 
-    fn values(&self, new: &NewRole, source: String) -> Result<Values, String> {
-        let net: IpNet = values::with_prefix(new.address.trim()).parse().map_err(|_| {
-            format!("'{}' is no address with its prefix length, such as 10.0.0.50/24", new.address)
+    /// The address, the same for URLs, and its subnet.
+    fn addresses(&self, given: &str) -> Result<[String; 3], String> {
+        match (self.guest, given.is_empty()) {
+            (true, true) => return Ok(Default::default()),
+            (true, false) => {
+                return Err("a guest has its own addresses; leave out --address".into());
+            }
+            (false, true) => {
+                return Err("add --address IP/PREFIX: a free address for its clients".into());
+            }
+            (false, false) => {}
+        }
+        let net: IpNet = values::with_prefix(given.trim()).parse().map_err(|_| {
+            format!("'{given}' is no address with its prefix length, such as 10.0.0.50/24")
         })?;
         let address = net.addr().to_string();
         let host = if net.addr().is_ipv6() { format!("[{address}]") } else { address.clone() };
-        let built_in = [new.group.clone(), address, host, net.trunc().to_string(), source];
+        Ok([address, host, net.trunc().to_string()])
+    }
+
+    fn values(&self, new: &NewRole, source: String) -> Result<Values, String> {
+        let [address, host, subnet] = self.addresses(&new.address)?;
+        let built_in = [new.group.clone(), address, host, subnet, source];
         let mut all: Values = BUILT_IN.map(String::from).into_iter().zip(built_in).collect();
         if let Some(name) = new.parameters.keys().find(|n| !self.parameter.contains_key(n.as_str()))
         {
@@ -166,12 +200,18 @@ impl RoleFile {
             let value = match (new.parameters.get(name), &parameter.default) {
                 (Some(given), _) => given.expose().to_owned(),
                 (None, Some(default)) => self.fill(Some(default), &all)?,
+                (None, None) if self.guest && name == DOMAIN => {
+                    return Err("add --domain FILE".into());
+                }
                 (None, None) => return Err(format!("add --set {name}=VALUE: {}", parameter.about)),
             };
-            if value.contains(char::is_control) {
+            if value.contains(char::is_control) && !(self.guest && name == DOMAIN) {
                 return Err(format!("parameter '{name}' has a control character"));
             }
             all.insert(name.clone(), value);
+        }
+        if self.guest {
+            all.extend(OF_GUESTS.map(String::from).into_iter().zip(of_guest(new)?));
         }
         Ok(all)
     }
@@ -183,6 +223,7 @@ impl RoleFile {
             role: new.role.to_lowercase(),
             name: new.group.clone(),
             group_id: None,
+            is_guest: self.guest,
             nodes,
             packages: self.list(&self.packages, &values)?,
             users: self.list(&self.users, &values)?,
@@ -269,8 +310,7 @@ impl Instance {
     fn add(&mut self, name: &str, mut fields: Values) -> Result<(), String> {
         let (resource, kind) = (self.resource(name), fields.remove("type").unwrap_or_default());
         let needs = fields.remove("depends_on").unwrap_or_default();
-        let needs =
-            needs.split_terminator(',').filter(|need| *need != "data" || !self.data.is_empty());
+        let needs = needs.split_terminator(',').filter(|need| *need != "data" || self.has_disk());
         let depends_on = needs.map(|need| self.resource(need)).collect();
         let group = match fields.remove("every").as_deref() {
             Some("true") => self.servers(),

@@ -43,6 +43,9 @@ pub struct RoleFile {
     pub(super) note: Option<Text>,
     #[serde(default)]
     pub(super) address_last: bool,
+    /// It is a virtual machine: it has no address, and its disk has no file system.
+    #[serde(default)]
+    pub(super) guest: bool,
     #[serde(default)]
     pub parameter: BTreeMap<Text, Parameter>,
     #[serde(default)]

@@ -54,6 +54,22 @@ fn every_shipped_role_expands_and_has_its_page_and_its_scenario() {
     for entry in root.join("roles").read_dir().unwrap() {
         let role = file::read(&entry.unwrap().path()).unwrap();
         let name = role.path.file_stem().unwrap().display();
+        if role.guest {
+            let domain = "<domain type='kvm'>\n<name>x</name><os/></domain>";
+            let new = NewRole {
+                address: String::new(),
+                storage: None,
+                parameters: [("domain".into(), domain.into())].into(),
+                ..order()
+            };
+            assert_eq!(role.expand(&new, vec!["a".into()]).unwrap().values["storage"], "shared");
+            assert!(
+                role.expand(&order(), vec!["a".into()])
+                    .unwrap_err()
+                    .contains("leave out --address")
+            );
+            continue;
+        }
         let required = role.parameter.iter().filter(|(_, p)| p.default.is_none());
         let parameters = required
             .map(|(name, _)| {

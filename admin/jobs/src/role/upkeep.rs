@@ -61,7 +61,9 @@ fn removal(s: &ClusterStatus, role: &Instance) -> Vec<Step> {
     let release =
         |node: &String| Step::run(node, "remove the role's drop-ins and files", Script::Release);
     steps.extend(role.nodes.iter().map(release));
-    let mut end = "The role is removed. Its units stay disabled.".to_owned();
+    let stays =
+        if role.is_guest { "The guest's disk stays as it is" } else { "Its units stay disabled" };
+    let mut end = format!("The role is removed. {stays}.");
     if !role.data.is_empty() {
         end += &format!(
             " Its data stays on the disk, in the directory '{}'; what the nodes have in {} is older.",

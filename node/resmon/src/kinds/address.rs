@@ -11,12 +11,14 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use wolfpack_ipowner::announce::{Input, Output, Schedule};
+use wolfpack_ipowner::balance::spare_connections;
 use wolfpack_ipowner::{Address, IpError, Links, Mac, ProbeOutcome, Watch, WatchEvent};
 use wolfpack_os::boottime;
 use wolfpack_resource::kind::{Authority, Fault, ResourceType, Terminator};
 use wolfpack_types::Instant;
 use wolfpack_types::kinds::ip_address;
 use wolfpack_types::monitor::{Obstacle, OnlineMode, ResourceSpec};
+use wolfpack_types::properties::resolved::BALANCED_PORTS;
 
 use super::{Context, lock};
 use crate::addresses::{self, Addresses};
@@ -301,6 +303,12 @@ impl ResourceType for IpAddress {
         }
         (self.defended, self.trouble) = (None, Trouble::default());
         self.restored.clear();
+        if let Some(ports) = self.spec.properties.get(BALANCED_PORTS) {
+            let ports: Vec<u16> = ports.split(' ').flat_map(str::parse).collect();
+            if let Err(e) = spare_connections(self.address.ip(), &ports) {
+                tracing::warn!(resource = self.spec.name, "open connections may be reset: {e}");
+            }
+        }
         self.take(authority)?;
         self.announce_due(boottime(), Input::Online)
     }

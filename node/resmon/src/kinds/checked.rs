@@ -31,7 +31,7 @@ pub(super) struct HealthCheck {
 }
 
 /// Why a check has not passed.
-enum Miss {
+pub(super) enum Miss {
     Failed(String),
     /// This says nothing about the application.
     NotRun(Fault),
@@ -69,7 +69,7 @@ impl HealthCheck {
         Self { action, limit: check.failures, context: Arc::clone(context) }
     }
 
-    fn run(&self) -> Result<(), Miss> {
+    pub(super) fn run(&self) -> Result<(), Miss> {
         let (began, timeout) = (boottime(), self.action.timeout);
         match self.action.run(None, Keep::End, &|| Ok(())) {
             Ok(outcome) if outcome.status == Some(0) => Ok(()),

@@ -5,8 +5,10 @@
 mod address;
 mod agent;
 mod application;
+mod balancer;
 mod checked;
 mod disk;
+mod guest;
 mod name;
 mod plugin;
 mod program;
@@ -46,7 +48,7 @@ use crate::storage::room;
 type Open = fn(ResourceSpec, Arc<Context>) -> Result<Box<dyn ResourceType>, Fault>;
 
 /// The built-in types.
-const BUILT_IN: [(&str, Open); 9] = [
+const BUILT_IN: [(&str, Open); 11] = [
     (physical_disk::NAME, disk::open),
     (ip_address::NAME, address::open),
     (generic_application::NAME, application::open),
@@ -56,6 +58,8 @@ const BUILT_IN: [(&str, Open); 9] = [
     (network_name::NAME, name::open),
     (kinds::replica::NAME, replica::open),
     (kinds::primary::NAME, replica::open_primary),
+    (kinds::load_balancer::NAME, balancer::open),
+    (kinds::virtual_machine::NAME, guest::open),
 ];
 
 /// How long SIGKILL may take before it is said that something does not end.

@@ -268,6 +268,9 @@ impl Worker {
         {
             return;
         }
+        for text in self.kind.as_mut().map(|kind| kind.news()).unwrap_or_default() {
+            self.remark()(false, text);
+        }
         let what = self.kind.as_ref().and_then(|kind| kind.concern());
         if what != self.concern {
             self.concern.clone_from(&what);

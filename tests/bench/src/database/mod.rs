@@ -5,6 +5,7 @@ mod patroni;
 mod speed;
 
 use std::net::Ipv4Addr;
+use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use anyhow::Result;
@@ -14,13 +15,19 @@ use wolfpack_lab::lab::{Lab, LabOptions, cluster_address};
 use wolfpack_lab::profile::ProfileName;
 use wolfpack_lab::replicated::{self, POSTGRESQL, POSTGRESQL_REPLICA};
 use wolfpack_lab::scenarios::Stage;
+use xtask::programs::to_measure;
+use xtask::step::Steps;
 
 use self::patroni::Patroni;
+use crate::spread::spread;
 
 #[derive(Args, Debug)]
 pub(crate) struct Options {
+    /// Measure the programs of this directory, instead of building them
+    #[arg(long, value_name = "DIRECTORY")]
+    binaries: Option<PathBuf>,
     /// Runs of each fault
-    #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u8).range(1..))]
+    #[arg(long, default_value_t = 3)]
     n: u8,
     /// Pairs of runs for the commits a second
     #[arg(long, default_value_t = 20)]
@@ -65,12 +72,6 @@ impl Pair for Stage<'_> {
     }
 }
 
-/// The median, with the least and the most.
-fn spread(mut all: Vec<f64>) -> String {
-    all.sort_by(f64::total_cmp);
-    format!("{:.2} ({:.2} to {:.2})", all[all.len() / 2], all[0], all[all.len() - 1])
-}
-
 fn row(name: &str, pair: &mut dyn Pair, runs: u8) -> Result<()> {
     let commits = Commits::start(&pair.lab().client_ns, &pair.addresses())?;
     let mut outages = [const { Vec::new() }; 3];
@@ -95,30 +96,42 @@ fn row(name: &str, pair: &mut dyn Pair, runs: u8) -> Result<()> {
 }
 
 fn with_wolfpack(
+    lab: &LabOptions,
     profile: ProfileName,
     work: impl FnOnce(&mut Stage<'_>) -> Result<()>,
 ) -> Result<()> {
     let mut say = |_: &str| ();
-    let mut stage =
-        Stage::new(LabOptions { profile: profile.into(), ..LabOptions::default() }, &mut say)?;
+    let mut stage = Stage::new(LabOptions { profile: profile.into(), ..lab.clone() }, &mut say)?;
     replicated::create(&mut stage, POSTGRESQL, POSTGRESQL_REPLICA)?;
     work(&mut stage)
 }
 
-pub(crate) fn run(options: &Options) -> Result<()> {
-    xtask::setup::database_peers()?;
+fn outages(lab: &LabOptions, options: &Options) -> Result<()> {
     println!(
         "| seconds without a commit | primary's power cut | standby's | planned move |\n|---|---|---|---|"
     );
-    with_wolfpack(ProfileName::Standard, |stage| row("Wolfpack", stage, options.n))?;
-    with_wolfpack(ProfileName::Fast, |stage| row("Wolfpack, profile `fast`", stage, options.n))?;
+    with_wolfpack(lab, ProfileName::Standard, |stage| row("Wolfpack", stage, options.n))?;
+    with_wolfpack(lab, ProfileName::Fast, |stage| {
+        row("Wolfpack, profile `fast`", stage, options.n)
+    })?;
     for times in
         ["ttl: 5, loop_wait: 1, retry_timeout: 2", "ttl: 30, loop_wait: 10, retry_timeout: 10"]
     {
-        row(&format!("Patroni, `{times}`"), &mut Patroni::new(times)?, options.n)?;
+        row(&format!("Patroni, `{times}`"), &mut Patroni::new(lab, times)?, options.n)?;
+    }
+    Ok(())
+}
+
+pub(crate) fn run(options: &Options) -> Result<()> {
+    xtask::setup::database_peers()?;
+    let binaries =
+        to_measure(&mut Steps::new(1), options.binaries.as_deref(), &["wolfpack-replica"])?;
+    let lab = LabOptions { binaries: Some(binaries), ..LabOptions::default() };
+    if options.n > 0 {
+        outages(&lab, options)?;
     }
     if options.pairs > 0 {
-        with_wolfpack(ProfileName::Standard, |stage| speed::run(&stage.lab, options.pairs))?;
+        with_wolfpack(&lab, ProfileName::Standard, |stage| speed::run(&stage.lab, options.pairs))?;
     }
     Ok(())
 }

@@ -28,8 +28,8 @@ pub(super) struct Patroni {
 }
 
 impl Patroni {
-    pub(super) fn new(times: &'static str) -> Result<Self> {
-        let lab = Lab::new(LabOptions::default())?;
+    pub(super) fn new(lab: &LabOptions, times: &'static str) -> Result<Self> {
+        let lab = Lab::new(lab.clone())?;
         prepare(&lab, "chown postgres .")?;
         let (mut etcd, url) = (
             lab.client_ns.command("etcd")?,

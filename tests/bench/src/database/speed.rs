@@ -25,7 +25,7 @@ fn start_bare(lab: &Lab, node: &str, source_port: u16, options: &str) -> Result<
 pub(super) fn run(lab: &Lab, pairs: usize) -> Result<()> {
     ensure!(whole(lab)? == "a");
     let pgbench = |options: &str| {
-        let line = format!("{BIN}/pgbench -Upostgres -h{} {options}", cluster_address());
+        let line = format!("{BIN}/pgbench -Upostgres -h{} {options} postgres", cluster_address());
         client(lab, &line.split(' ').collect::<Vec<_>>())
     };
     pgbench("-i -s2")?;

@@ -257,9 +257,10 @@ async function moving(name, to) {
   const rejected = Object.entries(move.decision.rejected)
     .filter(([node]) => node !== move.from)
     .map(([node, why]) => `Not to ${node}: ${why}.`);
-  const outage = move.online
-    ? [`Clients are without it while it stops there and starts on ${move.to}.`, ...(await startsOn(name))]
-    : ["It is offline and stays so."];
+  const stops = forecast.guest
+    ? [forecast.guest]
+    : [`Clients are without it while it stops there and starts on ${move.to}.`, ...(await startsOn(name))];
+  const outage = move.online ? stops : ["It is offline and stays so."];
   const others = Object.entries(forecast.preempted ?? {}).map(
     ([group, by]) => `Group '${group}' goes offline to make room for '${by}'.`,
   );

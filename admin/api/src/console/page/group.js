@@ -10,6 +10,7 @@ import { at, since, span, stamp } from "./time.js";
 import { tree } from "./tree.js";
 
 const HOUR_MS = 3_600_000;
+const SERVER_TONES = { drained: "off", down: "error", fallback: "warning" };
 
 export function group([name], redraw) {
   let chosen;
@@ -104,6 +105,7 @@ function head(name, detail, screen, more) {
       h("small", {}, since(line.since_us)),
     ),
     h("p", { className: "soft text" }, words(`${detail.failed ?? detail.because}.`)),
+    line.details && h("p", { className: "text" }, line.details.join(", ")),
     h("p", { className: "soft" }, failovers(detail, screen)),
     h(
       "div",
@@ -154,6 +156,9 @@ function resource(r, type, screen, change) {
       "dl",
       { className: "facts" },
       fact("Type", r.kind, type?.doc),
+      (r.servers ?? []).map((s) =>
+        fact(`Server ${s.address}`, state(s.state, SERVER_TONES[s.state]), s.why || `Weight ${s.weight}`),
+      ),
       r.depends_on.length > 0 && fact("Depends on", r.depends_on.join(", ").replaceAll("|", " or ")),
       Object.entries(r.properties).map(([name, value]) => fact(label(name), value, known(name)?.doc)),
     ),

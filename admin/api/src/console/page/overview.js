@@ -153,7 +153,7 @@ function row(g, screen, knows) {
   const failed = g.not_online.filter(([, is]) => is === "failed").map(([name]) => name);
   const why = failed.length ? `failed: ${some(failed)}` : g.because;
   const [first] = groupActions(g);
-  const bad = g.state === "pending" ? "busy" : "error";
+  const bad = g.state === "pending" || (g.state === "online" && g.moving_to) ? "busy" : "error";
   const tone = g.well ? (g.state === "offline" ? "off" : undefined) : bad;
   return h(
     "li",

@@ -2,14 +2,17 @@
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
+use std::path::Path;
 
 use roxmltree::Node;
+use wolfpack_types::domain::Domain;
 
 use super::circles::Waits;
 use super::times::{Times, unmanaged};
 use super::values::{INFINITY, milliseconds, prefix, score};
 use super::{Cib, Inherited, Member, Texts};
 use crate::declared::{IDENTITY, RESOURCE};
+use crate::text_file;
 
 /// Meta attributes that are carried over, or that are about the group as a whole.
 const KNOWN: [&str; 8] = [
@@ -71,6 +74,9 @@ impl<'a> Cib<'a> {
                 self.report.left_out(line, what);
             }
         }
+        meta.retain(|name, value| {
+            (kind, &**name, &**value) != ("VirtualDomain", "allow-migrate", "true")
+        });
         self.unknown_meta(line, id, &meta);
         let from = |more: &Texts, all: &mut Texts| {
             for (name, value) in more {
@@ -129,6 +135,7 @@ impl<'a> Cib<'a> {
             }
             ("ocf", "Filesystem") if self.is_on_a_volume(line, id, parameters) => return None,
             ("ocf", "Filesystem") => self.mirrored(line, id, parameters),
+            ("ocf", "VirtualDomain") => self.guest(line, id, parameters),
             ("ocf", _) => None,
             _ => {
                 let what = format!("resource '{id}': agents of class '{class}' are not supported");
@@ -148,6 +155,51 @@ impl<'a> Cib<'a> {
             }
             BTreeMap::from([("type", agent)])
         }))
+    }
+
+    /// The CIB has only the path of a guest's definition.
+    fn guest(
+        &mut self,
+        line: usize,
+        id: &str,
+        parameters: &mut Texts,
+    ) -> Option<BTreeMap<&'static str, String>> {
+        let path = Path::new(parameters.get("config").map_or("", String::as_str));
+        let domain = match parameters.get("hypervisor") {
+            Some(other) if other != "qemu:///system" => Err(format!("its hypervisor is {other}")),
+            _ if !path.is_file() => {
+                Err("this machine does not have the file; import on a node that has it".into())
+            }
+            _ => text_file::read(path).map_err(|e| e.what).and_then(|text| Domain::parse(&text)),
+        };
+        let kept = |why| {
+            format!(
+                "'{id}' keeps its agent, which does not migrate here: {}: {why}",
+                path.display()
+            )
+        };
+        let domain = domain.map_err(|why| self.report.changed(line, kept(why))).ok()?;
+        let what = format!(
+            "'{id}' becomes a 'virtual-machine' with the content of {}, and needs a group of its own. To fail \
+             over it needs a watchdog or fencing agent, or its disks in its group and storage=group",
+            path.display()
+        );
+        self.report.changed(line, what);
+        for name in std::mem::take(parameters)
+            .keys()
+            .filter(|name| !["config", "hypervisor"].contains(&name.as_str()))
+        {
+            self.report
+                .left_out(line, format!("parameter '{name}' of '{id}': only the agent has it"));
+        }
+        Some(
+            [
+                ("type", "virtual-machine".into()),
+                ("domain", domain.text),
+                ("storage", "shared".into()),
+            ]
+            .into(),
+        )
     }
 
     fn service(

@@ -1,5 +1,7 @@
-//! Groups on every node, with real databases and Debian's promotable agents.
+//! Real workloads: groups on every node, replicated databases, promotable agents, load balancers and guests.
 
+mod balancers;
+mod guests;
 mod instances;
 mod postgresql;
 mod servers;

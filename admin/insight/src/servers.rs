@@ -1,0 +1,33 @@
+//! What is wrong with the servers of a load balancer.
+
+use wolfpack_types::api::ResourceStatus;
+use wolfpack_types::balance::ServerState;
+
+use crate::problems::Problem;
+
+/// Whether it is online, but has no server for new clients.
+#[must_use]
+pub fn serves_none(r: &ResourceStatus) -> bool {
+    !r.servers.is_empty() && r.servers.iter().all(|s| s.state != ServerState::Up)
+}
+
+pub(crate) fn problems(r: &ResourceStatus) -> Vec<Problem> {
+    let (name, with) = (&r.name, |state| r.servers.iter().filter(move |s| s.state == state));
+    let down = with(ServerState::Down).map(|s| {
+        let what = format!("server {} of '{name}' is down: {}", s.address, s.why);
+        let advice = format!("repair it, or add it to the property 'drain' of '{name}'");
+        Problem::warning(what, advice).about(format!("server {name} {}", s.address))
+    });
+    let none = serves_none(r).then(|| {
+        let clients = if with(ServerState::Fallback).next().is_some() {
+            "get its fallback"
+        } else {
+            "are refused"
+        };
+        Problem::error(
+            format!("no server of '{name}' is up: new clients {clients}"),
+            format!("'wolfpack resource status {name}' lists them"),
+        )
+    });
+    none.into_iter().chain(down).collect()
+}

@@ -1,0 +1,12 @@
+//! Virtual machines (P15): what the resource monitor, which starts and stops a guest, shares with
+//! `wolfpack-guests`, which migrates it.
+
+#![forbid(unsafe_code)]
+
+pub mod files;
+pub mod handover;
+pub mod storage;
+pub mod stored;
+
+/// What every command of `virsh` begins with.
+pub const VIRSH_OPTIONS: [&str; 3] = ["--quiet", "--connect", "qemu:///system"];

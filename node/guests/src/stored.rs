@@ -1,0 +1,115 @@
+//! Reads and writes a guest's key in the cluster database.
+
+use std::path::{Path, PathBuf};
+use std::sync::Mutex;
+use std::time::Duration;
+
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use wolfpack_client::{Client, ClientError};
+use wolfpack_os::lock;
+use wolfpack_types::api::{ErrorKind, Reply, Request};
+use wolfpack_types::guest::{self, RECORD_VALUE, Record, Stage};
+use wolfpack_types::notify::{decode, set};
+use wolfpack_types::tree::{Precondition, Transaction, TreeValue};
+
+/// The service answers a change within 10 s.
+const TIMEOUT: Duration = Duration::from_secs(15);
+/// It has few connections.
+static TURN: Mutex<()> = Mutex::new(());
+
+/// # Errors
+/// The service refuses or does not answer.
+pub fn ask(run_dir: &Path, request: &Request) -> Result<Reply, ClientError> {
+    let _turn = lock(&TURN);
+    Client::connect(&run_dir.join("api.sock"), TIMEOUT)?.request(request)
+}
+
+/// A record with a number of its own.
+///
+/// # Errors
+/// The kernel gives no random bytes.
+pub fn new_record(stage: Stage) -> std::io::Result<Record> {
+    Ok(Record { number: getrandom::u64()? | 1, stage })
+}
+
+#[derive(Debug)]
+pub struct Stored {
+    run_dir: PathBuf,
+    key: String,
+}
+
+impl Stored {
+    #[must_use]
+    pub fn new(run_dir: &Path, id: &str) -> Self {
+        Self { run_dir: run_dir.into(), key: guest::key(id) }
+    }
+
+    fn value(&self, name: &str) -> Result<Option<TreeValue>, ClientError> {
+        match ask(
+            &self.run_dir,
+            &Request::TreeGet { key: self.key.clone(), name: Some(name.into()) },
+        ) {
+            Ok(Reply::TreeValue(entry)) => Ok(Some(entry.value)),
+            Err(ClientError::Refused(e)) if e.kind == ErrorKind::Unknown => Ok(None),
+            other => other.map(|_| None),
+        }
+    }
+
+    /// # Errors
+    /// As [`ask`].
+    pub fn get<T: DeserializeOwned>(&self, name: &str) -> Result<Option<T>, ClientError> {
+        Ok(decode(self.value(name)?.as_ref()))
+    }
+
+    /// # Errors
+    /// As [`ask`].
+    pub fn record(&self) -> Result<Record, ClientError> {
+        Ok(self.get(RECORD_VALUE)?.unwrap_or_default())
+    }
+
+    fn write(
+        &self,
+        condition: Precondition,
+        name: &str,
+        content: &impl Serialize,
+    ) -> Result<(), ClientError> {
+        let transaction = Transaction {
+            preconditions: vec![condition],
+            ops: vec![set(self.key.clone(), name, content)],
+        };
+        ask(&self.run_dir, &Request::TreeApply { transaction }).map(drop)
+    }
+
+    /// Writes a value unless it is so already.
+    ///
+    /// # Errors
+    /// As [`ask`].
+    pub fn put<T: Serialize + DeserializeOwned + PartialEq>(
+        &self,
+        name: &str,
+        content: &T,
+    ) -> Result<(), ClientError> {
+        if self.get(name)?.as_ref() == Some(content) {
+            return Ok(());
+        }
+        self.write(Precondition::KeyExists { key: self.key.clone() }, name, content)
+    }
+
+    /// Compare-and-swap. False: the record is neither of the two.
+    ///
+    /// # Errors
+    /// The outcome is not known, and the call may be repeated.
+    pub fn replace(&self, former: &Record, new: &Record) -> Result<bool, ClientError> {
+        let (value, key, name) = (self.value(RECORD_VALUE)?, self.key.clone(), RECORD_VALUE.into());
+        let present: Record = decode(value.as_ref()).unwrap_or_default();
+        if present != *former {
+            return Ok(present == *new);
+        }
+        let unchanged = match value {
+            Some(value) => Precondition::ValueEquals { key, name, value },
+            None => Precondition::ValueAbsent { key, name },
+        };
+        self.write(unchanged, RECORD_VALUE, new).map(|()| true)
+    }
+}

@@ -1,0 +1,363 @@
+//! Load Balancer: spreads the connections to a port of its addresses over servers.
+
+use std::net::{IpAddr, SocketAddr};
+use std::time::Duration;
+
+use super::{BuiltIn, Given, accept, described, ip_address};
+use crate::equipment::Equipment;
+use crate::hold::Held;
+use crate::policy::Policy;
+use crate::properties::{bad, resolved};
+use crate::schema::{PropertyError, Traits, TypeSchema, ValueKind, optional, typed};
+use crate::valid_name;
+
+/// Its name.
+pub const NAME: &str = "load-balancer";
+pub const SERVERS_MAX: usize = 64;
+
+pub(super) const TYPE: BuiltIn = BuiltIn {
+    held: |_| Held::Yes,
+    schema,
+    check: |given| read(given).map(drop),
+    equipment: |given| {
+        let p = read(given).ok().filter(|p| p.mode != Mode::Direct)?;
+        Some(Equipment::Forwarding(p.servers.first().map_or("", |(server, _)| family(server.ip()))))
+    },
+    sole: None,
+};
+
+fn schema() -> TypeSchema {
+    let choice = |name, words: &[&'static str], doc| {
+        typed(
+            name,
+            ValueKind::Choice(words.iter().map(|&word| word.into()).collect()),
+            false,
+            Some(words[0]),
+            doc,
+        )
+    };
+    let number = |name, min, max, default, doc| {
+        typed(name, ValueKind::Integer { min, max }, false, default, doc)
+    };
+    let properties = vec![
+        typed(
+            "port",
+            ValueKind::Integer { min: 1, max: 65_535 },
+            true,
+            None,
+            "The port of its clients.",
+        ),
+        optional("servers", "Each is ADDRESS[:PORT][=WEIGHT]; they are separated by commas.", None),
+        optional("instances", "A group on every node, whose nodes are servers too.", None),
+        number(
+            "server_port",
+            1,
+            65_535,
+            None,
+            "The port of servers that name none (default: the same).",
+        ),
+        choice("protocol", &["tcp", "udp"], "The protocol of the port."),
+        choice(
+            "mode",
+            &["nat", "gateway", "direct"],
+            "How servers answer: to this node, through it, or past it.",
+        ),
+        choice(
+            "affinity",
+            &["none", "client"],
+            "Whether all connections of a client go to one server.",
+        ),
+        optional("drain", "Servers or nodes that get no new connections.", None),
+        optional(
+            "fallback",
+            "ADDRESS[:PORT] that gets the connections while no server is up.",
+            None,
+        ),
+        optional(
+            "check",
+            "tcp[:PORT], http[:PORT][/PATH], https[:PORT][/PATH] or none (default for TCP: tcp).",
+            None,
+        ),
+        number("check_interval_ms", 100, 600_000, Some("1000"), "Milliseconds between two checks."),
+        number(
+            "check_timeout_ms",
+            100,
+            15_000,
+            Some("2000"),
+            "Milliseconds that one check may take.",
+        ),
+        number(
+            "check_failures",
+            1,
+            1000,
+            Some("2"),
+            "A server is down when so many checks in a row have failed.",
+        ),
+    ];
+    TypeSchema {
+        requires: vec![ip_address::NAME.into()],
+        traits: Traits { takes_addresses: true, balances: true, ..Traits::default() },
+        policy: Policy { looks_alive_ms: 1000, ..Policy::default() },
+        ..described(NAME, "Spreads the connections to a port over servers.", properties)
+    }
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Mode {
+    /// Both addresses of a packet are translated.
+    Nat,
+    /// Only its destination is.
+    Gateway,
+    /// Packets are passed on unchanged.
+    Direct,
+}
+
+/// What is asked of each server.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct ServerCheck {
+    /// None: the server's own.
+    pub port: Option<u16>,
+    /// Scheme and path. None: a connection is enough.
+    pub http: Option<(String, String)>,
+}
+
+/// Checked properties of a Load Balancer.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct BalancerProperties {
+    /// Those on which it depends, if the core has added them.
+    pub addresses: Vec<IpAddr>,
+    pub port: u16,
+    pub is_udp: bool,
+    pub mode: Mode,
+    pub by_client: bool,
+    /// With their weights.
+    pub servers: Vec<(SocketAddr, u16)>,
+    pub instances: Option<String>,
+    pub server_port: u16,
+    pub drain: Vec<String>,
+    pub fallback: Option<SocketAddr>,
+    pub check: Option<ServerCheck>,
+    pub interval: Duration,
+    pub timeout: Duration,
+    pub failures: u32,
+}
+
+/// As `sysctl` names it.
+#[must_use]
+pub const fn family(ip: IpAddr) -> &'static str {
+    if ip.is_ipv4() { "ipv4" } else { "ipv6" }
+}
+
+fn items(list: &str) -> impl Iterator<Item = &str> {
+    list.split(',').map(str::trim).filter(|item| !item.is_empty())
+}
+
+fn endpoint(text: &str, port: u16) -> Result<SocketAddr, String> {
+    let bare = |_| text.trim_matches(['[', ']']).parse().map(|ip| SocketAddr::new(ip, port));
+    let place: SocketAddr = text.parse().or_else(bare).map_err(|_| {
+        format!(
+            "'{}' is no address such as 10.0.0.11, 10.0.0.11:8080 or [2001:db8::b]:8080",
+            text.escape_debug()
+        )
+    })?;
+    let ip = place.ip();
+    match ip.is_unspecified()
+        || ip.is_multicast()
+        || ip.is_loopback()
+        || place.port() == 0
+        || text.contains('%')
+    {
+        true => Err(format!("no server can be reached at {text}")),
+        false => Ok(place),
+    }
+}
+
+fn servers(list: &str, port: u16) -> Result<Vec<(SocketAddr, u16)>, String> {
+    let mut all: Vec<(SocketAddr, u16)> = Vec::new();
+    for item in items(list) {
+        let (place, weight) = item.split_once('=').unwrap_or((item, "1"));
+        let place = endpoint(place.trim(), port)?;
+        let weight = weight.trim().parse().ok().filter(|&weight| weight > 0);
+        if all.iter().any(|(other, _)| *other == place) {
+            return Err(format!("{place} is given twice"));
+        }
+        all.push((
+            place,
+            weight.ok_or_else(|| format!("the weight of {place} is not 1 to 65535"))?,
+        ));
+    }
+    if all.len() > SERVERS_MAX {
+        Err(format!("there are more than {SERVERS_MAX}"))
+    } else {
+        Ok(all)
+    }
+}
+
+fn check(text: &str, is_udp: bool) -> Result<Option<ServerCheck>, &'static str> {
+    const FORMS: &str =
+        "expected tcp[:PORT], http[:PORT][/PATH], https[:PORT][/PATH] or none, such as http/health";
+    let (head, path) = text.split_at(text.find('/').unwrap_or(text.len()));
+    let (scheme, port) =
+        head.split_once(':').map_or((head, None), |(scheme, port)| (scheme, Some(port)));
+    let port =
+        port.map(|port| port.parse().ok().filter(|&port| port > 0).ok_or(FORMS)).transpose()?;
+    match (&*scheme.to_ascii_lowercase(), path) {
+        ("", "") if is_udp => {
+            Err("UDP has no connection to check: choose tcp[:PORT], http[:PORT][/PATH] or none")
+        }
+        ("none", "") => Ok(None),
+        ("" | "tcp", "") => Ok(Some(ServerCheck { port, http: None })),
+        (scheme @ ("http" | "https"), _) if path.bytes().all(|b| b.is_ascii_graphic()) => {
+            Ok(Some(ServerCheck { port, http: Some((scheme.into(), path.into())) }))
+        }
+        _ => Err(FORMS),
+    }
+}
+
+fn names(entry: &str, server: SocketAddr) -> bool {
+    endpoint(entry, server.port()) == Ok(server)
+}
+
+/// Makes properties into checked values.
+///
+/// # Errors
+/// What is wrong with them.
+pub fn read(given: &Given) -> Result<BalancerProperties, PropertyError> {
+    accept(NAME, given)?;
+    let get = |name: &str| {
+        super::built_in(NAME)
+            .and_then(|schema| schema.value(given, name))
+            .unwrap_or_default()
+            .trim()
+    };
+    let time = |name: &str| Duration::from_millis(get(name).parse().unwrap_or_default());
+    let (port, is_udp) = (get("port").parse().unwrap_or_default(), get("protocol") == "udp");
+    let server_port = get("server_port").parse().unwrap_or(port);
+    let fallback = Some(get("fallback"))
+        .filter(|text| !text.is_empty())
+        .map(|text| endpoint(text, server_port));
+    let p = BalancerProperties {
+        addresses: get(resolved::ADDRESSES).split(' ').flat_map(str::parse).collect(),
+        port,
+        is_udp,
+        mode: match get("mode") {
+            "direct" => Mode::Direct,
+            "gateway" => Mode::Gateway,
+            _ => Mode::Nat,
+        },
+        by_client: get("affinity") == "client",
+        servers: servers(get("servers"), server_port).map_err(|why| bad("servers", why))?,
+        instances: Some(get("instances").to_owned()).filter(|name| !name.is_empty()),
+        server_port,
+        drain: items(get("drain")).map(Into::into).collect(),
+        fallback: fallback.transpose().map_err(|why| bad("fallback", why))?,
+        check: check(get("check"), is_udp).map_err(|why| bad("check", why))?,
+        interval: time("check_interval_ms"),
+        timeout: time("check_timeout_ms"),
+        failures: get("check_failures").parse().unwrap_or(1),
+    };
+    p.agree().map(|()| p)
+}
+
+impl BalancerProperties {
+    /// The servers that it names, and its fallback.
+    pub fn endpoints(&self) -> impl Iterator<Item = SocketAddr> {
+        self.servers.iter().map(|(server, _)| *server).chain(self.fallback)
+    }
+
+    /// `node`: the name of the server, if it is an instance.
+    #[must_use]
+    pub fn drains(&self, server: SocketAddr, node: &str) -> bool {
+        self.drain.iter().any(|entry| entry == node || names(entry, server))
+    }
+
+    /// The entries of `drain` that are none of its `servers`.
+    pub fn drained_nodes(&self) -> impl Iterator<Item = &String> {
+        self.drain
+            .iter()
+            .filter(|entry| !self.servers.iter().any(|(server, _)| names(entry, *server)))
+    }
+
+    /// Whether open connections outlive a change of the owner.
+    #[must_use]
+    pub fn keeps_connections(&self) -> bool {
+        self.mode == Mode::Direct && !self.is_udp
+    }
+
+    fn agree(&self) -> Result<(), PropertyError> {
+        if self.servers.is_empty() && self.instances.is_none() {
+            return Err(bad("servers", "there are none; name some, or a group in 'instances'"));
+        }
+        if let Some(entry) =
+            self.drained_nodes().find(|entry| self.instances.is_none() || !valid_name(entry))
+        {
+            return Err(bad("drain", format!("'{}' is none of its servers", entry.escape_debug())));
+        }
+        if self.mode != Mode::Nat && self.instances.is_some() {
+            return Err(bad("mode", "nodes can be servers only with 'nat'"));
+        }
+        if let Some(server) =
+            self.endpoints().find(|s| self.mode == Mode::Direct && s.port() != self.port)
+        {
+            return Err(bad("mode", format!("'direct' cannot change the port, as {server} needs")));
+        }
+        if let Some(server) = self.endpoints().find(|s| self.addresses.contains(&s.ip())) {
+            return Err(bad("servers", format!("{server} is its own address")));
+        }
+        let all =
+            || self.endpoints().map(|server| server.ip()).chain(self.addresses.iter().copied());
+        match all().any(|ip| ip.is_ipv4()) && all().any(|ip| ip.is_ipv6()) {
+            true => Err(bad(
+                "servers",
+                "they and its addresses mix IPv4 and IPv6; use one resource for each",
+            )),
+            false => Ok(()),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::kinds::tests::{props, refused};
+
+    #[test]
+    fn servers_have_ports_and_weights() {
+        let list = " fd00::B , [fd00::c]:8080 = 3,[fd00::d],";
+        let p = read(&props(&[
+            ("port", "80"),
+            ("servers", list),
+            ("drain", "fd00::c"),
+            ("check", "HTTP:81/Up"),
+        ]))
+        .unwrap();
+        assert_eq!(
+            format!("{:?}", p.servers),
+            "[([fd00::b]:80, 1), ([fd00::c]:8080, 3), ([fd00::d]:80, 1)]"
+        );
+        assert!(p.drains(p.servers[1].0, "") && !p.drains(p.servers[0].0, ""));
+        assert_eq!(
+            p.check,
+            Some(ServerCheck { port: Some(81), http: Some(("http".into(), "/Up".into())) })
+        );
+    }
+
+    #[test]
+    fn what_cannot_work_is_refused() {
+        for (wrong, why) in [
+            (("servers", ""), "there are none"),
+            (("servers", "web1"), "is no address"),
+            (("servers", "127.0.0.1"), "no server can be reached"),
+            (("servers", "10.0.0.1,10.0.0.1:80"), "twice"),
+            (("servers", "10.0.0.1=0"), "weight"),
+            (("fallback", "fd00::1"), "mix IPv4 and IPv6"),
+            (("drain", "10.0.0.2"), "none of its servers"),
+            (("mode", "direct"), "cannot change the port"),
+            (("protocol", "udp"), "no connection to check"),
+            (("check", "http://web/health"), "such as http/health"),
+        ] {
+            let said = refused(NAME, &[("port", "80"), ("servers", "10.0.0.1:81"), wrong]);
+            assert!(said.contains(why), "{said}");
+        }
+    }
+}
