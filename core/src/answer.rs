@@ -124,6 +124,9 @@ impl Core {
             view: m.installed.as_ref(),
             stage: self.regroup_stage(),
             lease_end: m.lease_end,
+            lengths: &self.lengths,
+            times: &self.config.times,
+            rules: &self.config.rules,
             commit_seq: self.database.seq(),
             protocol: self.database.functional_level(),
             heard: &heard,
@@ -170,9 +173,8 @@ impl Core {
                 lines: status::explain(&facts).into_iter().chain(self.witness_time()).collect(),
             })),
             Request::WhatIf(what) => {
-                let wait = status::longest_wait(&facts, &self.config.times, &self.config.rules);
-                let holds = |f| status::holds::add(f, database, what, self.wall_ms(now));
-                status::forecast(&facts, database, what, wait).map(holds).map(Reply::Forecast)
+                let holds = |f| status::holds::add(f, database, what, &facts);
+                status::forecast(&facts, database, what).map(holds).map(Reply::Forecast)
             }
             Request::TreeGet { key, name: None } => tree::key(database, key),
             Request::TreeGet { key, name: Some(name) } => tree::value(database, key, name),

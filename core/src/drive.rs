@@ -14,6 +14,7 @@ use wolfpack_types::{Instant, NodeId, NodeInc, Rules, millis};
 
 use crate::context::context;
 use crate::database::Change;
+use crate::lengths::Needs;
 use crate::networks::tell_delays;
 use crate::resource::{Here, ResourceInput, ResourceOutput, look_after};
 use crate::{Core, ExitReason, Input, Output};
@@ -36,7 +37,12 @@ impl Core {
         }
         match input {
             Input::Deadline => {}
-            Input::Report(event) => self.event(event.severity, event.kind, event.text),
+            Input::Report(event) => {
+                self.lengths.no_realtime |=
+                    matches!(event.kind, EventKind::NotRealtime { scheduling: Some(_), .. });
+                self.event(event.severity, event.kind, event.text);
+            }
+            Input::GuardCanHold(can) => self.lengths.guard_can_hold = can,
             Input::Peer { from, message } => self.on_peer(now, from, message),
             Input::Heartbeat(notice) => self.on_notice(now, notice),
             Input::Persisted { id } => self.on_persisted(now, id),
@@ -100,6 +106,12 @@ impl Core {
         }
         self.lead(now);
         self.drain_loopback(now);
+        let needs = Needs {
+            resource: self.manager.needs_long_lease(),
+            watchdog: self.watchdog.is_some(),
+            to_witness: self.witness_took(),
+        };
+        self.lengths.choose(&mut context!(self, now), needs);
         self.settle_events(now);
         self.check_invariants();
     }
@@ -219,6 +231,11 @@ impl Core {
             }
             HeartbeatNotice::Noted { id, newest } => self.on_noted(now, id, newest),
             HeartbeatNotice::Lease { end } => self.membership.lease_end = end,
+            HeartbeatNotice::Length { node, length } => self.lengths.note(now, node, length),
+            HeartbeatNotice::LongInForce { id } => {
+                self.lengths.long_in_force(id);
+                self.manage(now, ResourceInput::Deadline);
+            }
             HeartbeatNotice::Paused { behind } => {
                 let behind_ms = millis(behind);
                 let text = format!("this node was paused for about {behind_ms} ms");
@@ -237,7 +254,7 @@ impl Core {
                 tell_delays(&mut context!(self, now), safe, delays);
             }
             HeartbeatNotice::Stalled { late } => {
-                if late >= self.config.times.detect() {
+                if late >= self.config.times.shortened().detect() {
                     self.membership.reprieve.was_stalled(now, &self.config.times);
                 }
                 let late_ms = millis(late);
@@ -367,7 +384,9 @@ impl Core {
             .unwrap_or_default();
         let leaving = &self.membership.leaving;
         let (database, rules) = (&self.database, &self.config.rules);
-        let here = Here { database, up: &up, leaving, wall_ms: self.wall_ms(now), rules };
+        let long_lease = self.lengths.rests_on_long();
+        let here =
+            Here { long_lease, database, up: &up, leaving, wall_ms: self.wall_ms(now), rules };
         self.manager.handle(now, &here, input);
         while let Some(output) = self.manager.poll_output() {
             match output {

@@ -25,7 +25,7 @@ use crate::{CoreConfig, Input, Output};
 pub const MAGIC: &[u8; 8] = b"WPFLIGHT";
 
 /// Version of the format; a reader refuses any other in words.
-pub const VERSION: u16 = 3;
+pub const VERSION: u16 = 4;
 
 /// Bytes before the payload of a frame.
 const FRAME_HEAD: usize = 8;

@@ -107,6 +107,8 @@ pub enum Input {
     },
     /// What an earlier instance ended with ([`ExitReason::StartsOver`]): a restored cluster descends from these forces.
     Lineage(Vec<Force>),
+    /// Whether the guard could hold everything that runs (H9). Until the first, it cannot.
+    GuardCanHold(bool),
     /// From the guard.
     Hold(HoldEvent),
     /// The interfaces of all of this node's networks, at the start and after each change.

@@ -31,6 +31,7 @@ mod fencing;
 pub mod flight;
 mod io;
 mod leave;
+mod lengths;
 mod level;
 mod log;
 mod membership;
@@ -67,6 +68,7 @@ use durable::Durable;
 use events::Events;
 use failover::Failover;
 use leave::{Leave, Newcomers};
+use lengths::Lengths;
 use log::Log;
 use membership::Membership;
 use membership::witness::Witness;
@@ -95,6 +97,7 @@ pub struct Core {
     networks: Networks,
     membership: Membership,
     witness: Witness,
+    lengths: Lengths,
     updates: Updates,
     copies: Copies,
     failover: Failover,
@@ -135,6 +138,7 @@ impl Core {
             networks: Networks::default(),
             membership: Membership::new(loaded.record, loaded.new_store, now),
             witness: Witness::new(config.configured_witness()),
+            lengths: Lengths::default(),
             updates: Updates::default(),
             copies: Copies::default(),
             failover: Failover::default(),

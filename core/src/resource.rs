@@ -98,6 +98,8 @@ pub(crate) struct Here<'a> {
     /// Wall clock, milliseconds since 1970: the failover threshold counts over hours and nodes.
     pub(crate) wall_ms: u64,
     pub(crate) rules: &'a Rules,
+    /// The lease rests on long grants (H9).
+    pub(crate) long_lease: bool,
 }
 
 impl<'a> Here<'a> {
@@ -180,6 +182,8 @@ pub(crate) struct ResourceManager {
     /// The guard has ended everything: this instance starts nothing any more.
     ended: bool,
     hold: Option<hold::Hold>,
+    /// Something runs, or is to run, that needs a long lease.
+    needs_long: bool,
     /// Monitors that have died and do not run again yet.
     monitors_down: BTreeSet<u32>,
     /// Whose the monitors beside the default one are.
@@ -212,6 +216,7 @@ impl ResourceManager {
             leaving: false,
             ended: false,
             hold: None,
+            needs_long: false,
             monitors_down: BTreeSet::new(),
             owners: BTreeMap::new(),
             locals: BTreeMap::new(),

@@ -5,6 +5,7 @@
 
 mod explain;
 mod exposure;
+mod failover_time;
 mod forecast;
 pub(crate) mod holds;
 mod instances;
@@ -31,12 +32,14 @@ use wolfpack_types::objects::{Group, GroupState, Node, Resource, ResourceState, 
 use wolfpack_types::register::Exclusion;
 use wolfpack_types::update::Refusal;
 use wolfpack_types::{
-    ClusterId, Incarnation, Instant, NetworkId, NodeId, NodeInc, Seq, View, VoteTable, millis,
+    ClusterId, Incarnation, Instant, NetworkId, NodeId, NodeInc, Rules, Seq, Times, View,
+    VoteTable, millis,
 };
 
 use crate::database::Database;
 use crate::failover::{Nodes, reasons};
 use crate::fencing::waits_for_proof;
+use crate::lengths::Lengths;
 use crate::resource::words;
 pub(crate) use since::Since;
 
@@ -60,6 +63,9 @@ pub(crate) struct Facts<'a> {
     pub(crate) stage: Option<Stage>,
     /// Own time at which the lease ends.
     pub(crate) lease_end: Instant,
+    pub(crate) lengths: &'a Lengths,
+    pub(crate) times: &'a Times,
+    pub(crate) rules: &'a Rules,
     pub(crate) commit_seq: Seq,
     /// What the cluster speaks.
     pub(crate) protocol: u16,
@@ -195,7 +201,7 @@ pub(crate) fn cluster(facts: &Facts<'_>, database: &Database) -> ClusterStatus {
 
 pub(crate) use explain::lines as explain;
 pub(crate) use exposure::exposed;
-pub(crate) use forecast::{forecast, longest_wait};
+pub(crate) use forecast::forecast;
 pub(crate) use quorum::status as quorum;
 
 /// All configured nodes.
@@ -288,11 +294,23 @@ fn groups_of<'a>(
     // Only what bars a node is asked, and that depends on no clock.
     let (up, nobody) = (facts.members(), BTreeSet::new());
     let nodes = Nodes::new(database, &up, &nobody, 0);
+    let mut times = BTreeMap::new();
+    let mut failover = |g: &Group| {
+        let node = g.owner.filter(|&o| facts.living_view().is_some_and(|v| v.has(o)))?.node;
+        let moves = g.wanted == Wanted::Online
+            && !database.in_maintenance(g)
+            && up.iter().any(|&other| other != node && nodes.bars(g, other).is_none());
+        let time =
+            times.entry(node).or_insert_with(|| failover_time::of_node(facts, database, node));
+        moves.then(|| failover_time::of_group(facts, database, g, node, time.clone()))
+    };
     let mut list: Vec<_> = groups
         .into_iter()
         .map(|g| {
             let members = members.get(&g.id).map_or(&[][..], Vec::as_slice);
-            instances::group(facts, database, g, group(facts, database, &nodes, g, members))
+            let mut status = group(facts, database, &nodes, g, members);
+            status.failover = failover(g).filter(|_| status.unproven.is_none());
+            instances::group(facts, database, g, status)
         })
         .collect();
     list.sort_by(|a, b| a.name.cmp(&b.name));
@@ -335,6 +353,7 @@ fn group(
         decision: DecisionStatus::new(&group.decision, |n| facts.name(n)),
         policy: facts.policy(group.policy.maintenance, || database.group_properties(group)),
         protection: if disks { Protection::Reserved } else { Protection::Lease },
+        failover: None,
         failovers_wall_ms: group.failovers_wall_ms.clone(),
         unproven: group
             .owner

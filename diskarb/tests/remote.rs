@@ -114,7 +114,12 @@ impl Voter {
             let (id, members) = (self.id, members(&[me]));
             let ballot =
                 Ballot::new(Force::default(), u64::from(me.node.get()) * 10_000 + id, me.node);
-            self.thread.command(RegisterCommand::Promise { id, ballot, members: members.clone() });
+            self.thread.command(RegisterCommand::Promise {
+                id,
+                short: false,
+                ballot,
+                members: members.clone(),
+            });
             let mut event = self.hear(answer);
             if matches!(event, RegisterEvent::Promised { .. }) {
                 let view = View {
@@ -169,8 +174,12 @@ fn two_nodes_vote_at_a_witness_on_another_machine_which_restarts() {
     let (mut a, mut b) = (Voter::start(&line, la), Voter::start(&line, lb));
     let ballot = |counter, by: NodeInc| Ballot::new(Force::default(), counter, by.node);
     let both = members(&[la, lb]);
-    let promised =
-        a.ask(|id| RegisterCommand::Promise { id, ballot: ballot(5, la), members: both.clone() });
+    let promised = a.ask(|id| RegisterCommand::Promise {
+        id,
+        short: false,
+        ballot: ballot(5, la),
+        members: both.clone(),
+    });
     assert!(matches!(promised, RegisterEvent::Promised { best: None, .. }), "{promised:?}");
     let view = View {
         ballot: ballot(5, la),
@@ -194,8 +203,12 @@ fn two_nodes_vote_at_a_witness_on_another_machine_which_restarts() {
     let _server = serve(dir.path(), port);
     let alone = members(&[lb]);
     // The newest view is there, and 2 is heard by 1.
-    match b.ask(|id| RegisterCommand::Promise { id, ballot: ballot(6, lb), members: alone.clone() })
-    {
+    match b.ask(|id| RegisterCommand::Promise {
+        id,
+        short: false,
+        ballot: ballot(6, lb),
+        members: alone.clone(),
+    }) {
         RegisterEvent::Promised { best: Some(slot), .. } => assert_eq!(slot.bal, view.ballot),
         other => panic!("{other:?}"),
     }

@@ -5,7 +5,7 @@
 //! - No acknowledgement of an instance outside the mask is sent after
 //!   [`HeartbeatNotice::MaskInForce`].
 //! - The `last_ack` in that notice is not earlier than the send time of any heartbeat that was ever
-//!   acknowledged.
+//!   acknowledged, less [`Times::short_gain`](wolfpack_types::Times::short_gain) if it asked for a short lease (H8).
 //!
 //! Both follow from the order of the outputs: `last_ack` already covers every heartbeat that was
 //! queued before the notice.
@@ -16,8 +16,9 @@ use std::time::Duration;
 use wolfpack_types::heartbeat::{
     Ack, Heartbeat, HeartbeatCommand, HeartbeatNotice, LeaseTerms, ProxyGrant, Standing,
 };
+use wolfpack_types::lease::Length;
 use wolfpack_types::networks::{NetworkFigures, NetworkRows};
-use wolfpack_types::{Instant, NetworkId, NodeId, NodeInc, NodeSet, Rule};
+use wolfpack_types::{Instant, NetworkId, NodeId, NodeInc, NodeSet, Rule, VersionRange};
 
 use crate::figures::DelayWatch;
 use crate::lease::Lease;
@@ -40,6 +41,11 @@ pub struct Detector {
     standing: Standing,
     proxy_grants: BTreeMap<NodeId, ProxyGrant>,
     lease: Lease,
+    /// The lease that the core has chosen, and the one that heartbeats ask for.
+    chosen: Length,
+    length: Length,
+    /// The number of the core's choice of a long lease, until that is in force.
+    awaited: Option<u64>,
     /// Per node: the local receive time of its newest heartbeat that this node has acknowledged.
     last_ack: BTreeMap<NodeId, Instant>,
     /// When the next periodic heartbeats are due. The schedule is absolute: a late tick does not
@@ -81,6 +87,9 @@ impl Detector {
             standing: Standing::default(),
             proxy_grants: BTreeMap::new(),
             lease: Lease::new(me, &config.times, now),
+            chosen: Length::Long,
+            length: Length::Long,
+            awaited: None,
             last_ack: peers.keys().copied().chain([me]).map(|node| (node, never)).collect(),
             peers,
             next_tick: now,
@@ -166,7 +175,10 @@ impl Detector {
         if node == self.config.me.node {
             return;
         }
-        self.peers.insert(node, Peer::new(node, networks, self.now));
+        let former = self.peers.insert(node, Peer::new(node, networks, self.now));
+        if former.is_some_and(|former| former.length != Length::Long) {
+            self.notice(HeartbeatNotice::Length { node, length: Length::Long });
+        }
         self.last_ack.entry(node).or_insert(self.now);
     }
 
@@ -178,6 +190,12 @@ impl Detector {
         }
         if self.lease.evaluate() {
             self.notice(HeartbeatNotice::Lease { end: self.lease.end() });
+        }
+        if !self.length.is_short() {
+            self.lease.drop_short(self.now);
+        }
+        if let Some(id) = self.awaited.take_if(|_| !self.lease.counts_short()) {
+            self.notice(HeartbeatNotice::LongInForce { id });
         }
         if cfg!(debug_assertions) {
             self.check_invariants();
@@ -215,6 +233,12 @@ impl Detector {
     #[must_use]
     pub fn lease_end(&self) -> Instant {
         self.lease.end()
+    }
+
+    /// Whether the lease may rest on short grants, and so have only the short margin.
+    #[must_use]
+    pub fn counts_short_grants(&self) -> bool {
+        self.lease.counts_short()
     }
 
     /// Checks the internal invariants. Called after every input in builds with debug assertions.
@@ -263,7 +287,9 @@ impl Detector {
             return;
         }
         let row = peer.in_row();
-        let heard = peer.hear(self.now, network, heartbeat, &self.config.times);
+        // A pause that goes unnoticed must fit this node's own margin.
+        let times = self.config.times.shortened_if(self.lease.counts_short());
+        let heard = peer.hear(self.now, network, heartbeat, &times);
         let row_changed = row != peer.in_row();
         if let Some(echo) = heartbeat.echo
             && let Some(path) = peer.paths.get_mut(&network)
@@ -331,6 +357,12 @@ impl Detector {
                 }
             }
             HeartbeatCommand::SetLeaseTerms(terms) => self.set_terms(terms),
+            HeartbeatCommand::SetLength { id, length } => {
+                self.chosen = length;
+                self.awaited = (!length.is_short()).then_some(id);
+                self.choose_length();
+                self.say_soon();
+            }
             HeartbeatCommand::RegisterGrant { sent } => {
                 // A renewal cannot have succeeded before it was sent, so clamp its send time.
                 self.lease.grant_register(sent.min(self.now));
@@ -388,6 +420,21 @@ impl Detector {
         self.lease.set_terms(terms);
     }
 
+    /// Follows the core's choice, unless this machine or its networks are too slow for it (H9).
+    fn choose_length(&mut self) {
+        let times = self.config.times.shortened();
+        let length = match self.chosen {
+            Length::Short if self.delays.delays().worst > times.delay_allowed() => Length::Delays,
+            Length::Short if self.peers.values().any(|p| p.is_beyond(times.heartbeat)) => {
+                Length::Distance
+            }
+            chosen => chosen,
+        };
+        if std::mem::replace(&mut self.length, length) != length {
+            self.notice(HeartbeatNotice::Length { node: self.config.me.node, length });
+        }
+    }
+
     fn acknowledges(&self, who: NodeInc) -> bool {
         self.mask.contains(&who) || !self.config.rules.holds(Rule::Mask)
     }
@@ -433,6 +480,7 @@ impl Detector {
     }
 
     fn tick(&mut self) {
+        self.choose_length();
         self.lease.tick(self.now);
         self.round();
         let period = self.config.times.heartbeat.max(Duration::from_nanos(1));
@@ -448,7 +496,8 @@ impl Detector {
         let next_probe = self.now + self.probe_period();
         let mut due = std::mem::take(&mut self.due);
         for peer in self.peers.values_mut() {
-            let probe = peer.next_probe.is_some();
+            // A resource may be waiting for the answers to start.
+            let probe = peer.next_probe.is_some() || self.awaited.is_some();
             peer.next_probe = peer.next_probe.map(|_| next_probe);
             let paths = peer.paths.iter();
             due.extend(paths.map(|(&net, path)| (peer.node, net, probe || path.hint.is_some())));
@@ -494,7 +543,15 @@ impl Detector {
         if let Some((_, received)) = ack
             && let Some(last) = self.last_ack.get_mut(&to)
         {
-            *last = received.max(*last);
+            // Dated back, the acknowledgement bounds a short grant as if it were a long one (H8).
+            let short = peer.length.is_short();
+            let at = if short { received.before(self.config.times.short_gain()) } else { received };
+            *last = if self.config.rules.holds(Rule::LongestGrant) { at.max(*last) } else { at };
+        }
+        let understood =
+            peer.instance.as_ref().is_some_and(|i| i.standing.versions.max >= VersionRange::THIRD);
+        if self.length.is_short() && self.config.rules.holds(Rule::ShortGrant) {
+            self.lease.asked_short(self.now);
         }
         let grant = self.proxy_grants.get(&to).map(|&grant| (to, grant));
         let Some(path) = self.peers.get_mut(&to).and_then(|p| p.paths.get_mut(&network)) else {
@@ -512,6 +569,7 @@ impl Detector {
             networks: self.networks,
             echo: path.figures.echo(self.now),
             grants: grant.into_iter().collect(),
+            length: if understood { self.length } else { Length::Long },
         };
         self.outputs.push_back(Output::Transmit { network, to, heartbeat });
     }

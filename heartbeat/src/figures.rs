@@ -206,6 +206,7 @@ mod tests {
 
     fn beat(seq: u64, sent: Instant) -> Heartbeat {
         Heartbeat {
+            length: wolfpack_types::lease::Length::Long,
             inc: Incarnation(1),
             seq,
             clock: sent + AHEAD,

@@ -15,6 +15,7 @@ use wolfpack_types::{Instant, NodeId, Times, VoteTable};
 pub(crate) struct Lease {
     me: NodeId,
     lease: Duration,
+    short_lease: Duration,
     register_lease: Duration,
     terms: LeaseTerms,
     /// When the detector last ran. This node's own vote counts from then, so a stalled detector
@@ -22,6 +23,10 @@ pub(crate) struct Lease {
     own: Instant,
     /// Per voter: the send time of the newest heartbeat of this node that it acknowledged.
     granted: BTreeMap<NodeId, Instant>,
+    /// The same for heartbeats that asked for a short lease; `None` while those do not count.
+    granted_short: Option<BTreeMap<NodeId, Instant>>,
+    /// Send time of the last heartbeat that asked for a short lease. All before it count as short.
+    last_short: Option<Instant>,
     /// Send time of the newest successful renewal at the register.
     register: Option<Instant>,
     /// When the last pause was detected. Grants for earlier send times do not count.
@@ -38,6 +43,9 @@ impl Lease {
         Self {
             me,
             lease: times.lease,
+            short_lease: times.shortened().lease,
+            granted_short: None,
+            last_short: None,
             register_lease: times.register_lease,
             terms: LeaseTerms::default(),
             own: now,
@@ -73,12 +81,33 @@ impl Lease {
         self.stale = true;
     }
 
+    /// Records that a heartbeat sent at `now` asks for a short lease (H8).
+    pub(crate) fn asked_short(&mut self, now: Instant) {
+        self.last_short = Some(now);
+        self.granted_short.get_or_insert_default();
+    }
+
+    pub(crate) fn counts_short(&self) -> bool {
+        self.granted_short.is_some()
+    }
+
+    /// Stops counting short grants if the lease no longer needs them, so that it has the long margin.
+    pub(crate) fn drop_short(&mut self, now: Instant) {
+        let Some(short) = self.granted_short.take() else { return };
+        if now.max(self.compute()) < self.end {
+            self.granted_short = Some(short);
+        }
+    }
+
     /// Records that `voter` acknowledged the heartbeat that this node sent at `clock`.
     pub(crate) fn grant(&mut self, voter: NodeId, clock: Instant) {
         if clock < self.floor {
             return;
         }
-        let newest = self.granted.entry(voter).or_insert(clock);
+        let short = Some(clock) <= self.last_short;
+        let granted = if short { self.granted_short.as_mut() } else { Some(&mut self.granted) };
+        let Some(granted) = granted else { return };
+        let newest = granted.entry(voter).or_insert(clock);
         *newest = clock.max(*newest);
         self.stale = true;
     }
@@ -98,6 +127,7 @@ impl Lease {
     pub(crate) fn forget(&mut self, now: Instant) {
         self.floor = now;
         self.granted.clear();
+        self.granted_short.iter_mut().for_each(BTreeMap::clear);
         self.register = None;
         self.stale = true;
     }
@@ -107,21 +137,26 @@ impl Lease {
         if !std::mem::take(&mut self.stale) {
             return false;
         }
+        let end = self.compute();
+        std::mem::replace(&mut self.end, end) != end
+    }
+
+    fn compute(&mut self) -> Instant {
         let mut room = std::mem::take(&mut self.grants);
         let ends = self.terms.tables.iter().map(|table| self.end_under(table, &mut room));
         let end = ends.min().unwrap_or_default();
         self.grants = room;
-        std::mem::replace(&mut self.end, end) != end
+        end
     }
 
     /// The end of the grant with which the votes of `table` first exceed half, newest grants first.
     fn end_under(&self, table: &VoteTable, grants: &mut Vec<(Instant, u32)>) -> Instant {
         let own = (self.own + self.lease, table.of(self.me));
-        let voters = self
-            .granted
-            .iter()
-            .filter(|&(&voter, _)| voter != self.me)
-            .map(|(&voter, &clock)| (clock + self.lease, table.of(voter)));
+        let voters = table.nodes.keys().filter(|&&voter| voter != self.me).filter_map(|voter| {
+            let long = self.granted.get(voter).map(|&clock| clock + self.lease);
+            let short = self.granted_short.as_ref().and_then(|granted| granted.get(voter));
+            Some((long.max(short.map(|&clock| clock + self.short_lease))?, table.of(*voter)))
+        });
         let register = self
             .register
             .filter(|_| self.terms.register_counts)

@@ -16,6 +16,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use wolfpack_types::heartbeat::{Heartbeat, HeartbeatNotice, Reach, Standing};
+use wolfpack_types::lease::Length;
 use wolfpack_types::networks::{NetworkRows, PathFigures};
 use wolfpack_types::{Incarnation, Instant, NetworkId, NodeId, NodeInc, NodeSet, Times};
 
@@ -86,6 +87,8 @@ pub(crate) struct Peer {
     dead: Option<Incarnation>,
     /// `None` until reachability is first reported.
     pub(crate) reach: Option<Reach>,
+    /// The lease that its newest heartbeat asks for.
+    pub(crate) length: Length,
     suspected_at: Instant,
     pub(crate) next_probe: Option<Instant>,
 }
@@ -107,6 +110,7 @@ impl Peer {
             instance: None,
             dead: None,
             reach: None,
+            length: Length::Long,
             suspected_at: now,
             next_probe: None,
         }
@@ -185,6 +189,10 @@ impl Peer {
             networks: hb.networks,
             pause: PauseWatch::new(now, hb.clock),
         };
+        let newest = self.instance.as_ref().is_none_or(|i| i.inc != hb.inc || hb.clock > i.newest);
+        if newest && std::mem::replace(&mut self.length, hb.length) != hb.length {
+            heard.notices.push(HeartbeatNotice::Length { node: self.node, length: hb.length });
+        }
         match self.instance.as_mut().filter(|instance| instance.inc == hb.inc) {
             None => {
                 self.instance = Some(fresh());
@@ -270,7 +278,7 @@ impl Peer {
             path.hint = path.hint.filter(|hint| now < hint.until);
         }
         let silence = now.since(self.heard_last());
-        if self.reach == Some(Reach::Up) && now >= self.silent_since() + detect / 2 {
+        if self.reach == Some(Reach::Up) && now >= self.suspected_from(times) {
             self.suspected_at = now;
             self.next_probe = Some(now);
             self.turn(Reach::Suspected, silence, notices);
@@ -281,12 +289,27 @@ impl Peer {
         }
     }
 
+    /// When probes begin. Half of a short T_detect would be a single lost heartbeat, so there it
+    /// takes three.
+    fn suspected_from(&self, times: &Times) -> Instant {
+        let half = times.detect() / 2;
+        let short = self.length.is_short() && times.short.is_some();
+        self.silent_since() + if short { half.min(times.heartbeat * 13 / 4) } else { half }
+    }
+
+    /// Whether even the quickest path that works has a longer round trip than `limit`.
+    pub(crate) fn is_beyond(&self, limit: Duration) -> bool {
+        let working = self.paths.values().filter(|path| path.up == Some(true));
+        working.filter_map(|path| Some(path.figures.round_trip?.smoothed)).min() > Some(limit)
+    }
+
     /// When the peer becomes unreachable: after both T_detect of silence and the probe burst.
     fn unreachable_at(&self, times: &Times) -> Option<Instant> {
         match self.reach {
             None => Some(self.silent_since() + times.detect() + times.probe),
             Some(Reach::Suspected) => {
-                Some((self.silent_since() + times.detect()).max(self.suspected_at + times.probe))
+                let detect = times.shortened_if(self.length.is_short()).detect();
+                Some((self.silent_since() + detect).max(self.suspected_at + times.probe))
             }
             Some(Reach::Up | Reach::Unreachable) => None,
         }
@@ -299,8 +322,7 @@ impl Peer {
             .values()
             .filter(|path| path.up != Some(false))
             .map(|path| path.silent_since() + times.detect());
-        let suspect =
-            (self.reach == Some(Reach::Up)).then(|| self.silent_since() + times.detect() / 2);
+        let suspect = (self.reach == Some(Reach::Up)).then(|| self.suspected_from(times));
         path_down.chain(suspect).chain(self.unreachable_at(times)).min()
     }
 

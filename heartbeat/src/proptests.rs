@@ -166,6 +166,7 @@ impl Run {
                     network: NetworkId(*network),
                     from: node(*from),
                     heartbeat: Heartbeat {
+                        length: wolfpack_types::lease::Length::Long,
                         inc: Incarnation(*inc),
                         seq: *seq,
                         clock: old(*age),

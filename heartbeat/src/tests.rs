@@ -151,6 +151,7 @@ impl Lab {
 
 fn beat(inc: u64, clock: Instant) -> Heartbeat {
     Heartbeat {
+        length: wolfpack_types::lease::Length::Long,
         inc: Incarnation(inc),
         seq: 1,
         clock,

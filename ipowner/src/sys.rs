@@ -129,7 +129,11 @@ impl Drop for PacketSocket {
 pub(crate) fn close_elsewhere(socket: &impl AsFd) {
     // Without a copy or a thread it is waited for here.
     if let Ok(last) = socket.as_fd().try_clone_to_owned() {
-        let _ = std::thread::Builder::new().name("closing".into()).spawn(move || drop(last));
+        let _ = std::thread::Builder::new().name("closing".into()).spawn(move || {
+            // A new thread often runs before its parent, whose descriptor would then be the last.
+            std::thread::sleep(std::time::Duration::from_millis(20));
+            drop(last);
+        });
     }
 }
 

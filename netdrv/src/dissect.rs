@@ -194,7 +194,7 @@ impl Dissector {
 
     fn body(&mut self, text: &mut String, header: &Header, to: NodeId, body: &[u8]) {
         if header.kind == Kind::Heartbeat {
-            match codec::decode::<Heartbeat>("heartbeat", body) {
+            match Heartbeat::decode(body) {
                 Ok(heartbeat) => drop(write!(text, "\n  {heartbeat:?}")),
                 Err(error) => drop(write!(text, "\n  {error}")),
             }

@@ -13,7 +13,7 @@ use wolfpack_heartbeat::{Detector, DetectorConfig, Input, Output as DetectorOutp
 use wolfpack_types::event::Proof;
 use wolfpack_types::heartbeat::{Heartbeat, HeartbeatCommand, HeartbeatNotice};
 use wolfpack_types::peer::Class;
-use wolfpack_types::{Instant, NetworkId, NodeId, NodeInc, VersionRange, codec};
+use wolfpack_types::{Instant, NetworkId, NodeId, NodeInc, VersionRange};
 
 use crate::drops::Drops;
 use crate::key::{Generation, Key};
@@ -282,7 +282,7 @@ impl Engine {
         body: &[u8],
     ) -> Result<(), DropReason> {
         let malformed = DropReason::Malformed(instance.node);
-        let heartbeat: Heartbeat = codec::decode("heartbeat", body).map_err(|_| malformed)?;
+        let heartbeat = Heartbeat::decode(body).map_err(|_| malformed)?;
         if heartbeat.inc != instance.inc {
             return Err(malformed);
         }
@@ -558,7 +558,7 @@ impl Engine {
                     if !self.mute {
                         let mut body = std::mem::take(&mut self.body);
                         body.clear();
-                        codec::encode_into(&heartbeat, &mut body);
+                        heartbeat.encode_into(&mut body);
                         self.transmit(Kind::Heartbeat, network, to, &body);
                         self.body = body;
                     }

@@ -120,7 +120,7 @@ impl Loop {
             owes_bell: false,
             outbox: VecDeque::new(),
             fresh: Vec::new(),
-            told_lease: ToldLease::new(config.times.lease),
+            told_lease: ToldLease::new(config.times.shortened().lease),
             heartbeat: config.times.heartbeat,
             hang_timeout: config.times.hang_timeout,
             hung: false,

@@ -440,6 +440,7 @@ mod tests {
                 nodes().for_each(|n| rows.set(NetworkId(network), n, true));
             }
             let heartbeat = Heartbeat {
+                length: wolfpack_types::lease::Length::Long,
                 inc,
                 seq: u64::from(u32::MAX),
                 clock,

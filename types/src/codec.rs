@@ -47,9 +47,16 @@ pub fn encode_into<T: Serialize>(value: &T, out: &mut Vec<u8>) {
 /// # Errors
 /// Bytes that are truncated, malformed, or followed by others.
 pub fn decode<T: DeserializeOwned>(what: &'static str, bytes: &[u8]) -> Result<T, DecodeError> {
-    match postcard::take_from_bytes(bytes) {
-        Ok((value, [])) => Ok(value),
-        Ok((_, rest)) => Err(DecodeError { what, why: format!("{} bytes left over", rest.len()) }),
-        Err(e) => Err(DecodeError { what, why: e.to_string() }),
+    match decode_front(what, bytes)? {
+        (value, []) => Ok(value),
+        (_, rest) => Err(DecodeError { what, why: format!("{} bytes left over", rest.len()) }),
     }
+}
+
+/// Decodes a value, and returns the bytes that follow it.
+pub(crate) fn decode_front<'a, T: DeserializeOwned>(
+    what: &'static str,
+    bytes: &'a [u8],
+) -> Result<(T, &'a [u8]), DecodeError> {
+    postcard::take_from_bytes(bytes).map_err(|e| DecodeError { what, why: e.to_string() })
 }

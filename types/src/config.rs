@@ -220,7 +220,7 @@ const fn default_port() -> u16 {
     CLUSTER_PORT
 }
 
-#[derive(Deserialize, Default)]
+#[derive(Deserialize, Default, PartialEq)]
 #[serde(deny_unknown_fields)]
 struct FileTimes {
     heartbeat_ms: Option<u64>,
@@ -755,6 +755,18 @@ fn times(file: &File) -> Times {
     set(&mut t.tie_break, given.tie_break_ms);
     set(&mut t.challenge_margin, given.challenge_margin_ms);
     t.misses = given.misses.unwrap_or(t.misses);
+    // A short lease would overrule any of the other keys.
+    let independent = FileTimes {
+        register_renew_ms: given.register_renew_ms,
+        register_lease_ms: given.register_lease_ms,
+        command_timeout_ms: given.command_timeout_ms,
+        update_timeout_ms: given.update_timeout_ms,
+        hang_timeout_ms: given.hang_timeout_ms,
+        hold_ms: given.hold_ms,
+        without_realtime: given.without_realtime,
+        ..FileTimes::default()
+    };
+    t.short = file.profile.short_lease().filter(|_| *given == independent);
     t
 }
 #[cfg(test)]

@@ -30,6 +30,9 @@ pub struct Forecast {
     /// How long groups wait before they may start elsewhere, at most: by the configured times, or their patience.
     pub wait_ms: u64,
     pub moves: Vec<ForecastMove>,
+    /// The time of each group of a lost node.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub failover: BTreeMap<String, FailoverTime>,
     /// Groups that nobody could take, each with why not, by node.
     pub stranded: BTreeMap<String, BTreeMap<String, String>>,
     /// Groups that would go offline to make room, each with the group that needs it.
@@ -45,6 +48,21 @@ pub struct Forecast {
     /// Of a planned move: what would happen to the virtual machine, in a sentence.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub guest: Option<String>,
+}
+
+/// How long after a power cut of its owner a group may start elsewhere.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct FailoverTime {
+    pub ms: u64,
+    /// What decides it, as a clause.
+    pub because: String,
+}
+
+impl std::fmt::Display for FailoverTime {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let seconds = std::time::Duration::from_millis(self.ms).as_secs_f64();
+        write!(f, "{seconds:.1} s, because {}", self.because)
+    }
 }
 
 /// A group that would go to another node.

@@ -6,6 +6,8 @@ use std::time::Duration;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::codec::{self, DecodeError};
+use crate::lease::Length;
 use crate::networks::{Delays, NetworkFigures, NetworkRows};
 use crate::{
     Ballot, Guid, Incarnation, Instant, NetworkId, NodeId, NodeInc, NodeMap, NodeSet, Seq, StoreId,
@@ -34,6 +36,32 @@ pub struct Heartbeat {
     pub echo: Option<Echo>,
     /// Proxy grants of the leader (exclusion `reserve`, P4), by member.
     pub grants: NodeMap<ProxyGrant>,
+    /// The lease that an acknowledgement of this heartbeat grants (H8).
+    #[serde(skip)]
+    pub length: Length,
+}
+
+impl Heartbeat {
+    /// Appends it to `out`. The length follows the other fields, and [`Length::Long`] is left out,
+    /// because nodes below functional level 3 refuse further bytes.
+    pub fn encode_into(&self, out: &mut Vec<u8>) {
+        codec::encode_into(self, out);
+        if self.length != Length::Long {
+            codec::encode_into(&self.length, out);
+        }
+    }
+
+    /// Reads what [`Heartbeat::encode_into`] has written.
+    ///
+    /// # Errors
+    /// The bytes are truncated or malformed.
+    pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
+        let (mut heartbeat, rest): (Self, _) = codec::decode_front("heartbeat", bytes)?;
+        if !rest.is_empty() {
+            heartbeat.length = codec::decode("length", rest).unwrap_or_default();
+        }
+        Ok(heartbeat)
+    }
 }
 
 /// "The newest heartbeat that I had from you on this path, and how long ago that was." A round trip
@@ -108,6 +136,8 @@ pub enum HeartbeatCommand {
     DeclareDead(NodeInc),
     /// Say what was measured. Answered by [`HeartbeatNotice::Figures`].
     Report { id: u64 },
+    /// Ask for this lease from now on. A long one is answered by [`HeartbeatNotice::LongInForce`].
+    SetLength { id: u64, length: Length },
 }
 
 /// How a peer looks from here, over all paths.
@@ -150,6 +180,10 @@ pub enum HeartbeatNotice {
     Figures { id: u64, figures: Box<NetworkFigures> },
     /// Whether the delays of this machine allow the times in force: said at each change.
     Delays { safe: bool, delays: Delays },
+    /// This node or a peer asks for another lease.
+    Length { node: NodeId, length: Length },
+    /// The lease rests on long grants alone, until a short one is asked for again (H9).
+    LongInForce { id: u64 },
 }
 
 /// What happened to an own interface, as the kernel tells it (rtnetlink), at once.

@@ -33,6 +33,7 @@ pub mod instances;
 pub mod interfaces;
 pub mod jobs;
 pub mod kinds;
+pub mod lease;
 pub mod log;
 pub mod membership;
 pub mod mirror;

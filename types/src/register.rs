@@ -54,7 +54,8 @@ pub struct Slot {
 pub enum RegisterCommand {
     /// Win the exclusion (challenge, if somebody else holds it), carry the own slots over if this
     /// instance has not yet written, then write `mbal = ballot` and read all.
-    Promise { id: u64, ballot: Ballot, members: Members },
+    /// `short`: the presumed holder of a reservation has a short lease, and defends sooner.
+    Promise { id: u64, short: bool, ballot: Ballot, members: Members },
     /// Checkpoint into the own region, then write `bal`, `view` and read all. `entries` continue
     /// `snapshot`.
     Accept { id: u64, view: View, snapshot: Snapshot, entries: Vec<LogEntry> },

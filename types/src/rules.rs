@@ -186,11 +186,21 @@ pub enum Rule {
     GuestOwn,
     /// A planned move waits for the guest (P15, V4).
     GuestWaits,
+    /// A grant has the length of the heartbeat that it acknowledges (P13, H8).
+    ShortGrant,
+    /// A voter remembers the grant that ends last, not the newest one (P13, H8).
+    LongestGrant,
+    /// A node that runs what cannot be held asks for a long lease (P13, H9).
+    AsksLong,
+    /// What cannot be held starts only once the lease rests on long grants (P13, H9).
+    AwaitsLong,
+    /// A view without the witness ends the witness's grants only for its own members (P6).
+    BoundOfOthers,
 }
 
 impl Rule {
     /// All of them, for the simulator's table of mutants.
-    pub const EVERY: [Self; 87] = [
+    pub const EVERY: [Self; 92] = [
         Self::Mask,
         Self::MaskBeforePromise,
         Self::Drift,
@@ -278,6 +288,11 @@ impl Rule {
         Self::GuestSent,
         Self::GuestOwn,
         Self::GuestWaits,
+        Self::ShortGrant,
+        Self::LongestGrant,
+        Self::AsksLong,
+        Self::AwaitsLong,
+        Self::BoundOfOthers,
     ];
 }
 

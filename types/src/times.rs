@@ -4,6 +4,8 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use crate::lease::ShortLease;
+
 const fn ms(n: u64) -> Duration {
     Duration::from_millis(n)
 }
@@ -22,6 +24,16 @@ pub enum Profile {
 impl Profile {
     /// All profiles, by growing times.
     pub const ALL: [Self; 4] = [Self::Turbo, Self::Fast, Self::Standard, Self::Wan];
+
+    /// Its short lease (H8), if it has two lengths.
+    #[must_use]
+    pub const fn short_lease(self) -> Option<ShortLease> {
+        match self {
+            Self::Standard => Some(ShortLease { lease: ms(700), margin: ms(200) }),
+            Self::Fast => Some(ShortLease { lease: ms(350), margin: ms(100) }),
+            Self::Turbo | Self::Wan => None,
+        }
+    }
 
     /// The name as configured.
     #[must_use]
@@ -69,6 +81,8 @@ pub struct Times {
     pub update_timeout: Duration,
     /// A service whose core is silent for this long stops sending heartbeats.
     pub hang_timeout: Duration,
+    /// What a node may ask for instead of `lease` and `margin` (H8).
+    pub short: Option<ShortLease>,
 }
 
 /// What the times mean for people: spans from a power cut on.
@@ -133,6 +147,7 @@ impl Times {
         command_timeout: ms(1500),
         update_timeout: ms(5000),
         hang_timeout: ms(10_000),
+        short: None,
     };
 
     /// For a quiet network of its own.
@@ -152,6 +167,7 @@ impl Times {
         command_timeout: ms(700),
         update_timeout: ms(2000),
         hang_timeout: ms(6000),
+        short: None,
     };
 
     /// For real-time nodes on a network of their own.
@@ -185,9 +201,10 @@ impl Times {
         command_timeout: ms(4000),
         update_timeout: ms(20_000),
         hang_timeout: ms(30_000),
+        short: None,
     };
 
-    /// The times of a profile.
+    /// The times of a profile, without its short lease.
     #[must_use]
     pub const fn of(profile: Profile) -> Self {
         match profile {
@@ -196,6 +213,36 @@ impl Times {
             Profile::Turbo => Self::TURBO,
             Profile::Wan => Self::WAN,
         }
+    }
+
+    /// The times that apply to a node with a short lease: its loss is detected, and the witness is
+    /// won, before that lease and its margin are over. Unchanged if there is only one length.
+    #[must_use]
+    pub fn shortened(&self) -> Self {
+        let Some(ShortLease { lease, margin }) = self.short else { return *self };
+        Self {
+            lease,
+            margin,
+            misses: 4,
+            suspected_wait: self.suspected_wait / 2,
+            tie_break: self.tie_break / 2,
+            challenge_margin: self.challenge_margin * 2 / 5,
+            short: None,
+            ..*self
+        }
+    }
+
+    /// [`Times::shortened`] if `short`, and else these.
+    #[must_use]
+    pub fn shortened_if(&self, short: bool) -> Self {
+        if short { self.shortened() } else { *self }
+    }
+
+    /// How much sooner the groups of a lost node may start elsewhere if its lease was short.
+    #[must_use]
+    pub fn short_gain(&self) -> Duration {
+        let short = self.shortened();
+        (self.lease + self.margin).saturating_sub(short.lease + short.margin)
     }
 
     /// Silence on all paths that makes a peer suspected, T_detect.
@@ -354,6 +401,15 @@ mod tests {
         for t in [Times::STANDARD, Times::FAST, Times::WAN] {
             let budget = t.budget();
             assert!(t.lease + t.tick() > budget.detect + budget.regroup + t.challenge_wait());
+        }
+    }
+
+    #[test]
+    fn a_short_lease_covers_an_unnoticed_pause_and_a_regroup_without_a_challenge() {
+        for profile in [Profile::Standard, Profile::Fast] {
+            let t = Times { short: profile.short_lease(), ..Times::of(profile) }.shortened();
+            assert!(t.lease / 4 <= t.margin);
+            assert!(t.lease > t.heartbeat + t.detect() + t.suspected_wait);
         }
     }
 

@@ -56,7 +56,7 @@ fn times() -> Vec<String> {
             (None, Some(secs), Some(nanos)) => secs * 1000 + nanos / 1_000_000,
             (number, ..) => number.unwrap_or_default(),
         };
-    let names = profiles[0].as_object().into_iter().flatten();
+    let names = profiles[0].as_object().into_iter().flatten().filter(|(_, value)| !value.is_null());
     let rows = names.map(|(name, first)| {
         let unit = if first.is_u64() { "" } else { "_ms" };
         let values = profiles.each_ref().map(|p| value(&p[name]).to_string()).join(" | ");

@@ -3,6 +3,8 @@
 //! If the screen size is known, items that do not fit are counted instead of listed, healthy ones
 //! first.
 
+use std::collections::BTreeMap;
+
 use wolfpack_insight::overview::{GroupLine, NodeLine, Overview, QuorumLine};
 use wolfpack_types::api::NodeState;
 use wolfpack_types::copies::{Health, MirrorStatus};
@@ -25,7 +27,9 @@ const NAMES_MAX: usize = 4;
 /// The overview on a screen.
 pub(crate) fn overview(seen: &Overview, now_us: u64, screen: Screen) -> String {
     let mut out = headline(seen, now_us, screen);
-    let rows = screen.size.map(|(rows, _)| rows.saturating_sub(FRAME).max(4));
+    let failovers = failovers(&seen.groups, screen);
+    let rows =
+        screen.size.map(|(rows, _)| rows.saturating_sub(FRAME + failovers.lines().count()).max(4));
     // Problems may take half of the screen, nodes half of the rest.
     let (shown, lines) = told(&seen.problems, now_us, screen, rows.map(|r| r / 2));
     out.push_str(&shown);
@@ -45,6 +49,7 @@ pub(crate) fn overview(seen: &Overview, now_us: u64, screen: Screen) -> String {
     if !seen.groups.is_empty() {
         out.push('\n');
         out.push_str(&groups(&seen.groups, screen, rows));
+        out.push_str(&failovers);
     }
     if !seen.mirrors.is_empty() {
         out.push('\n');
@@ -212,6 +217,21 @@ fn groups(groups: &[GroupLine], screen: Screen, rows: Option<usize>) -> String {
         ]);
     }
     table.render_on(screen, 0) + &more(hidden, "groups", screen)
+}
+
+/// One line for each failover time and its reason, the longest first.
+fn failovers(groups: &[GroupLine], screen: Screen) -> String {
+    let mut all: BTreeMap<(u64, String), Vec<String>> = BTreeMap::new();
+    for (group, time) in groups.iter().filter_map(|g| Some((g, g.failover.as_ref()?))) {
+        all.entry((time.ms, time.to_string())).or_default().push(group.name.clone());
+    }
+    let shown = all.iter().rev().take(screen.size.map_or(usize::MAX, |_| NAMES_MAX));
+    let texts =
+        shown.map(|((_, time), groups)| clean(&format!("Failover of {}: {time}", names(groups))));
+    texts
+        .flat_map(|text| wrapped(&text, screen))
+        .map(|line| format!("{}\n", screen.paint(Tint::Faint, &line)))
+        .collect()
 }
 
 fn mirrors(mirrors: &[MirrorStatus], screen: Screen, rows: Option<usize>) -> String {

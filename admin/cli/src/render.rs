@@ -168,6 +168,9 @@ fn group_details(groups: &[GroupStatus]) -> String {
             wolfpack_types::api::Protection::Lease => "it has no disk, and is protected by leases",
         };
         out.push_str(&format!("{}: {}; {protection}\n", clean(&g.name), clean(&g.because)));
+        if let Some(time) = &g.failover {
+            out.push_str(&format!("  A failover takes {}.\n", clean(&time.to_string())));
+        }
         if g.failed.is_some() {
             out.push_str(&format!("  {}\n", wolfpack_insight::problems::next_attempt(g)));
         }

@@ -127,6 +127,12 @@ fn outage(forecast: &Forecast, online: bool, story: &Story, group: &str) -> Stri
         Some(us) => format!("then it starts, which took {} the last time", clock::span(us)),
         None => "then it starts".to_owned(),
     };
+    if let Some(time) = forecast.failover.get(group) {
+        let (span, because) = (clock::span(time.ms * 1000), clean(&time.because));
+        return format!(
+            "Outage: up to {span} until it can start there, because {because}; {start}."
+        );
+    }
     match forecast.wait_ms {
         0 => format!("Outage: its resources stop, {start}."),
         ms => {

@@ -135,6 +135,7 @@ fn group(state: GroupState) -> Reply {
         instances: Vec::new(),
         needs: Vec::new(),
         guest: None,
+        failover: None,
         protection: Protection::Lease,
         decision: Default::default(),
         failovers_wall_ms: Vec::new(),

@@ -53,6 +53,7 @@ pub(crate) fn group(state: GroupState) -> GroupStatus {
         instances: Vec::new(),
         needs: Vec::new(),
         guest: None,
+        failover: None,
         protection: Protection::Reserved,
         decision: Default::default(),
         failovers_wall_ms: Vec::new(),

@@ -10,6 +10,7 @@ use wolfpack_types::api::{
 };
 use wolfpack_types::copies::MirrorStatus;
 use wolfpack_types::event::Severity;
+use wolfpack_types::forecast::FailoverTime;
 use wolfpack_types::membership::QuorumType;
 use wolfpack_types::objects::{GroupState, ResourceState, Wanted};
 
@@ -67,6 +68,9 @@ pub struct GroupLine {
     /// The servers of its load balancers, or the migration of its guest, in a few words each.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub details: Vec<String>,
+    /// How long it would wait after a power cut of its owner.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub failover: Option<FailoverTime>,
     pub resources: usize,
     /// Those of its resources that are not online, with their states.
     pub not_online: Vec<(String, ResourceState)>,
@@ -172,6 +176,7 @@ impl GroupLine {
                 .map(|s| format!("{} {}", s.address, s.state))
                 .chain(crate::guests::progress(g))
                 .collect(),
+            failover: g.failover.clone(),
             resources: members.len(),
             not_online: others.map(|r| (r.name.clone(), r.state)).collect(),
             well: match g.wanted {

@@ -364,7 +364,10 @@ impl Core {
         let margin = self.config.times.margin;
         self.membership.not_before =
             accepts.bound.iter().map(|(&node, &end)| (node, end + margin)).collect();
-        self.decisions.established(view.ballot, accepts.bound);
+        // A short lease may end that much later, because its margin is shorter (H8).
+        let slack = margin.saturating_sub(self.config.times.shortened().margin);
+        let limits = accepts.bound.into_iter().map(|(node, end)| (node, end + slack));
+        self.decisions.established(view.ballot, limits.collect());
         let commit = view.base_seq;
         for &node in view.members.keys() {
             self.send(node, PeerMessage::Established { ballot: view.ballot, commit_seq: commit });

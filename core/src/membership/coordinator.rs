@@ -119,7 +119,12 @@ impl Core {
         }
         if witness {
             let id = self.witness_id();
-            self.register_now(now, RegisterCommand::Promise { id, ballot, members });
+            let short = self
+                .membership
+                .installed
+                .as_ref()
+                .is_some_and(|v| self.lengths.are_short([v.leader()]));
+            self.register_now(now, RegisterCommand::Promise { id, short, ballot, members });
         }
     }
 

@@ -40,6 +40,7 @@ impl Core {
             self.membership.reprieve.hears_again(from.node);
         }
         if before.is_none() {
+            self.lengths.newest_voter = now;
             self.events.look_at_nodes();
             self.membership.patience.somebody_came();
             self.tell_contacts(from.node);

@@ -86,7 +86,7 @@ impl Core {
             peer.reach = reach;
         }
         // A node that was merely late does not reset the back-off.
-        if reach == Reach::Up && silence >= self.config.times.detect() {
+        if reach == Reach::Up && silence >= self.config.times.shortened().detect() {
             self.membership.patience.somebody_came();
             self.note_return(now, node);
         }
@@ -182,7 +182,8 @@ impl Core {
         if !self.joiners(now).is_empty() {
             return Some(Reason::Join);
         }
-        let stable = now - m.installed_at > self.config.times.detect() * 2;
+        let short = self.lengths.are_short(view.members.keys().copied());
+        let stable = now - m.installed_at > self.config.times.shortened_if(short).detect() * 2;
         let spare = view.witness_in && !view.votes.witness_alone();
         let enough = view.votes.exceeds_half(view.members.keys().copied(), false);
         let all_here = view.members.keys().all(|n| {

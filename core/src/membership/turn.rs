@@ -16,14 +16,18 @@ impl Core {
     /// that rank before it.
     pub(super) fn due(&self, now: Instant, since: Instant, reason: &Reason) -> Instant {
         let m = &self.membership;
-        let times = &self.config.times;
+        let short = matches!(reason, Reason::Loss(gone) if self.lengths.are_short(gone.iter().map(|w| w.node)));
+        let times = self.config.times.shortened_if(short);
         let tick = times.tick();
         let set = self.pruned(now);
         let mut due = since;
         match reason {
             // One tick proves that the local timer works. Wait two if lost members may still be
             // running.
-            Reason::Loss(gone) if gone.iter().all(|w| m.dead.contains_key(w)) => due += tick,
+            Reason::Loss(gone) if gone.iter().all(|w| m.dead.contains_key(w)) => {
+                // A proof does not depend on that timer; nodes with short leases go on at once.
+                due += if short { Duration::ZERO } else { tick };
+            }
             Reason::Loss(_) => due += times.suspected_wait,
             Reason::NotInstalled => {
                 // Try to join an existing view first (P9).
@@ -61,7 +65,7 @@ impl Core {
         }
         due += self.attempt_budget(needs_witness) * turn;
         if turn == 0 && self.must_win_witness(&set, reason) {
-            due += self.head_start(&set);
+            due += self.head_start(&set, times.tie_break);
         }
         due.max(self.reprieve_until(&set))
     }
@@ -115,11 +119,10 @@ impl Core {
     /// The constant term is omitted in two cases, where it would cost the survivor of two nodes its
     /// own lease: an owner that defends a reservation already gets its time during the challenge,
     /// and a witness on another machine needs time to answer.
-    fn head_start(&self, set: &BTreeSet<NodeId>) -> Duration {
+    fn head_start(&self, set: &BTreeSet<NodeId>, tie: Duration) -> Duration {
         let Some(view) = &self.membership.installed else { return Duration::ZERO };
         let all = view.votes.sum(view.members.keys().copied(), false).max(1);
         let have = view.votes.sum(set.iter().copied(), false).min(all);
-        let tie = self.config.times.tie_break;
         let short =
             self.witness_exclusion() == Some(Exclusion::Reserve) || self.witness_is_remote();
         let start = if short { Duration::ZERO } else { tie };

@@ -264,6 +264,15 @@ impl Core {
         if let Some(former) = &former {
             m.note_exits(now, former, &view);
         }
+        if !view.witness_in && self.config.times.short.is_some() {
+            // Each member gave up its grants from the witness when it accepted this view (P6).
+            let all = !self.config.rules.holds(Rule::BoundOfOthers);
+            for (_, bound) in
+                m.carried_bound.iter_mut().filter(|(node, _)| all || view.has_node(**node))
+            {
+                *bound = now.min(*bound);
+            }
+        }
         m.reprieve.settle();
         m.patience.installed(now, former.as_ref(), &view);
         m.installed_at = now;

@@ -140,7 +140,7 @@ impl Core {
     }
 
     /// The shortest recent response time of a witness on another machine.
-    fn witness_took(&self) -> Option<Duration> {
+    pub(crate) fn witness_took(&self) -> Option<Duration> {
         self.witness.took.iter().min().copied().filter(|_| self.witness_is_remote())
     }
 
@@ -554,6 +554,13 @@ impl Core {
                 // If the witness takes part in the view, every member renews. Otherwise the leader
                 // does, as a storage heartbeat that reveals early when the witness is unreachable.
                 if view.witness_in || view.leader() == me.node {
+                    let idle = !view.witness_in
+                        && self.witness.answered
+                        && self.witness.failing_since.is_none();
+                    if idle && self.witness_is_remote() && self.config.times.short.is_some() {
+                        // It may serve hundreds of clusters, and keep-alives watch it meanwhile.
+                        self.witness.next_renew = now + self.config.times.register_lease / 4;
+                    }
                     self.renew(now, view);
                 } else if self.witness_is_remote() {
                     // Keep the session warm. The first command of an instance or session takes

@@ -4,11 +4,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use wolfpack_types::disk::Exclusion;
 use wolfpack_types::event::{Cause, EventKind, Severity};
 use wolfpack_types::hold::{self, HeldResource, HoldCommand, HoldEvent};
 use wolfpack_types::monitor::{DEFAULT_MONITOR, MonitorCommand};
 use wolfpack_types::objects::{Group, Resource};
-use wolfpack_types::properties::outside;
+use wolfpack_types::properties::{outside, resolved};
 use wolfpack_types::{GroupId, Instant, ResourceId, Rule, codec, millis};
 
 use super::local::{Local, Phase};
@@ -44,6 +45,16 @@ pub(crate) fn obstacle(database: &Database, resource: &Resource) -> Option<&'sta
     hold::obstacle(resource.kind.name(), database.schema(resource.kind), &resource.properties)
 }
 
+/// Why a resource needs the margin of a long lease (H9), as the predicate of a sentence.
+pub(crate) fn needs_long_lease(database: &Database, resource: &Resource) -> Option<&'static str> {
+    if obstacle(database, resource).is_some() {
+        return Some("cannot be held");
+    }
+    let disk = database.schema(resource.kind)?.disk(&resource.properties)?;
+    let disk = database.disk(resolved::disk_name(disk)?)?;
+    (disk.exclusion == Exclusion::None).then_some("is a disk without reservations")
+}
+
 /// [`ResourceSpec::hold`](wolfpack_types::monitor::ResourceSpec::hold) of a resource.
 pub(super) fn fingerprint(database: &Database, resource: &Resource) -> Option<u32> {
     let definition = (resource.group, resource.kind, outside::without(&resource.properties));
@@ -51,6 +62,26 @@ pub(super) fn fingerprint(database: &Database, resource: &Resource) -> Option<u3
 }
 
 impl ResourceManager {
+    pub(crate) const fn needs_long_lease(&self) -> bool {
+        self.needs_long
+    }
+
+    /// Notes what a resource needs that is about to start. Returns whether it must wait for that.
+    pub(super) fn awaits_long_lease(&mut self, here: &Here<'_>, id: ResourceId) -> bool {
+        let (Some(resource), Some(local)) =
+            (here.database.resources.get(&id), self.locals.get_mut(&id))
+        else {
+            return false;
+        };
+        // What a new monitor restores still runs as it was started.
+        let needed = local.needs_long && !local.phase.is_down();
+        local.needs_long = needed
+            || needs_long_lease(here.database, resource).is_some()
+                && here.rules.holds(Rule::AsksLong);
+        self.needs_long |= local.needs_long;
+        local.needs_long && !here.long_lease && here.rules.holds(Rule::AwaitsLong)
+    }
+
     /// Since when resources are frozen here.
     pub(crate) fn held_since(&self) -> Option<Instant> {
         self.hold.as_ref().map(|hold| hold.since)

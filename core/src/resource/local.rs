@@ -117,6 +117,8 @@ pub(super) struct Local {
     pub(super) exhausted: bool,
     /// Its monitor has said that it cannot run on this node.
     pub(super) unfit: bool,
+    /// Its last start needed a long lease (H9).
+    pub(super) needs_long: bool,
     /// When to propose (again) what becomes of the group.
     pub(super) escalate_at: Instant,
     pub(super) told: Option<ReportedState>,
@@ -190,6 +192,7 @@ impl Local {
             failures: Vec::new(),
             exhausted: false,
             unfit: false,
+            needs_long: false,
             escalate_at: Instant::ZERO,
             told: None,
             restart_threshold: 0,

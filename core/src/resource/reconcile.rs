@@ -58,6 +58,7 @@ impl ResourceManager {
         self.end(now, here, &desired);
         self.mind_copies(now, here);
         self.retry(now, here);
+        self.needs_long = self.locals.values().any(|l| l.needs_long && !l.phase.is_down());
         self.start(now, here, &desired);
         self.escalate(now, here);
         self.offer(now, here);
@@ -246,7 +247,7 @@ impl ResourceManager {
             let by = now + local.pending_timeout + BACKSTOP;
             let down = local.phase.is_down();
             let why = local.why_again();
-            if down && self.is_taken(now, here, id) {
+            if down && self.is_taken(now, here, id) || self.awaits_long_lease(here, id) {
                 continue;
             }
             self.choose_monitor(here, id);

@@ -83,6 +83,7 @@ impl Rig {
 
     pub(super) fn feed(&mut self, input: ResourceInput<'_>) -> Vec<String> {
         let here = Here {
+            long_lease: true,
             database: &self.db,
             up: &self.up,
             leaving: &BTreeSet::new(),
@@ -478,8 +479,14 @@ fn group_states_are_events() {
         ResourceInput::Monitor(&done),
     ] {
         let none = BTreeSet::new();
-        let here =
-            Here { database: &db, up: &none, leaving: &none, wall_ms: 0, rules: &Rules::ALL };
+        let here = Here {
+            long_lease: true,
+            database: &db,
+            up: &none,
+            leaving: &none,
+            wall_ms: 0,
+            rules: &Rules::ALL,
+        };
         manager.handle(Instant(1), &here, input);
         while let Some(output) = manager.poll_output() {
             let ResourceOutput::Event(event) = output else { continue };

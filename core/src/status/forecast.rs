@@ -9,7 +9,7 @@ use wolfpack_types::forecast::{DecisionStatus, Forecast, ForecastMove, Suppositi
 use wolfpack_types::objects::{Group, ResourceState, Wanted};
 use wolfpack_types::policy::Decision;
 use wolfpack_types::update::{Refusal, Update};
-use wolfpack_types::{GroupId, NodeId, NodeInc, Rule, Rules, Times, millis};
+use wolfpack_types::{GroupId, NodeId, NodeInc, Rules};
 
 use super::Facts;
 use crate::database::Database;
@@ -19,7 +19,7 @@ use crate::failover::{LocalTime, Need, Nodes, Silences, Situation, plan};
 /// Later than any loss: nothing is said of quarantines, which may be over by then.
 const NO_CLOCK: u64 = u64::MAX;
 
-/// What would follow. `wait_ms`: how long a lost node is waited for at most.
+/// What would follow.
 ///
 /// # Errors
 /// A name that does not exist, no quorum, or a move that would be refused.
@@ -27,7 +27,6 @@ pub(crate) fn forecast(
     facts: &Facts<'_>,
     database: &Database,
     what: &Supposition,
-    wait_ms: u64,
 ) -> Result<Forecast, Refusal> {
     if facts.living_view().is_none() {
         let waits = facts.waiting_for.unwrap_or("the others");
@@ -36,7 +35,7 @@ pub(crate) fn forecast(
     let mut forecast = match what {
         Supposition::NodeFails { node } => {
             let node = database.node_by_name(node)?.id;
-            node_fails(facts, database, node, wait_ms)
+            node_fails(facts, database, node)
         }
         Supposition::GroupMoves { group, to } => {
             group_moves(facts, database, group, to.as_deref())?
@@ -56,31 +55,12 @@ pub(crate) fn forecast(
     Ok(forecast)
 }
 
-/// How long the groups of a node that is lost now would wait for its leases, in milliseconds (P6).
-pub(crate) fn longest_wait(facts: &Facts<'_>, times: &Times, rules: &Rules) -> u64 {
-    let budget = times.budget();
-    if !rules.holds(Rule::ForecastWitness) {
-        return millis(budget.failover);
-    }
-    let challenged = budget.detect + budget.regroup + times.tie_break + times.challenge_wait();
-    let at_witness = facts.view.filter(|view| view.witness_in);
-    let at_witness =
-        at_witness.map(|_| challenged + Times::drifted(times.register_lease) + times.margin);
-    let carried = facts.waits.values().map(|&until| until - facts.now);
-    millis(carried.chain(at_witness).fold(budget.failover, Ord::max))
-}
-
-pub(super) fn node_fails(
-    facts: &Facts<'_>,
-    database: &Database,
-    node: NodeId,
-    wait_ms: u64,
-) -> Forecast {
+pub(super) fn node_fails(facts: &Facts<'_>, database: &Database, node: NodeId) -> Forecast {
     let name = |n: NodeId| facts.name(n);
     let quorum_holds = !super::explain::critical(facts).contains(&name(node));
     let unready = [super::explain::unready(facts), super::explain::new_at_witness(facts)];
     let unready = unready.into_iter().flatten().filter(|_| !quorum_holds).collect();
-    let mut forecast = Forecast { quorum_holds, unready, wait_ms, ..Forecast::default() };
+    let mut forecast = Forecast { quorum_holds, unready, ..Forecast::default() };
     // Where it is no member, nothing runs there.
     let Some(mut view) = facts.view.filter(|v| v.has_node(node)).cloned() else { return forecast };
     let instance = view.members.remove(&node).map(|member| NodeInc::new(node, member.inc));

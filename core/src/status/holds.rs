@@ -1,9 +1,9 @@
 //! Adds to a forecast what holds and patience mean for the loss of a node (P13).
 
 use wolfpack_types::forecast::{Forecast, Supposition};
-use wolfpack_types::millis;
 use wolfpack_types::objects::Wanted;
 
+use super::{Facts, failover_time};
 use crate::database::Database;
 use crate::resource::hold::obstacle;
 
@@ -14,13 +14,17 @@ pub(crate) fn add(
     mut forecast: Forecast,
     database: &Database,
     what: &Supposition,
-    wall_ms: u64,
+    facts: &Facts<'_>,
 ) -> Forecast {
     let Supposition::NodeFails { node } = what else { return forecast };
     let Ok(node) = database.node_by_name(node).map(|node| node.id) else { return forecast };
+    let of_node = failover_time::of_node(facts, database, node);
+    forecast.wait_ms = of_node.ms;
     let groups = database.groups.values().filter(|g| g.owner.is_some_and(|o| o.node == node));
     for group in groups.filter(|g| g.wanted == Wanted::Online) {
-        forecast.wait_ms = forecast.wait_ms.max(millis(database.patience(group, node, wall_ms)));
+        let time = failover_time::of_group(facts, database, group, node, of_node.clone());
+        forecast.wait_ms = forecast.wait_ms.max(time.ms);
+        forecast.failover.insert(group.name.clone(), time);
         let running = database.resources_in(group.id).filter(|r| r.wanted == Wanted::Online);
         forecast.not_held.extend(running.filter_map(|resource| {
             let why = obstacle(database, resource)?;

@@ -13,10 +13,12 @@ use wolfpack_types::update::Update;
 use wolfpack_types::{
     ClusterId, Guid, Incarnation, Instant, Member, NetworkId, NodeId, Seq, StoreId, View, VoteTable,
 };
+use wolfpack_types::{Rules, Times};
 
 use super::{Facts, cluster, groups, nodes, quorum, resources};
 use crate::database::Database;
 use crate::database::tests::{apply, assign, ballot, failure, instance, node, rid, web};
+use crate::lengths::Lengths;
 
 const NOW: Instant = Instant(10_000_000_000);
 
@@ -34,6 +36,8 @@ struct Scene {
     since: super::Since,
     without_witness: BTreeSet<NodeId>,
     new_at_witness: BTreeSet<NodeId>,
+    lengths: Lengths,
+    rules: Rules,
 }
 
 impl Scene {
@@ -65,12 +69,17 @@ impl Scene {
             since: super::Since::default(),
             without_witness: BTreeSet::new(),
             new_at_witness: BTreeSet::new(),
+            lengths: Lengths::default(),
+            rules: Rules::ALL,
         }
     }
 
     fn facts(&self) -> Facts<'_> {
         Facts {
             brief: false,
+            lengths: &self.lengths,
+            times: &Times::STANDARD,
+            rules: &self.rules,
             me: instance(1, 1),
             now: NOW,
             wall_ms: 0,
@@ -327,7 +336,7 @@ fn a_member_without_the_witness_cannot_go_on_alone() {
     let status = quorum(&s.facts());
     assert_eq!((status.critical, status.without_witness), (vec!["n1".into()], vec!["n2".into()]));
     let lost = wolfpack_types::forecast::Supposition::NodeFails { node: "n1".into() };
-    let forecast = super::forecast(&s.facts(), &running(1), &lost, 0).unwrap();
+    let forecast = super::forecast(&s.facts(), &running(1), &lost).unwrap();
     assert!(!forecast.quorum_holds && forecast.unready == [said]);
     // Three nodes need it for the second loss alone.
     let mut s = Scene::new(3, &[1, 2, 3], 0, false);
@@ -352,7 +361,7 @@ fn a_member_without_the_disk_of_a_group_is_named() {
     let said = ["node 'n2' does not have disk 'data': group 'web' cannot run there"];
     assert_eq!(cluster(&scene.facts(), &db).unready, said);
     let lost = wolfpack_types::forecast::Supposition::NodeFails { node: "n1".into() };
-    let forecast = super::forecast(&scene.facts(), &db, &lost, 0).unwrap();
+    let forecast = super::forecast(&scene.facts(), &db, &lost).unwrap();
     assert!(forecast.quorum_holds && forecast.unready == said, "{forecast:?}");
     // It is not meant to go there.
     db.resources.get_mut(&rid(2)).unwrap().placing.possible_owners = [node(1)].into();
@@ -401,7 +410,7 @@ fn a_supposed_loss_moves_the_groups_as_a_real_one_would_and_changes_nothing() {
     let db = running(1);
     let before = db.clone();
     let lost = |node: &str| {
-        super::forecast(&scene.facts(), &db, &Supposition::NodeFails { node: node.into() }, 2500)
+        super::forecast(&scene.facts(), &db, &Supposition::NodeFails { node: node.into() })
     };
     let one = lost("n1").unwrap();
     assert!(one.quorum_holds && one.stranded.is_empty());
@@ -415,7 +424,7 @@ fn a_supposed_loss_moves_the_groups_as_a_real_one_would_and_changes_nothing() {
     assert!(lost("n7").is_err());
     let alone = Scene::new(2, &[1], 1, true);
     let what = Supposition::NodeFails { node: "n1".into() };
-    let last = super::forecast(&alone.facts(), &db, &what, 2500).unwrap();
+    let last = super::forecast(&alone.facts(), &db, &what).unwrap();
     assert!(!last.quorum_holds && last.stranded.contains_key("web"), "{last:?}");
     assert_eq!(db, before);
 }

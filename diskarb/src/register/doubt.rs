@@ -14,6 +14,10 @@ use wolfpack_types::{Instant, Rule, Times};
 use super::Register;
 use super::stages::Outcome;
 
+/// Time between two writes of an idle node. Only writes make an old state of the witness
+/// recognisable, and a node stores its newest mark no more often.
+const MARK_PERIOD: Duration = Duration::from_secs(10);
+
 /// What speaks for and against the state that is there.
 #[derive(Debug, Default)]
 pub(super) struct Doubt {
@@ -21,11 +25,22 @@ pub(super) struct Doubt {
     opened: Option<Instant>,
     /// When the last job was begun that no other node's slot has spoken against.
     served: Option<Instant>,
+    /// When a renewal last wrote in this session.
+    marked: Option<Instant>,
 }
 
 impl Doubt {
     pub(super) const fn reopened(&mut self, now: Instant) {
-        self.opened = Some(now);
+        (self.opened, self.marked) = (Some(now), None);
+    }
+
+    pub(super) const fn marks(&mut self, now: Instant) {
+        self.marked = Some(now);
+    }
+
+    /// Whether the witness is on another machine, and this node has written to it lately.
+    pub(super) fn has_fresh_mark(&self, now: Instant) -> bool {
+        self.opened.and(self.marked).is_some_and(|at| now < at + MARK_PERIOD)
     }
 
     /// A job that was begun then came to its end.

@@ -74,7 +74,14 @@ impl Register {
                 stages.extend([Stage::Prepare, Stage::Trust]);
                 stages.extend([Stage::Settle { fully: false }, Stage::Change]);
             }
+            // It grants no lease, so a small machine is spared most of the writes.
+            RegisterCommand::Renew { view, .. }
+                if !view.witness_in && self.own.synced && self.doubt.has_fresh_mark(now) =>
+            {
+                stages.extend([Stage::Prepare, Stage::gather(), Stage::Judge]);
+            }
             RegisterCommand::Renew { .. } => {
+                self.doubt.marks(now);
                 stages.extend(reserve.then_some(Stage::reserve(Try::Defend)));
                 stages.extend([Stage::Prepare, Stage::Settle { fully: false }, Stage::Change]);
             }

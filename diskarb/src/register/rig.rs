@@ -272,7 +272,7 @@ impl Rig {
 
     pub(super) fn promise(&mut self, me: NodeInc, b: Ballot, m: &[NodeInc]) -> RegisterEvent {
         let id = self.id();
-        self.run(me, RegisterCommand::Promise { id, ballot: b, members: members(m) })
+        self.run(me, RegisterCommand::Promise { id, short: false, ballot: b, members: members(m) })
     }
 
     pub(super) fn accept(&mut self, me: NodeInc, v: View, base: u64, to: u64) -> RegisterEvent {

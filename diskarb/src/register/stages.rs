@@ -14,7 +14,7 @@ use std::collections::VecDeque;
 use std::ops::Range;
 
 use wolfpack_types::disk::{DiskOp, DiskOutcome};
-use wolfpack_types::register::{ChallengeStage, RegisterFailure};
+use wolfpack_types::register::{ChallengeStage, RegisterCommand, RegisterFailure};
 use wolfpack_types::{Instant, Rule};
 
 use super::Register;
@@ -169,7 +169,9 @@ impl Register {
             Stage::Reset => self.command_of(stage, DiskOp::LunReset),
             Stage::Release { .. } => self.command_of(stage, DiskOp::Release),
             Stage::Wait { until } => {
-                let wait = self.config.times.challenge_wait();
+                let command = self.job.as_ref().map(|job| &job.command);
+                let short = matches!(command, Some(RegisterCommand::Promise { short: true, .. }));
+                let wait = self.config.times.shortened_if(short).challenge_wait();
                 let until = until.unwrap_or_else(|| now + wait);
                 if now < until {
                     self.first([Stage::Wait { until: Some(until) }]);
@@ -289,8 +291,7 @@ impl Register {
             }
             Stage::Locate => {
                 let Some(job) = &self.job else { return Ok(()) };
-                let wolfpack_types::register::RegisterCommand::ReadLog { slot, .. } = job.command
-                else {
+                let RegisterCommand::ReadLog { slot, .. } = job.command else {
                     return Err(out_of_turn("without a log"));
                 };
                 let reader = self.locate(slot, &job.slots)?;

@@ -120,6 +120,7 @@ fn a_dead_holder_is_broken_and_a_living_one_wins() {
         A,
         Input::Command(RegisterCommand::Promise {
             id: 99,
+            short: false,
             ballot: ballot(4, 1),
             members: members(&[A1]),
         }),
@@ -186,7 +187,12 @@ fn a_timed_out_command_blocks_everything_until_it_is_dead() {
     rig.form(A, &v, 0, 1);
     rig.unit.faults.push_back(("WRITE", DiskOutcome::Timeout));
     assert!(matches!(failure(rig.renew(A, v.clone())), RegisterFailure::Io(_)));
-    let command = RegisterCommand::Promise { id: 7, ballot: ballot(5, 1), members: members(&[A1]) };
+    let command = RegisterCommand::Promise {
+        id: 7,
+        short: false,
+        ballot: ballot(5, 1),
+        members: members(&[A1]),
+    };
     rig.give(A, Input::Command(command));
     assert!(rig.step(A).is_none(), "nothing is sent");
     assert!(!rig.instances[&A].idle());
@@ -207,8 +213,12 @@ fn promise_supersedes_what_is_under_way_after_the_command_in_flight() {
     let v = view(ballot(2, 1), &[A1, B1]);
     rig.form(A, &v, 0, 1);
     rig.give(A, Input::Command(RegisterCommand::Renew { id: 40, view: v.clone() }));
-    let command =
-        RegisterCommand::Promise { id: 41, ballot: ballot(5, 1), members: members(&[A1]) };
+    let command = RegisterCommand::Promise {
+        id: 41,
+        short: false,
+        ballot: ballot(5, 1),
+        members: members(&[A1]),
+    };
     rig.give(A, Input::Command(command));
     assert!(matches!(rig.answer(A), RegisterEvent::Promised { id: 41, .. }));
     rig.give(A, Input::Command(RegisterCommand::Renew { id: 42, view: v }));
@@ -267,7 +277,12 @@ fn nothing_is_written_while_commands_of_former_instances_may_live() {
         keys: Vec::new(),
     };
     rig.instances.insert(A1, super::Register::new(config));
-    let command = RegisterCommand::Promise { id: 1, ballot: ballot(2, 1), members: members(&[A1]) };
+    let command = RegisterCommand::Promise {
+        id: 1,
+        short: false,
+        ballot: ballot(2, 1),
+        members: members(&[A1]),
+    };
     rig.give(A1, Input::Command(command));
     while rig.step(A1).is_some() {}
     assert!(rig.unit.writes.is_empty());
@@ -478,7 +493,12 @@ fn outcomes_of_commands_that_are_not_in_flight_are_ignored() {
     rig.give(A, Input::Done { id: 3, outcome: DiskOutcome::Good(vec![]) });
     rig.give(A, Input::Dead { id: 3 });
     assert!(rig.instances[&A].idle());
-    let command = RegisterCommand::Promise { id: 1, ballot: ballot(2, 1), members: members(&[A1]) };
+    let command = RegisterCommand::Promise {
+        id: 1,
+        short: false,
+        ballot: ballot(2, 1),
+        members: members(&[A1]),
+    };
     rig.give(A, Input::Command(command));
     let Some(Output::Disk { id, op }) = rig.instances.get_mut(&A).unwrap().poll_output() else {
         panic!("a read")

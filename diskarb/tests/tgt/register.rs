@@ -131,7 +131,12 @@ impl Node {
     }
 
     fn promise(&mut self, b: Ballot, m: &[NodeInc]) -> RegisterEvent {
-        self.give(|id| RegisterCommand::Promise { id, ballot: b, members: members(m) });
+        self.give(|id| RegisterCommand::Promise {
+            id,
+            short: false,
+            ballot: b,
+            members: members(m),
+        });
         self.answer()
     }
 
@@ -304,7 +309,12 @@ fn a_dead_holder_is_broken_and_a_living_defender_wins() {
     assert_eq!(b.challenges, stages);
     // B lives and defends; A loses.
     let me = a.me;
-    a.give(|id| RegisterCommand::Promise { id, ballot: ballot(4, 1), members: members(&[me]) });
+    a.give(|id| RegisterCommand::Promise {
+        id,
+        short: false,
+        ballot: ballot(4, 1),
+        members: members(&[me]),
+    });
     let lost = loop {
         // A's reset may abort one renewal; the next finds the unit free and takes it.
         let renewed = b.renew(&v3);
@@ -442,6 +452,7 @@ fn an_unreachable_witness_is_said_and_commands_fail() {
     );
     thread.command(RegisterCommand::Promise {
         id: 1,
+        short: false,
         ballot: ballot(2, 1),
         members: members(&[instance(1, 1)]),
     });

@@ -118,6 +118,8 @@ pub(crate) struct Service {
     leave_until: Option<Instant>,
     /// It was said that this node does not reach the witness.
     witness_lost: bool,
+    /// What the core knows of the guard.
+    can_hold: bool,
     supervision: Supervision,
     recorder: Recorder,
     _api: Api,
@@ -143,6 +145,7 @@ impl Service {
             next_second: boottime(),
             leave_until: None,
             witness_lost: false,
+            can_hold: false,
             supervision,
             recorder,
             _api: api,
@@ -242,6 +245,10 @@ impl Service {
         }
         if self.effects.keys.busy() {
             self.effects.change_keys(&Circle::of(&self.core));
+        }
+        if self.effects.guard.can_hold() != self.can_hold {
+            self.can_hold = !self.can_hold;
+            return self.step(Input::GuardCanHold(self.can_hold));
         }
         if now < self.next_second {
             return None;

@@ -178,6 +178,10 @@ impl Guard {
         self.lease.guard_beat()
     }
 
+    pub(crate) fn can_hold(&self) -> bool {
+        self.lease.can_hold()
+    }
+
     /// Asks for a monitor; its socket comes with an event.
     pub(crate) fn start_monitor(&self, number: u32) -> Result<(), RpcError> {
         self.channel.send(&GuardCommand::StartMonitor { number }, SEND)

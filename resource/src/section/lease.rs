@@ -8,8 +8,8 @@ use std::time::Duration;
 use wolfpack_types::{Instant, NodeInc};
 
 use super::{
-    AT_ENDED, AT_GUARD_BEAT, AT_HELD_AT, AT_LEASE_END, AT_THAWED_AT, HEAD, SectionError, check,
-    instance_of,
+    AT_CAN_HOLD, AT_ENDED, AT_GUARD_BEAT, AT_HELD_AT, AT_LEASE_END, AT_THAWED_AT, HEAD,
+    SectionError, check, instance_of,
 };
 use crate::sys::{ReadMap, WriteMap};
 
@@ -44,6 +44,12 @@ impl LeaseWriter {
     #[must_use]
     pub fn ended(&self) -> bool {
         self.map.load(AT_ENDED) != 0
+    }
+
+    /// Whether the guard could hold everything that runs.
+    #[must_use]
+    pub fn can_hold(&self) -> bool {
+        self.map.load(AT_CAN_HOLD) != 0
     }
 
     /// When the guard last said that it lives. It does so at least every eighth of a lease.

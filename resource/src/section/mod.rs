@@ -13,6 +13,7 @@
 //!      40  ended         CLOCK_BOOTTIME ns; 0: not ended   written by the guard, once
 //!      48  guard_beat    CLOCK_BOOTTIME ns                 written by the guard
 //!      56  held_at       64  thawed_at: the last hold      written by the guard, before it thaws
+//!      72  can_hold      1: everything could be held       written by the guard
 //!    4096  area of monitor 1    16384 bytes: head and 255 call slots (see `calls`)
 //!   20480  area of monitor 2 ...
 //! ```
@@ -64,6 +65,7 @@ const AT_ENDED: usize = 40;
 const AT_GUARD_BEAT: usize = 48;
 const AT_HELD_AT: usize = 56;
 const AT_THAWED_AT: usize = 64;
+const AT_CAN_HOLD: usize = 72;
 
 const _: () = assert!(calls::SLOTS_AT + CALL_SLOTS * calls::SLOT_BYTES <= AREA_BYTES);
 
@@ -136,6 +138,11 @@ impl Section {
     pub fn mark_thawed(&self, held_at: Instant, now: Instant) {
         self.map.store(AT_HELD_AT, held_at.0);
         self.map.store(AT_THAWED_AT, now.0);
+    }
+
+    /// Says whether the guard could hold everything that runs (H9).
+    pub fn set_can_hold(&self, can: bool) {
+        self.map.store(AT_CAN_HOLD, can.into());
     }
 
     /// The guard lives.

@@ -13,7 +13,7 @@ use xtask::{setup, step};
 use crate::failover::machine;
 use crate::net::lab::{costs, median};
 
-const GROUPS: [usize; 3] = [100, 1000, 2000];
+const GROUPS: [usize; 3] = [200, 1000, 2000];
 const RUNS: usize = 3;
 
 #[derive(Args, Debug)]

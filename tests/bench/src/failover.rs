@@ -1,5 +1,5 @@
 //! `cargo xtask bench failover`: how long a client has no answer, n times for each kind of fault,
-//! split into stages; and what an idle node needs. Release builds, one lab for all runs.
+//! split into stages; and what an idle node needs.
 
 use std::fmt::Write as _;
 use std::path::PathBuf;
@@ -46,8 +46,6 @@ enum Kind {
 }
 
 impl Kind {
-    const ALL: [Self; 3] = [Self::PowerCut, Self::DaemonKill, Self::PlannedMove];
-
     const fn name(self) -> &'static str {
         match self {
             Self::PowerCut => "power cut",
@@ -92,7 +90,7 @@ pub(crate) fn run(options: &Options) -> Result<()> {
     setup::run()?;
     wolfpack_lab::netns::requirements()?;
     let release = xtask::programs::to_measure(&mut steps, options.binaries.as_deref(), &[])?;
-    steps.announce(&format!("{} runs of {} kinds", options.n, Kind::ALL.len()));
+    steps.announce(&format!("{} runs of each fault", options.n));
     let report = measure(options, release)?;
     if options.json {
         println!("{}", serde_json::to_string_pretty(&report)?);
@@ -109,11 +107,11 @@ fn measure(options: &Options, release: PathBuf) -> Result<Report> {
         binaries: Some(release),
         ..LabOptions::default()
     };
+    let mut rows = vec![row(Kind::PowerCut, &cut_power(&lab, options.n, |_| Ok(()))?)];
     let mut stage = Stage::new(lab, &mut say)?;
     stage.make_cluster()?;
     let idle = idle::measure(&daemons(&stage)?, IDLE_SPAN)?;
-    let mut rows = Vec::new();
-    for kind in Kind::ALL {
+    for kind in [Kind::PlannedMove, Kind::DaemonKill] {
         let mut stories = Vec::new();
         for i in 1..=options.n {
             let story = strike(&mut stage, kind)
@@ -153,30 +151,35 @@ pub(crate) fn power_cuts(
     release: PathBuf,
     n: usize,
 ) -> Result<Vec<Timeline>> {
-    let mut say = |line: &str| eprintln!("{line}");
     let lab =
         LabOptions { nodes, quorum, profile, binaries: Some(release), ..LabOptions::default() };
-    let mut stage = Stage::new(lab, &mut say)?;
-    stage.make_cluster()?;
-    cut_power(&mut stage, n)
+    cut_power(&lab, n, |_| Ok(()))
 }
 
-/// As [`power_cuts`], on a cluster that serves.
-pub(crate) fn cut_power(stage: &mut Stage<'_>, n: usize) -> Result<Vec<Timeline>> {
-    let mut stories = Vec::new();
-    for i in 1..=n {
-        let story = strike(stage, Kind::PowerCut)
+/// Each power cut has a new cluster, because a node that is lost often must stay away for up to
+/// 40 s. What `prepare` returns is kept until after the cut.
+pub(crate) fn cut_power<T>(
+    lab: &LabOptions,
+    n: usize,
+    prepare: impl Fn(&mut Stage<'_>) -> Result<T>,
+) -> Result<Vec<Timeline>> {
+    let once = |i: usize| {
+        let mut say = |_: &str| {};
+        let mut stage = Stage::new(lab.clone(), &mut say)?;
+        stage.make_cluster()?;
+        let _prepared = prepare(&mut stage)?;
+        let story = strike(&mut stage, Kind::PowerCut)
             .with_context(|| format!("power cut {i}: {}", stage.keep_logs("bench")))?;
         eprintln!("{}", story.text());
-        stories.push(story);
-    }
-    stage.lab.check_watchers()?;
-    Ok(stories)
+        stage.lab.check_watchers()?;
+        Ok(story)
+    };
+    (1..=n).map(once).collect()
 }
 
-/// One fault, from node `a` serving to node `a` serving again.
+/// One fault of node `a`, which serves again afterwards if it has power.
 fn strike(stage: &mut Stage<'_>, kind: Kind) -> Result<Timeline> {
-    if kind == Kind::PowerCut {
+    if kind != Kind::PlannedMove {
         stage.rest();
     }
     stage.wait_steady("a")?;
@@ -197,11 +200,10 @@ fn strike(stage: &mut Stage<'_>, kind: Kind) -> Result<Timeline> {
     stage.wait_moved("b", at)?;
     let story = stage.timeline();
     ensure!(story.answered_after.as_deref() == Some("b"), "node b did not answer first");
-    if kind == Kind::PowerCut {
-        stage.lab.power_on("a")?;
+    if kind != Kind::PowerCut {
+        stage.lab.wait_members(&stage.names())?;
+        stage.move_group("a")?;
     }
-    stage.lab.wait_members(&stage.names())?;
-    stage.move_group("a")?;
     Ok(story)
 }
 

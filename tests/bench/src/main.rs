@@ -5,6 +5,7 @@
 
 #![forbid(unsafe_code)]
 
+mod alarms;
 mod apply;
 mod balance;
 mod database;
@@ -15,6 +16,7 @@ mod load;
 mod migration;
 mod mirror;
 mod net;
+mod outages;
 mod pcsd;
 mod policy;
 mod resources;
@@ -35,6 +37,10 @@ use wolfpack_lab::reaper;
 enum Bench {
     /// The Cluster API with 10,000 resources: answers, 1,000 listeners, and a flood that is refused.
     Api(load::Options),
+    /// The loss of a node in each kind of cluster and each slow case, beside keepalived and Pacemaker.
+    Outages(outages::Options),
+    /// An hour of stress and packet loss at default settings: false alarms, restarts and moves.
+    Alarms(alarms::Options),
     /// Client outage at power cut, daemon kill and planned move; an idle node's needs.
     Failover(failover::Options),
     /// `wolfpack config apply` of up to 10,000 resources, while the cluster serves.
@@ -71,6 +77,8 @@ impl Bench {
     fn run(&self) -> Result<()> {
         match self {
             Self::Api(options) => load::run_all(options),
+            Self::Outages(options) => outages::run(options),
+            Self::Alarms(options) => alarms::run(options),
             Self::Failover(options) => failover::run(options),
             Self::Config(options) => apply::run(options),
             Self::Core(options) => updates::run(options),

@@ -413,6 +413,12 @@ impl Cluster {
         self.tell_inheritance(who);
         self.soon(Event::FormerInstances(who));
         self.tell_watchdog(who);
+        if self.params.times.short.is_some()
+            && !self.params.hold.is_zero()
+            && !self.params.watchdogs
+        {
+            self.tell_core(who, wolfpack_core::Input::GuardCanHold(true));
+        }
         if self.params.wide {
             self.ghosts_notice(who);
         }
@@ -462,7 +468,7 @@ impl Cluster {
     }
 
     fn end_resources(&mut self, who: NodeInc, how: End) {
-        let (now, margin) = (self.now, self.params.times.margin);
+        let (now, margin) = (self.now, self.margin(who.node));
         let at_lease_end = self.dice.permille(350);
         let quick = self.dice.between(Duration::from_millis(1), Duration::from_millis(30));
         let late = self.dice.span(margin * 9 / 10);

@@ -115,6 +115,9 @@ pub const AWAY_FROM: u64 = 1 << 51;
 /// Every eighth seed from here on plays only troubles that pass: see [`Params::passing`].
 pub const PASSING_FROM: u64 = 1 << 52;
 
+/// Of the seeds from here on, two in three have short leases too.
+pub const SHORT_FROM: u64 = 1 << 53;
+
 const DAEMONS: [Option<Outside>; 4] =
     [None, Some(Outside::Stopped), Some(Outside::Stopped), Some(Outside::Unseen)];
 
@@ -224,7 +227,10 @@ impl Params {
     /// With the times of a profile instead of those drawn; spans that are fractions of the lease go
     /// with it.
     pub fn set_profile(&mut self, profile: Profile) {
-        let times = Times::of(profile);
+        let times = Times {
+            short: self.times.short.and_then(|_| profile.short_lease()),
+            ..Times::of(profile)
+        };
         let (from, to) = (self.times.lease, times.lease);
         for span in [&mut self.chaos, &mut self.fault_pause, &mut self.request_pause] {
             *span = span.mul_f64(to.as_secs_f64() / from.as_secs_f64());
@@ -256,7 +262,8 @@ impl Params {
         profile: Profile,
         dice: &mut Dice,
     ) -> Self {
-        let times = Times::of(profile);
+        let short = profile.short_lease().filter(|_| seed >= SHORT_FROM && !seed.is_multiple_of(3));
+        let times = Times { short, ..Times::of(profile) };
         let lease_us = micros(times.lease);
         let stress = dice.permille(300);
         let slow_wire = if stress { lease_us / 4 } else { lease_us / dice.pick(&[8, 40, 400]) };

@@ -3,6 +3,8 @@
 //! What runs on a machine is in `monitor`; here is only time and the way of the proofs. How long work
 //! outlives its instance that another daemon does is in `outside`.
 
+use std::time::Duration;
+
 use wolfpack_core::Input as CoreInput;
 use wolfpack_types::monitor::MonitorEvent;
 use wolfpack_types::{NetworkId, NodeId, NodeInc};
@@ -13,6 +15,13 @@ use crate::event::Event;
 use crate::node::Queue;
 
 impl Cluster {
+    /// The time that a guard may take: a hold fits the short margin, a stop only the long one (A6).
+    pub(crate) fn margin(&self, id: NodeId) -> Duration {
+        let holds = !self.params.hold.is_zero()
+            && self.node(id).machine.runs().all(|run| run.fingerprint.is_some());
+        self.params.times.shortened_if(holds).margin
+    }
+
     /// Plans the guard's look at the lease, if something runs and none is planned.
     pub fn watch_lease(&mut self, id: NodeId) {
         if self.node(id).machine.hold.is_some() {
@@ -31,7 +40,7 @@ impl Cluster {
     }
 
     pub(crate) fn guard_wakes(&mut self, who: NodeInc) {
-        let late = self.dice.span(self.params.times.margin * 9 / 10);
+        let late = self.dice.span(self.margin(who.node) * 9 / 10);
         let now = self.now;
         let node = &mut self.nodes[who.node.index()];
         let guard = &mut node.machine.guard;

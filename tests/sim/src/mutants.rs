@@ -5,6 +5,7 @@ use std::ops::Range;
 
 use wolfpack_types::{Rule, Rules};
 
+use crate::draw::SHORT_FROM;
 use crate::invariants::Violation;
 use crate::{guest, many, mirror, replica, scenes};
 
@@ -120,6 +121,7 @@ pub fn table() -> Vec<Mutant> {
     let all = mutants
         .into_iter()
         .chain(OF_HOLDS)
+        .chain(OF_LENGTHS)
         .chain(OF_STATUS)
         .chain(OF_MIRRORS)
         .chain(OF_REPLICAS)
@@ -144,6 +146,14 @@ const OF_HOLDS: [(&str, Rule, Found); 16] = [
     ("NoTimeToJoin", Rule::TimeToJoin, Found::Scene("heard-in-time")),
     ("NoGrace", Rule::Grace, Found::Scene("late-port")),
     ("BlamesNode", Rule::SharedLoss, Found::Scene("last-port-three-times")),
+];
+
+const OF_LENGTHS: [(&str, Rule, Found); 5] = [
+    ("ShortCountsLong", Rule::ShortGrant, Found::Scene("short-and-cut-off")),
+    ("NewestGrant", Rule::LongestGrant, Found::Scene("long-then-short")),
+    ("AlwaysShort", Rule::AsksLong, Found::Scene("cannot-be-held")),
+    ("StartsUnderShort", Rule::AwaitsLong, Found::Scene("cannot-be-held")),
+    ("ForgetsBounds", Rule::BoundOfOthers, Found::Seeds(SHORT_FROM..SHORT_FROM + 1)),
 ];
 
 const OF_STATUS: [(&str, Rule, Found); 2] = [

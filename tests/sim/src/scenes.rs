@@ -13,6 +13,7 @@ use wolfpack_types::membership::QuorumType;
 use wolfpack_types::peer::PeerMessage;
 use wolfpack_types::properties::outside::Outside;
 use wolfpack_types::register::Exclusion;
+use wolfpack_types::times::Profile;
 use wolfpack_types::{Incarnation, NodeId, Rule, Rules, Times};
 
 use crate::cluster::{Cluster, End};
@@ -30,6 +31,7 @@ mod disks;
 mod evicted;
 mod forged;
 mod leaving;
+mod lengths;
 mod lost;
 mod ports;
 mod troubles;
@@ -42,6 +44,8 @@ enum Start {
     Settled,
     /// The same, with all rules: one that is missing is missing from the instances that start in the scene.
     SettledSoundly,
+    /// A quiet cluster with default times, so with short leases.
+    SettledShort,
     /// The very first view, which has the witness in it.
     FirstView,
     /// The same, with a register lease that is over before the second view is wanted (after twice
@@ -78,7 +82,7 @@ pub(crate) fn pass_through(cluster: &mut Cluster) {
 
 /// All scenes.
 pub fn all() -> impl Iterator<Item = &'static Scene> {
-    ALL.iter().chain(blips::ALL)
+    ALL.iter().chain(blips::ALL).chain(lengths::ALL)
 }
 
 const ALL: &[Scene] = &[
@@ -409,13 +413,17 @@ impl Scene {
             params.times = Times { register_lease: ms(12_000), ..params.times };
             params.groups = 0;
         }
+        if self.start == Start::SettledShort {
+            params.set_profile(Profile::Standard);
+            params.times.short = Profile::Standard.short_lease();
+        }
         let soundly = self.start == Start::SettledSoundly;
         let first = if soundly { Rules::ALL } else { rules.clone() };
         let mut cluster = Cluster::new(params, first, story);
         for id in cluster.ids() {
             cluster.soon(Event::Start(id));
         }
-        if soundly || self.start == Start::Settled {
+        if soundly || matches!(self.start, Start::Settled | Start::SettledShort) {
             cluster.soon(Event::Administer);
             let verdict = liveness::settles(&mut cluster, liveness::SETUP);
             cluster.judge(verdict);

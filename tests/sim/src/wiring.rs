@@ -15,6 +15,7 @@ use wolfpack_types::{Instant, NetworkId, NodeId, NodeInc};
 
 use crate::cluster::{Cluster, gap_in_log};
 use crate::event::Event;
+use crate::invariants::long_margin;
 use crate::invariants::{self, Violation};
 use crate::monitor::{CallEnd, Taken};
 use crate::network::Lane;
@@ -471,7 +472,8 @@ impl Cluster {
                 let node = &mut self.nodes[who.node.index()];
                 node.machine.guard.lease_end = *end;
                 let at = node.clock.when(*end);
-                let verdict = self.oracle.lease_published(who, at);
+                let verdict =
+                    self.oracle.lease_published(who, at).and_then(|()| long_margin::check(node));
                 self.judge(verdict);
                 self.watch_lease(who.node);
             }
@@ -546,7 +548,10 @@ impl Cluster {
             && node.machine.runs().count() > before
         {
             self.end_strays(who.node, Some(&group));
-            let verdict = self.oracle.run_starts(who, &group);
+            let verdict = self
+                .oracle
+                .run_starts(who, &group)
+                .and_then(|()| long_margin::check(self.node(who.node)));
             self.judge(verdict);
             self.judge_disk(who, &group, disk.as_deref());
             self.count_move(who, &group);

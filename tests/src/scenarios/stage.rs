@@ -277,15 +277,29 @@ impl<'a> Stage<'a> {
         .with_context(|| self.lab.diagnosis())
     }
 
-    /// Lets the lease at the witness, which the nodes had while the last view with the witness
-    /// stood, run out: a node that dies before is waited for until then.
+    /// Waits until no longer lease, from the witness or from a start, would delay a failover.
     pub fn rest(&mut self) {
-        let times = Times::of(self.lab.options().profile);
-        let span = Times::drifted(times.register_lease);
-        self.say(&format!(
-            "the cluster rests until its leases at the witness are over ({span:.1?})"
-        ));
-        self.let_pass(span);
+        let profile = self.lab.options().profile;
+        let times = Times { short: profile.short_lease(), ..Times::of(profile) };
+        let soonest =
+            times.short.map(|_| wolfpack_types::millis(times.shortened().budget().failover));
+        self.detail("the cluster rests until its longer leases are over");
+        let is_short = |node: &Node| {
+            let ready = self.lab.status(node.name()).ok().filter(|s| s.quorum.critical.is_empty());
+            let groups = ready.map(|s| s.groups).unwrap_or_default();
+            let longest = groups.iter().filter_map(|g| Some(g.failover.as_ref()?.ms)).max();
+            longest.is_some() && longest == soonest
+        };
+        // Nodes that keep long leases never say so. Those of the witness are over by then.
+        let _ = wait_for("short leases", Times::drifted(times.register_lease), || {
+            self.lab
+                .nodes
+                .iter()
+                .filter(|node| node.is_on())
+                .all(is_short)
+                .then_some(())
+                .ok_or_else(String::new)
+        });
     }
 
     /// Lets time pass in which nothing may happen: there is no condition to wait for.

@@ -221,6 +221,9 @@ pub struct GroupStatus {
     pub decision: DecisionStatus,
     /// How well its disks are protected against a second writer.
     pub protection: Protection,
+    /// Of a group that is wanted online, and that another node could take.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub failover: Option<crate::forecast::FailoverTime>,
     /// When failures moved it, wall clock in milliseconds: those within the failover period count
     /// for the failover threshold.
     #[serde(default)]

@@ -117,7 +117,12 @@ impl Voter {
 
     fn promise(&mut self, counter: u64, instances: &[NodeInc]) -> RegisterEvent {
         let ballot = ballot(counter, self.me.node.get());
-        self.ask(|id| RegisterCommand::Promise { id, ballot, members: members(instances) })
+        self.ask(|id| RegisterCommand::Promise {
+            id,
+            short: false,
+            ballot,
+            members: members(instances),
+        })
     }
 
     fn accept(&mut self, view: &View) -> RegisterEvent {
@@ -271,7 +276,7 @@ fn a_call_that_hangs_stops_the_writing_until_it_returns() {
     let own = directory.join("n01-1.slot");
     let before = fs::read(&own).unwrap();
     let (ballot, instances) = (ballot(3, 1), members(&[la]));
-    a.thread.command(RegisterCommand::Promise { id: 99, ballot, members: instances });
+    a.thread.command(RegisterCommand::Promise { id: 99, short: false, ballot, members: instances });
     assert!(a.notices.recv_timeout(Duration::from_millis(300)).is_err());
     assert_eq!(fs::read(&own).unwrap(), before);
     // The server is back.
@@ -307,7 +312,12 @@ fn a_hung_share_can_be_left_and_is_not_written_again_before_its_call_returns() {
     a.thread.open(Some(there(&first)));
     let before = fs::read(directory.join("n01-1.slot")).unwrap();
     let (ballot, instances) = (ballot(4, 1), members(&[me]));
-    a.thread.command(RegisterCommand::Promise { id: 99, ballot, members: instances.clone() });
+    a.thread.command(RegisterCommand::Promise {
+        id: 99,
+        short: false,
+        ballot,
+        members: instances.clone(),
+    });
     let event = a.event();
     assert!(matches!(event, RegisterEvent::Failed { id: 99, .. }), "{event:?}");
     assert_eq!(fs::read(directory.join("n01-1.slot")).unwrap(), before);
@@ -317,7 +327,12 @@ fn a_hung_share_can_be_left_and_is_not_written_again_before_its_call_returns() {
     drop(writer);
     let mut id = 100;
     loop {
-        a.thread.command(RegisterCommand::Promise { id, ballot, members: instances.clone() });
+        a.thread.command(RegisterCommand::Promise {
+            id,
+            short: false,
+            ballot,
+            members: instances.clone(),
+        });
         match a.event() {
             RegisterEvent::Promised { .. } => break,
             RegisterEvent::Failed { .. } => id += 1,

@@ -67,7 +67,7 @@ use self::service::{Caller, Service};
 use self::silencer::Silencer;
 use crate::addresses::{self, Addresses};
 use crate::cgroup::Base;
-use crate::ledger::{Held, Ledger, LedgerError};
+use crate::ledger::{AtLeaseEnd, Held, Ledger, LedgerError};
 use crate::node::{self, Node, NodeError};
 use crate::watchdog::Pulse;
 use crate::watchdog_timer::{Device, Watchdog, WatchdogError};
@@ -170,6 +170,8 @@ struct Guard {
     lease: Option<Arc<LeaseReader>>,
     /// The ledger of which they are: thousands of entries are not read at each renewal.
     claims_of: Option<SystemTime>,
+    /// All entries of that ledger can be held.
+    holdable: bool,
     next_renewal: Instant,
     /// The watchdog timer, and the lease under which it is fed: that of the instance that is attached, or
     /// is ending.
@@ -251,6 +253,7 @@ impl Guard {
             claims: Arc::new([]),
             lease: None,
             claims_of: None,
+            holdable: false,
             next_renewal: now,
             watchdog,
             watchdog_tried: false,
@@ -336,7 +339,12 @@ impl Guard {
 
     fn judge(&self, section: &Section, now: Instant) -> Verdict {
         let held = section.held() > 0 || self.monitors_left_something();
-        rule::judge(now, section.lease_end(), held, rule::tick(self.node.config.times.lease))
+        rule::judge(
+            now,
+            section.lease_end(),
+            held,
+            rule::tick(self.node.config.times.shortened().lease),
+        )
     }
 
     /// A monitor that died left its count behind until a new one of its number starts, and its
@@ -544,18 +552,24 @@ impl Guard {
         if now < self.next_renewal {
             return;
         }
-        self.next_renewal = now + rule::tick(self.node.config.times.lease);
+        let config = &self.node.config;
+        self.next_renewal = now + rule::renewal(&config.times);
         let remaining = section.lease_end().since(now);
         let Some(lease) = self.lease.clone() else { return };
         let settled = self.ledger.settled();
         if settled.is_none() || settled != self.claims_of {
             match self.ledger.all() {
-                Ok((entries, _)) => {
+                Ok((entries, unreadable)) => {
+                    self.holdable = unreadable.is_empty()
+                        && entries.iter().all(|e| e.at_lease_end != AtLeaseEnd::Kill);
                     (self.claims, self.claims_of) = (addresses::claims(&entries).into(), settled);
                 }
                 Err(e) => tracing::error!("new addresses are not noticed: {e}"),
             }
         }
+        // A watchdog is fed for the long margin.
+        let able = self.cgroups.is_some() && !config.hold.is_zero() && config.watchdog.is_none();
+        section.set_can_hold(able && self.holdable);
         if !self.claims.is_empty() && !remaining.is_zero() {
             self.network.renew(Arc::clone(&self.claims), lease);
         }

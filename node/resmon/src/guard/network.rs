@@ -27,6 +27,7 @@ use wolfpack_resource::kind::Fault;
 use wolfpack_resource::section::LeaseReader;
 use wolfpack_types::ResourceId;
 
+use super::priority;
 use crate::addresses::{Addresses, Remaining};
 
 /// What could not be shut is tried again after this time.
@@ -175,6 +176,7 @@ impl Shared {
         if let Err(e) = kernel.prepare() {
             tracing::warn!("IP addresses cannot be taken over on this node: {e}");
         }
+        priority::for_renewals();
         let mut orders = self.lock();
         orders.ready = true;
         self.wake_guard();
@@ -201,6 +203,7 @@ impl Shared {
     }
 
     fn addresses(&self, mut kernel: Box<dyn Kernel>) {
+        priority::for_renewals();
         let mut orders = self.lock();
         loop {
             let next = orders.remove.first_key_value().map(|(of, address)| (*of, address.clone()));

@@ -35,6 +35,12 @@ pub(super) fn raise() {
     let _ = sys::make_realtime(0, URGENT);
 }
 
+/// Puts the calling thread just below the main one: an address is shut if its renewal is late, but
+/// renewals grow with the addresses.
+pub(super) fn for_renewals() {
+    let _ = sys::make_realtime(0, MAIN - 1);
+}
+
 /// Makes the calling thread ordinary.
 pub(super) fn lower() {
     sys::make_ordinary();

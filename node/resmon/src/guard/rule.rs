@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use wolfpack_types::Instant;
+use wolfpack_types::{Instant, Times};
 
 /// What the lease demands now.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -32,8 +32,12 @@ pub(super) fn judge(now: Instant, lease_end: Instant, held: bool, tick: Duration
     Verdict::Fine { look: lease_end.min(now + tick) }
 }
 
-/// How often leases of addresses are renewed, and the guard says that it lives: eight times within
-/// a lease, so that a guard that is late once or twice starves nobody.
+/// How often leases of addresses are renewed: a guard that is late once or twice starves none.
+pub(super) fn renewal(times: &Times) -> Duration {
+    tick(times.lease).min(tick(times.shortened().lease) * 2)
+}
+
+/// How often the guard reads the lease, and says that it lives.
 pub(super) fn tick(lease: Duration) -> Duration {
     (lease / 8).max(Duration::from_millis(1))
 }

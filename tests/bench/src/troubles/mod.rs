@@ -69,6 +69,20 @@ pub(crate) fn run(options: &Options) -> Result<()> {
     Ok(())
 }
 
+/// Milliseconds without an answer after the loss of the owner: of keepalived, and of Pacemaker.
+pub(crate) fn peers_outages(programs: &Path) -> Result<(f64, f64)> {
+    let ms = |cost: Result<Cost>| match cost? {
+        Cost::Outage { total_us, .. } => Ok(Duration::from_micros(total_us).as_secs_f64() * 1000.0),
+        cost @ Cost::StaysDown => anyhow::bail!("a peer was {cost}"),
+    };
+    let trouble = (Fault::OwnerLost, Duration::ZERO);
+    thread::scope(|scope| {
+        let first = scope.spawn(|| clusters::keepalived(programs, trouble));
+        let second = ms(clusters::pacemaker(programs, trouble))?;
+        Ok((ms(first.join().expect("it does not panic"))?, second))
+    })
+}
+
 fn side_by_side(programs: &Path, trouble: Trouble) -> Result<Vec<String>> {
     type Play = fn(&Path, Trouble) -> Result<Cost>;
     let all: [Play; 3] = [clusters::wolfpack, clusters::pacemaker, clusters::keepalived];

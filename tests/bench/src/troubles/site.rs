@@ -30,6 +30,8 @@ pub(super) enum Fault {
     CablesInTurn,
     AllStall,
     OwnerStalls,
+    /// The owner is cut off from everything, and does not return.
+    OwnerLost,
 }
 
 pub(super) struct Machine {
@@ -118,6 +120,11 @@ impl Site<'_> {
                 sleep(if n == 0 { Duration::ZERO } else { span });
                 self.switch_off(&[client_port(n)], span)
             }),
+            Fault::OwnerLost => self.switch.ip(&all[owner]
+                .ports
+                .each_ref()
+                .map(|port| format!("link set {port} down"))
+                .join("\n")),
             Fault::AllStall => stall(all, span),
             Fault::OwnerStalls => stall(&all[owner..=owner], span),
         }

@@ -16,6 +16,7 @@ use xtask::{setup, step};
 
 use crate::failover::machine;
 use crate::net::lab::{Cost, costs, spread};
+pub(crate) use ours::appoint;
 
 const ROUND_TRIPS_MS: [u64; 3] = [0, 50, 150];
 /// Of two nodes each.

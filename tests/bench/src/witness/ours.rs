@@ -7,7 +7,6 @@ use anyhow::{Context, Result, anyhow, bail};
 use wolfpack_lab::far::{FAR, FarWitness};
 use wolfpack_lab::lab::{Lab, LabOptions, PATIENCE};
 use wolfpack_lab::scenarios::Stage;
-use wolfpack_types::times::Profile;
 use wolfpack_types::{ClusterId, Guid, NodeId, Times};
 use wolfpack_witness::BLOCK;
 use wolfpack_witness::client::{Caller, Said, Session};
@@ -25,25 +24,28 @@ fn lab(programs: &Path) -> LabOptions {
     LabOptions { binaries: Some(programs.to_owned()), ..LabOptions::default() }
 }
 
-/// Milliseconds without an answer, for each power cut of the owner.
-pub(super) fn outages(programs: &Path, delay: Duration, n: usize) -> Result<Vec<f64>> {
-    let mut say = |line: &str| eprintln!("    {line}");
-    let mut stage = Stage::new(lab(programs), &mut say)?;
-    stage.make_cluster()?;
+/// Gives the cluster a witness on another machine, and waits until it would serve either node.
+pub(crate) fn appoint(stage: &mut Stage<'_>, delay: Duration) -> Result<FarWitness> {
     let far = FarWitness::start(&stage.lab, delay)?;
     stage.lab.wolfpack("a", &["quorum", "set", "--witness", &far.invite("demo")?])?;
     far.wait_status("nodes 1, 2 are connected")?;
-    stage.rest();
-    let stories = cut_power(&mut stage, n)?;
+    stage.let_pass(Times::STANDARD.register_lease);
+    stage.lab.wait_members(&stage.names())?;
+    Ok(far)
+}
+
+/// Milliseconds without an answer, for each power cut of the owner.
+pub(super) fn outages(programs: &Path, delay: Duration, n: usize) -> Result<Vec<f64>> {
+    let stories = cut_power(&lab(programs), n, |stage| appoint(stage, delay))?;
     stories.iter().map(|story| story.outage_ms.context("the client saw no outage")).collect()
 }
 
-/// The leader of an idle cluster renews its slot and reads the others; the other node only looks.
+/// An idle node asks twice a second whether the witness is there, reads the slots once or (the leader) twice in
+/// half a register lease, and writes every 10 s.
 pub(super) fn many(programs: &Path) -> Result<Cost> {
     let lab = Lab::new(lab(programs))?;
     let far = FarWitness::start(&lab, Duration::ZERO)?;
     let lines = (0..CLUSTERS).map(|n| far.invite(&format!("c{n}"))).collect::<Result<Vec<_>>>()?;
-    let times = Times::of(Profile::Standard);
     serving((far.netns(), far.id().try_into()?), move |cluster, number, pace| {
         let line = Line::parse(&lines[usize::from(cluster)]).map_err(|e| anyhow!("{e}"))?;
         let cluster = ClusterId(Guid(u128::from(cluster) + 1));
@@ -53,12 +55,14 @@ pub(super) fn many(programs: &Path) -> Result<Cost> {
             Said::Answer(Answer::Done { .. }) => Ok(()),
             other => bail!("the witness said {other:?}"),
         };
-        if number != 1 {
-            return pace.each(times.register_lease / 2, || ask(Request::Read(SLOTS)));
-        }
-        pace.each(times.register_renew, || {
-            ask(Request::Write { first: 1, data: vec![0x5a; BLOCK], then: None })?;
-            ask(Request::Read(SLOTS))
+        let mut turn = 0_u32;
+        pace.each(Duration::from_millis(500), || {
+            turn += 1;
+            if turn % 20 == 1 {
+                ask(Request::Write { first: number.into(), data: vec![0x5a; BLOCK], then: None })?;
+            }
+            let reads = turn % 5 == 1 || number == 1 && turn % 5 == 3;
+            ask(if reads { Request::Read(SLOTS) } else { Request::Test })
         })
     })
 }

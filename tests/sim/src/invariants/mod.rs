@@ -19,6 +19,7 @@ pub mod forces_never_merge;
 pub mod given_once;
 pub mod learners_uncounted;
 pub mod lease_bound;
+pub mod long_margin;
 pub mod mask;
 pub mod monotone;
 pub mod nothing_lost;

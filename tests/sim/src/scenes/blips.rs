@@ -52,22 +52,22 @@ pub(super) const ALL: &[Scene] = &[
     of_two("random-blips-of-two", Exclusion::Reserve, |cluster| random_blips(cluster, 60)),
 ];
 
-fn owner(cluster: &Cluster) -> Option<NodeId> {
+pub(super) fn owner(cluster: &Cluster) -> Option<NodeId> {
     cluster.ids().into_iter().find(|&id| cluster.node(id).machine.is_online("g1"))
 }
 
 /// The owner of the group. From here on, only blips happen.
-fn begin(cluster: &mut Cluster) -> NodeId {
+pub(super) fn begin(cluster: &mut Cluster) -> NodeId {
     cluster.only_asked();
     cluster.oracle.tenures.only_blips = true;
     owner(cluster).expect("a settled cluster runs its group")
 }
 
-fn others(cluster: &Cluster, id: NodeId) -> Vec<NodeId> {
+pub(super) fn others(cluster: &Cluster, id: NodeId) -> Vec<NodeId> {
     cluster.ids().into_iter().filter(|&other| other != id).collect()
 }
 
-fn isolate(cluster: &mut Cluster, id: NodeId) {
+pub(super) fn isolate(cluster: &mut Cluster, id: NodeId) {
     for other in others(cluster, id) {
         cut(cluster, id.get(), other.get());
     }
@@ -84,18 +84,18 @@ fn reach_witness(cluster: &mut Cluster, reached: bool) {
     }
 }
 
-fn heal(cluster: &mut Cluster) {
+pub(super) fn heal(cluster: &mut Cluster) {
     cluster.heal_links();
     reach_witness(cluster, true);
 }
 
-fn ask(cluster: &mut Cluster, at: NodeId, request: Request) {
+pub(super) fn ask(cluster: &mut Cluster, at: NodeId, request: Request) {
     let Some(who) = cluster.instance(at) else { return };
     cluster.ask(who, u64::MAX - cluster.now, request);
     cluster.run_for(ms(500));
 }
 
-fn set(name: &str, value: &str) -> BTreeMap<String, String> {
+pub(super) fn set(name: &str, value: &str) -> BTreeMap<String, String> {
     BTreeMap::from([(name.to_owned(), value.to_owned())])
 }
 
@@ -126,7 +126,7 @@ fn be_patient(cluster: &mut Cluster, at: NodeId, patience_ms: &str) {
 }
 
 /// All nodes are together again, and quiet.
-fn calm(cluster: &mut Cluster) {
+pub(super) fn calm(cluster: &mut Cluster) {
     let verdict = liveness::settles(cluster, liveness::MENDED);
     cluster.judge(verdict);
     let verdict = liveness::becomes_quiet(cluster);
@@ -134,12 +134,12 @@ fn calm(cluster: &mut Cluster) {
 }
 
 /// The group never left `id`. (P10.30 sees that it was not restarted there.)
-fn is_kept(cluster: &mut Cluster, id: NodeId) {
+pub(super) fn is_kept(cluster: &mut Cluster, id: NodeId) {
     calm(cluster);
     must(cluster, ms(1), "the group has not moved", |c| c.tally.moves == 0 && owner(c) == Some(id));
 }
 
-fn moves_from(cluster: &mut Cluster, id: NodeId) -> NodeId {
+pub(super) fn moves_from(cluster: &mut Cluster, id: NodeId) -> NodeId {
     must(cluster, ms(20_000), "the group is online elsewhere", |c| {
         owner(c).is_some_and(|o| o != id)
     });

@@ -1,0 +1,95 @@
+//! Scenes of short and long leases (P13, H8 and H9), with default times.
+
+use std::collections::BTreeMap;
+
+use wolfpack_core::Input;
+use wolfpack_types::api::Request;
+use wolfpack_types::membership::QuorumType;
+use wolfpack_types::register::Exclusion;
+use wolfpack_types::{Rule, hold};
+
+use super::blips::{
+    ask, begin, calm, heal, is_kept, isolate, moves_from, others, owner, random_blips, set,
+};
+use super::{Scene, Start, ms, must};
+use crate::cluster::{Cluster, End};
+use crate::node::name_of;
+
+const fn scene(name: &'static str, about: Rule, play: fn(&mut Cluster)) -> Scene {
+    let (quorum, exclusion) = (QuorumType::Majority, Exclusion::None);
+    Scene { name, about, nodes: 3, quorum, exclusion, start: Start::SettledShort, play }
+}
+
+const fn of_two(name: &'static str, exclusion: Exclusion, play: fn(&mut Cluster)) -> Scene {
+    Scene {
+        nodes: 2,
+        quorum: QuorumType::NodeAndDisk,
+        exclusion,
+        ..scene(name, Rule::ShortGrant, play)
+    }
+}
+
+pub(super) const ALL: &[Scene] = &[
+    scene("one-second", Rule::ShortGrant, one_second),
+    of_two("one-second-of-two", Exclusion::None, one_second),
+    of_two("one-second-with-a-challenge", Exclusion::Reserve, one_second),
+    scene("short-and-cut-off", Rule::ShortGrant, cut_off),
+    scene("long-then-short", Rule::LongestGrant, long_then_short),
+    scene("cannot-be-held", Rule::AwaitsLong, cannot_be_held),
+    scene("short-blips", Rule::ShortGrant, |cluster| random_blips(cluster, 30)),
+    of_two("short-blips-of-two", Exclusion::Reserve, |cluster| random_blips(cluster, 30)),
+];
+
+/// The second power cut comes before L_r has passed since the first node's return.
+fn one_second(cluster: &mut Cluster) {
+    cluster.only_asked();
+    for _ in 0..2 {
+        let Some(lost) = owner(cluster) else { return };
+        cluster.end(lost, End::PowerCut);
+        must(cluster, ms(950), "the group starts elsewhere", |c| {
+            c.nodes.iter().any(|node| node.machine.runs().next().is_some())
+        });
+        cluster.start(lost);
+        cluster.run_for(ms(3_000));
+    }
+}
+
+fn cut_off(cluster: &mut Cluster) {
+    let id = begin(cluster);
+    isolate(cluster, id);
+    moves_from(cluster, id);
+    heal(cluster);
+    calm(cluster);
+}
+
+/// The last long grant outlasts the short ones that follow it.
+fn long_then_short(cluster: &mut Cluster) {
+    let id = begin(cluster);
+    let Some(who) = cluster.instance(id) else { return };
+    for can in [false, true] {
+        cluster.tell_core(who, Input::GuardCanHold(can));
+        cluster.run_for(ms(300));
+    }
+    cut_off(cluster);
+}
+
+/// Such a resource arrives at a node with a short lease, and then outlasts a blip as long as that.
+fn cannot_be_held(cluster: &mut Cluster) {
+    cluster.only_asked();
+    let Some(from) = owner(cluster) else { return };
+    let (set, expect) = (set(hold::PROPERTY, "false"), BTreeMap::new());
+    ask(cluster, from, Request::ResourceSet { resource: "g1-app".into(), set, expect });
+    let to = others(cluster, from)[0];
+    ask(
+        cluster,
+        to,
+        Request::GroupMove { group: "g1".into(), to: Some(name_of(to)), force: false },
+    );
+    calm(cluster);
+    cluster.tally.moves = 0;
+    cluster.oracle.tenures.only_blips = true;
+    isolate(cluster, to);
+    cluster.run_for(ms(750));
+    heal(cluster);
+    is_kept(cluster, to);
+}
