@@ -47,6 +47,7 @@ impl Database {
         let silent = || Way::Impossible("wolfpack-guests has not answered there".into());
         Some(
             decode(self.content(&key, &guest::way_value(&self.node_name(node))))
+                .filter(|_| self.reporting([&node], guest::SILENT_VALUE).is_empty())
                 .unwrap_or_else(silent),
         )
     }

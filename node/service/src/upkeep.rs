@@ -1,17 +1,17 @@
 //! Records in the tree what would otherwise show only when it is needed: that this node's state
-//! directory is nearly full, and that its notifier does not run. The thread of
+//! directory is nearly full, and that its notifier or `wolfpack-guests` does not run. The thread of
 //! [`crate::missing_equipment`] drives it.
 
-use std::fs;
+use std::fs::{self, File, TryLockError};
 use std::time::Duration;
 
 use nix::sys::statvfs::statvfs;
 use wolfpack_os::boottime;
-use wolfpack_types::Instant;
 use wolfpack_types::api::{Reply, Request};
 use wolfpack_types::config::Config;
 use wolfpack_types::equipment::FULL_VALUE;
 use wolfpack_types::notify::{self, BEAT_FILE, SILENT_VALUE};
+use wolfpack_types::{Instant, guest};
 
 use crate::api::ApiCall;
 use crate::known_disks::ask;
@@ -48,6 +48,18 @@ impl Upkeep {
         });
         let full = Vec::from_iter(full.then(|| config.state_dir.display().to_string()));
         keep(calls, config.me, FULL_VALUE, full)?;
+
+        let guests = ask(calls, Request::TreeGet { key: guest::KEY.into(), name: None })?;
+        if matches!(guests, Some(Reply::TreeKey(_))) {
+            let runs = File::open(config.run_dir.join(guest::ALIVE_FILE))
+                .is_ok_and(|file| matches!(file.try_lock_shared(), Err(TryLockError::WouldBlock)));
+            keep(
+                calls,
+                config.me,
+                guest::SILENT_VALUE,
+                Vec::from_iter((!runs).then(|| "yes".into())),
+            )?;
+        }
 
         let receivers = ask(calls, Request::TreeGet { key: notify::KEY.into(), name: None })?;
         if matches!(receivers, Some(Reply::TreeKey(_))) {

@@ -114,7 +114,6 @@ fn interrupt_rebuild(lab: &mut Lab, node: &str) -> Result<()> {
             })
             .ok_or_else(String::new)
     })?;
-    std::thread::sleep(Duration::from_millis(60));
     lab.power_cut(node).map(drop)
 }
 
@@ -203,7 +202,12 @@ fn neither_a_reader_nor_a_stalled_process_deceives_the_keeper() -> Result<()> {
                 "SELECT 1 / count(*) FROM pg_stat_replication WHERE sync_state = 'sync'",
             )
         })?;
-        std::thread::sleep(Duration::from_secs(2));
+        // Enough commits for several of the keeper's attempts to prove the standby.
+        let count = commits.numbers().len() + 100;
+        eventually("more commits", || {
+            ensure!(commits.numbers().len() >= count);
+            Ok(())
+        })?;
         says(lab, "status", "only one copy of group 'db' is good")?;
         says(lab, "group move shop", "does not have a good copy")?;
         signal(lab, "b", "checkpointer", Signal::SIGCONT)?;
@@ -361,8 +365,7 @@ fn strike(lab: &mut Lab, fault: Fault, primary: &'static str, dice: &mut Dice) -
     ["a", "b"]
         .into_iter()
         .try_for_each(|node| if lab.node(node).is_on() { Ok(()) } else { lab.power_on(node) })?;
-    std::thread::sleep(Duration::from_secs(1));
-    Ok(())
+    lab.wait_members(&["a", "b"])
 }
 
 /// `WOLFPACK_FAULTS` and `WOLFPACK_SEED` choose a longer run.

@@ -1,3 +1,4 @@
+# like mariadb
 options() { echo "--from a"; }
 everywhere() {
     printf '%s\n' '[mariadbd]' innodb_log_file_size=8M skip_name_resolve > /etc/mysql/mariadb.conf.d/80-lab.cnf
@@ -5,10 +6,4 @@ everywhere() {
 before() {
     systemctl start mariadb
     mariadb -e "CREATE DATABASE lab; CREATE TABLE lab.t AS SELECT 0 AS n; GRANT ALL ON lab.* TO lab IDENTIFIED BY 'secret'"
-}
-put() {
-    mariadb -h "$ip" -u lab -psecret -BN lab -e "INSERT INTO t VALUES ($1)"
-}
-get() {
-    mariadb -h "$ip" -u lab -psecret -BN lab -e 'SELECT n FROM t'
 }

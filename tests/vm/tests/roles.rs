@@ -9,6 +9,8 @@
 //! | `options` | node a | prints options of `role create` |
 //! | `put N` | client | stores a number, and succeeds if that was acknowledged |
 //! | `get N` | client | prints the stored numbers, of which N were acknowledged |
+//!
+//! A file that begins with `# like NAME` has the functions of that role, and replaces some.
 
 use std::fs;
 use std::path::PathBuf;
@@ -125,6 +127,12 @@ impl Role {
     }
 }
 
+fn functions_of(role: &str) -> Result<String> {
+    let own = fs::read_to_string(root().join(format!("tests/vm/roles/{role}.sh")))?;
+    let like = own.lines().next().and_then(|line| line.strip_prefix("# like "));
+    Ok(like.map(functions_of).transpose()?.unwrap_or_default() + &own)
+}
+
 fn client_directory(cluster: &Cluster) -> PathBuf {
     cluster.lab.dir().join("client")
 }
@@ -185,7 +193,7 @@ fn play(names: &[&str]) -> Result<()> {
             outcome.map_err(|_| failed.push(role.name.clone())).is_ok()
         };
         for (&name, host) in names.iter().zip(60..) {
-            let table = fs::read_to_string(root().join(format!("tests/vm/roles/{name}.sh")))?;
+            let table = functions_of(name)?;
             let functions = format!("ip=10.77.0.{host}\neverywhere() {{ :; }}\n{table}");
             let mut role = Role {
                 name: name.into(),
