@@ -112,8 +112,11 @@ impl Register {
         self.found.kept = Some(secret);
     }
 
-    /// The cluster key was changed.
-    pub(super) fn change_keys(&mut self, keys: Vec<WitnessKey>) {
+    /// The cluster key was changed. The former ones still open key blocks, as the last choice: the
+    /// node that holds the disk may be lost before it has rewritten its own.
+    pub(super) fn change_keys(&mut self, mut keys: Vec<WitnessKey>) {
+        self.config.keys.retain(|former| !keys.contains(former));
+        keys.append(&mut self.config.keys);
         self.config.keys = keys;
         self.found = Found::default();
         self.recognised = false;

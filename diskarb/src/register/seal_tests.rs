@@ -204,6 +204,14 @@ fn a_node_that_was_away_for_two_changes_of_the_cluster_key_comes_back() {
     promised(&rig.promise(again, ballot(5, 2), &[again]));
 }
 
+#[test]
+fn a_node_takes_over_before_any_key_block_has_the_new_cluster_key() {
+    let (mut rig, a, b) = two();
+    rig.form(a, &view(ballot(2, 1), &[a, b]), 0, 1);
+    rig.give(b, Input::Keys(vec![key(2)]));
+    promised(&rig.promise(b, ballot(3, 2), &[b]));
+}
+
 /// All key blocks are gone: who knows the secret goes on, and the others learn it again.
 #[test]
 fn an_instance_that_knows_the_secret_needs_no_key_block() {
