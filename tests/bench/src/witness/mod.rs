@@ -78,9 +78,10 @@ impl Pace {
 }
 
 /// What a server needs while threads on its machine play the nodes of all clusters: so many real ones would not fit.
-fn serving(
+/// What a node returns is kept until all have ended.
+fn serving<T: Send + 'static>(
     (ns, server): (&Netns, i32),
-    node: impl Fn(u8, u8, &Pace) -> Result<()> + Clone + Send + 'static,
+    node: impl Fn(u8, u8, &Pace) -> Result<T> + Clone + Send + 'static,
 ) -> Result<Cost> {
     let over = Arc::new(AtomicBool::new(false));
     let mut played = Vec::new();
@@ -93,8 +94,7 @@ fn serving(
     }
     let cost = costs(&[server], SPAN);
     over.store(true, Ordering::Relaxed);
-    for node in played {
-        node.join().expect("it does not panic")??;
-    }
+    let ended = played.into_iter().map(|node| node.join().expect("it does not panic")?);
+    ended.collect::<Result<Vec<T>>>()?;
     Ok(cost?[0])
 }

@@ -30,7 +30,11 @@ pub(crate) fn appoint(stage: &mut Stage<'_>, delay: Duration) -> Result<FarWitne
     stage.lab.wolfpack("a", &["quorum", "set", "--witness", &far.invite("demo")?])?;
     far.wait_status("nodes 1, 2 are connected")?;
     stage.let_pass(Times::STANDARD.register_lease);
-    stage.lab.wait_members(&stage.names())?;
+    // The change takes several views. Until the last, a failover would wait for the witness's lease.
+    let usual = wolfpack_types::millis(Times::STANDARD.budget().failover);
+    stage.lab.wait_status("b", "the end of the change", |s| {
+        (s.quorum.critical.is_empty() && s.groups[0].failover.as_ref()?.ms <= usual).then_some(())
+    })?;
     Ok(far)
 }
 

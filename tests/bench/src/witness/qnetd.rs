@@ -83,7 +83,9 @@ pub(super) fn many() -> Result<Cost> {
             LOWEST_NODE_WINS,
         ];
         ask(&mut stream, INIT, &fields)?;
-        pace.each(Duration::from_millis(HEARTBEAT_MS.into()), || ask(&mut stream, ECHO, &[]))
+        pace.each(Duration::from_millis(HEARTBEAT_MS.into()), || ask(&mut stream, ECHO, &[]))?;
+        // When a node hangs up, the server starts a vote that the other played node cannot follow.
+        Ok(stream)
     })
 }
 
