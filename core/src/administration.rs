@@ -83,9 +83,9 @@ pub(crate) fn translate(
         Request::GroupRename { group, to } => database
             .group_by_name(group)
             .map(|g| Update::Rename { object: Object::Group(g.id), name: to.clone() }),
-        Request::ResourceRename { resource, to } => database
-            .resource_by_name(resource)
-            .map(|r| Update::Rename { object: Object::Resource(r.id), name: to.clone() }),
+        Request::ResourceRename { resource, to } => {
+            database.resource_by_name(resource).map(|r| database.resource_rename(r, to))
+        }
         Request::ResourceMove { resource, group } => database.resource_move(resource, group),
         Request::GroupDelete { group } => {
             database.group_by_name(group).map(|g| policies::delete_group(database, g.id))
@@ -148,6 +148,7 @@ pub(crate) fn translate(
         | Request::Restore { .. }
         | Request::StopForRestore { .. }
         | Request::ResourceControl { .. }
+        | Request::ResourceOutput { .. }
         | Request::ClusterStatus
         | Request::ClusterSummary
         | Request::ClusterUpgrade

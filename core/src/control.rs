@@ -7,11 +7,25 @@ use wolfpack_types::update::Refusal;
 
 use crate::{Core, Output};
 
+/// Refuses a code that is no plug-in's, and too much input.
+pub(crate) fn check(code: u32, input: &str) -> Result<(), Refusal> {
+    if code < CONTROL_OWN {
+        return Err(Refusal::Invalid(format!(
+            "code {code} is reserved for the cluster: those of plug-ins begin at {CONTROL_OWN}"
+        )));
+    }
+    if input.len() > CONTROL_BYTES_MAX {
+        let why = format!("the input has {} bytes; the limit is {CONTROL_BYTES_MAX}", input.len());
+        return Err(Refusal::Invalid(why));
+    }
+    Ok(())
+}
+
 impl Core {
     /// Passes the code on.
     ///
     /// # Errors
-    /// It is no plug-in's, or the resource does not run here.
+    /// The resource does not run here.
     pub(crate) fn control(
         &mut self,
         request: u64,
@@ -19,16 +33,6 @@ impl Core {
         code: u32,
         input: &str,
     ) -> Result<(), Refusal> {
-        if code < CONTROL_OWN {
-            return Err(Refusal::Invalid(format!(
-                "code {code} is reserved for the cluster: those of plug-ins begin at {CONTROL_OWN}"
-            )));
-        }
-        if input.len() > CONTROL_BYTES_MAX {
-            let why =
-                format!("the input has {} bytes; the limit is {CONTROL_BYTES_MAX}", input.len());
-            return Err(Refusal::Invalid(why));
-        }
         let resource = self.database.resource_by_name(name)?;
         let Some(monitor) = self.manager.monitor_of_online(resource.id) else {
             let elsewhere =

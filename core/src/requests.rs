@@ -8,11 +8,12 @@ use wolfpack_types::api::{ErrorKind, ErrorReply, Reply, Request};
 use wolfpack_types::call::Call;
 use wolfpack_types::codec::encoded_bytes;
 use wolfpack_types::config::valid_name;
+use wolfpack_types::monitor::CONTROL_OUTPUT;
 use wolfpack_types::update::{Refusal, UPDATE_BYTES_MAX, Update};
 use wolfpack_types::{Instant, NodeId};
 
 use crate::administration::{refused, together, translate, with_notes};
-use crate::{Core, Output};
+use crate::{Core, Output, control};
 
 /// What is answered at once; none where the answer comes later.
 type Answer = Option<Reply>;
@@ -40,6 +41,9 @@ impl Core {
                 self.watch(id, key, *recursive);
                 None
             }
+            Request::ResourceOutput { resource } => {
+                self.control(id, resource, CONTROL_OUTPUT, "").err().map(|why| refuse(&why))
+            }
             _ => Some(self.status_reply(now, request).unwrap_or_else(|| not_here(request))),
         }
     }
@@ -64,7 +68,9 @@ impl Core {
             }
             Request::ResourceControl { resource, code, input } if !trial => {
                 let input = input.expose();
-                return self.control(id, resource, *code, input).err().map(|why| refuse(&why));
+                let passed = control::check(*code, input)
+                    .and_then(|()| self.control(id, resource, *code, input));
+                return passed.err().map(|why| refuse(&why));
             }
             Request::NodeDiscard if trial => return Some(judged(self.may_discard(now))),
             Request::NodeDiscard => {

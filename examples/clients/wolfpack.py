@@ -43,6 +43,22 @@ def ask(verb: str, *, timeout: float = 15, **fields: Any) -> Reply:
     return next(follow(verb, timeout=timeout, **fields))
 
 
+def load(name: str) -> Optional[str]:
+    """A text in the key of this resource (`cluster_socket=true`); None if it was never stored."""
+    try:
+        return str(ask("tree-get", key=os.environ["WOLFPACK_KEY"], name=name)["value"]["sz"])
+    except Refused as error:
+        if error.reply["kind"] == "unknown":
+            return None
+        raise
+
+
+def store(name: str, text: str) -> None:
+    """Stores a text in that key. It is durable on all members when this returns."""
+    op = {"set-value": {"key": os.environ["WOLFPACK_KEY"], "name": name, "value": {"sz": text}}}
+    ask("tree-apply", transaction={"ops": [op]})
+
+
 if __name__ == "__main__":
     try:
         for group in ask("group-status")["groups"]:

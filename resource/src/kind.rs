@@ -159,7 +159,7 @@ pub trait ResourceType: Send {
         false
     }
 
-    /// Asked when it has failed: the last lines that its program has written.
+    /// The end of what its program has written, without the secrets that it was given.
     fn last_output(&self) -> Option<String> {
         None
     }

@@ -34,6 +34,43 @@ impl Api {
     }
 }
 
+/// A role that needs neither a package nor a unit.
+const SLEEPER: &str = r#"about = "A program that sleeps"
+[parameter]
+greeting = { about = "What it prints first" }
+[resource.server]
+type = "generic-application"
+depends_on = ["address"]
+command = "/bin/sh -c 'echo ${greeting}; exec sleep 100000'"
+"#;
+
+/// Lays the directory `$0` over `/usr`, with the role files of `$1` and the role `$2`. The lab's
+/// nodes have no systemd, and a job must not reach the host's.
+const INSTALLED: &str = r#"mkdir -p "$0/share/wolfpack" "$0/bin"; cp -r "$1" "$0/share/wolfpack"
+printf %s "$2" > "$0/share/wolfpack/roles/sleeper.toml"; ln -s true "$0/bin/systemctl"
+mount -t overlay -o "lowerdir=$0:/usr" overlay /usr; shift 2; exec "$@""#;
+
+/// Starts the API, the jobs and the notifier on every node, with the role files and `sleeper`.
+///
+/// # Errors
+/// A node is off.
+pub fn start_all(lab: &Lab) -> Result<Vec<Background>> {
+    let mut running = Vec::new();
+    for node in &lab.nodes {
+        for name in ["api", "jobs", "notify"] {
+            let mut command = node.netns()?.command("unshare")?;
+            command
+                .args(["-m", "sh", "-ec", INSTALLED])
+                .arg(node.dir().join(format!("{name}.usr")));
+            command.args([concat!(env!("CARGO_MANIFEST_DIR"), "/../roles"), SLEEPER]);
+            command.arg(lab.binaries.directory().join(format!("wolfpack-{name}")));
+            command.arg("--socket").arg(node.socket());
+            running.push(Background::start(&mut command, &node.dir().join(format!("{name}.log")))?);
+        }
+    }
+    Ok(running)
+}
+
 /// The link of `wolfpack console`, as soon as that node listens.
 ///
 /// # Errors

@@ -113,7 +113,7 @@ impl Hosts {
     /// # Errors
     /// It does not start.
     pub fn start(&mut self, lab: &Lab, name: &'static str, program: &'static str) -> Result<()> {
-        self.programs.remove(&(name, program));
+        self.stop(name, program);
         let is_gone = || program != "libvirtd" || UnixStream::connect(socket(lab, name)).is_err();
         wait_for("the former one to end", PATIENCE, || {
             is_gone().then_some(()).ok_or_else(String::new)
@@ -135,5 +135,9 @@ impl Hosts {
         wait_for("libvirt", PATIENCE, || {
             UnixStream::connect(socket(lab, name)).map(drop).map_err(|e| e.to_string())
         })
+    }
+
+    pub fn stop(&mut self, name: &'static str, program: &'static str) {
+        self.programs.remove(&(name, program));
     }
 }

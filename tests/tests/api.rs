@@ -7,11 +7,12 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use serde_json::Value;
-use wolfpack_lab::api::Api;
+use wolfpack_lab::api::start_all;
 use wolfpack_lab::clock::wait_for;
 use wolfpack_lab::lab::{Lab, LabOptions, cluster_address};
 use wolfpack_lab::netns;
 use wolfpack_lab::network::Wire;
+use wolfpack_lab::process::Background;
 use wolfpack_lab::scenarios::Stage;
 
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -32,7 +33,7 @@ fn ask(lab: &Lab, node: &str, token: &str, words: &[&str]) -> Result<(u16, Value
 }
 
 /// A cluster whose API is open; none where the machine has not what it takes.
-fn open(say: &mut dyn FnMut(&str)) -> Option<(Stage<'_>, [Api; 2])> {
+fn open(say: &mut dyn FnMut(&str)) -> Option<(Stage<'_>, Vec<Background>)> {
     let curl = Command::new("curl").arg("--version").output();
     if let Err(e) = netns::requirements().and_then(|()| curl.map(drop).context("'curl' is missing"))
     {
@@ -41,7 +42,7 @@ fn open(say: &mut dyn FnMut(&str)) -> Option<(Stage<'_>, [Api; 2])> {
     }
     let mut stage = Stage::new(LabOptions::default(), say).unwrap();
     stage.make_empty_cluster().unwrap();
-    let running = ["a", "b"].map(|node| Api::start(&stage.lab, node).unwrap());
+    let running = start_all(&stage.lab).unwrap();
     let said = stage.command("a", &["api", "enable"]).unwrap();
     assert!(said.contains("https://b:3344"), "{said}");
     let certificate = stage.command("b", &["api", "certificate"]).unwrap();
@@ -81,6 +82,11 @@ fn one_command_opens_the_api_on_all_nodes_and_a_token_moves_a_group() {
     assert_eq!((status, moved["state"].as_str()), (200, Some("done")), "{moved}");
     let groups = lab.status("a").unwrap().groups;
     assert_eq!(groups[0].owner.as_deref(), Some("b"));
+    let followed = format!("/v1/operations/{}", moved["id"].as_str().unwrap());
+    let (_, elsewhere) = ask(lab, "a", &token, &[&followed]).unwrap();
+    assert_eq!(elsewhere["state"], "done", "{elsewhere}");
+    let again = ["-d", r#"{"to": "b"}"#, "/v1/groups/web/move?wait=60"];
+    assert_eq!(ask(lab, "a", &token, &again).unwrap().1["state"], "done");
     let (status, refused) = post("/v1/nodes/a/evict");
     assert_eq!(status, 403, "{refused}");
 
@@ -125,7 +131,7 @@ fn at_client(lab: &Lab, program: &str, words: &[&str]) -> Result<String> {
 #[test]
 fn the_command_line_and_ansible_work_from_afar() {
     let mut say = |line: &str| eprintln!("{line}");
-    let Some((mut stage, _running)) = open(&mut say) else { return };
+    let Some((mut stage, mut running)) = open(&mut say) else { return };
     let token = token(&mut stage, "anna", "administrator");
     let status: Value =
         serde_json::from_str(stage.command("a", &["--json", "api", "status"]).unwrap().trim())
@@ -158,6 +164,10 @@ fn the_command_line_and_ansible_work_from_afar() {
     wait_for("her name", PATIENCE, named).unwrap();
     ansible(lab, &url, &token).unwrap();
     moves(lab, &far).unwrap();
+    assert_eq!(ask(lab, "a", &token, &["-XDELETE", "/v1/groups/web"]).unwrap().0, 409);
+    // The login was at b, whose programs are the second half.
+    running.truncate(running.len() / 2);
+    assert!(far(&["status"]).unwrap().contains("web"));
     far(&["logout", "far"]).unwrap();
     far(&["status"]).unwrap_err();
 }
@@ -215,4 +225,21 @@ fn ansible(lab: &Lab, url: &str, token: &str) -> Result<()> {
     let again = at_client(lab, "ansible-playbook", &[&book])?;
     ensure!(again.contains("changed=0"), "{again}");
     Ok(())
+}
+
+#[test]
+#[ignore = "needs openapi-python-client from PyPI; 'cargo xtask verify api' runs it"]
+fn a_generated_client_does_a_days_work() {
+    let mut say = |line: &str| eprintln!("{line}");
+    let Some((mut stage, _running)) = open(&mut say) else { return };
+    let token = token(&mut stage, "robot", "administrator");
+    let (lab, tools) = (&stage.lab, std::env::var("WOLFPACK_PYTHON_TOOLS").unwrap());
+    let (_, description) = ask(lab, "a", &token, &["/openapi.json"]).unwrap();
+    std::fs::write(lab.dir().join("openapi.json"), description.to_string()).unwrap();
+    std::fs::write(lab.dir().join("day.py"), include_str!("day.py")).unwrap();
+    let script = "cd; PATH=$0:$PATH; \
+        openapi-python-client generate --path openapi.json --meta none --output-path generated; \
+        python day.py \"$@\"";
+    let [a, b] = ["a", "b"].map(|node| lab.node(node).address(Wire::Public).to_string());
+    at_client(lab, "sh", &["-ec", script, &tools, &token, &a, &b]).unwrap();
 }

@@ -26,11 +26,8 @@ def refused(act):
     except wolfpack.Refused:
         return 1
     return 0
-try:
-    starts = int(wolfpack.ask("tree-get", key=key, name="starts")["value"]["sz"]) + 1
-except wolfpack.Refused:
-    starts = 1
-put(key, str(starts))
+starts = int(wolfpack.load("starts") or 0) + 1
+wolfpack.store("starts", str(starts))
 count = refused(lambda: put("Resources/other/State", "1"))
 count += refused(lambda: wolfpack.ask("group-offline", group="web"))
 count += refused(lambda: say("two\nlines"))
@@ -134,6 +131,11 @@ fn an_application_that_is_not_root_has_its_key_and_its_events() -> Result<()> {
         until_event(lab, "start 2 by 65534, 5 refusals", nothing)?;
         let left = fs::read_dir(lab.node("a").dir().join("run/sockets"))?.count();
         ensure!(left == 0, "its socket is still on the former owner");
+        run(lab, "group offline web --wait")?;
+        run(lab, "resource rename app site")?;
+        run(lab, "group online web --wait")?;
+        until_event(lab, "start 3 by 65534, 5 refusals", nothing)?;
+        ensure!(run(lab, "database get Resources/app").is_err(), "the former key is left");
         Ok(())
     })
 }

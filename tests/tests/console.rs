@@ -5,7 +5,7 @@ use std::os::unix::net::UnixListener;
 use std::path::Path;
 
 use serde_json::json;
-use wolfpack_lab::api::{Api, console_link};
+use wolfpack_lab::api::{console_link, start_all};
 use wolfpack_lab::browser::Browser;
 use wolfpack_lab::lab::{Lab, LabOptions};
 use wolfpack_lab::netns;
@@ -23,7 +23,7 @@ fn before_the_console(node: &str, play: impl FnOnce(&mut Stage<'_>, &Browser)) {
     let Some(browser) = Browser::at_client(&stage.lab) else { return };
     browser.window(1280, "light");
     stage.make_cluster().unwrap();
-    let _running = ["a", "b"].map(|node| Api::start(&stage.lab, node).unwrap());
+    let _running = start_all(&stage.lab).unwrap();
     stage.command("a", &["api", "enable"]).unwrap();
     browser.go(&console_link(&stage.lab, node).unwrap());
     browser.shows("Everything is served");
@@ -84,6 +84,55 @@ fn a_person_moves_a_group_makes_one_and_sees_a_power_cut() {
     });
 }
 
+/// Opens the form of a button on a page, fills it in, and sends it.
+fn send(browser: &Browser, (page, button): (&str, &str), fields: &[(&str, &str)], shown: &str) {
+    browser.run(&format!("location.hash = '/{page}'"));
+    browser.click(&format!("main button[data-key^=\"{button}\"]"));
+    browser.until("document.querySelector('dialog')");
+    assert_eq!(browser.run("document.querySelectorAll('dialog .error').length"), 0);
+    browser.run("document.querySelectorAll('dialog details').forEach(d => d.open = true)");
+    for (name, value) in fields {
+        browser.write(&format!("dialog [name={name}]"), value);
+    }
+    browser.click("dialog .end button:last-child:enabled");
+    browser.until("document.querySelector('dialog fieldset').hidden");
+    browser.shows(shown);
+    browser.click("dialog [data-key=close]");
+}
+
+#[test]
+fn an_administrator_needs_no_shell() {
+    before_the_console("a", |stage, browser| {
+        let says = |line: &str| wolfpack_lab::replicated::run(&stage.lab, line).unwrap();
+        let role = [("group", "shop"), ("address", "10.77.0.51/24"), ("set-greeting", "awake")];
+        send(browser, ("create", "sleeper"), &role, "Group 'shop' is online");
+        browser.run("location.hash = '/group/shop'");
+        browser.click("[data-key=shop-server]");
+        browser.click("[data-key=output]");
+        browser.until("document.querySelector('dialog pre')?.innerText.includes('awake')");
+        browser.click("dialog [data-key=close]");
+
+        let update = [("reboot", "never"), ("command", "true")];
+        send(browser, ("updates", "Update one"), &update, "The update is complete");
+        send(browser, ("group/shop", "Remove 'shop'"), &[], "done");
+        assert!(!says("group status").contains("shop"));
+
+        send(browser, ("access", "A token"), &[("name", "wall")], "It is not shown again");
+        assert!(says("access list").contains("wall"));
+        send(browser, ("access", "Revoke token 'wall'"), &[], "Done");
+        assert!(!says("access list").contains("wall"));
+
+        let receiver = [("name", "pager"), ("kind", "program"), ("command", "/bin/cat")];
+        send(browser, ("notifications", "A receiver"), &receiver, "Done");
+        send(browser, ("notifications", "Send 'pager'"), &[], "From node b: delivered");
+
+        let mirror = [("disk", "mail"), ("size", "1G"), ("volume0", "vg0"), ("volume1", "vg0")];
+        send(browser, ("disks", "A disk that is mirrored"), &mirror, "Done");
+        browser.shows("Mirror mail");
+        send(browser, ("disks", "Remove disk 'mail'"), &[], "Done");
+    });
+}
+
 #[test]
 fn the_console_goes_on_at_another_node_when_its_own_is_lost() {
     before_the_console("a", |stage, browser| {
@@ -128,17 +177,18 @@ fn the_console_goes_on_at_another_node_when_its_own_is_lost() {
         browser.shows("10.77.0.200:80 down");
         browser.click("[data-key=spread]");
         browser.shows("Server 10.77.0.200:80");
-        browser.run("location.hash = '#/'");
-        browser.shows("(primary)");
+        browser.click("nav a[href='#/nodes']");
         stage.lab.power_cut("a").unwrap();
         browser.shows("No answer from node a");
         browser.shows("Live from b");
+        browser.until("location.hash === '#/nodes'");
+        browser.click("nav a[href='#/']");
         browser.shows("Node 'a' is down");
     });
 }
 
 /// All pages, with what their titles begin with.
-const PAGES: [(&str, &str); 9] = [
+const PAGES: [(&str, &str); 16] = [
     ("", "Overview"),
     ("group/web", "web"),
     ("node/a", "Node a"),
@@ -148,6 +198,13 @@ const PAGES: [(&str, &str); 9] = [
     ("create", "New"),
     ("create/web", "New"),
     ("quorum", "Cluster"),
+    ("groups", "Groups"),
+    ("nodes", "Nodes"),
+    ("disks", "Disks"),
+    ("networks", "Networks"),
+    ("updates", "Updates"),
+    ("notifications", "Notifications"),
+    ("access", "Access"),
 ];
 
 const SERIOUS: &str = "axe.run().then(r => JSON.stringify(r.violations\

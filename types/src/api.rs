@@ -142,6 +142,10 @@ pub enum Request {
         #[serde(default)]
         input: Secret,
     },
+    /// What the program of a resource that is online on this node has written last: [`Reply::Controlled`].
+    ResourceOutput {
+        resource: String,
+    },
     /// To another group, with all that dependencies connect with it.
     ResourceMove {
         resource: String,

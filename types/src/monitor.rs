@@ -23,6 +23,8 @@ pub const MONITORS_MAX: u32 = 32;
 
 /// Control codes from here on are a plug-in's own; the cluster keeps those below.
 pub const CONTROL_OWN: u32 = 1000;
+/// Asks the monitor for the recent output of a resource. No plug-in sees this code.
+pub const CONTROL_OUTPUT: u32 = 2;
 
 /// Bytes of the input of a control code, and of its output.
 pub const CONTROL_BYTES_MAX: usize = 16 << 10;

@@ -26,7 +26,7 @@ pub const RECEIVERS_MAX: usize = 32;
 const CHANNEL_BYTES_MAX: usize = 8192;
 
 /// How a receiver gets its messages.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case", deny_unknown_fields)]
 pub enum Channel {
     /// `topic` is for ntfy, which takes it from the body.

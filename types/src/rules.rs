@@ -194,13 +194,11 @@ pub enum Rule {
     AsksLong,
     /// What cannot be held starts only once the lease rests on long grants (P13, H9).
     AwaitsLong,
-    /// A view without the witness ends the witness's grants only for its own members (P6).
-    BoundOfOthers,
 }
 
 impl Rule {
     /// All of them, for the simulator's table of mutants.
-    pub const EVERY: [Self; 92] = [
+    pub const EVERY: [Self; 91] = [
         Self::Mask,
         Self::MaskBeforePromise,
         Self::Drift,
@@ -292,7 +290,6 @@ impl Rule {
         Self::LongestGrant,
         Self::AsksLong,
         Self::AwaitsLong,
-        Self::BoundOfOthers,
     ];
 }
 

@@ -238,6 +238,14 @@ impl Times {
         if short { self.shortened() } else { *self }
     }
 
+    /// The budget as a sentence, with that of a short lease.
+    #[must_use]
+    pub fn describe_budget(&self) -> String {
+        let ms = self.shortened().budget().failover.as_millis();
+        let short = self.short.map(|_| format!(", or after {ms} ms if its lease was short"));
+        format!("{}{}", self.budget(), short.unwrap_or_default())
+    }
+
     /// How much sooner the groups of a lost node may start elsewhere if its lease was short.
     #[must_use]
     pub fn short_gain(&self) -> Duration {

@@ -96,6 +96,7 @@ impl Request {
             Self::ResourceOnline { .. } => row(Operator, Core, Change),
             Self::ResourceOffline { .. } => row(Operator, Core, Change),
             Self::ResourceControl { .. } => row(Administrator, Core, Act),
+            Self::ResourceOutput { .. } => row(Administrator, Core, Question),
             Self::ResourceFail { .. } => row(Administrator, Core, Change),
 
             Self::ResourceTypeStatus { .. } => row(Viewer, Core, Question),

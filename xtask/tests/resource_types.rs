@@ -6,7 +6,7 @@ use xtask::step::{output, root};
 
 /// Code that names built-in resource types, and why it must. All other code of the product knows types by their
 /// schemas, so that a new type needs no change there.
-const NAMES_TYPES: [(&str, &str); 14] = [
+const NAMES_TYPES: [(&str, &str); 15] = [
     ("types/src/kinds/", "their schemas"),
     ("types/src/kinds.rs", "the table of them"),
     ("types/src/properties/outside.rs", "advice: what to use instead of some commands"),
@@ -21,6 +21,7 @@ const NAMES_TYPES: [(&str, &str); 14] = [
     ("admin/cli/src/import/", "the same"),
     ("admin/jobs/src/role/", "gives every role its address and disk, and guards its units"),
     ("admin/cli/src/validate/", "advice"),
+    ("admin/api/src/openapi/operation.rs", "an example"),
 ];
 
 /// What is not part of the product creates resources of any type.

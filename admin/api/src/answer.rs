@@ -92,12 +92,12 @@ impl Context {
     /// Carries a change out, or only says what would come of it.
     pub(crate) fn change(&self, call: &Call, request: &Request) -> Result<Answer, Problem> {
         self.check(request)?;
-        let dry_run = call.flag("dry_run");
-        let service = if dry_run { &self.service.dry_run() } else { &self.service };
-        match service.ask(request)? {
-            Reply::Done { seq } => Answer::json(&json!({ "seq": seq, "dry_run": dry_run })),
-            other => Err(unexpected(&other)),
-        }
+        done(call, &self.service_for(call).ask(request)?)
+    }
+
+    /// The service; for a dry run, one that only tries changes.
+    pub(crate) fn service_for(&self, call: &Call) -> Service {
+        if call.flag("dry_run") { self.service.dry_run() } else { self.service.clone() }
     }
 
     /// The service would refuse it too, as something that is not valid: it has no other kind of refusal.
@@ -107,6 +107,16 @@ impl Context {
             return Ok(());
         }
         Err(forbidden(has, needs))
+    }
+}
+
+/// The answer to a change that was made or tried.
+pub(crate) fn done(call: &Call, reply: &Reply) -> Result<Answer, Problem> {
+    match reply {
+        Reply::Done { seq } => {
+            Answer::json(&json!({ "seq": seq, "dry_run": call.flag("dry_run") }))
+        }
+        other => Err(unexpected(other)),
     }
 }
 

@@ -5,23 +5,20 @@ use std::collections::BTreeMap;
 
 use schemars::JsonSchema;
 use serde::Deserialize;
-use serde_json::{Value, json};
-use wolfpack_insight::config::{Plan, Stopped};
+use serde_json::Value;
 use wolfpack_insight::goal::{Goal, Target};
 use wolfpack_types::Seq;
-use wolfpack_types::api::{ErrorKind, ErrorReply, Mistake, Reply, Request};
+use wolfpack_types::api::{GroupStatus, Reply, Request};
 use wolfpack_types::disks::{Disk, DiskSpec};
 use wolfpack_types::membership::QuorumType;
 use wolfpack_types::register::Exclusion;
 use wolfpack_types::schema::TypeSchema;
 use wolfpack_types::tree::{Precondition, Transaction, TreeOp};
 
-use crate::answer::{Answer, Context, tag};
+use crate::answer::{Answer, Context, done, tag};
 use crate::call::{Call, malformed};
 use crate::problem::{Kind, Problem};
-use crate::read::{
-    config_tag, group_tag, node_tag, one_group, one_node, one_resource, resource_tag,
-};
+use crate::read::{group_tag, node_tag, one_group, one_node, one_resource, resource_tag};
 
 type Answered = Result<Answer, Problem>;
 type Pairs = BTreeMap<String, String>;
@@ -280,6 +277,11 @@ pub(crate) fn move_group(context: &Context, call: &Call) -> Answered {
     let Move { to } = call.body()?;
     let goal = Goal::Group(call.name(0), Target::Moved { to: to.clone(), from: None });
     towards(context, call, goal, || {
+        // A client that has lost the answer may ask again.
+        let there = |g: GroupStatus| g.unknown.is_none() && g.moving_to.or(g.owner) == to;
+        if to.is_some() && one_group(context, &call.name(0)).is_ok_and(there) {
+            return done(call, &Reply::Done { seq: 0 });
+        }
         group(
             context,
             call,
@@ -464,63 +466,10 @@ pub(crate) fn change_tree(context: &Context, call: &Call) -> Answered {
     context.change(call, &Request::TreeApply { transaction })
 }
 
-pub(crate) fn put_config(context: &Context, call: &Call) -> Answered {
-    // With `delete` a body that was forgotten would remove every group.
-    if call.body.is_empty() {
-        return Err(malformed("the body is the configuration's text, and it is missing"));
-    }
-    let text = str::from_utf8(&call.body).map_err(|_| malformed("the text is not UTF-8"))?;
-    let (delete, dry_run) = (call.flag("delete"), call.flag("dry_run"));
-    if let Some(wanted) = &call.if_match
-        && wanted != "*"
-        && *wanted != config_tag(&context.service.status()?)
-    {
-        let what = "groups or resources were changed since the text was read";
-        return Err(Problem::new(
-            Kind::Changed,
-            what,
-            "read it again, then retry with the current values",
-        ));
-    }
-    let plan = Plan::new(&context.service, text, delete).map_err(stopped)?;
-    if !dry_run && !plan.taken_back.is_empty() && !call.flag("force") {
-        let taken_back = plan.taken_back.iter().map(|(line, what)| wrong(*line, what.clone()));
-        let what = "the text would undo what others have set since it was exported";
-        let advice = "export it again and make your changes there, or add force=true";
-        let mistakes = taken_back.collect();
-        return Err(Problem { mistakes, ..Problem::new(Kind::Changed, what, advice) });
-    }
-    plan.carry_out(&context.service, dry_run, |_, _, _| {}).map_err(stopped)?;
-    let changes: Vec<&String> = plan.steps.iter().flat_map(|step| &step.words).collect();
-    let parts = plan.parts();
-    Answer::json(
-        &json!({ "changes": changes, "dry_run": dry_run, "parts": parts, "left_alone": plan.left }),
-    )
-}
-
-/// What is wrong in a line of a text.
-fn wrong(line: usize, what: String) -> Mistake {
-    let advice = String::new();
-    Mistake { index: line, error: ErrorReply { kind: ErrorKind::Invalid, what, advice } }
-}
-
-fn stopped(why: Stopped) -> Problem {
-    match why {
-        Stopped::Refused(error) => error.into(),
-        Stopped::Mistakes(all) => {
-            Problem::mistakes(all.into_iter().map(|(line, what)| wrong(line, what)).collect())
-        }
-        Stopped::Halfway { made, of, why } => {
-            let problem = Problem::from(why);
-            let detail = format!("only {made} of {of} changes were made: {}", problem.detail);
-            let advice = "correct this, then repeat the request to make the others".to_owned();
-            Problem { detail, advice, ..problem }
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
 
     #[test]

@@ -35,6 +35,9 @@ pub(crate) static ROUTES: &[Route] = &[
     get("/console/screen", &[], screen::screen),
     get("/console/losses", &[], losses::losses),
     get("/console/check", &[], check::check),
+    get("/console/history", &[], crate::history::samples),
+    get("/console/outages", &[], crate::history::outages),
+    get("/console/addresses", &[], screen::addresses),
     Route { right: Right::Operator, ..get("/console/validate", &[], validate::validate) },
     get("/console/last-start", &[("group", "The group")], screen::last_start),
     Route {

@@ -91,6 +91,7 @@ struct Log {
 #[derive(Debug)]
 pub(crate) struct Feed {
     log: Mutex<Log>,
+    pub(crate) history: crate::history::History,
     news: watch::Sender<u64>,
     /// The last failover, as of this place.
     failover: Mutex<(u64, Option<Failover>)>,
@@ -100,7 +101,12 @@ impl Feed {
     pub(crate) fn new() -> Self {
         let log =
             Log { counters: Counters::new(wolfpack_insight::clock::now_us()), ..Log::default() };
-        Self { log: Mutex::new(log), news: watch::Sender::new(0), failover: Mutex::default() }
+        Self {
+            log: Mutex::new(log),
+            news: watch::Sender::new(0),
+            failover: Mutex::default(),
+            history: crate::history::History::default(),
+        }
     }
 
     /// Follows the events of the service on a thread of its own, as long as somebody has the feed.

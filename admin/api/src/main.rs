@@ -14,6 +14,7 @@ mod body;
 mod call;
 mod change;
 mod change_mirror;
+mod config;
 mod console;
 mod counters;
 mod feed;
@@ -21,9 +22,12 @@ mod feed;
 #[path = "../../insight/src/fixtures.rs"]
 mod fixtures;
 mod gate;
+mod history;
+mod jobs;
 mod listen;
 mod login;
 mod metrics;
+mod notifications;
 #[cfg(test)]
 mod openapi;
 mod operations;
@@ -44,6 +48,7 @@ mod strict;
 #[cfg(test)]
 mod tests;
 mod tls;
+mod tokens;
 mod visitors;
 
 use std::io;
@@ -203,6 +208,7 @@ async fn on(service: &Service, mut access: Settings, api: &ApiSettings) -> io::R
     };
     tokio::select! {
         () = listening(api, &server, &tls) => Ok(()),
+        () = history::record(&server) => Ok(()),
         failed = renewing => failed,
     }
 }

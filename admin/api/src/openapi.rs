@@ -2,10 +2,15 @@
 //! tests only: the program serves the file that is checked in, and a test compares the two.
 
 mod endpoints;
+mod operation;
+mod released;
 mod schema;
+
+use std::collections::BTreeSet;
 
 use serde_json::{Map, Value, json};
 use wolfpack_types::api::{ClusterStatus, DelayStatus, NetworkStatus};
+use wolfpack_types::event::EventKind;
 use wolfpack_types::tree::TreeKey;
 
 use self::endpoints::ENDPOINTS;
@@ -31,6 +36,8 @@ enum Shape {
     Text(&'static str),
     /// A change that is made.
     Done,
+    /// A job that is ordered.
+    Job,
 }
 
 impl Shape {
@@ -41,17 +48,20 @@ impl Shape {
             Self::One(of) | Self::Hand(of) => of(schemas),
             Self::Many(name, of) => object(&json!({ name: list(&of(schemas)) })),
             Self::Done => done(schemas),
+            Self::Job => schema::of::<wolfpack_jobs::stored::JobStatus>(schemas),
         };
         Some(json!({ "application/json": { "schema": schema } }))
     }
 }
 
 /// A change that was made, or tried.
-fn done(_: &mut Schemas) -> Value {
-    object(&json!({
+fn done(schemas: &mut Schemas) -> Value {
+    let done = object(&json!({
         "seq": { "type": "integer", "description": "The update that made it; 0: none" },
         "dry_run": { "type": "boolean" },
-    }))
+    }));
+    schemas.insert("Done".into(), done);
+    json!({ "$ref": "#/components/schemas/Done" })
 }
 
 /// A change that goes on; one that was only tried, or was made at once, does not.
@@ -80,7 +90,7 @@ fn properties(_: &mut Schemas) -> Value {
         "type": "object",
         "minProperties": 1,
         "additionalProperties": { "type": kinds, "items": { "type": "string" } },
-        "description": "Properties by name, as 'wolfpack ... set' has them; null: the default again",
+        "description": "Properties by name, as the object's 'policy' and /v1/resource-types list them; null: the default",
     })
 }
 
@@ -120,6 +130,18 @@ fn any(_: &mut Schemas) -> Value {
     json!({ "type": "object" })
 }
 
+fn health(_: &mut Schemas) -> Value {
+    object(&json!({ "healthy": { "type": "boolean" } }))
+}
+
+fn configuration(_: &mut Schemas) -> Value {
+    let value =
+        json!({ "type": ["string", "integer", "boolean", "array"], "items": { "type": "string" } });
+    let one = json!({ "type": "object", "additionalProperties": value });
+    let by_name = json!({ "type": "object", "additionalProperties": one });
+    json!({ "type": "object", "minProperties": 1, "properties": { "group": by_name, "resource": by_name } })
+}
+
 fn networks(schemas: &mut Schemas) -> Value {
     let delays = schema::of::<DelayStatus>(schemas);
     let networks = list(&schema::of::<NetworkStatus>(schemas));
@@ -136,6 +158,7 @@ fn tree_keys(schemas: &mut Schemas) -> Value {
 /// An event: its kinds have fields of their own.
 fn event(schemas: &mut Schemas) -> Value {
     let names = list(&json!({ "type": "string" }));
+    let kinds = format!("Match on this; more may be added: {}", EventKind::NAMES.join(", "));
     schemas.entry("Event").or_insert_with(|| {
         json!({
             "type": "object",
@@ -157,7 +180,7 @@ fn event(schemas: &mut Schemas) -> Value {
                 },
                 "kind": {
                     "type": "object",
-                    "properties": { "event": text("The kind: match on this") },
+                    "properties": { "event": text(&kinds) },
                     "required": ["event"],
                 },
                 "severity": { "type": "string", "enum": ["info", "warning", "error"] },
@@ -231,7 +254,7 @@ fn operation(schemas: &mut Schemas) -> Value {
         json!({
             "type": "object",
             "properties": {
-                "id": text("For /v1/operations/{operation}, on the node that began it"),
+                "id": text("For /v1/operations/{operation}, on any node"),
                 "what": text("What is to be so at its end"),
                 "by": text("Who asked for it"),
                 "state": { "type": "string", "enum": ["running", "done", "failed"] },
@@ -284,6 +307,7 @@ fn parameter(name: &str) -> Value {
         flag if FLAGS.contains(&flag) => json!({ "type": "boolean" }),
         "wait" => up_to(WAIT_MAX),
         "limit" => up_to(EVENTS_MAX),
+        "before_us" => json!({ "type": "integer", "minimum": 0 }),
         "severity" => json!({ "type": "string", "enum": ["info", "warning", "error"] }),
         _ => json!({ "type": "string" }),
     }
@@ -317,6 +341,11 @@ fn close(schema: &mut Value, named: &Schemas) {
     }
 }
 
+fn if_match() -> Value {
+    let about = "The ETag of what was read: refused if somebody has changed it since";
+    json!({ "name": "If-Match", "in": "header", "description": about, "schema": { "type": "string" } })
+}
+
 fn operation_of(route: &Route, schemas: &mut Schemas) -> Value {
     let name = format!("{} {}", route.method, route.path);
     let row = ENDPOINTS.iter().find(|(described, ..)| *described == name);
@@ -329,27 +358,17 @@ fn operation_of(route: &Route, schemas: &mut Schemas) -> Value {
     parameters.extend(route.query.iter().map(|(name, about)| {
         json!({ "name": name, "in": "query", "description": about, "schema": parameter(name) })
     }));
-    let changes_object = route.path.contains('{') && matches!(route.act, Act::Change(_));
-    if changes_object || route.method == "PUT" {
-        let about = "The ETag of what was read: refused if somebody has changed it since";
-        parameters.push(json!({
-            "name": "If-Match", "in": "header", "description": about, "schema": { "type": "string" },
-        }));
+    if operation::takes_tag(route) {
+        parameters.push(if_match());
     }
-    let mut done = json!({ "description": "Done" });
-    if let Some(content) = answer.content(schemas) {
-        done["content"] = content;
-    }
-    let refused = json!({ "$ref": "#/components/responses/Problem" });
-    let words = route.path.trim_start_matches("/v1").split(['/', '-', '.']);
-    let words = words.map(|word| word.trim_matches(['{', '}'])).filter(|word| !word.is_empty());
-    let id = words.fold(route.method.to_lowercase(), |id, word| id + "_" + word);
+    let content = answer.content(schemas).unwrap_or_default();
     let mut operation = json!({
-        "operationId": id,
+        "operationId": operation::name(route),
+        "tags": [operation::tag(route)],
         "summary": about,
         "description": format!("Right: {}", route.right),
         "parameters": parameters,
-        "responses": { "2XX": done, "default": refused },
+        "responses": operation::responses(route, &content, matches!(answer, Shape::Job)),
     });
     let mut named = Schemas::new();
     if let Some(mut content) = body.content(&mut named) {
@@ -357,13 +376,36 @@ fn operation_of(route: &Route, schemas: &mut Schemas) -> Value {
         if let Shape::Text(kind) = body {
             content[kind]["schema"]["minLength"] = 1.into();
         }
+        if let Some(example) = operation::example(route) {
+            content["application/json"]["example"] = example;
+        }
         operation["requestBody"] = json!({ "required": is_needed(&content), "content": content });
     }
-    if matches!(route.act, Act::Describe | Act::LogIn) {
+    if matches!(route.act, Act::Describe | Act::Health | Act::LogIn) {
         operation["security"] = json!([]);
         operation["description"] = "For everybody".into();
     }
     operation
+}
+
+/// Calls `change` for a value and all that is in it.
+fn visit(value: &mut Value, change: &impl Fn(&mut Value)) {
+    change(value);
+    match value {
+        Value::Array(all) => all.iter_mut().for_each(|part| visit(part, change)),
+        Value::Object(all) => all.values_mut().for_each(|part| visit(part, change)),
+        _ => {}
+    }
+}
+
+/// Generators refuse two schemas of one title, such as the bodies of two moves.
+fn without_titles(mut document: Value) -> Value {
+    visit(&mut document["paths"], &|value| {
+        if let Value::Object(schema) = value {
+            schema.retain(|name, value| name != "title" || !value.is_string());
+        }
+    });
+    document
 }
 
 /// The whole description.
@@ -376,6 +418,8 @@ fn document() -> Value {
         path[route.method.to_lowercase()] = operation;
     }
     let content = json!({ "schema": { "$ref": "#/components/schemas/ProblemDetails" } });
+    let tags: BTreeSet<String> = ROUTES.iter().map(operation::tag).collect();
+    let tags: Vec<Value> = tags.iter().map(|name| json!({ "name": name })).collect();
     json!({
         "openapi": "3.1.0",
         "info": {
@@ -385,6 +429,8 @@ fn document() -> Value {
             "description": "Any node answers for the whole cluster. Fields are added: ignore those that you do not know.",
         },
         "security": [{ "token": [] }, { "session": [] }],
+        "servers": [{ "url": "/", "description": "The node that serves this description" }],
+        "tags": tags,
         "paths": paths,
         "components": {
             "schemas": schemas,
@@ -392,10 +438,17 @@ fn document() -> Value {
                 "token": { "type": "http", "scheme": "bearer" },
                 "session": { "type": "apiKey", "in": "cookie", "name": login::COOKIE },
             },
-            "responses": { "Problem": {
-                "description": "It was not carried out",
-                "content": { "application/problem+json": content },
-            } },
+            "responses": {
+                "Problem": {
+                    "description": "It was not carried out",
+                    "content": { "application/problem+json": content },
+                },
+                "Later": {
+                    "description": "Try again, here or on another node",
+                    "headers": { "Retry-After": { "schema": { "type": "integer" } } },
+                    "content": { "application/problem+json": content },
+                },
+            },
         },
     })
 }
@@ -406,13 +459,19 @@ mod tests {
 
     #[test]
     fn the_description_is_the_one_that_clients_have() {
-        let now = serde_json::to_string_pretty(&document()).unwrap() + "\n";
-        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/openapi.json");
-        if std::env::var_os("WOLFPACK_BLESS").is_some() {
-            std::fs::write(path, &now).unwrap();
+        let both = [
+            ("openapi.json", without_titles(document())),
+            ("openapi-v1.json", released::form(document())),
+        ];
+        for (file, document) in both {
+            let now = serde_json::to_string_pretty(&document).unwrap() + "\n";
+            let path = format!("{}/{file}", env!("CARGO_MANIFEST_DIR"));
+            if std::env::var_os("WOLFPACK_BLESS").is_some() {
+                std::fs::write(&path, &now).unwrap();
+            }
+            let told = std::fs::read_to_string(path).unwrap_or_default();
+            assert!(now == told, "{file} says otherwise; WOLFPACK_BLESS=1 rewrites it");
         }
-        let told = std::fs::read_to_string(path).unwrap_or_default();
-        assert!(now == told, "openapi.json says otherwise; WOLFPACK_BLESS=1 writes it anew");
     }
 
     #[test]

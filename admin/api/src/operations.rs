@@ -1,5 +1,6 @@
 //! Long-running operations: tracks each change until it finishes, as `--wait` does. The node that
-//! started them keeps a bounded number of the most recent.
+//! started them keeps a bounded number of the most recent. The identity of one holds its goal, so any
+//! other node can follow it too.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -11,10 +12,14 @@ use wolfpack_insight::goal::{FAILED_FOR, Goal, Progress};
 use wolfpack_insight::{Service, clock};
 use wolfpack_os::lock;
 use wolfpack_types::api::Reply;
+use wolfpack_types::codec;
+use wolfpack_types::tree::Bytes;
 
 use crate::problem::{Kind, Problem};
 
 const KEPT: usize = 1000;
+/// Of those that other nodes have started.
+const ADOPTED: usize = 32;
 /// Between two looks.
 const PERIOD: Duration = Duration::from_millis(250);
 /// Looks at a time: however many operations there are, the service has others to answer.
@@ -53,12 +58,18 @@ type Followed = watch::Receiver<Operation>;
 #[derive(Debug)]
 pub(crate) struct Operations {
     all: Mutex<VecDeque<Followed>>,
+    /// Not listed, because whoever asks for one can have made it up.
+    adopted: Mutex<VecDeque<Followed>>,
     looks: Arc<Semaphore>,
 }
 
 impl Default for Operations {
     fn default() -> Self {
-        Self { all: Mutex::default(), looks: Arc::new(Semaphore::new(LOOKS)) }
+        Self {
+            all: Mutex::default(),
+            adopted: Mutex::default(),
+            looks: Arc::new(Semaphore::new(LOOKS)),
+        }
     }
 }
 
@@ -73,22 +84,30 @@ impl Operations {
         let began_ms = clock::now_us() / 1000;
         let last = all.back().map(|last| last.borrow().began_ms);
         // Also if two begin at once, or the clock was set back.
-        let id = last.map_or(began_ms, |last| began_ms.max(last + 1));
+        let began_ms = last.map_or(began_ms, |last| began_ms.max(last + 1));
+        self.follow((&mut all, KEPT), service, (began_ms, goal, by))
+    }
+
+    fn follow(
+        &self,
+        (all, most): (&mut VecDeque<Followed>, usize),
+        service: Service,
+        (began_ms, goal, by): (u64, Goal, &str),
+    ) -> Followed {
         let (news, operation) = watch::channel(Operation {
-            id: id.to_string(),
+            id: Bytes(codec::encode(&(began_ms, &goal, by))).to_string(),
             what: goal.to_string(),
             by: by.to_owned(),
             state: State::Running,
             progress: String::new(),
-            began_ms: id,
+            began_ms,
             ended_ms: None,
             problem: None,
         });
         all.push_back(operation.clone());
-        if all.len() > KEPT {
+        if all.len() > most {
             all.pop_front();
         }
-        drop(all);
         tokio::spawn(follow(service, goal, news, Arc::clone(&self.looks)));
         operation
     }
@@ -98,13 +117,25 @@ impl Operations {
         self.lock().iter().rev().map(|one| one.borrow().clone()).collect()
     }
 
-    pub(crate) fn get(&self, id: &str) -> Result<Followed, Problem> {
-        self.lock().iter().find(|one| one.borrow().id == id).cloned().ok_or_else(|| {
-            let what = format!("there is no operation '{}' on this node", id.escape_debug());
-            let advice =
-                "ask the node that started it; it keeps the newest 1000 until its API stops";
-            Problem::new(Kind::Unknown, what, advice)
-        })
+    pub(crate) fn get(&self, service: &Service, id: &str) -> Result<Followed, Problem> {
+        let mut adopted = lock(&self.adopted);
+        if let Some(known) = self.lock().iter().chain(&*adopted).find(|one| one.borrow().id == id) {
+            return Ok(known.clone());
+        }
+        let read = Bytes::parse(id)
+            .and_then(|id| codec::decode::<(u64, Goal, String)>("operation", &id.0).ok());
+        let recent = read.filter(|(began_ms, ..)| {
+            Duration::from_millis(began_ms.abs_diff(clock::now_us() / 1000)) < PATIENCE
+        });
+        let Some((began_ms, goal, by)) = recent else {
+            let what = format!("there is no operation '{}'", id.escape_debug());
+            return Err(Problem::new(
+                Kind::Unknown,
+                what,
+                "after an hour, only the node that started it knows it",
+            ));
+        };
+        Ok(self.follow((&mut adopted, ADOPTED), service.clone(), (began_ms, goal, &by)))
     }
 }
 
@@ -117,6 +148,13 @@ pub(crate) async fn ended(mut operation: Followed, patience: Duration) -> Operat
     operation.borrow().clone()
 }
 
+/// Waits for the first look, so that an operation that another node has finished is not called running.
+pub(crate) async fn examined(mut operation: Followed) -> Followed {
+    // If it is no longer followed, its last state is all there is.
+    let _ = operation.wait_for(|now| now.state != State::Running || !now.progress.is_empty()).await;
+    operation
+}
+
 async fn follow(
     service: Service,
     goal: Goal,
@@ -125,7 +163,7 @@ async fn follow(
 ) {
     let began = Instant::now();
     let mut failed_since = None;
-    loop {
+    while !news.is_closed() {
         let (goal, service) = (goal.clone(), service.clone());
         let look = move || look(&service, &goal);
         let turn = looks.acquire().await;

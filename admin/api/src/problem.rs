@@ -129,6 +129,7 @@ impl Problem {
     /// After how many seconds it may be worth to try again.
     pub(crate) const fn retry_after_s(&self) -> Option<u32> {
         match self.kind {
+            _ if matches!(self.status, StatusCode::CONFLICT) => None,
             Kind::Busy | Kind::NotRunning => Some(1),
             Kind::NoQuorum => Some(5),
             Kind::TooMany => Some(60),
@@ -136,6 +137,11 @@ impl Problem {
         }
     }
 }
+
+/// The socket and the messages between nodes have one released kind, `busy`, for "later" and for "not in
+/// this state". A refusal of the second sort says what must happen before, by one of these.
+const LASTING: [&str; 5] =
+    [" first", "; fix that", "' is evicted", " only while ", "nothing was changed: "];
 
 impl From<ErrorReply> for Problem {
     fn from(refusal: ErrorReply) -> Self {
@@ -147,7 +153,17 @@ impl From<ErrorReply> for Problem {
             ErrorKind::Busy => Kind::Busy,
             ErrorKind::Internal => Kind::Internal,
         };
-        Self::new(kind, refusal.what, refusal.advice)
+        let lasts = kind == Kind::Busy && LASTING.iter().any(|words| refusal.what.contains(words));
+        let problem = Self::new(kind, refusal.what, refusal.advice);
+        if lasts {
+            Self {
+                status: StatusCode::CONFLICT,
+                title: "Its present state does not allow this",
+                ..problem
+            }
+        } else {
+            problem
+        }
     }
 }
 

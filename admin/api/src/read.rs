@@ -3,13 +3,13 @@
 use serde_json::json;
 use wolfpack_insight::incident::incidents;
 use wolfpack_insight::why::{self, Subject};
-use wolfpack_insight::{clock, config, declared, readiness};
-use wolfpack_types::api::{ClusterStatus, GroupStatus, NodeStatus, Reply, Request, ResourceStatus};
+use wolfpack_insight::{Service, clock, readiness};
+use wolfpack_types::api::{GroupStatus, NodeStatus, Reply, Request, ResourceStatus};
 use wolfpack_types::disks::{DISKS_KEY, Disk};
-use wolfpack_types::event::{EventFilter, Severity};
+use wolfpack_types::event::{EventFilter, EventKind, Severity};
 use wolfpack_types::forecast::Supposition;
 
-use crate::answer::{Answer, Context, TOML, tag, unexpected};
+use crate::answer::{Answer, Context, tag, unexpected};
 use crate::call::{Call, malformed};
 use crate::feed::Cursor;
 use crate::metrics;
@@ -71,11 +71,6 @@ pub(crate) fn node_tag(node: &NodeStatus) -> String {
     tag(&(&node.name, &node.policy))
 }
 
-/// Of all groups and resources as they are configured.
-pub(crate) fn config_tag(status: &ClusterStatus) -> String {
-    tag(&declared::export(status))
-}
-
 pub(crate) fn overview(context: &Context, _: &Call) -> Answered {
     Answer::json(&context.service.overview()?)
 }
@@ -123,6 +118,9 @@ pub(crate) fn resources(context: &Context, call: &Call) -> Answered {
     match context.ask(&Request::ResourceStatus { resource: None })? {
         Reply::Resources { mut resources } => {
             resources.retain(|r| wanted.as_ref().is_none_or(|group| r.group == *group));
+            if let Some(group) = wanted.filter(|_| resources.is_empty()) {
+                one_group(context, &group)?;
+            }
             Answer::json(&json!({ "resources": resources }))
         }
         other => Err(unexpected(&other)),
@@ -132,6 +130,15 @@ pub(crate) fn resources(context: &Context, call: &Call) -> Answered {
 pub(crate) fn resource(context: &Context, call: &Call) -> Answered {
     let resource = one_resource(context, &call.name(0))?;
     Ok(Answer::json(&resource)?.tagged(resource_tag(&resource)))
+}
+
+pub(crate) fn output(context: &Context, call: &Call) -> Answered {
+    match context.ask(&Request::ResourceOutput { resource: call.name(0) })? {
+        Reply::Controlled { output } => {
+            Answer::json(&json!({ "lines": output.lines().collect::<Vec<_>>() }))
+        }
+        other => Err(unexpected(&other)),
+    }
 }
 
 pub(crate) fn resource_types(context: &Context, _: &Call) -> Answered {
@@ -228,6 +235,12 @@ pub(crate) fn filter(call: &Call) -> Result<EventFilter, Problem> {
         Some(_) => return Err(malformed("parameter 'severity' is info, warning or error")),
     };
     let kinds = call.text("kind").unwrap_or_default();
+    if let Some(kind) =
+        kinds.split(',').find(|kind| !kind.is_empty() && !EventKind::NAMES.contains(kind))
+    {
+        let what = format!("there is no kind of event '{:.64}'", kind.escape_debug().to_string());
+        return Err(Problem::new(Kind::Malformed, what, "/v1/openapi.json lists them"));
+    }
     Ok(EventFilter {
         kinds: kinds.split(',').filter(|kind| !kind.is_empty()).map(Into::into).collect(),
         severity,
@@ -241,10 +254,17 @@ pub(crate) fn filter(call: &Call) -> Result<EventFilter, Problem> {
 pub(crate) fn events(context: &Context, call: &Call) -> Answered {
     let filter = filter(call)?;
     let limit = call.number("limit", EVENTS_MAX)?.unwrap_or(EVENTS) as usize;
+    let before_us: u64 = call
+        .text("before_us")
+        .map_or(Ok(u64::MAX), |text| text.parse())
+        .map_err(|_| malformed("parameter 'before_us' is a number of microseconds since 1970"))?;
     let Some(after) = call.text("after") else {
         let next = context.feed.newest();
-        let events = context.feed.last(&filter, limit);
-        let events: Vec<_> = events.iter().map(AsRef::as_ref).collect();
+        let mut events =
+            context.feed.last(&filter, if before_us == u64::MAX { limit } else { usize::MAX });
+        events.retain(|event| event.wall_us < before_us);
+        let events: Vec<_> =
+            events.iter().skip(events.len().saturating_sub(limit)).map(AsRef::as_ref).collect();
         return Answer::json(&json!({ "events": events, "next": next.to_string(), "more": false }));
     };
     let mut cursor: Cursor = after.parse().map_err(malformed)?;
@@ -256,7 +276,7 @@ pub(crate) fn events(context: &Context, call: &Call) -> Answered {
         && let Some(event) = new.next()
     {
         cursor.pass(event.id);
-        if filter.matches(event) {
+        if filter.matches(event) && event.wall_us < before_us {
             events.push(event.as_ref());
         }
     }
@@ -324,13 +344,6 @@ pub(crate) fn what_if(context: &Context, call: &Call) -> Answered {
     }
 }
 
-/// The groups and resources as a text; with the tag that `PUT` takes.
-pub(crate) fn config(context: &Context, _: &Call) -> Answered {
-    let status = context.service.status()?;
-    let text = config::export(&status, getrandom::u32().unwrap_or_default())?;
-    Ok(Answer::text(TOML, text).tagged(config_tag(&status)))
-}
-
 pub(crate) fn figures(context: &Context, _: &Call) -> Answered {
     let status = context.service.summary()?;
     let networks = match context.ask(&Request::NetworkStatus { network: None, paths: true })? {
@@ -344,4 +357,17 @@ pub(crate) fn figures(context: &Context, _: &Call) -> Answered {
         &context.feed.counters(),
     );
     Ok(Answer::text(crate::answer::METRICS, page))
+}
+
+/// It needs no token, so it says nothing but whether this node can answer for the cluster.
+pub(crate) fn health(service: &Service) -> Answered {
+    match service.ask(&Request::QuorumShow) {
+        Ok(Reply::Quorum(quorum)) if quorum.has_quorum => Answer::json(&json!({ "healthy": true })),
+        Ok(_) => Err(Problem::new(Kind::NoQuorum, "this node has no quorum", "ask another node")),
+        Err(_) => Err(Problem::new(
+            Kind::NotRunning,
+            "its cluster service does not answer",
+            "ask another node",
+        )),
+    }
 }

@@ -5,10 +5,11 @@ use wolfpack_types::caller::Right;
 use crate::answer::{Answer, Context};
 use crate::call::Call;
 use crate::problem::Problem;
-use crate::{change, change_mirror, read};
+use crate::{change, change_mirror, config, jobs, notifications, read, tokens};
 
 /// The description of the API, as the tests of `openapi.rs` generate it.
 pub(crate) const DESCRIPTION: &str = include_str!("../openapi.json");
+pub(crate) const RELEASED_DESCRIPTION: &str = include_str!("../openapi-v1.json");
 
 type Handler = fn(&Context, &Call) -> Result<Answer, Problem>;
 
@@ -31,6 +32,8 @@ pub(crate) enum Act {
     LogOut,
     /// The description of the API: for everybody.
     Describe,
+    /// For load balancers, so without a token.
+    Health,
 }
 
 /// A parameter behind the question mark, and what it is for.
@@ -51,6 +54,11 @@ const DRY_RUN: Parameter = ("dry_run", "true: check it and answer, but change no
 const WAIT: Parameter = ("wait", "Seconds to wait for the end, up to 600");
 const CHANGE: &[Parameter] = &[DRY_RUN];
 const LONG: &[Parameter] = &[DRY_RUN, WAIT];
+const CONFIG: &[Parameter] = &[
+    DRY_RUN,
+    ("delete", "true: delete what the text does not name"),
+    ("force", "true: take back what others have changed since the export"),
+];
 const LIMIT: Parameter = ("limit", "How many at most, up to 1000");
 const KIND: Parameter = ("kind", "Only these kinds (kind.event), separated by commas");
 const SEVERITY: Parameter = ("severity", "At least this severity: info, warning or error");
@@ -60,11 +68,18 @@ const NETWORK: Parameter = ("network", "Only of this network");
 const NODE: Parameter = ("node", "Only of this node, or about it");
 const AFTER: Parameter =
     ("after", "Only events after this place (field next, or the id of an event); empty: all");
-const EVENTS: &[Parameter] = &[AFTER, LIMIT, KIND, SEVERITY, GROUP, RESOURCE, NETWORK, NODE];
+const BEFORE: Parameter = ("before_us", "Only events before this time, in microseconds since 1970");
+const EVENTS: &[Parameter] =
+    &[AFTER, BEFORE, LIMIT, KIND, SEVERITY, GROUP, RESOURCE, NETWORK, NODE];
 const STREAM: &[Parameter] = &[AFTER, KIND, SEVERITY, GROUP, RESOURCE, NETWORK, NODE];
 
 const fn get(path: &'static str, act: Handler) -> Route {
     own("GET", path, Act::Read(act))
+}
+
+/// A question that only administrators may ask.
+const fn private(path: &'static str, act: Handler) -> Route {
+    Route { right: Right::Administrator, ..get(path, act) }
 }
 
 const fn post(path: &'static str, act: Handler) -> Route {
@@ -151,6 +166,7 @@ pub(crate) static ROUTES: &[Route] = &[
     begin("/v1/resources/{resource}/online", change::resource_online),
     begin("/v1/resources/{resource}/offline", change::resource_offline),
     post("/v1/resources/{resource}/fail", change::fail_resource),
+    private("/v1/resources/{resource}/output", read::output),
     get("/v1/resource-types", read::resource_types),
     post("/v1/resource-types", change::add_type),
     get("/v1/resource-types/{type}", read::resource_type),
@@ -194,16 +210,28 @@ pub(crate) static ROUTES: &[Route] = &[
         ..get("/v1/tree/keys", read::tree_keys)
     },
     post("/v1/tree", change::change_tree),
-    Route { right: Right::Administrator, ..get("/v1/config", read::config) },
-    Route {
-        method: "PUT",
-        query: &[
-            DRY_RUN,
-            ("delete", "true: delete what the text does not name"),
-            ("force", "true: take back what others have changed since the export"),
-        ],
-        ..post("/v1/config", change::put_config)
-    },
+    private("/v1/config", config::get_text),
+    Route { method: "PUT", query: CONFIG, ..post("/v1/config", config::put_text) },
+    private("/v1/config.json", config::get_json),
+    Route { method: "PUT", query: CONFIG, ..post("/v1/config.json", config::put_json) },
+    private("/v1/tokens", tokens::list),
+    post("/v1/tokens", tokens::create),
+    delete("/v1/tokens/{token}", tokens::revoke),
+    delete("/v1/sessions/{user}", tokens::end_sessions),
+    get("/v1/receivers", notifications::list),
+    post("/v1/receivers", notifications::add),
+    delete("/v1/receivers/{receiver}", notifications::remove),
+    post("/v1/receivers/{receiver}/test", notifications::test),
+    private("/v1/receivers/{receiver}/test", notifications::tested),
+    private("/v1/roles", jobs::roles),
+    post("/v1/roles", jobs::create_role),
+    post("/v1/roles/{group}/check", jobs::check_role),
+    delete("/v1/roles/{group}", jobs::remove_role),
+    post("/v1/updates", jobs::update_nodes),
+    private("/v1/jobs", jobs::list),
+    private("/v1/jobs/{job}", jobs::one),
+    post("/v1/jobs/cancel", jobs::cancel),
+    own("GET", "/v1/health", Act::Health),
     own("GET", "/v1/operations", Act::Operations),
     Route { query: &[WAIT], ..own("GET", "/v1/operations/{operation}", Act::Operation) },
     own("POST", "/v1/login", Act::LogIn),
@@ -212,4 +240,5 @@ pub(crate) static ROUTES: &[Route] = &[
     own("POST", "/v1/socket", Act::Relay),
     get("/metrics", read::figures),
     own("GET", "/v1/openapi.json", Act::Describe),
+    own("GET", "/openapi.json", Act::Describe),
 ];

@@ -29,11 +29,11 @@ use crate::call::{Call, malformed};
 use crate::feed::Feed;
 use crate::gate::{Gate, OPEN_MAX};
 use crate::login::{self, Shown};
-use crate::operations::{Operations, State, ended};
+use crate::operations::{Operations, State, ended, examined};
 use crate::problem::{Kind, Problem};
 use crate::refusals::Refusals;
 use crate::relay::{self, Relays};
-use crate::routes::{Act, DESCRIPTION, Route};
+use crate::routes::{Act, DESCRIPTION, RELEASED_DESCRIPTION, Route};
 use crate::visitors::{Visitor, Visitors};
 use crate::{console, router, stream};
 
@@ -154,7 +154,16 @@ impl Server {
         }
         let (route, names) = router::find(request.method().as_str(), uri.path())?;
         if matches!(route.act, Act::Describe) {
-            return Ok(sent(Answer::text(JSON, DESCRIPTION)));
+            let text =
+                if route.path.starts_with("/v1") { RELEASED_DESCRIPTION } else { DESCRIPTION };
+            return Ok(sent(Answer::text(JSON, text)));
+        }
+        if matches!(route.act, Act::Health) {
+            let service = self.service.clone();
+            return self
+                .read(route.path.into(), move || crate::read::health(&service))
+                .await
+                .map(sent);
         }
         let method = request.method().clone();
         let (answered, visitor) = match route.act {
@@ -202,7 +211,7 @@ impl Server {
         let limit = match route.act {
             _ if caller.right < Right::Administrator => SMALL_BYTES_MAX,
             Act::Relay => CONFIG_MAX,
-            _ if route.path == "/v1/config" => CONFIG_MAX,
+            _ if route.path.starts_with("/v1/config") => CONFIG_MAX,
             _ => BODY_MAX,
         };
         let body = self.room.body(&caller.user, request, limit).await?;
@@ -241,7 +250,7 @@ impl Server {
                 Ok(sent(Answer::json(&all)?))
             }
             Act::Operation => {
-                let operation = self.operations.get(&call.name(0))?;
+                let operation = examined(self.operations.get(&self.service, &call.name(0))?).await;
                 Ok(sent(Answer::json(&ended(operation, patience(&call)?).await)?))
             }
             Act::Read(handler) => {

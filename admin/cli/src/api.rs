@@ -264,8 +264,16 @@ fn status(
     let nodes: Vec<_> =
         nodes.map(|n| (format!("https://{}:{port}", n.name), trouble(&s, n))).collect();
     let certificate = access.certificate.as_ref().or(access.authority.as_ref());
+    let address = s.resources.iter().find(|r| r.name == crate::address::RESOURCE);
+    let ip = address.and_then(|r| r.properties.get("address")?.split('/').next()?.parse().ok());
+    let moving = ip.map(|ip| format!("https://{}", std::net::SocketAddr::new(ip, *port)));
+    let more = moving
+        .as_ref()
+        .map(|url| format!("\nThe cluster's address, which moves between the nodes, is {url}"));
     let text = match certificate {
-        Some(certificate) if *enabled => in_words(access, &nodes, &certificate.fingerprint),
+        Some(certificate) if *enabled => {
+            in_words(access, &nodes, &certificate.fingerprint) + &more.unwrap_or_default()
+        }
         _ => "The Cluster API is off; 'wolfpack api enable' enables it on all nodes".to_owned(),
     };
     let addresses: Vec<_> = nodes.iter().map(|(url, _)| url).collect();
@@ -273,6 +281,7 @@ fn status(
         nodes.iter().filter_map(|(url, why)| Some((url.clone(), why.clone()?.into()))).collect();
     let value = json!({
         "reply": "api", "enabled": enabled, "port": port, "names": names, "listen": listen,
+        "cluster_address": moving,
         "addresses": addresses, "troubles": troubles, "sha256": certificate.map(|c| &c.fingerprint),
     });
     output.local(&value, &text)

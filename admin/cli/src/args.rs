@@ -310,6 +310,8 @@ pub(crate) enum Resource {
         /// Its new name
         to: String,
     },
+    /// Show what an application or unit that is online on this node has written last
+    Output { name: String },
     /// Send a control code to a plug-in's resource that is online on this node, and print its answer
     Control {
         name: String,

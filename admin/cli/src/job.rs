@@ -4,7 +4,7 @@
 use std::time::{Duration, Instant};
 
 use clap::Subcommand;
-use serde_json::{Value, json};
+use serde_json::json;
 use wolfpack_jobs::stored::{Jobs, Record};
 use wolfpack_types::api::{Reply, Request};
 use wolfpack_types::jobs::{NewJob, Order};
@@ -76,23 +76,6 @@ pub(crate) fn start(
     follow(session, output, seq)
 }
 
-fn title(record: &Record) -> String {
-    let asked = &record.job.asked;
-    format!("{}{}", asked.order, if asked.plan_only { " --dry-run" } else { "" })
-}
-
-fn data(record: &Record) -> Value {
-    let Record { number, job, .. } = record;
-    json!({
-        "number": number,
-        "title": title(record),
-        "began_us": job.began_us,
-        "state": job.state(),
-        "lines": job.lines,
-        "failure": job.failure,
-    })
-}
-
 fn list(session: &Session, output: &mut Output, numbers: &[u64]) -> Result<(), Failure> {
     let (mut table, mut all) = (Table::new(&["JOB", "BEGAN", "STATE", "COMMAND"]), Vec::new());
     for &number in numbers {
@@ -101,9 +84,9 @@ fn list(session: &Session, output: &mut Output, numbers: &[u64]) -> Result<(), F
             &number.to_string(),
             &clock::utc(record.job.began_us),
             record.job.state(),
-            &title(&record),
+            &record.status().title,
         ]);
-        all.push(data(&record));
+        all.push(record.status());
     }
     let text = if all.is_empty() { "there has been no job".into() } else { table.render(0) };
     output.local(&json!({ "reply": "jobs", "jobs": all }), &text)
@@ -140,7 +123,7 @@ fn follow(session: &Session, output: &mut Output, number: u64) -> Result<(), Fai
 
 fn end(output: &mut Output, record: &Record) -> Result<(), Failure> {
     if output.is_json() {
-        output.data("job", &data(record))?;
+        output.data("job", &record.status())?;
     }
     record.job.failure.as_ref().map_or(Ok(()), |why| {
         Err(Failure::new(Exit::Failed, why.lines().map(clean).collect::<Vec<_>>().join("\n  "), ""))

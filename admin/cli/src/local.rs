@@ -89,11 +89,12 @@ pub(crate) fn check_config(path: &Path, output: &mut Output) -> Result<(), Failu
         format!("\nthe witness must answer within {ms} ms, so that a node that takes over keeps its own groups running")
     });
     let report = format!(
-        "{} is valid: node '{}' of {}, quorum type {}\n{budget}{witness}",
+        "{} is valid: node '{}' of {}, quorum type {}\n{}{witness}",
         path.display(),
         config.name,
         config.nodes.values().map(|n| n.name.as_str()).collect::<Vec<_>>().join(", "),
         config.quorum,
+        config.times.describe_budget(),
     );
     let value = json!({
         "reply": "config",

@@ -5,13 +5,15 @@
 
 use std::fs;
 use std::io::{self, BufRead, IsTerminal, Read, Write};
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
 use clap::Args;
 use serde_json::json;
-use wolfpack_insight::{Service, clock};
+use wolfpack_insight::{Service, access, clock};
+use wolfpack_types::api::{AddressStatus, Reply, Request};
 use wolfpack_types::remote::{Authorities, Credentials, First, Opening};
 
 use crate::exit::{Exit, Failure};
@@ -84,11 +86,26 @@ pub(crate) fn login(session: &Session, output: &mut Output, login: &Login) -> Re
     let token = logged_in.token.ok_or_else(unexpected)?;
     let (user, ends_ms) = (logged_in.user, logged_in.ends_ms);
     let (fingerprint, authorities) = (shown, opening.authorities);
-    let known =
-        Known { url: url.clone(), fingerprint, user: user.clone(), ends_ms, token, authorities };
+    let mut known = Known {
+        url: url.clone(),
+        fingerprint,
+        user: user.clone(),
+        ends_ms,
+        token,
+        authorities,
+        others: Vec::new(),
+    };
+    let patience = session.timeout().max(Duration::from_secs(15));
+    let service = Service::behind(Arc::new(Far::to(known.clone())), url, patience);
+    // The login works without them.
+    known.others = others(&service, url).unwrap_or_default();
     let name = match &login.name {
         Some(name) => name.clone(),
-        None => cluster(session, &known)?,
+        None => service
+            .summary()?
+            .name
+            .filter(|name| !name.is_empty())
+            .unwrap_or_else(|| "cluster".into()),
     };
     let mut book = Book::open()?;
     book.clusters.insert(name.clone(), known);
@@ -192,12 +209,24 @@ pub(crate) fn read_secret(file: &Path) -> Result<String, Failure> {
     Ok(text)
 }
 
-/// What a cluster is called.
-fn cluster(session: &Session, known: &Known) -> Result<String, Failure> {
-    let far = Far::to(known.clone());
-    let service =
-        Service::behind(Arc::new(far), &known.url, session.timeout().max(Duration::from_secs(15)));
-    Ok(service.status()?.name.filter(|name| !name.is_empty()).unwrap_or_else(|| "cluster".into()))
+/// The API of each node, in the network of `url` if it has an address, and else in those of clients.
+fn others(service: &Service, url: &str) -> Option<Vec<String>> {
+    let port = access::read_public(service).ok()?.api.port;
+    let Reply::NetworkDriver(driver) = service.ask(&Request::NetworkDriver).ok()? else {
+        return None;
+    };
+    let urls = |network: &AddressStatus| -> Vec<String> {
+        network
+            .addresses
+            .values()
+            .map(|&ip| format!("https://{}", SocketAddr::new(ip, port)))
+            .collect()
+    };
+    let same = driver.networks.iter().map(urls).find(|all| all.iter().any(|one| one == url));
+    let mut all = same
+        .unwrap_or_else(|| driver.networks.iter().filter(|n| n.clients).flat_map(urls).collect());
+    all.retain(|one| one != url);
+    Some(all)
 }
 
 fn list(session: &Session, output: &mut Output) -> Result<(), Failure> {
@@ -238,7 +267,7 @@ pub(crate) fn logout(output: &mut Output, name: Option<&str>) -> Result<(), Fail
     }
     book.save()?;
     // A token ends by 'access revoke', a session with this; or by itself soon.
-    if let Err(e) = dial(&known.opening(First::LogOut), PATIENCE) {
+    if let Err(e) = known.reach(First::LogOut, PATIENCE) {
         output.progress(&format!("note: the cluster was not told: {e}"));
     }
     let text = format!("logged out of cluster '{}'", clean(&name));

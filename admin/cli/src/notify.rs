@@ -6,8 +6,8 @@ use std::time::{Duration, Instant};
 
 use clap::{ArgGroup, Args, Subcommand};
 use serde_json::json;
-use wolfpack_types::api::{Reply, Request};
-use wolfpack_types::notify::{self, Channel, TEST_VALUE, Test, Tested};
+use wolfpack_types::api::Request;
+use wolfpack_types::notify::Channel;
 use wolfpack_types::secrets::Secret;
 
 use crate::exit::{Exit, Failure};
@@ -130,7 +130,7 @@ fn test(session: &Session, output: &mut Output, name: &str) -> Result<(), Failur
     let silent = session.service().summary()?.notifications.unwrap_or_default().silent;
     let until = Instant::now() + PATIENCE;
     let results = loop {
-        let results = results(session, name)?;
+        let results = wolfpack_insight::receivers::tested(&session.service(), name)?;
         if Instant::now() >= until
             || results.iter().all(|(node, r)| r.is_some() || silent.contains(node))
         {
@@ -158,20 +158,4 @@ fn test(session: &Session, output: &mut Output, name: &str) -> Result<(), Failur
             Err(Failure::new(Exit::Failed, format!("not every node reaches receiver '{name}'"), ""))
         }
     }
-}
-
-/// Of each node that was asked, its answer so far.
-fn results(session: &Session, name: &str) -> Result<BTreeMap<String, Option<Tested>>, Failure> {
-    let gone =
-        || Failure::new(Exit::Unknown, format!("receiver '{name}' was replaced meanwhile"), "");
-    let Reply::TreeKey(key) =
-        session.ask(&Request::TreeGet { key: notify::key(name), name: None })?
-    else {
-        return Err(gone());
-    };
-    let Test { id, nodes } = notify::decode(key.value(TEST_VALUE)).ok_or_else(gone)?;
-    let result = |node: &str| {
-        notify::decode(key.value(&notify::tested_value(node))).filter(|t: &Tested| t.id == id)
-    };
-    Ok(nodes.iter().map(|node| (node.clone(), result(node))).collect())
 }

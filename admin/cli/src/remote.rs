@@ -9,6 +9,7 @@ use std::os::unix::fs::DirBuilderExt;
 use std::os::unix::net::UnixStream;
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
@@ -24,6 +25,9 @@ use crate::exit::{Exit, Failure};
 /// A connection, and a login by a password, which may be checked slowly on purpose.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
 
+/// For one node, while there are others to try.
+const QUICK: Duration = Duration::from_secs(3);
+
 /// A cluster that this user has logged in to.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct Known {
@@ -35,10 +39,40 @@ pub(crate) struct Known {
     /// They have vouched for the cluster's certificate at the login, and may for its successors.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) authorities: Option<Authorities>,
+    /// The API of each node, for when `url` does not answer.
+    #[serde(default)]
+    pub(crate) others: Vec<String>,
 }
 
 impl Known {
-    pub(crate) fn opening(self, first: First) -> Opening {
+    /// Connects to the first node that answers. Each must show the certificate of the login.
+    pub(crate) fn reach(
+        &self,
+        first: First,
+        patience: Duration,
+    ) -> Result<UnixStream, ClientError> {
+        /// The one that has answered last: a command makes many connections.
+        static LAST: AtomicUsize = AtomicUsize::new(0);
+        let urls: Vec<&String> = [&self.url].into_iter().chain(&self.others).collect();
+        let to = |url: &String| Self { url: url.clone(), ..self.clone() }.opening(first);
+        let turns = if urls.len() > 1 { urls.len() } else { 0 };
+        for (index, url) in
+            urls.iter().enumerate().cycle().skip(LAST.load(Ordering::Relaxed)).take(turns)
+        {
+            match dial(&to(url), patience.min(QUICK)) {
+                Err(ClientError::Unreachable { .. }) => {}
+                answered => {
+                    if LAST.swap(index, Ordering::Relaxed) != index && index > 0 {
+                        eprintln!("note: {} cannot be used, so {url} is asked", self.url);
+                    }
+                    return Ok(answered?.0);
+                }
+            }
+        }
+        Ok(dial(&to(&self.url), patience)?.0)
+    }
+
+    fn opening(self, first: First) -> Opening {
         let Self { url, fingerprint, token, authorities, .. } = self;
         let credentials = Credentials { token: Some(token), ..Credentials::default() };
         Opening { url, fingerprint: Some(fingerprint), authorities, credentials, first }
@@ -161,7 +195,7 @@ impl Door for Far {
             };
             ClientError::Refused(ErrorReply { kind, what: failure.what, advice: failure.advice })
         })?;
-        Ok(dial(&known.opening(First::Nothing), self.patience)?.0)
+        known.reach(First::Nothing, self.patience)
     }
 }
 

@@ -232,6 +232,9 @@ fn resource(session: &Session, output: &mut Output, command: &Resource) -> Resul
             let request = Request::ResourceRename { resource: name.clone(), to: to.clone() };
             session.change(output, &request, &format!("resource '{name}' is now '{to}'"))
         }
+        Resource::Output { name } => {
+            show(session, output, &Request::ResourceOutput { resource: name.clone() })
+        }
         Resource::Control { name, code, input } => {
             let (resource, input) = (name.clone(), input.clone());
             show(

@@ -4,6 +4,7 @@
 use std::fmt;
 use std::time::Duration;
 
+use serde::{Deserialize, Serialize};
 use wolfpack_types::api::{GroupStatus, Reply, Request, ResourceStatus};
 use wolfpack_types::copies::STAYS;
 use wolfpack_types::objects::{GroupState, ResourceState, Wanted};
@@ -16,7 +17,7 @@ use crate::problems::reasons;
 pub const FAILED_FOR: Duration = Duration::from_secs(2);
 
 /// What is waited for.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum Goal {
     Group(String, Target),
     Resource(String, Target),
@@ -25,7 +26,7 @@ pub enum Goal {
 }
 
 /// Where it should be.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum Target {
     Online,
     Offline,

@@ -245,7 +245,11 @@ impl Incident<'_> {
             };
             let view = self.when(|k| matches!(k, EventKind::ViewInstalled { .. }));
             ends.push(("loss detected", self.when(lost), budget.map(|b| b.detect_ms)));
-            ends.push(("other nodes form a view", view, budget.map(|b| b.regroup_ms)));
+            ends.push((
+                "other nodes form a view",
+                view,
+                budget.filter(|_| !self.challenged()).map(|b| b.regroup_ms),
+            ));
             ends.push(("wait for the lease of the lost node", owner, None));
         } else {
             ends.push(("groups go offline on the old owner", owner, None));

@@ -24,10 +24,12 @@ pub mod moment;
 pub mod overview;
 pub mod problems;
 pub mod readiness;
+pub mod receivers;
 pub mod servers;
 mod source;
 pub mod story;
 pub mod text;
+pub mod tokens;
 pub mod why;
 
 pub use source::{Door, Service};

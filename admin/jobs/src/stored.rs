@@ -1,6 +1,8 @@
 //! Reads and writes jobs and roles in the cluster database. A job is written only if it is as it was
 //! read, so two nodes never both end a step.
 
+use schemars::JsonSchema;
+use serde::Serialize;
 use wolfpack_client::ClientError;
 use wolfpack_insight::Service;
 use wolfpack_types::Seq;
@@ -38,6 +40,28 @@ pub struct Record {
     /// How far its present step is.
     pub progress: String,
     pub(crate) changed: u64,
+}
+
+/// A job as clients see it.
+#[derive(Debug, Default, Serialize, JsonSchema)]
+pub struct JobStatus {
+    pub number: u64,
+    pub title: String,
+    pub began_us: u64,
+    /// `waiting`, or as [`Job::state`].
+    pub state: &'static str,
+    pub lines: Vec<String>,
+    pub progress: String,
+    pub failure: Option<String>,
+}
+
+impl JobStatus {
+    /// Of a job that no node has begun yet.
+    #[must_use]
+    pub fn waiting(number: u64, asked: &NewJob) -> Self {
+        let title = format!("{}{}", asked.order, if asked.plan_only { " --dry-run" } else { "" });
+        Self { number, title, state: "waiting", ..Self::default() }
+    }
 }
 
 fn get(service: &Service, key: &str) -> Result<Option<TreeKey>, ClientError> {
@@ -85,6 +109,19 @@ impl Jobs {
 }
 
 impl Record {
+    #[must_use]
+    pub fn status(&self) -> JobStatus {
+        let job = &self.job;
+        JobStatus {
+            began_us: job.began_us,
+            state: job.state(),
+            lines: job.lines.clone(),
+            progress: self.progress.clone(),
+            failure: job.failure.clone(),
+            ..JobStatus::waiting(self.number, &job.asked)
+        }
+    }
+
     /// None: it has not begun, or is no longer kept.
     ///
     /// # Errors

@@ -2,7 +2,9 @@
 
 use wolfpack_types::ResourceId;
 use wolfpack_types::objects::{Resource, ResourceState};
-use wolfpack_types::update::{Object, Refusal};
+use wolfpack_types::scope::Scope;
+use wolfpack_types::tree::{Precondition, Transaction, TreeOp};
+use wolfpack_types::update::{Object, Refusal, Update};
 
 use super::apply::Touched;
 use super::check::invalid;
@@ -50,6 +52,34 @@ impl Database {
                 r.name, r.state
             ))),
         }
+    }
+
+    /// The update that renames a resource. Its own key moves along, if one transaction can do that.
+    pub(crate) fn resource_rename(&self, resource: &Resource, name: &str) -> Update {
+        let rename = Update::Rename { object: Object::Resource(resource.id), name: name.into() };
+        let [from, to] = [resource.name.as_str(), name].map(|name| Scope::new(name, "").key);
+        let mut moving = Transaction::default();
+        for path in std::iter::once(&from).chain(self.tree.paths_below(&from)) {
+            let Some(found) = self.tree.get(path) else { return rename };
+            let key = path.replacen(&from, &to, 1);
+            let unchanged = Precondition::Unchanged { key: path.clone(), since: found.changed };
+            moving.preconditions.push(unchanged);
+            moving.ops.extend(found.values.iter().map(|(name, stored)| TreeOp::SetValue {
+                key: key.clone(),
+                name: name.clone(),
+                value: stored.value.clone(),
+            }));
+            moving.ops.push(TreeOp::CreateKey { key });
+        }
+        let above = super::tree::parent(&from).filter(|above| {
+            self.tree.subkeys(above).len() == 1
+                && self.tree.get(above).is_some_and(|key| key.values.is_empty())
+        });
+        moving.ops.push(TreeOp::DeleteKey { key: above.unwrap_or(&from).into(), subkeys: true });
+        if moving.check_bounds().is_err() {
+            return rename;
+        }
+        Update::Batch(vec![rename, Update::Tree(moving)])
     }
 
     pub(super) fn rename(&mut self, object: Object, name: &str, touched: &mut Touched) {

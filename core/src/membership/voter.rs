@@ -266,10 +266,7 @@ impl Core {
         }
         if !view.witness_in && self.config.times.short.is_some() {
             // Each member gave up its grants from the witness when it accepted this view (P6).
-            let all = !self.config.rules.holds(Rule::BoundOfOthers);
-            for (_, bound) in
-                m.carried_bound.iter_mut().filter(|(node, _)| all || view.has_node(**node))
-            {
+            for (_, bound) in m.carried_bound.iter_mut().filter(|(node, _)| view.has_node(**node)) {
                 *bound = now.min(*bound);
             }
         }

@@ -115,6 +115,11 @@ pub(crate) fn last_lines(output: &str) -> Option<String> {
     (!last.is_empty()).then(|| last.join("; "))
 }
 
+/// All lines of a program's output, as plain text.
+pub(crate) fn plain_lines(output: &str) -> String {
+    output.lines().map(plain).collect::<Vec<_>>().join("\n")
+}
+
 /// Without colours, and without characters that move the cursor or turn the text around.
 fn plain(line: &str) -> String {
     let mut parts = line.split("\x1b[");

@@ -74,7 +74,7 @@ pub(crate) fn run(args: &Args, blocked: Blocked) -> Result<u8, StartError> {
         config.name,
         key.cluster_id()
     );
-    tracing::info!("{}", config.times.budget());
+    tracing::info!("{}", config.times.describe_budget());
     pace::check(&config)?;
     let requests = signals::start(blocked)?;
     let attached = guard::attach(&config.run_dir, me, config.times.margin, &requests.leave)?;

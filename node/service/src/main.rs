@@ -24,6 +24,7 @@ mod api;
 mod args;
 mod connections;
 mod contacts;
+mod disk_use;
 mod drive;
 mod driver_status;
 mod effects;

@@ -276,24 +276,25 @@ impl Effects {
 
     /// The disks that this node sees, by a thread: the kernel may take its time over a dead one.
     pub(crate) fn scan_disks(&self, id: u64) -> Result<Option<Input>, ErrorReply> {
-        let done = self.jobs.clone();
+        let (done, witness) = (self.jobs.clone(), self.witness.place());
         thread::Builder::new()
             .name("wolfpack-scan".into())
             .spawn(move || {
                 // The service may have ended meanwhile.
-                let _ = done.send(Done::Written { id, reply: scan() });
+                let _ = done.send(Done::Written { id, reply: scan(witness.as_deref()) });
             })
             .map_err(|e| no_thread(&e))?;
         Ok(None)
     }
 }
 
-fn scan() -> Reply {
+fn scan(witness: Option<&str>) -> Reply {
     match Sysfs::default().disks() {
         Ok(found) => Reply::LocalDisks {
             disks: found
                 .into_iter()
                 .map(|f| LocalDisk {
+                    in_use: crate::disk_use::of(&f.name, witness).map(Into::into),
                     multipath: f.reach == Reach::Multipath,
                     name: f.name,
                     id: f.id,

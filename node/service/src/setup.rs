@@ -49,7 +49,7 @@ pub(crate) fn check(path: &Path) -> Result<u8, StartError> {
         config.nodes.len(),
         config.quorum
     );
-    tracing::info!("{}", config.times.budget());
+    tracing::info!("{}", config.times.describe_budget());
     for node in config.peers() {
         for agent in &node.fence {
             crate::fence::examine(agent, &node.name).map_err(|source| StartError::Fence {

@@ -49,6 +49,10 @@ pub(crate) struct OpenWitness {
 }
 
 impl OpenWitness {
+    pub(crate) fn place(&self) -> Option<String> {
+        self.open.as_ref().map(|witness| witness.place.clone())
+    }
+
     /// Starts the thread, with the witness that the store speaks of (`known`; none inside: it speaks
     /// of no witness), else with that of the configuration.
     pub(crate) fn start(

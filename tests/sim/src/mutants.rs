@@ -5,7 +5,6 @@ use std::ops::Range;
 
 use wolfpack_types::{Rule, Rules};
 
-use crate::draw::SHORT_FROM;
 use crate::invariants::Violation;
 use crate::{guest, many, mirror, replica, scenes};
 
@@ -148,12 +147,11 @@ const OF_HOLDS: [(&str, Rule, Found); 16] = [
     ("BlamesNode", Rule::SharedLoss, Found::Scene("last-port-three-times")),
 ];
 
-const OF_LENGTHS: [(&str, Rule, Found); 5] = [
+const OF_LENGTHS: [(&str, Rule, Found); 4] = [
     ("ShortCountsLong", Rule::ShortGrant, Found::Scene("short-and-cut-off")),
     ("NewestGrant", Rule::LongestGrant, Found::Scene("long-then-short")),
     ("AlwaysShort", Rule::AsksLong, Found::Scene("cannot-be-held")),
     ("StartsUnderShort", Rule::AwaitsLong, Found::Scene("cannot-be-held")),
-    ("ForgetsBounds", Rule::BoundOfOthers, Found::Seeds(SHORT_FROM..SHORT_FROM + 1)),
 ];
 
 const OF_STATUS: [(&str, Rule, Found); 2] = [

@@ -106,3 +106,20 @@ fn an_incident_does_not_begin_with_the_last_view() -> Result<()> {
         Ok(())
     })
 }
+
+#[test]
+fn status_and_forecast_name_the_resource_that_makes_a_failover_slow() -> Result<()> {
+    on_stage(LabOptions::default(), &[], |stage| {
+        stage.make_empty_cluster()?;
+        let lab = &stage.lab;
+        run(lab, "group create web --preferred a", &[])?;
+        let create = "resource create app --group web --type generic-application --set may_be_held=false --set";
+        run(lab, create, &["command=/bin/sleep 100000"])?;
+        run(lab, "group online web --wait", &[])?;
+        for line in ["status", "what-if node-fails a"] {
+            let said = says(lab, "b", line, "because resource 'app' cannot be held")?;
+            ensure!(said.contains("2.5 s"), "{said}");
+        }
+        Ok(())
+    })
+}

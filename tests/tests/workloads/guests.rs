@@ -129,6 +129,10 @@ fn a_failed_migration_leaves_the_guest_where_it_was() -> Result<()> {
         lab.node("b").netns()?.ip("link set other name guests up")?;
         ensure!(lab.node("a").events().iter().all(|e| !e.event.text.contains("is failed")));
 
+        hosts.stop("b", "wolfpack-guests");
+        says(lab, "status", "has not answered there")?;
+        hosts.start(lab, "b", "wolfpack-guests")?;
+
         // A new monitor attaches to it, and a hold only freezes it.
         lab.node("a").kill(lab.node("a").monitor()?)?;
         reach(lab, |s| s.resources[0].state == ResourceState::Online)?;

@@ -345,6 +345,9 @@ pub struct LocalDisk {
     pub model: String,
     /// The kernel made it of several paths.
     pub multipath: bool,
+    /// Why this node does not offer it as a new shared disk.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub in_use: Option<String>,
 }
 
 /// The quorum explained: one plain sentence per line.

@@ -36,6 +36,13 @@ fn a_good_file_is_read() {
 }
 
 #[test]
+fn configured_times_are_not_overruled_by_a_short_lease() {
+    let short = |keys| Config::parse(&format!("{GOOD}[times]\n{keys}")).unwrap().times.short;
+    assert!(short("").is_some() && short("hold_ms = 60000").is_some());
+    assert_eq!((short("lease_ms = 2000"), short("misses = 11")), (None, None));
+}
+
+#[test]
 fn syntax_errors_name_the_line() {
     let err = refused("id = 2", "id = = 2");
     assert!(err.contains("line 13"), "{err}");

@@ -7,26 +7,33 @@ use xtask::step::{self, Steps, root, run};
 
 /// Fuzzes an API by its description.
 const SCHEMATHESIS: &str = "schemathesis==4.32.5";
+/// Makes a client from that description.
+const GENERATOR: &str = "openapi-python-client==0.29.1";
 
 /// Has every request that the description allows, and many that it does not, answered as it says.
+/// Then a generated client manages a real cluster.
 ///
 /// # Errors
 /// Something is answered otherwise; or the tool cannot be installed.
 pub(crate) fn verify() -> Result<()> {
-    let mut steps = Steps::new(2);
-    let tools = root().join("target/schemathesis");
-    let program = tools.join("bin/schemathesis");
-    steps.announce("tool");
-    if !program.exists() {
-        let place = tools.display().to_string();
-        run("python3", &["-m", "venv", &place])?;
-        run(&tools.join("bin/pip").display().to_string(), &["install", "--quiet", SCHEMATHESIS])?;
-    }
+    let mut steps = Steps::new(3);
+    let place = root().join("target/api-tools").display().to_string();
+    let tools = format!("{place}/bin");
+    steps.run("tools", "python3", &["-m", "venv", &place])?;
+    run(&format!("{tools}/pip"), &["install", "--quiet", SCHEMATHESIS, GENERATOR])?;
+    steps.run("build", "cargo", &["build", "--workspace", "--bins", "--test", "api"])?;
     steps.announce("the API and its description");
-    let test = ["test", "--quiet", "-p", "wolfpack-api", "as_described", "--"];
     let mut cargo = Command::new("cargo");
-    cargo.args(test).args(["--ignored", "--nocapture"]).current_dir(root());
-    let done = step::wait_for(cargo.env("WOLFPACK_SCHEMATHESIS", &program))?;
+    cargo.args([
+        "test",
+        "--quiet",
+        "--no-fail-fast",
+        "--workspace",
+        "--bin=wolfpack-api",
+        "--test=api",
+    ]);
+    cargo.args(["--", "--ignored", "--nocapture", "as_described", "generated_client"]);
+    let done = step::wait_for(cargo.env("WOLFPACK_PYTHON_TOOLS", &tools).current_dir(root()))?;
     ensure!(done.success(), "the API is not as it is described: see above");
     Ok(())
 }

@@ -24,8 +24,10 @@ const FILES: &[(&str, &str, &[u8])] = files![
     "index.html" HTML,
     "style.css" "text/css; charset=utf-8",
     "icon.svg" "image/svg+xml",
+    "access.js" SCRIPT,
     "actions.js" SCRIPT,
     "api.js" SCRIPT,
+    "cards.js" SCRIPT,
     "check.js" SCRIPT,
     "create.js" SCRIPT,
     "dialog.js" SCRIPT,
@@ -35,16 +37,25 @@ const FILES: &[(&str, &str, &[u8])] = files![
     "elsewhere.js" SCRIPT,
     "events.js" SCRIPT,
     "fields.js" SCRIPT,
+    "form.js" SCRIPT,
     "group.js" SCRIPT,
     "incidents.js" SCRIPT,
+    "jobs.js" SCRIPT,
+    "lists.js" SCRIPT,
     "main.js" SCRIPT,
     "node.js" SCRIPT,
+    "notifications.js" SCRIPT,
     "overview.js" SCRIPT,
+    "plot.js" SCRIPT,
     "quorum.js" SCRIPT,
+    "roles.js" SCRIPT,
     "settings.js" SCRIPT,
     "stages.js" SCRIPT,
+    "storage.js" SCRIPT,
     "time.js" SCRIPT,
     "tree.js" SCRIPT,
+    "updates.js" SCRIPT,
+    "wording.js" SCRIPT,
 ];
 
 /// What a page may do: only files of this program run or style anything, and scripts cannot make markup of text. It
@@ -58,15 +69,17 @@ fn policy(host: &str) -> String {
     )
 }
 
-/// Where other nodes may be: `b.example.com` beside `a.example.com`, and `b` beside `a`. Beside an address there are none.
+/// Where other nodes may be: `b.example.com` beside `a.example.com`, and `b` beside `a`. Beside an address, a policy
+/// cannot name a subnet.
 fn others(host: &str) -> String {
     let (name, port) = host.rsplit_once(':').unwrap_or((host, "443"));
-    let plain = |c: u8| c.is_ascii_alphanumeric() || matches!(c, b'-' | b'.');
+    let plain = |c: u8| c.is_ascii_alphanumeric() || matches!(c, b'-' | b'.' | b'[' | b']' | b':');
     let Some(port) = port.parse::<u16>().ok().filter(|_| name.bytes().all(plain)) else {
         return String::new();
     };
-    match name.split_once('.') {
-        _ if name.is_empty() || name.parse::<IpAddr>().is_ok() => String::new(),
+    let is_address = name.contains(':') || name.parse::<IpAddr>().is_ok();
+    match name.split_once('.').filter(|_| !is_address) {
+        _ if name.is_empty() => String::new(),
         Some((_, domain)) => format!(" https://*.{domain}:{port}"),
         None => format!(" https://*:{port}"),
     }
@@ -153,8 +166,8 @@ mod tests {
             ("a:3344", " https://*:3344"),
             ("a.example.com", " https://*.example.com:443"),
             ("a.example.com:3344", " https://*.example.com:3344"),
-            ("10.0.0.1:3344", ""),
-            ("[fd77::1]:3344", ""),
+            ("10.0.0.1:3344", " https://*:3344"),
+            ("[fd77::1]:3344", " https://*:3344"),
             ("", ""),
             ("a:1;x", ""),
             ("a;script-src *:1", ""),

@@ -114,6 +114,14 @@ pub(super) fn screen(context: &Context, _: &Call) -> Result<Answer, Problem> {
     Answer::json(&Screen::new(&status, networks, &seen, context.right))
 }
 
+/// The addresses of all nodes, by network.
+pub(super) fn addresses(context: &Context, _: &Call) -> Result<Answer, Problem> {
+    match context.ask(&Request::NetworkDriver)? {
+        Reply::NetworkDriver(driver) => Answer::json(&driver.networks),
+        other => Err(unexpected(&other)),
+    }
+}
+
 /// How long a group took to come online the last time.
 pub(super) fn last_start(context: &Context, call: &Call) -> Result<Answer, Problem> {
     let group = call.text("group").unwrap_or_default();

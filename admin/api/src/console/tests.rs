@@ -60,6 +60,9 @@ impl World {
             }
             Request::Events(_) => Reply::End,
             Request::TreeList { .. } => Reply::TreeKeys { keys: Vec::new(), more: false },
+            Request::NetworkDriver | Request::TreeGet { .. } => {
+                super::refusal(ErrorKind::Unknown, "there is none", "")
+            }
             Request::DiskScan => Reply::LocalDisks { disks: Vec::new() },
             Request::QuorumExplain => Reply::Explanation(QuorumExplanation {
                 quorum: s.quorum.clone(),
@@ -75,8 +78,10 @@ impl World {
                 Reply::Done { seq: 8 }
             }
             Request::ConfigApply { changes, .. } => match &changes[1] {
-                Request::ResourceCreate { properties, .. } if properties.is_empty() => {
-                    let what = "property 'address' is missing".to_owned();
+                Request::ResourceCreate { properties, .. }
+                    if !properties["address"].contains('/') =>
+                {
+                    let what = "property 'address' lacks its prefix".to_owned();
                     let error =
                         ErrorReply { kind: ErrorKind::Invalid, what, advice: String::new() };
                     Reply::Mistakes { mistakes: vec![Mistake { index: 1, error }] }
@@ -185,8 +190,11 @@ fn a_group_is_made_of_parts_that_are_checked_while_one_types() {
     log_in(Right::Administrator);
     browser.click("a[href='#/create']");
     browser.write("input[name=name]", "shop");
-    browser.shows("Property 'address' is missing");
-    browser.write("input[name=address]", "10.0.0.7/24");
+    browser.write("[name=network]", "public");
+    browser.write("[name=command]", "/bin/true");
+    browser.write("input[name=address]", "10.0.0.7");
+    browser.shows("Property 'address' lacks its prefix");
+    browser.write("input[name=address]", "/24");
     browser.shows("The cluster accepts this");
     browser.shows("wolfpack resource create shop-address --group shop --type ip-address");
     world.change(|s| {
@@ -198,7 +206,7 @@ fn a_group_is_made_of_parts_that_are_checked_while_one_types() {
     // A setting is tried while one types, and set only if nobody else has changed it.
     browser.run("location.hash = '/group/web'");
     browser.click(".leaf[data-key=ip]");
-    browser.click("[aria-label='Resource ip'] .row > button:last-child");
+    browser.click("[aria-label='Resource ip'] .row > button:nth-last-child(2)");
     browser.write("form [name=address]", "0");
     browser.shows("wolfpack resource set ip --set address=10.0.0.5/240");
     browser.shows("The cluster accepts this");

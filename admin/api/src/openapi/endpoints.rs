@@ -2,23 +2,27 @@
 
 use wolfpack_insight::overview::Overview;
 use wolfpack_insight::problems::Problem as Trouble;
+use wolfpack_insight::tokens::{MadeToken, TokenStatus};
+use wolfpack_jobs::stored::JobStatus;
 use wolfpack_types::api::{GroupStatus, LocalDisk, NodeStatus, QuorumExplanation, ResourceStatus};
 use wolfpack_types::copies::MirrorStatus;
 use wolfpack_types::disks::Disk;
 use wolfpack_types::forecast::Forecast;
+use wolfpack_types::jobs::{NewRole, NodeUpdate};
 use wolfpack_types::mirror::asked::NewMirror;
+use wolfpack_types::notify::NotifyStatus;
 use wolfpack_types::remote::{Credentials, LoggedIn};
 use wolfpack_types::schema::TypeSchema;
 use wolfpack_types::tree::{Transaction, TreeKey};
 
-use super::Shape::{self, Done, Hand, Many, Nothing, One, Text};
+use super::Shape::{self, Done, Hand, Job, Many, Nothing, One, Text};
 use super::schema::of;
 use super::{
-    any, applied, begun, cluster, events, explained, incidents, networks, new_resource, operation,
-    operations, properties, tree_keys,
+    any, applied, begun, cluster, configuration, events, explained, health, incidents, networks,
+    new_resource, operation, operations, properties, tree_keys,
 };
 use crate::answer::{METRICS, TOML};
-use crate::{change, change_mirror};
+use crate::{change, change_mirror, jobs, notifications, tokens};
 
 /// Method and path as in [`crate::routes::ROUTES`], summary, request body, answer.
 pub(super) static ENDPOINTS: &[(&str, &str, Shape, Shape)] = &[
@@ -257,6 +261,73 @@ pub(super) static ENDPOINTS: &[(&str, &str, Shape, Shape)] = &[
         Hand(any),
         Text("application/x-ndjson"),
     ),
+    (
+        "GET /v1/resources/{resource}/output",
+        "What its program has written last; ask the node that runs it",
+        Nothing,
+        Many("lines", of::<String>),
+    ),
+    ("GET /v1/config.json", "All groups and resources as one object", Nothing, Hand(configuration)),
+    (
+        "PUT /v1/config.json",
+        "Make groups and resources as the object says: all of it or nothing",
+        Hand(configuration),
+        Hand(applied),
+    ),
+    (
+        "GET /v1/tokens",
+        "All tokens, without their secrets",
+        Nothing,
+        Many("tokens", of::<TokenStatus>),
+    ),
+    (
+        "POST /v1/tokens",
+        "Create a token; its secret is shown once",
+        One(of::<tokens::NewToken>),
+        One(of::<MadeToken>),
+    ),
+    ("DELETE /v1/tokens/{token}", "Revoke the token of this name", Nothing, Done),
+    ("DELETE /v1/sessions/{user}", "End all sessions of a user", Nothing, Done),
+    ("GET /v1/receivers", "The receivers of notifications", Nothing, One(of::<NotifyStatus>)),
+    ("POST /v1/receivers", "Add a receiver", One(of::<notifications::NewReceiver>), Done),
+    ("DELETE /v1/receivers/{receiver}", "Remove a receiver", Nothing, Done),
+    ("POST /v1/receivers/{receiver}/test", "Have every node send a test message", Nothing, Done),
+    (
+        "GET /v1/receivers/{receiver}/test",
+        "How the last test has gone",
+        Nothing,
+        Many("results", of::<notifications::TestResult>),
+    ),
+    (
+        "GET /v1/roles",
+        "The role files of this node, and the groups that were made from them",
+        Nothing,
+        Many("roles", of::<jobs::RoleStatus>),
+    ),
+    ("POST /v1/roles", "Make a group from a role", One(of::<NewRole>), Job),
+    (
+        "POST /v1/roles/{group}/check",
+        "Check that all owners are ready for a group's role",
+        One(of::<jobs::CheckRole>),
+        Job,
+    ),
+    (
+        "DELETE /v1/roles/{group}",
+        "Stop and delete a group that was made from a role; its data stays",
+        Nothing,
+        Job,
+    ),
+    ("POST /v1/updates", "Update one node after the other", One(of::<NodeUpdate>), Job),
+    ("GET /v1/jobs", "The recent jobs, the newest first", Nothing, Many("jobs", of::<JobStatus>)),
+    (
+        "GET /v1/jobs/{job}",
+        "One job; it is over when its state is done or failed",
+        Nothing,
+        One(of::<JobStatus>),
+    ),
+    ("POST /v1/jobs/cancel", "Stop the job that is under way", Nothing, Done),
+    ("GET /v1/health", "Status 200 if this node has quorum, else 503", Nothing, Hand(health)),
     ("GET /metrics", "Figures for Prometheus", Nothing, Text(METRICS)),
     ("GET /v1/openapi.json", "This description", Nothing, Hand(any)),
+    ("GET /openapi.json", "This description", Nothing, Hand(any)),
 ];

@@ -24,17 +24,17 @@ hooks = "hooks.py"
 expected-statuses = ["2xx", "401", "403", "404", "409", "412", "422", "429"]
 
 # These have rules that the description gives only in words: parameters that exclude each other, a cursor, the name of
-# a disk, an IP address, a request of the socket, bytes as hexadecimal digits.
+# a disk, an IP address, a request of the socket, bytes as hexadecimal digits, a size within 64 bits.
 [[operations]]
 include-name = [
   "GET /v1/events", "GET /v1/what-if", "GET /v1/why", "POST /v1/disks", "POST /v1/login", "POST /v1/socket",
-  "POST /v1/tree", "POST /v1/mirrors", "POST /v1/mirrors/{disk}/replace",
+  "POST /v1/tree", "POST /v1/mirrors", "POST /v1/mirrors/{disk}/replace", "POST /v1/mirrors/{disk}/grow",
 ]
-checks.positive_data_acceptance.expected-statuses = ["2xx", "400", "401", "403", "404", "429"]
+checks.positive_data_acceptance.expected-statuses = ["2xx", "400", "401", "403", "404", "412", "429"]
 
 # If-Match is looked at before the text is read (RFC 9110, 13.2.1).
 [[operations]]
-include-name = "PUT /v1/config"
+include-name = ["PUT /v1/config", "PUT /v1/config.json"]
 checks.negative_data_rejection.expected-statuses = ["400", "401", "403", "412", "422", "429"]
 "#;
 
@@ -49,6 +49,7 @@ fn play(request: &Request) -> Reply {
     match request {
         request if request.changes() => Reply::Done { seq: 8 },
         Request::ClusterStatus | Request::ClusterSummary => Reply::Cluster(Box::new(status)),
+        Request::QuorumShow => Reply::Quorum(status.quorum),
         Request::NodeStatus => Reply::Nodes { nodes: status.nodes },
         Request::GroupStatus { group: None } => Reply::Groups { groups: status.groups },
         Request::GroupStatus { group: Some(name) } if name == "web" => {
@@ -74,7 +75,7 @@ fn play(request: &Request) -> Reply {
 #[test]
 #[ignore = "takes a minute; 'cargo xtask verify api' runs it"]
 fn the_api_is_as_described() {
-    let program = std::env::var("WOLFPACK_SCHEMATHESIS").unwrap_or_else(|_| "schemathesis".into());
+    let program = std::env::var("WOLFPACK_PYTHON_TOOLS").unwrap() + "/schemathesis";
     let lab = Lab::new(play);
     super::people::passwords(&lab);
     (1..=3).for_each(|number| lab.feed.add(event(1, number)));
@@ -84,7 +85,7 @@ fn the_api_is_as_described() {
     tool.current_dir(place.path());
     std::fs::write(place.path().join("schemathesis.toml"), SETTINGS).unwrap();
     std::fs::write(place.path().join("hooks.py"), HOOKS).unwrap();
-    tool.arg("run").arg(format!("{}/v1/openapi.json", lab.url()));
+    tool.arg("run").arg(format!("{}/openapi.json", lab.url()));
     tool.arg("--url").arg(lab.url()).arg("--tls-verify").arg(lab.certificate());
     tool.arg("--header").arg(format!("Authorization: Bearer {TOKEN}"));
     // A stream has no end. Without a token it would soon have to wait.

@@ -45,7 +45,7 @@ pub struct RoleFile {
     pub(super) address_last: bool,
     /// It is a virtual machine: it has no address, and its disk has no file system.
     #[serde(default)]
-    pub(super) guest: bool,
+    pub guest: bool,
     #[serde(default)]
     pub parameter: BTreeMap<Text, Parameter>,
     #[serde(default)]

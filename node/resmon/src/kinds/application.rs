@@ -29,7 +29,7 @@ use crate::cgroup::Cgroup;
 use crate::daemons::{self, Work};
 use crate::launch::{self, Started};
 use crate::ledger::{self, Held};
-use crate::output::{Output, last_lines};
+use crate::output::Output;
 use crate::processes::Processes;
 use crate::sys;
 use crate::tree::{self, ProcessId};
@@ -359,9 +359,8 @@ impl ResourceType for GenericApplication {
         let arguments = arguments.filter(|word| !word.starts_with('/') && !word.starts_with("--"));
         let secrets = values.iter().map(|value| value.expose()).chain(arguments);
         let secrets = secrets.filter(|secret| secret.len() >= SECRET_BYTES_MIN);
-        last_lines(
-            &secrets
-                .fold(self.output.as_ref()?.tail(), |text, secret| text.replace(secret, HIDDEN)),
+        Some(
+            secrets.fold(self.output.as_ref()?.tail(), |text, secret| text.replace(secret, HIDDEN)),
         )
     }
 

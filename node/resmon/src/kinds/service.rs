@@ -23,7 +23,6 @@ use super::program::End;
 use crate::action::{Action, Keep, PATH, WORDS_MAX};
 use crate::cgroup::Cgroup;
 use crate::ledger::Held;
-use crate::output::last_lines;
 use crate::systemd::interruption::Interruption;
 use crate::systemd::pin::Pin;
 use crate::systemd::{self, BUS, PERMIT, State, Unit};
@@ -344,7 +343,7 @@ impl ResourceType for GenericService {
             (format!("--since=@{}", self.online_s), format!("_SYSTEMD_UNIT={}", self.name));
         let journal = Action {
             program: "journalctl".into(),
-            arguments: ["-qb", "--reverse", "--lines=3", "--output=cat", &since, &unit]
+            arguments: ["-qb", "--reverse", "--lines=30", "--output=cat", &since, &unit]
                 .map(Into::into)
                 .into(),
             environment: [("PATH".into(), PATH.into())].into(),
@@ -354,9 +353,7 @@ impl ResourceType for GenericService {
         };
         // With --since, only --reverse makes --lines count from the end.
         let newest_first = journal.run(None, Keep::Output(WORDS_MAX), &|| Ok(())).ok()?.words;
-        last_lines(
-            &String::from_utf8_lossy(&newest_first).lines().rev().collect::<Vec<_>>().join("\n"),
-        )
+        Some(String::from_utf8_lossy(&newest_first).lines().rev().collect::<Vec<_>>().join("\n"))
     }
 
     fn terminator(&self) -> Arc<dyn Terminator> {

@@ -22,7 +22,7 @@ use std::time::Duration;
 use wolfpack_os::{boottime, lock};
 use wolfpack_resource::kind::{Authority, Fault, Progress, ResourceType};
 use wolfpack_types::Instant;
-use wolfpack_types::monitor::{EntryPoint, MonitorEvent, OnlineMode, ResourceSpec};
+use wolfpack_types::monitor::{CONTROL_OUTPUT, EntryPoint, MonitorEvent, OnlineMode, ResourceSpec};
 use wolfpack_types::properties::MEASURE_LOAD;
 
 use super::actor::Actor;
@@ -34,6 +34,7 @@ use super::{Note, Shared};
 use crate::cgroup::meter::Meter;
 use crate::checkpoint::CheckpointWatcher;
 use crate::ledger::{Entry, Held};
+use crate::output::{last_lines, plain_lines};
 use crate::{kinds, tree};
 
 /// What a worker is told.
@@ -225,7 +226,12 @@ impl Worker {
         let mut output = String::new();
         let called = match self.state {
             State::On { .. } => self.call(site, EntryPoint::ResourceControl, |kind| {
-                output = kind.control(code, input)?;
+                output = match code {
+                    CONTROL_OUTPUT => {
+                        plain_lines(&kind.last_output().ok_or("its type keeps no output")?)
+                    }
+                    _ => kind.control(code, input)?,
+                };
                 Ok(())
             }),
             _ => Err("it is not online".into()),
@@ -280,7 +286,7 @@ impl Worker {
 
     fn explain(&self, fault: &Fault) -> String {
         let why = self.shared.context.explain(&self.spec, fault);
-        match self.kind.as_ref().and_then(|kind| kind.last_output()) {
+        match self.kind.as_ref().and_then(|kind| last_lines(&kind.last_output()?)) {
             Some(lines) => format!("{why}; its last output: {lines}"),
             None => why,
         }

@@ -3,6 +3,7 @@
 import { get, part } from "./api.js";
 import { offer } from "./dialog.js";
 import { command, h, quoted } from "./dom.js";
+import { needed } from "./form.js";
 import { span } from "./time.js";
 
 const post = (path, line, rest) => ({
@@ -202,6 +203,48 @@ export function maintenance(kind, name, now) {
     title: `${now ? "End maintenance" : "Maintenance"} of ${whom}`,
   };
 }
+
+/** Stops a group, and deletes it with its resources: each one before those that it depends on.
+ * @param {string} name */
+export function deletion(name, resources) {
+  if (!resources.length) return ACTIONS["group delete"](name);
+  const ordered = new Set();
+  const visit = (one) => {
+    if (ordered.has(one)) return;
+    resources
+      .filter((r) => r.depends_on.flatMap((term) => term.split("|")).includes(one))
+      .forEach((r) => visit(r.name));
+    ordered.add(one);
+  };
+  resources.forEach((r) => visit(r.name));
+  const [off, last] = [ACTIONS["group offline"](name), ACTIONS["group delete"](name)];
+  const then = [...[...ordered].map((one) => ACTIONS["resource delete"](one)), last];
+  return {
+    ...last,
+    method: off.method,
+    path: off.path,
+    then,
+    command: [`${off.command} --wait`, ...then.map((step) => step.command)].join("\n"),
+    forecast: async () => [
+      "All its resources stop, and the cluster forgets them and the group. Data on disks stays.",
+    ],
+  };
+}
+
+/** @type {(kind: string, name: string) => import("./form.js").Form} */
+export const renaming = (kind, name) => ({
+  label: "Rename",
+  title: `Rename ${kind} '${name}'`,
+  fields: [needed("name", "New name")],
+  request: (body) => ({
+    path: `/v1/${kind}s/${part(name)}/rename`,
+    body,
+    command: `wolfpack ${kind} rename ${quoted(name)} ${quoted(body.name)}`,
+  }),
+  done() {
+    if (kind === "group") location.hash = "#/groups";
+  },
+});
 
 /** `now`: where a group is. */
 export const action = (words, name, now) => ACTIONS[words](name, now);

@@ -7,6 +7,8 @@ export class Problem extends Error {
   constructor(status, body) {
     super(body.detail ?? "the node gave no answer");
     this.status = status;
+    /** The node, or its cluster service, does not answer. */
+    this.lost = status === 0 || body.type === "urn:wolfpack:problem:not-running";
     this.advice = body.advice ?? "";
     this.mistakes = body.mistakes ?? [];
   }
@@ -24,6 +26,7 @@ export const session = {
 };
 const shown = () => (session.get() ? { Authorization: `Bearer ${session.get()}` } : {});
 
+const TOML = "application/toml";
 const PATIENCE_MS = 8000;
 /** For what the cluster looks at from all sides. */
 export const LONG_MS = 30_000;
@@ -43,27 +46,29 @@ export const within = (ms) => AbortSignal.timeout(ms);
 /**
  * @param {string} method
  * @param {string} path
- * @param {object} [body]
+ * @param {object | string} [body] a text is sent as TOML
  * @param {{patience_ms?: number, tag?: string}} options
  */
 async function tagged(method, path, body, { patience_ms = PATIENCE_MS, tag } = {}) {
   const headers = {
     ...shown(),
-    ...(body !== undefined && { "Content-Type": "application/json" }),
+    ...(body !== undefined && { "Content-Type": typeof body === "string" ? TOML : "application/json" }),
     ...(tag && { "If-Match": tag }),
   };
   let answer;
   try {
     answer = await fetch(path, {
       method,
-      body: body === undefined ? undefined : JSON.stringify(body),
+      body: typeof body === "string" ? body : JSON.stringify(body),
       headers,
       signal: within(patience_ms),
     });
   } catch {
     throw new Problem(0, { detail: "this node does not answer", advice: "the page tries again by itself" });
   }
-  const value = await answer.json().catch(() => ({}));
+  const value = await (answer.headers.get("Content-Type") === TOML
+    ? answer.text()
+    : answer.json().catch(() => ({})));
   if (answer.status === 401) {
     // A wrong link or password does not end the session that there is.
     if (method !== "POST" || !path.endsWith("/login")) session.clear();
@@ -75,14 +80,30 @@ async function tagged(method, path, body, { patience_ms = PATIENCE_MS, tag } = {
 
 export const part = encodeURIComponent;
 
+/** Asks again while there is no answer: a change may move the very address that it was sent to.
+ * @param {() => Promise<any>} request */
+async function persist(request) {
+  for (let tries = 5; ; tries--) {
+    try {
+      return await request();
+    } catch (problem) {
+      if (!problem.lost || !tries) throw problem;
+    }
+    await new Promise((resolve) => setTimeout(resolve, 1000));
+  }
+}
+
 /** Makes a change and follows it to its end.
  * @param {(progress: string) => void} told called with each sentence about how far it is */
 export async function change(method, path, body, told = () => {}) {
-  let operation = await ask(method, path, body ?? {}, { patience_ms: LONG_MS });
+  const send = () => ask(method, path, body ?? {}, { patience_ms: LONG_MS });
+  const repeatable = /\/(online|offline|pause)$/.test(path) || body?.to;
+  let operation = await (repeatable ? persist(send) : send());
   while (operation.state === "running") {
     told(operation.progress);
-    operation = await ask("GET", `/v1/operations/${part(operation.id)}?wait=1`);
+    operation = await persist(() => get(`/v1/operations/${part(operation.id)}?wait=1`));
   }
+  tell(null);
   if (operation.state === "failed") throw new Problem(409, operation.problem ?? {});
   return operation;
 }
@@ -121,7 +142,11 @@ async function read(signal) {
         const messages = (rest + piece.value).split("\n\n");
         rest = messages.pop() ?? "";
         for (const message of messages) {
-          const field = (name) => message.split("\n").find((l) => l.startsWith(name))?.slice(name.length);
+          const field = (name) =>
+            message
+              .split("\n")
+              .find((l) => l.startsWith(name))
+              ?.slice(name.length);
           place = field("id: ") ?? place;
           const data = field("data: ");
           if (!data || field("event: ")) continue;
@@ -154,7 +179,7 @@ export async function screen() {
     on.contact(true);
     return screen;
   } catch (problem) {
-    if (problem.status === 0) on.contact(false);
+    if (problem.lost) on.contact(false);
     throw problem;
   }
 }

@@ -3,15 +3,16 @@
 import { ask, change, get, LONG_MS, part } from "./api.js";
 import { lacking, may, same } from "./dialog.js";
 import { newDisk } from "./disk.js";
-import { command, count, fill, h, held, icon, note, quoted, words } from "./dom.js";
-import { field, labelled, read } from "./fields.js";
+import { command, count, fill, h, held, icon, note, quoted, refusal, words } from "./dom.js";
+import { field, labelled, matters, read } from "./fields.js";
+import { freeDisks, wizard } from "./roles.js";
 
 const PAUSE_MS = 350;
 
 /** The parts that a group can be made of. `part`: the end of the resource's name. */
 const PARTS = [
   { part: "address", label: "An address that moves with it", kinds: ["ip-address"], usual: true },
-  { part: "disk", label: "A shared disk", kinds: ["physical-disk"] },
+  { part: "disk", label: "A shared or mirrored disk", kinds: ["physical-disk"] },
   {
     part: "app",
     label: "An application",
@@ -25,6 +26,7 @@ export function create([group]) {
   let form;
   let disk;
   let known;
+  let roles;
   /** Takes a new disk into the group that is being filled in. */
   const use = (name) => {
     const field = form.querySelector("[name=disk]");
@@ -40,9 +42,14 @@ export function create([group]) {
     form ??= group ? await newResource(screen, group) : await newGroup(screen);
     if (group) return [h("h1", { className: "text" }, `New resource in ${group}`), form];
     disk ??= await newDisk(screen, use).catch(() => undefined);
+    roles ??= may(screen, "administrator") ? (await get("/v1/roles").catch(() => ({ roles: [] }))).roles : [];
     known ??= screen.nodes.map((n) => n.name);
     const others = h("div", { className: "stack" }, held(disk), newNode(screen, known));
-    return [h("h1", {}, "New"), h("div", { className: "columns" }, held(form), others)];
+    return [
+      h("h1", {}, "New"),
+      roles.length > 0 && wizard(screen, roles),
+      h("div", { className: "columns", "data-key": "own" }, held(form), others),
+    ];
   }
 
   return { title: "New", draw };
@@ -50,11 +57,11 @@ export function create([group]) {
 
 /** What the types and their properties can be. */
 async function choices(screen) {
-  const [{ resource_types: types }, { disks }] = await Promise.all([
+  const [{ resource_types: types }, disks] = await Promise.all([
     get("/v1/resource-types"),
-    get("/v1/disks").catch(() => ({ disks: [] })),
+    freeDisks(screen).catch(() => []),
   ]);
-  return { types, lists: { network: screen.networks.map((n) => n.name), disk: disks.map((d) => d.name) } };
+  return { types, lists: { network: screen.networks.map((n) => n.name), disk: disks } };
 }
 
 const createLine = (r) => {
@@ -62,8 +69,6 @@ const createLine = (r) => {
   const needs = r.depends_on.map((one) => ` --depends-on ${quoted(one)}`);
   return `wolfpack resource create ${quoted(r.name)} --group ${quoted(r.group)} --type ${r.type}${[...needs, ...set].join("")}`;
 };
-
-const refusal = (problem) => note("error", words(problem.message), words(problem.advice));
 
 /** A form whose content is tried while somebody types. `check`: says whether it can be made; `make`: makes it. */
 function tried({ key, content, verdict, lines, go, check, make }) {
@@ -142,7 +147,7 @@ async function newGroup(screen) {
   async function check(current) {
     const group = wanted();
     parts.forEach((p) => p.said());
-    if (!group.name) return fill(verdict, []);
+    if (!group.name || !parts.every((p) => p.complete())) return fill(verdict, []);
     if (!may(screen, "administrator")) return fill(lines, shown(group));
     /** @type {import("./api.js").Problem} */
     let problem;
@@ -150,7 +155,8 @@ async function newGroup(screen) {
     if (!current()) return false;
     // Mistakes stand at their part; the rest above the button.
     const used = parts.filter((p) => p.on());
-    const rest = (problem?.mistakes ?? []).filter((m) => !used[m.index - 1]?.said(m));
+    // A part that depends on a wrong one would only be told that this does not exist.
+    const rest = (problem?.mistakes ?? []).slice(0, 1).filter((m) => !used[m.index - 1]?.said(m));
     const general = rest.map((m) => note("error", words(m.what), words(m.advice)));
     if (problem && !problem.mistakes.length) general.push(refusal(problem));
     const good = `The cluster accepts this: group '${group.name}' with ${count(group.resources.length, "resource")}.`;
@@ -179,7 +185,7 @@ async function newGroup(screen) {
   }
 
   const content = [
-    h("h2", {}, "A group: what moves together"),
+    h("h2", {}, "A group of your own parts"),
     hint(screen),
     h("label", {}, "Name", name, h("small", {}, "Letters, digits, '-', '_' and '.'.")),
     parts.map((p) => p.element),
@@ -213,7 +219,7 @@ async function newResource(screen, group) {
 
   async function check(current) {
     const resource = wanted();
-    if (!resource.name) return fill(verdict, []);
+    if (!resource.name || !body.complete()) return fill(verdict, []);
     const shown = same(createLine(resource));
     if (!may(screen, "administrator")) return fill(lines, shown);
     /** @type {import("./api.js").Problem} */
@@ -243,7 +249,17 @@ async function newResource(screen, group) {
       boxes.map((box) => h("label", { className: "choice" }, box, box.value)),
     ),
   );
-  const content = [hint(screen), h("label", {}, "Name", name), body.element, boxes.length > 0 && needs];
+  const content = [
+    hint(screen),
+    h("label", {}, "Name", name),
+    body.element,
+    boxes.length > 0 && needs,
+    h(
+      "small",
+      {},
+      words("An OCF agent is listed after 'wolfpack resource-type add ocf:heartbeat:NAME' on a node."),
+    ),
+  ];
   return tried({ key: "new-resource", content, verdict, lines, go, check, make });
 }
 
@@ -268,7 +284,7 @@ function section({ part, label, usual }, kinds, types, lists) {
     }));
     const drawn = (required) =>
       inputs
-        .filter(({ property }) => property.required === required)
+        .filter(({ property }) => matters(property) === required)
         .map(({ property, input }) => labelled(property, input));
     const more = drawn(false);
     fields.replaceChildren(
@@ -297,6 +313,8 @@ function section({ part, label, usual }, kinds, types, lists) {
       ? h("fieldset", { className: "stack part" }, h("label", { className: "choice" }, box, label), body)
       : body,
     on: () => box.checked,
+    complete: () =>
+      !box.checked || inputs.every(({ property, input }) => !property.required || read(input).trim()),
     kind: () => select.value,
     values: () =>
       Object.fromEntries(

@@ -1,9 +1,9 @@
 // What an action asks before it is done: what would follow, and the command that does the same.
 
 import { change } from "./api.js";
-import { command, fill, h, note, quoted, words } from "./dom.js";
+import { command, fill, h, note, quoted, refusal, words } from "./dom.js";
 
-const RIGHTS = ["viewer", "operator", "administrator"];
+export const RIGHTS = ["viewer", "operator", "administrator"];
 
 export const may = (screen, right) => RIGHTS.indexOf(screen.right) >= RIGHTS.indexOf(right);
 export const lacking = (screen, right) => `You have the right ${screen.right}; this needs ${right}.`;
@@ -25,19 +25,22 @@ export function offer(screen, action) {
   );
 }
 
-function dialog(...content) {
+export function dialog(...content) {
   const box = h(
     "dialog",
     { "aria-labelledby": "dialog-title" },
     h("form", { method: "dialog", className: "stack" }, content),
   );
   box.addEventListener("close", () => box.remove());
-  box.addEventListener("click", (event) => event.target === box && box.close());
+  box.onclick = (event) => {
+    if (event.target === box) box.close();
+  };
   document.body.append(box);
   box.showModal();
+  return box;
 }
 
-const heading = (action) => h("h2", { id: "dialog-title", className: "text" }, action.title);
+export const heading = (action) => h("h2", { id: "dialog-title", className: "text" }, action.title);
 
 /** The command that does the same as what the page is about to do. */
 export const same = (line) => [h("small", {}, "The same on the command line:"), command(line)];
@@ -81,7 +84,7 @@ function confirm(screen, action) {
       say(...said.map((one) => h("p", {}, words(one))));
       go.disabled = false;
     } catch (problem) {
-      if (asked === to) say(note("error", words(problem.message), words(problem.advice ?? "")));
+      if (asked === to) say(refusal(problem));
     }
   }
 
@@ -98,7 +101,7 @@ function confirm(screen, action) {
       say(note("info", done.what ? `Done: ${done.what}.` : "Done."));
       if (action.leads) location.hash = action.leads;
     } catch (problem) {
-      say(note("error", words(problem.message), words(problem.advice ?? "")));
+      say(refusal(problem));
     }
     go.hidden = true;
     close.focus();

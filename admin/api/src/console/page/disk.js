@@ -3,17 +3,15 @@
 import { ask, get } from "./api.js";
 import { lacking, may, same } from "./dialog.js";
 import { fill, h, note, quoted, words } from "./dom.js";
+import { size } from "./fields.js";
 
 /** Two nodes ask the disk a dozen things, each of which may take its time. */
 const PROOF_MS = 180_000;
 
-const size = (bytes) =>
-  bytes >= 1e12 ? `${(bytes / 1e12).toFixed(1)} TB` : `${Math.max(1, Math.round(bytes / 1e9))} GB`;
-
 /** `added`: called with the name of a disk that the cluster has from now on. */
 export async function newDisk(screen, added) {
   const [{ disks: here }, { disks: known }] = await Promise.all([get("/v1/disks/local"), get("/v1/disks")]);
-  const free = here.filter((d) => d.id && !known.some((other) => other.id === d.id));
+  const free = here.filter((d) => d.id && !d.in_use && !known.some((other) => other.id === d.id));
   const disk = h(
     "select",
     { name: "device", required: true },
@@ -54,7 +52,7 @@ export async function newDisk(screen, added) {
   return h(
     "form",
     { className: "card stack", "data-key": "new-disk", oninput: typed, onsubmit: add },
-    h("h2", {}, "A shared disk"),
+    h("h2", {}, "Add a shared disk"),
     !allowed && note("warning", lacking(screen, "administrator")),
     free.length
       ? [
@@ -64,6 +62,6 @@ export async function newDisk(screen, added) {
           said,
           h("div", { className: "row end" }, go),
         ]
-      : h("p", { className: "soft" }, `${screen.seen_by} sees no disk that the cluster does not have.`),
+      : h("p", { className: "soft" }, `${screen.seen_by} sees no disk that is free.`),
   );
 }

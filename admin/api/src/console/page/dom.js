@@ -1,5 +1,7 @@
 // Elements without markup: whatever a name or a message contains, it becomes text.
 
+import { plain } from "./wording.js";
+
 const SVG = "http://www.w3.org/2000/svg";
 const SHAPES = {
   info: "M5 12.5l4.5 4.5L19 7.5",
@@ -13,6 +15,13 @@ const SHAPES = {
   events: "M5 6h14M5 12h14M5 18h9",
   check: "M9 4.5H6v16h12v-16h-3M9 3h6v3.5H9zM9 14l2.2 2.2L15.5 12",
   create: "M12 5v14M5 12h14",
+  groups: "M12 4l9 5-9 5-9-5zM3 14l9 5 9-5",
+  nodes: "M4 5h16v6H4zM4 13h16v6H4zM7.5 8v.1M7.5 16v.1",
+  disks: "M5 6c0-3 14-3 14 0s-14 3-14 0v12c0 3 14 3 14 0V6",
+  networks: "M9 4h6v5H9zM12 9v4M5 19v-6h14v6M12 13v6",
+  notifications: "M4 17h16l-2-3v-4a6 6 0 0 0-12 0v4zM10 20h4",
+  updates: "M12 4v11M7 10l5 5 5-5M5 20h14",
+  quorum: "M12 3l8 4.5v9L12 21l-8-4.5v-9z",
   user: "M12 4a4 4 0 1 0 0 8a4 4 0 1 0 0-8M4.5 20.5c.8-4 3.6-6 7.5-6s6.7 2 7.5 6",
 };
 
@@ -34,13 +43,16 @@ export function h(name, properties, ...children) {
 }
 
 /** A shape, which says the same as its colour. */
-export function icon(name) {
+export const icon = (name) => shape("icon", "0 0 24 24", SHAPES[name] ?? SHAPES.off);
+
+/** @type {(className: string, viewBox: string, outline: string) => SVGElement} */
+export function shape(className, viewBox, outline) {
   const svg = document.createElementNS(SVG, "svg");
-  svg.setAttribute("class", "icon");
-  svg.setAttribute("viewBox", "0 0 24 24");
+  svg.setAttribute("class", className);
+  svg.setAttribute("viewBox", viewBox);
   svg.setAttribute("aria-hidden", "true");
   const path = document.createElementNS(SVG, "path");
-  path.setAttribute("d", SHAPES[name] ?? SHAPES.off);
+  path.setAttribute("d", outline);
   svg.append(path);
   return svg;
 }
@@ -83,7 +95,12 @@ export const stateOf = (thing) => (thing.unknown ? "unknown" : thing.state);
 
 /** A state by shape, colour and word. */
 export function state(word, as = tone(word)) {
-  return h("span", { className: `state ${as}` }, icon(as), String(word).replace("-", " "));
+  return h(
+    "span",
+    { className: `state ${as}` },
+    icon(as),
+    String(word).replace("partial-", "partly ").replace("-", " "),
+  );
 }
 
 const HANDLERS = ["onclick", "onchange", "oninput", "onsubmit", "onkeydown"];
@@ -148,12 +165,38 @@ const COMMANDS = /'((?:wolfpack|systemctl|journalctl) [^']+)'/;
 
 /** A message as a sentence, with its commands set apart. */
 export function words(text) {
-  const parts = text.split(COMMANDS).map((part, i) => (i % 2 ? h("code", {}, part) : part));
+  const parts = plain(text)
+    .split(COMMANDS)
+    .map((part, i) => (i % 2 ? h("code", {}, part) : part));
   if (parts[0]) parts[0] = sentence(parts[0]);
-  return parts;
+  return text.length > FOLDED ? [folded(text)] : parts;
 }
 
-export const sentence = (text) => text.charAt(0).toUpperCase() + text.slice(1);
+const FOLDED = 400;
+
+/** A text, or the beginning of a long one with a way to the rest.
+ * @param {string} text */
+export const folded = (text) =>
+  text.length > FOLDED
+    ? h(
+        "details",
+        { className: "folded" },
+        h("summary", {}, text.slice(0, FOLDED / 2)),
+        text.slice(FOLDED / 2),
+      )
+    : text;
+
+/** What the cluster or a form has refused. */
+export const refusal = (problem) =>
+  note(
+    "error",
+    words(problem.message),
+    ...(problem.mistakes?.length > 1 ? problem.mistakes.map((m) => words(m.what)) : []),
+    words(problem.advice ?? ""),
+  );
+
+export const sentence = (text) =>
+  text.startsWith("wolfpack") ? text : text.charAt(0).toUpperCase() + text.slice(1);
 
 /** Names, the first of many. */
 export const some = (names) =>

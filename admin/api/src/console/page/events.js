@@ -2,14 +2,15 @@
 
 import { get } from "./api.js";
 import { h, note } from "./dom.js";
-import { event } from "./group.js";
+import { chain } from "./group.js";
+import { plain } from "./wording.js";
 
 /** Shown at first, and if more are wanted. */
 const FEW = 200;
 const MANY = 1000;
 
 export function events(_, redraw) {
-  const filter = { severity: "", kind: "", node: "", group: "", text: "" };
+  const filter = { severity: "", kind: "", node: "", group: "", text: "", before: "" };
   let limit = FEW;
   const set = (name) => (event) => {
     filter[name] = event.target.value;
@@ -19,8 +20,9 @@ export function events(_, redraw) {
   async function draw(screen) {
     const query = new URLSearchParams({ limit: String(limit) });
     for (const name of ["severity", "kind", "node", "group"]) if (filter[name]) query.set(name, filter[name]);
-    const all = (await get(`/v1/events?${query}`)).events.reverse();
-    const shown = all.filter((e) => e.text.toLowerCase().includes(filter.text.toLowerCase()));
+    if (filter.before) query.set("before_us", String(Math.max(0, Date.parse(filter.before) || 0) * 1000));
+    const all = (await get(`/v1/events?${query}`)).events.reverse().sort((a, b) => b.wall_us - a.wall_us);
+    const shown = all.filter((e) => plain(e.text).toLowerCase().includes(filter.text.toLowerCase()));
     const choice = (name, label, values) =>
       h(
         "label",
@@ -55,18 +57,18 @@ export function events(_, redraw) {
         ]),
         choice("node", "Node", names(screen.nodes)),
         choice("group", "Group", names(screen.groups.slice(0, MANY))),
+        h(
+          "label",
+          {},
+          "Before",
+          h("input", { type: "datetime-local", name: "before", onchange: set("before") }),
+        ),
         h("label", {}, "Text", h("input", { type: "search", oninput: set("text") })),
       ),
       h(
         "section",
         { className: "card", "aria-label": "Events, the newest first" },
-        shown.length
-          ? h(
-              "ol",
-              { className: "events" },
-              shown.map((e) => event(e)),
-            )
-          : note("off", "No event fits."),
+        shown.length ? chain(shown) : note("off", "No event fits."),
         all.length === limit &&
           limit < MANY &&
           h("button", { type: "button", className: "plain", onclick: more }, "Show older ones"),

@@ -1,13 +1,17 @@
 // A group: where it is and why, its resources as a tree, and what can be done with each.
 
-import { action, groupActions, maintenance } from "./actions.js";
+import { action, deletion, groupActions, maintenance, renaming } from "./actions.js";
 import { get, part } from "./api.js";
-import { offer } from "./dialog.js";
-import { count, h, held, icon, note, sentence, state, stateOf, weight, words } from "./dom.js";
+import { dialog, heading, may, offer, same } from "./dialog.js";
+import { count, folded, h, held, icon, note, quoted, refusal, state, stateOf, weight, words } from "./dom.js";
+import { links } from "./elsewhere.js";
 import { label, written } from "./fields.js";
+import { opener } from "./form.js";
+import { roleActions } from "./roles.js";
 import { SETTINGS, settings } from "./settings.js";
 import { at, since, span, stamp } from "./time.js";
 import { tree } from "./tree.js";
+import { plain } from "./wording.js";
 
 const HOUR_MS = 3_600_000;
 const SERVER_TONES = { drained: "off", down: "error", fallback: "warning" };
@@ -16,6 +20,7 @@ export function group([name], redraw) {
   let chosen;
   let form;
   let types;
+  let roles;
   const close = () => {
     form = undefined;
     redraw();
@@ -39,6 +44,7 @@ export function group([name], redraw) {
       get(`/v1/why?group=${part(name)}`),
     ]);
     types ??= (await get("/v1/resource-types")).resource_types;
+    roles ??= may(screen, "administrator") ? (await get("/v1/roles").catch(() => ({ roles: [] }))).roles : [];
     const one = resources.find((r) => r.name === chosen);
     const type = types.find((t) => t.name === one?.kind);
     const change = (kind, whose, own) =>
@@ -46,7 +52,10 @@ export function group([name], redraw) {
     return [
       head(name, detail, screen, [
         change("group", name, []),
-        !resources.length && offer(screen, action("group delete", name)),
+        opener(screen, renaming("group", name)),
+        roles.some((role) => role.groups.includes(name))
+          ? roleActions(screen, name)
+          : offer(screen, deletion(name, resources)),
       ]),
       h(
         "div",
@@ -106,6 +115,12 @@ function head(name, detail, screen, more) {
     ),
     h("p", { className: "soft text" }, words(`${detail.failed ?? detail.because}.`)),
     line.details && h("p", { className: "text" }, line.details.join(", ")),
+    detail.failover &&
+      h(
+        "p",
+        { className: "soft text" },
+        `A failover takes ${span(detail.failover.ms * 1000)}, because ${detail.failover.because}.`,
+      ),
     h("p", { className: "soft" }, failovers(detail, screen)),
     h(
       "div",
@@ -139,7 +154,7 @@ function resource(r, type, screen, change) {
     "section",
     { className: "card stack", "aria-label": `Resource ${r.name}` },
     h("div", { className: "row" }, h("h2", { className: "text" }, r.name), state(stateOf(r))),
-    r.why && note(r.state === "failed" ? "error" : online ? "warning" : "off", sentence(r.why)),
+    r.why && note(r.state === "failed" ? "error" : online ? "warning" : "off", words(r.why)),
     r.restarts_in_ms !== undefined &&
       note("busy", `It is started again in ${span(r.restarts_in_ms * 1000)}.`),
     r.not_ended && note("error", "It could not be ended: something of it may still run there."),
@@ -151,6 +166,13 @@ function resource(r, type, screen, change) {
         maintenance("resource", r.name, r.policy.maintenance === "yes"),
       ].map((a) => offer(screen, a)),
       change,
+      online
+        ? h(
+            "button",
+            { type: "button", "data-key": "output", onclick: () => output(screen, r) },
+            "Recent output",
+          )
+        : opener(screen, renaming("resource", r.name)),
     ),
     h(
       "dl",
@@ -175,26 +197,53 @@ function resource(r, type, screen, change) {
   );
 }
 
+/** Only the node that runs a resource has its output. */
+async function output(screen, { name, node }) {
+  const there = links({ ...screen, nodes: screen.nodes.filter((n) => n.name === node) });
+  const content = await get(`/v1/resources/${part(name)}/output`).then(
+    ({ lines }) => h("pre", {}, lines.join("\n") || "It has written nothing."),
+    refusal,
+  );
+  dialog(
+    heading({ title: `Recent output of '${name}'` }),
+    content,
+    same(`wolfpack resource output ${quoted(name)}`),
+    h("div", { className: "row end" }, there, h("button", { "data-key": "close" }, "Close")),
+  );
+}
+
 /** The answer to "why": a sentence, the events that led there, and notes. */
 export function told(why) {
   return [
-    h("p", { className: "text" }, why.what),
+    h("p", { className: "text" }, words(why.what)),
     why.parts.map((p) => h("div", {}, h("h3", {}, p.what), chain(p.steps))),
     why.notes.map((line) => h("p", { className: "text soft" }, words(line))),
   ];
 }
 
-/** Events in the order in which one led to the next. */
+/** Events in their order. Equal ones that follow each other are one line. */
 export function chain(events, current) {
+  const runs = [];
+  for (const e of events) {
+    const run = runs[runs.length - 1];
+    if (run?.[0].node === e.node && plain(run[0].text) === plain(e.text)) run.push(e);
+    else runs.push([e]);
+  }
   return h(
     "ol",
     { className: "events" },
-    events.map((e) => event(e, e.id === current)),
+    runs.map((run) =>
+      event(
+        run[0],
+        run.some((e) => e.id === current),
+        run.length,
+      ),
+    ),
   );
 }
 
 /** One event as a line: when, where, how grave, and what. */
-export function event(e, current) {
+function event(e, current, times) {
   return h(
     "li",
     { className: e.severity, "data-key": e.id, "aria-current": current ? "true" : undefined },
@@ -205,7 +254,8 @@ export function event(e, current) {
       "span",
       { className: "text" },
       e.severity !== "info" && h("span", { className: "visually-hidden" }, `${e.severity}: `),
-      e.text,
+      folded(plain(e.text)),
+      times > 1 && h("small", {}, ` (${times} times)`),
     ),
   );
 }

@@ -3,8 +3,10 @@
 import { get } from "./api.js";
 import { count, h, note, some } from "./dom.js";
 import { chain } from "./group.js";
+import { plot } from "./plot.js";
 import { figures, late } from "./stages.js";
 import { moment, span } from "./time.js";
+import { plain } from "./wording.js";
 
 /** Steps of protocols, which only fill the picture. */
 const STEPS = new Set(["regroup-stage", "witness-won", "group-moving"]);
@@ -18,7 +20,9 @@ export function incidents([wanted], redraw) {
   let chosen;
 
   async function draw() {
-    const { incidents } = await get("/v1/incidents?limit=50");
+    const [{ incidents }, outages] = await Promise.all(
+      ["/v1/incidents?limit=50", "/console/outages"].map(get),
+    );
     if (!incidents.length)
       return [
         h("h1", {}, "Incidents"),
@@ -36,6 +40,7 @@ export function incidents([wanted], redraw) {
         "section",
         { className: "card", "aria-labelledby": "all" },
         h("h2", { id: "all" }, "All incidents"),
+        plot("Outages of the last week", outages, span),
         h(
           "ul",
           { className: "list" },
@@ -146,7 +151,7 @@ function stages(i, place) {
     const to = from + s.took_ms * 1000;
     const part = block(
       late(s) ? "warning" : "busy",
-      `${s.stage}: ${span(s.took_ms * 1000)}`,
+      `${plain(s.stage)}: ${span(s.took_ms * 1000)}`,
       place(from),
       place(to),
     );
@@ -179,7 +184,7 @@ function track(node, i, events, place, chosen, choose) {
     .map((e) => {
       const left = Math.min(99, Math.max(place(e.wall_us), free));
       free = left + apart();
-      const text = `${span(e.wall_us - i.from_us)}: ${e.text}`;
+      const text = `${span(e.wall_us - i.from_us)}: ${plain(e.text)}`;
       return put(
         h("button", {
           type: "button",

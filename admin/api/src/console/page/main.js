@@ -1,36 +1,65 @@
 // The frame: who is there, which page is shown, and whether there is contact with a node.
 
+import { access } from "./access.js";
 import { ask, follow, get, listen, on, screen, session, stop } from "./api.js";
 import { check } from "./check.js";
 import { create } from "./create.js";
 import { fill, h, icon, note, words } from "./dom.js";
 import { door, login } from "./door.js";
-import { leave, links } from "./elsewhere.js";
+import { learnAddresses, leave, links } from "./elsewhere.js";
 import { events } from "./events.js";
 import { group } from "./group.js";
 import { incidents } from "./incidents.js";
+import { groups, networks, nodes } from "./lists.js";
 import { node } from "./node.js";
+import { notifications } from "./notifications.js";
 import { overview } from "./overview.js";
 import { quorum } from "./quorum.js";
+import { disks } from "./storage.js";
 import { at, now } from "./time.js";
+import { updates } from "./updates.js";
 
-const PAGES = { "": overview, group, node, incidents, events, check, create, quorum };
+const PAGES = {
+  "": overview,
+  group,
+  node,
+  incidents,
+  events,
+  check,
+  create,
+  quorum,
+  groups,
+  nodes,
+  disks,
+  networks,
+  access,
+  notifications,
+  updates,
+};
 const MENU = [
   ["", "Overview", "overview"],
+  ["groups", "Groups", "groups"],
+  ["nodes", "Nodes", "nodes"],
+  ["disks", "Disks", "disks"],
+  ["networks", "Networks", "networks"],
   ["incidents", "Incidents", "incidents"],
   ["events", "Events", "events"],
   ["check", "Check", "check"],
+  ["quorum", "Cluster", "quorum"],
+  ["updates", "Updates", "updates"],
+  ["notifications", "Notifications", "notifications"],
+  ["access", "Access", "user"],
   ["create", "New", "create"],
 ];
 /** Under which entry of the menu the others are. */
-const UNDER = { group: "", node: "", quorum: "" };
+const UNDER = { group: "groups", node: "nodes" };
 /** Before the title, so that it is seen among the tabs of a browser. */
 const MARKS = { error: "✕ ", warning: "⚠ ", busy: "… " };
 /** News that come together are shown together; a large cluster is asked less often. */
 const CALM_MS = 40;
 const SHARE = 2;
 /** So long a lost node is waited for before another one is tried. */
-const ELSEWHERE_MS = 8000;
+const ELSEWHERE_MS = 3000;
 
 const app = document.getElementById("app");
 const frame = {
@@ -111,6 +140,7 @@ function open() {
     if (item.dataset.page === (UNDER[name] ?? name)) item.setAttribute("aria-current", "page");
     else item.removeAttribute("aria-current");
   }
+  document.querySelector("nav a[aria-current]")?.scrollIntoView({ block: "nearest", inline: "center" });
   entitle();
   main.replaceChildren(h("p", { className: "soft" }, "…"));
   scrollTo(0, 0);
@@ -142,16 +172,16 @@ async function redraw() {
     try {
       seen = await screen();
       tick();
-      const nodes = [await mine.draw(seen)].flat(3).filter(Boolean);
+      const drawn = [await mine.draw(seen)].flat(3).filter(Boolean);
       if (mine === page) {
-        fill(main, nodes);
+        fill(main, drawn);
         entitle();
       }
       frame.cluster.textContent = seen.cluster ?? "Wolfpack";
       pause_ms = Math.max(CALM_MS, SHARE * (performance.now() - began));
     } catch (problem) {
       if (problem.status === undefined) console.error(problem);
-      if (problem.status !== 0 && problem.status !== 401 && mine === page)
+      if (!problem.lost && problem.status !== 401 && mine === page)
         fill(main, [note("error", h("h1", {}, words(problem.message)), words(problem.advice ?? ""))]);
     }
     await new Promise((done) => setTimeout(done, pause_ms));
@@ -198,6 +228,7 @@ function begin() {
   shell();
   open();
   follow();
+  learnAddresses();
 }
 
 on.stranger = () => page && stranger({ message: "Your session is over", advice: "Log in again." });
@@ -207,10 +238,10 @@ setInterval(() => page && tick(), 1000);
 
 /** A link that is good once, a session from another node, or the one that there is. */
 async function enter() {
-  const [, kind, secret] = location.hash.match(/^#(login|session)=([^&]+)$/) ?? [];
+  const [, kind, secret, rest] = location.hash.match(/^#(login|session)=([^&]+)&?(\/.*)?$/) ?? [];
   try {
     if (secret) {
-      history.replaceState(null, "", "/console");
+      history.replaceState(null, "", rest ? `/console#${rest}` : "/console");
       if (kind === "login") await login("/console/login", { code: secret });
       else await login("/v1/login", { token: secret });
     } else {

@@ -73,6 +73,8 @@ export function node([name], redraw) {
           "section",
           { className: "card", "aria-labelledby": "paths" },
           h("h2", { id: "paths" }, "Networks"),
+          !detail.paths.length &&
+            h("a", { className: "plain-link", href: "#/networks" }, "How this node reaches the others"),
           h(
             "ul",
             { className: "list" },

@@ -7,6 +7,7 @@ import { count, h, icon, note, sentence, some, state, words } from "./dom.js";
 import { links } from "./elsewhere.js";
 import { bar, figures, late } from "./stages.js";
 import { lasting, moment, since, span } from "./time.js";
+import { plain } from "./wording.js";
 
 /** Groups that are shown without being asked for. */
 const MANY = 50;
@@ -151,7 +152,7 @@ function problem(p, screen) {
 function row(g, screen, knows) {
   const where = g.moving_to ? `${g.owner} → ${g.moving_to}` : (g.owner ?? g.instances ?? "no node");
   const failed = g.not_online.filter(([, is]) => is === "failed").map(([name]) => name);
-  const why = failed.length ? `failed: ${some(failed)}` : g.because;
+  const why = failed.length ? `failed: ${some(failed)}` : plain(g.because);
   const [first] = groupActions(g);
   const bad = g.state === "pending" || (g.state === "online" && g.moving_to) ? "busy" : "error";
   const tone = g.well ? (g.state === "offline" ? "off" : undefined) : bad;
@@ -197,7 +198,13 @@ function parts(screen, losses = []) {
   });
   const witness = screen.witness;
   const networks = screen.networks.map((n) =>
-    line(`network ${n.name}`, n.state === "unavailable" ? "no peer" : (n.state ?? "unknown"), `Network ${n.name}`, "", loss("network", n.name)),
+    line(
+      `network ${n.name}`,
+      n.state === "unavailable" ? "no peer" : (n.state ?? "unknown"),
+      `Network ${n.name}`,
+      "",
+      loss("network", n.name),
+    ),
   );
   const { disks, quorum: q } = screen;
   const within = disks?.missing.length
@@ -235,8 +242,7 @@ function parts(screen, losses = []) {
 
 /** A mirrored disk, and on how many copies its data rests. */
 function mirror(m) {
-  const barred = (c) =>
-    ["failed", "missing"].includes(c.state) || c.in_doubt || (c.silent && !c.primary);
+  const barred = (c) => ["failed", "missing"].includes(c.state) || c.in_doubt || (c.silent && !c.primary);
   const good = m.copies.filter((c) => c.good && c.up && !barred(c));
   const where = good.map((c) => c.node).join(" and ");
   const [severity, what] = [

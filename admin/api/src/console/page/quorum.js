@@ -2,6 +2,7 @@
 
 import { maintenance, whole } from "./actions.js";
 import { ask, get, LONG_MS } from "./api.js";
+import { inShell } from "./cards.js";
 import { lacking, may, offer, same } from "./dialog.js";
 import { count, fill, h, held, note, quoted, state, stateOf, words } from "./dom.js";
 
@@ -49,6 +50,11 @@ export function quorum(_, redraw) {
         votes(q, lines, screen),
         h("div", { className: "stack" }, changed && note("info", "The quorum is changed."), held(form)),
       ),
+      inShell({
+        "Back up the cluster's database": "wolfpack database backup FILE",
+        "Restore it": "wolfpack database restore FILE",
+        "Go on without quorum, once the other nodes are switched off": "wolfpack quorum force --dead NODE",
+      }),
     ];
   }
 

@@ -1,11 +1,14 @@
 // Settings of a group, resource or node: the cluster tries each change while one types, and says what is wrong.
 
-import { ask, getTagged, part } from "./api.js";
+import { ask, get, getTagged, part } from "./api.js";
 import { lacking, may, same } from "./dialog.js";
-import { fill, h, note, quoted, words } from "./dom.js";
-import { field, labelled, read, written } from "./fields.js";
+import { fill, h, note, quoted, refusal } from "./dom.js";
+import { field, labelled, matters, read, written } from "./fields.js";
 
 const PAUSE_MS = 350;
+
+/** Of the settings that all objects of a kind have, those that are shown first. */
+const FIRST = ["preferred", "failback", "priority", "depends_on", "site", "capacity"];
 
 const text = (name, doc, more) => ({ name, doc, value: "text", ...more });
 const choice = (name, all, doc) => ({ name, doc, value: { choice: all }, required: true });
@@ -43,8 +46,8 @@ export const SETTINGS = {
     ),
   ],
   resource: [
-    text("possible_owners", "Nodes that can run it; empty: all."),
-    text("depends_on", "Resources of the group that must be online first. a|b: one of them is enough."),
+    text("possible_owners", "Nodes that can run it; none chosen: all."),
+    text("depends_on", "Resources of the group that must be online first."),
     choice(
       "restart_action",
       ["none", "restart", "failover"],
@@ -82,8 +85,18 @@ export async function settings(screen, kind, name, own, done) {
       const now = written(property.name, is[property.name] ?? "");
       return { property, now, input: field(property, { now }) };
     });
-  const common = SETTINGS[kind].filter((property) => property.name !== "every" || is.every);
-  const [first, second] = [inputs(own), inputs(common)];
+  const siblings = object.group ? (await get(`/v1/resources?group=${part(object.group)}`)).resources : [];
+  const lists = {
+    depends_on: siblings.map((r) => r.name).filter((other) => other !== name),
+    possible_owners: screen.nodes.map((n) => n.name),
+  };
+  const common = SETTINGS[kind]
+    .filter((p) => (p.name !== "every" || is.every) && lists[p.name]?.length !== 0)
+    .map((p) => (lists[p.name] ? { ...p, value: { several: lists[p.name] } } : p));
+  const isFirst = (p) => (own.includes(p) ? matters(p) || Boolean(is[p.name]) : FIRST.includes(p.name));
+  const [first, second] = [true, false].map((yes) =>
+    inputs([...own, ...common].filter((p) => isFirst(p) === yes)),
+  );
   const drawn = (all) =>
     h(
       "div",
@@ -108,7 +121,6 @@ export async function settings(screen, kind, name, own, done) {
   const said = h("div", { className: "stack", "aria-live": "polite" });
   const save = h("button", { className: "main", disabled: true }, "Save");
   const allowed = may(screen, "administrator");
-  const refused = (problem) => note("error", words(problem.message), words(problem.advice));
   let timer;
   let asked = 0;
 
@@ -122,7 +134,7 @@ export async function settings(screen, kind, name, own, done) {
     save.disabled = Boolean(problem);
     fill(
       said,
-      problem ? [refused(problem)] : [note("info", "The cluster accepts this."), ...same(line(set))],
+      problem ? [refusal(problem)] : [note("info", "The cluster accepts this."), ...same(line(set))],
     );
   }
   const typed = () => {
@@ -138,7 +150,7 @@ export async function settings(screen, kind, name, own, done) {
       await ask("PATCH", path, changed(), { tag });
       done();
     } catch (problem) {
-      fill(said, [refused(problem)]);
+      fill(said, [refusal(problem)]);
     }
   }
 
@@ -147,10 +159,9 @@ export async function settings(screen, kind, name, own, done) {
     { className: "card stack", "data-key": `settings-${kind}-${name}`, oninput: typed, onsubmit: keep },
     h("h2", { className: "text" }, `Settings of ${kind} '${name}'`),
     !allowed && note("warning", lacking(screen, "administrator"), "You can try values and copy the command."),
-    own.length > 0 && [drawn(first), h("small", {}, "These apply from its next start.")],
-    own.length > 0
-      ? h("details", {}, h("summary", {}, "Dependencies, restarts and health checks"), drawn(second))
-      : drawn(second),
+    drawn(first),
+    second.length > 0 && h("details", {}, h("summary", {}, "More settings"), drawn(second)),
+    own.length > 0 && h("small", {}, "Most properties of its type apply from its next start."),
     said,
     h("div", { className: "row end" }, h("button", { type: "button", onclick: done }, "Cancel"), save),
   );

@@ -2,6 +2,7 @@
 
 import { h } from "./dom.js";
 import { span } from "./time.js";
+import { plain } from "./wording.js";
 
 /** The budget has only the waits, not the milliseconds of work between them. */
 export const late = (stage) => Boolean(stage?.budget_ms && stage.took_ms > stage.budget_ms * 1.05);
@@ -22,7 +23,7 @@ export function bar(stages) {
 /** The same as numbers. `until_owner`: their sum up to the new owner, where a node was lost. */
 export function figures({ stages, until_owner: sum }) {
   const line = (stage, tone = "") => [
-    h("span", { className: tone }, stage.stage),
+    h("span", { className: tone }, plain(stage.stage)),
     h("span", { className: `number ${late(stage) ? "state warning" : tone}` }, span(stage.took_ms * 1000)),
     h("small", { className: "number" }, stage.budget_ms ? `of ${span(stage.budget_ms * 1000)}` : ""),
   ];

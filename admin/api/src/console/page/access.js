@@ -1,0 +1,88 @@
+// Who may use the cluster from afar: tokens and sessions.
+
+import { get, part } from "./api.js";
+import { card, inShell, line, list, top } from "./cards.js";
+import { lacking, may, RIGHTS } from "./dialog.js";
+import { command, note, quoted, state } from "./dom.js";
+import { needed, oneOf, opener } from "./form.js";
+
+/** @type {import("./form.js").Form} */
+const NEW_TOKEN = {
+  label: "Create a token",
+  title: "A token for a program",
+  fields: [
+    needed("name", "Name", "Events and logs have this name."),
+    oneOf("right", "Right", RIGHTS, {
+      now: "viewer",
+      doc: "An administrator can do as much as root on every node.",
+    }),
+    needed("days", "Days until it expires", "", { now: "90" }),
+  ],
+  request({ name, right, days }) {
+    if (!/^\d+$/.test(days)) throw new Error("the days must be a whole number");
+    return {
+      path: "/v1/tokens",
+      body: { name, right, days: Number(days) },
+      command: `wolfpack access create ${quoted(name)} --right ${right} --days ${days}`,
+    };
+  },
+  done: ({ token }) => ["It is not shown again:", command(token)],
+};
+
+/** @type {import("./form.js").Form} */
+const END_SESSIONS = {
+  label: "End sessions",
+  title: "End all sessions of a user",
+  fields: [needed("user", "User")],
+  request: ({ user }) => ({
+    method: "DELETE",
+    path: `/v1/sessions/${part(user)}`,
+    command: `wolfpack access revoke ${quoted(user)} --sessions`,
+  }),
+};
+
+function token(screen, { name, right, valid, ends_ms }) {
+  const until = new Date(ends_ms).toLocaleDateString(undefined, { dateStyle: "medium" });
+  return line(
+    { name, is: valid ? state("valid", "info") : state("expired"), about: `${right}, until ${until}` },
+    opener(screen, {
+      label: "Revoke",
+      title: `Revoke token '${name}'`,
+      about: "It is refused from now on, also on open connections.",
+      danger: true,
+      fields: [],
+      request: () => ({
+        method: "DELETE",
+        path: `/v1/tokens/${part(name)}`,
+        command: `wolfpack access revoke ${quoted(name)}`,
+      }),
+    }),
+  );
+}
+
+export function access() {
+  async function draw(screen) {
+    const tokens = may(screen, "administrator") && (await get("/v1/tokens")).tokens;
+    return [
+      top("Access", opener(screen, NEW_TOKEN), opener(screen, END_SESSIONS)),
+      card(
+        "Tokens",
+        tokens
+          ? list(
+              tokens.map((t) => token(screen, t)),
+              "There is none.",
+            )
+          : note("off", lacking(screen, "administrator")),
+      ),
+      inShell({
+        "Let a user of that node log in (or wolfpack-viewer, wolfpack-admin)":
+          "adduser USER wolfpack-operator",
+        "Give the console an address that moves, and its certificate that name":
+          "wolfpack cluster set --address IP/PREFIX --name NAME",
+        "Print the certificate that browsers must trust": "wolfpack api certificate",
+        "Use a certificate of your own": "wolfpack api enable --certificate chain.pem --key key.pem",
+      }),
+    ];
+  }
+  return { title: "Access", draw };
+}

@@ -1,0 +1,23 @@
+// The log's terms of the protocol, in the words of those who run the cluster.
+
+/** @type {[RegExp, string][]} */
+const TERMS = [
+  [/^view \S+: members/, "the members are now"],
+  [/^regroup: stabilized.*/, "the nodes have agreed on the members"],
+  [/^regroup: .*, ballot .*/, "the nodes are agreeing on the members"],
+  [/promised ballot \S+ to/, "votes for"],
+  [/refused ballot \S+:/, "refused a change of members:"],
+  [/not in the current view/, "no member"],
+  [/\bballot [\d.]+: /, ""],
+  [/ \(view [\d.]+\)/, ""],
+  // The page has that time already, in the browser's zone.
+  [/, since [\d-]* ?[\d:]+Z \(([^)]+)\)/, ", for $1"],
+  [/\bview \d[\d.]*/, "the cluster"],
+  [/\b(form|formed) a view\b/, "$1 the cluster"],
+  [/\bvotes for a view\b/, "votes"],
+  [/\ba view of the reachable/, "an agreement of the reachable"],
+  [/\b(a higher|another node's) ballot\b/, "another node's attempt"],
+];
+
+/** @type {(text: string) => string} */
+export const plain = (text) => TERMS.reduce((said, [term, words]) => said.replace(term, words), text);
