@@ -72,12 +72,9 @@ const NEEDRESTART: &str = "etc/needrestart/conf.d/wolfpack.conf";
 const PAM: &str = "etc/pam.d/wolfpack";
 
 /// What works with the Cluster API, and its place among the examples.
-const EXAMPLES: [(&str, &str); 5] = [
+const EXAMPLES: [(&str, &str); 2] = [
     ("examples/monitoring/wolfpack.rules.yml", "wolfpack.rules.yml"),
     ("examples/monitoring/wolfpack.grafana.json", "wolfpack.grafana.json"),
-    ("examples/ansible/README.md", "ansible/README.md"),
-    ("examples/ansible/galaxy.yml", "ansible/galaxy.yml"),
-    ("examples/ansible/plugins/modules/config.py", "ansible/plugins/modules/config.py"),
 ];
 
 /// How the package is packed: quickly for a test, small for people.
@@ -145,6 +142,20 @@ impl Stage<'_> {
             if path.extension().is_some_and(|e| e == extension) {
                 let name = path.file_name().and_then(|n| n.to_str()).unwrap_or_default();
                 self.copy(&path, &format!("{to}/{name}"), 0o644)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// A directory of the repository with all below it, but without what Python has cached there.
+    fn directory(&self, from: &str, to: &str) -> Result<()> {
+        for entry in fs::read_dir(self.sources.join(from))? {
+            let path = entry?.path();
+            let name = path.file_name().and_then(|n| n.to_str()).unwrap_or_default();
+            if path.is_file() {
+                self.copy(&path, &format!("{to}/{name}"), 0o644)?;
+            } else if name != "__pycache__" {
+                self.directory(&format!("{from}/{name}"), &format!("{to}/{name}"))?;
             }
         }
         Ok(())
@@ -382,6 +393,7 @@ fn fill(stage: &Stage<'_>, programs: &Path, work: &Path, packing: Packing) -> Re
     for (from, to) in EXAMPLES {
         stage.copy(&stage.sources.join(from), &format!("{doc}/examples/{to}"), 0o644)?;
     }
+    stage.directory("examples/ansible", &format!("{doc}/examples/ansible"))?;
     for_developers(stage, doc)?;
     // For plug-ins, and for the files that 'cluster create' and 'node join' write.
     for dir in ["usr/lib/wolfpack/resources", "etc/wolfpack"] {

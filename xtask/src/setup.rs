@@ -74,6 +74,7 @@ const TESTS: &[Package] = &[
     ("nodejs", "what runs the next one"),
     ("node-typescript", "the type checker for the console's scripts (tsc)"),
     ("ansible-core", "what keeps a cluster as declared (ansible-playbook)"),
+    ("openssh-client", "how it reaches virtual machines"),
 ];
 
 /// What the network driver is measured beside, and what makes a machine busy.

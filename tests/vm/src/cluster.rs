@@ -565,7 +565,8 @@ impl Drop for Cluster {
 }
 
 /// The section of a configuration with the times of such machines.
-pub(crate) fn times() -> String {
+#[must_use]
+pub fn times() -> String {
     let slow = slow();
     let times = TIMES.iter().map(|(name, ms)| format!("{name} = {}\n", ms * slow));
     let times: String = times.collect();

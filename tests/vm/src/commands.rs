@@ -18,6 +18,10 @@ const APT: &str = "DEBIAN_FRONTEND=noninteractive apt-get -q -y -o APT::Sandbox:
                    --no-install-recommends";
 /// The times of such machines, for `cluster create`.
 pub const SETTINGS: &str = "/run/times.toml";
+/// Has apt use only what a test has published in `/share/repository`.
+pub const SOURCES: &str = "rm -f /etc/apt/sources.list.d/*; \
+    echo 'deb [trusted=yes] file:/share/repository ./' > /etc/apt/sources.list; \
+    echo 'APT::Sandbox::User root;' > /etc/apt/apt.conf.d/lab";
 const UNITS: [&str; 2] = ["wolfpack-guard.service", "wolfpackd.service"];
 
 impl Cluster {
@@ -43,10 +47,17 @@ impl Cluster {
     /// # Errors
     /// It cannot be built, or what apt said.
     pub fn install_witness(&self, machine: &str) -> Result<String> {
+        self.install_file(machine, &self.lab.share(&self.pack_witness()?)?)
+    }
+
+    /// Builds that package in the lab's directory.
+    ///
+    /// # Errors
+    /// It cannot be built.
+    pub fn pack_witness(&self) -> Result<PathBuf> {
         let programs = Binaries::find()?;
         let parts = Parts { sources: root(), programs: programs.directory() };
-        let package = package::build_witness(parts, self.lab.dir(), Packing::Quick)?;
-        self.install_file(machine, &self.lab.share(&package)?)
+        package::build_witness(parts, self.lab.dir(), Packing::Quick)
     }
 
     /// Removes it and all that a node leaves.
@@ -97,7 +108,11 @@ impl Cluster {
         self.lab.share(&package)
     }
 
-    fn pack(&self) -> Result<PathBuf> {
+    /// Builds the package in the lab's directory.
+    ///
+    /// # Errors
+    /// It cannot be built.
+    pub fn pack(&self) -> Result<PathBuf> {
         let programs = Binaries::find()?;
         let parts = Parts { sources: root(), programs: programs.directory() };
         package::build(parts, self.lab.dir(), Packing::Quick)

@@ -4,6 +4,7 @@
 use anyhow::{Result, ensure};
 use wolfpack_lab::netns::run;
 use wolfpack_vmlab::cluster::{DATA_LUN, PATIENCE, Path};
+use wolfpack_vmlab::commands::SOURCES;
 use wolfpack_vmlab::mirror::says;
 use wolfpack_vmlab::scenario::with_cluster;
 use wolfpack_vmlab::{Cluster, ClusterOptions, roles};
@@ -19,9 +20,6 @@ dpkg-deb -R wolfpack.deb ours
 later() { sed -i '/^Version/s/$/+later/' "$1/DEBIAN/control"; dpkg-deb -Znone -b "$1" "$2"; }
 later redis by-hand.deb; later redis repository/redis.deb; later ours repository/ours.deb
 cd repository; dpkg-scanpackages . > Packages"#;
-const SOURCES: &str = "rm -f /etc/apt/sources.list.d/*; \
-    echo 'deb [trusted=yes] file:/share/repository ./' > /etc/apt/sources.list; \
-    echo 'APT::Sandbox::User root;' > /etc/apt/apt.conf.d/lab";
 const REDIS: &str = "redis-cli -e -a secret";
 
 fn on(cluster: &Cluster, node: &str, command: &str) -> Result<String> {

@@ -22,7 +22,7 @@ const USUAL: Duration = Duration::from_secs(95);
 const INSTALLING: Duration = Duration::from_secs(260);
 const INSTALL: [&str; 4] = ["package", "shared_disk_guide", "upgrade", "witness"];
 /// These need an image of their own and half an hour each, so only `cargo xtask test vm` plays them.
-const TOO_LONG: [&str; 4] = ["getting_started", "guests", "node_update", "roles"];
+const TOO_LONG: [&str; 5] = ["ansible", "getting_started", "guests", "node_update", "roles"];
 
 /// One test of one program in `tests/vm/tests/`.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]

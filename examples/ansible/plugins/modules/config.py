@@ -9,13 +9,11 @@ description:
   - What the text does not name stays, unless O(delete) is set.
 options:
   url:
-    description: Address of the Cluster API on any node, such as V(https://a.example.com:3344).
+    description: Address of the Cluster API on any node, such as V(https://a.example.com:3344). Not needed on a node.
     type: str
-    required: true
   token:
-    description: Token of an administrator (C(wolfpack access create)).
+    description: Token of an administrator (C(wolfpack access create)), for O(url).
     type: str
-    required: true
   ca_path:
     description: File with the certificate of the cluster (C(wolfpack api certificate)).
     type: path
@@ -55,6 +53,7 @@ EXAMPLES = r"""
       group = "web"
       type = "ip-address"
       address = "10.0.0.40/24"
+      network = "public"
 """
 
 RETURN = r"""
@@ -71,13 +70,14 @@ from urllib.parse import urlencode
 
 from ansible.module_utils.basic import AnsibleModule
 from ansible.module_utils.urls import fetch_url
+from ansible_collections.wolfpack.cluster.plugins.module_utils.node import Node, flags
 
 
 def put(module: AnsibleModule, dry_run: bool) -> Any:
     """Sends the text; the answer, or the end of the module."""
     params = module.params
-    flags = {"dry_run": dry_run, "delete": params["delete"], "force": params["force"]}
-    query = urlencode({name: str(value).lower() for name, value in flags.items()})
+    asked = {"dry_run": dry_run, "delete": params["delete"], "force": params["force"]}
+    query = urlencode({name: str(value).lower() for name, value in asked.items()})
     headers = {"Authorization": "Bearer " + params["token"], "Content-Type": "application/toml"}
     response, info = fetch_url(
         module,
@@ -102,10 +102,10 @@ def put(module: AnsibleModule, dry_run: bool) -> Any:
 
 def main() -> None:
     """Runs the module."""
-    module = AnsibleModule(
-        argument_spec={
-            "url": {"type": "str", "required": True},
-            "token": {"type": "str", "required": True, "no_log": True},
+    node = Node(
+        {
+            "url": {"type": "str"},
+            "token": {"type": "str", "no_log": True},
             "ca_path": {"type": "path"},
             # Properties may have passwords, and Ansible writes arguments to the system log.
             "text": {"type": "str", "required": True, "no_log": True},
@@ -113,12 +113,17 @@ def main() -> None:
             "force": {"type": "bool", "default": False},
             "timeout": {"type": "int", "default": 60},
         },
-        supports_check_mode=True,
+        required_together=[("url", "token")],
     )
-    answer = put(module, module.check_mode)
-    changes = answer["changes"]
-    lines = "".join(line + "\n" for line in changes)
-    module.exit_json(changed=bool(changes), changes=changes, diff={"prepared": lines})
+    p, dry_run = node.params, node.module.check_mode
+    if p["url"]:
+        answer = put(node.module, dry_run)
+    else:
+        node.need_cluster("apply the text")
+        options = flags(dry_run=dry_run, delete=p["delete"], force=p["force"], timeout=p["timeout"])
+        answer = node.ask("config", "apply", node.file(p["text"]), *options)
+    node.changes = answer["changes"]
+    node.exit()
 
 
 if __name__ == "__main__":

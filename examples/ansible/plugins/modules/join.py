@@ -1,0 +1,50 @@
+#!/usr/bin/python
+"""Adds this machine to a cluster."""
+
+DOCUMENTATION = r"""
+module: join
+short_description: Add this machine to a cluster
+description:
+  - A machine that belongs to a cluster stays as it is.
+options:
+  token:
+    description: What C(wolfpack node token) printed on a member.
+    type: str
+    required: true
+  node:
+    description: Name of this node; by default its host name.
+    type: str
+  networks:
+    description: C(NAME=INTERFACE) for each network that is in no other node's subnet.
+    type: list
+    elements: str
+attributes:
+  check_mode:
+    support: full
+"""
+
+EXAMPLES = r"""
+- wolfpack.cluster.join:
+    token: "{{ (made.stdout | from_json).token }}"
+"""
+
+from ansible_collections.wolfpack.cluster.plugins.module_utils.node import Node, flags, is_member
+
+OPTIONS = {
+    "token": {"type": "str", "required": True, "no_log": True},
+    "node": {"type": "str"},
+    "networks": {"type": "list", "elements": "str"},
+}
+
+
+def main() -> None:
+    """Runs the module."""
+    node = Node(OPTIONS)
+    if not is_member():
+        options = flags(name=node.params["node"], network=node.params["networks"])
+        node.change("join the cluster", "node", "join", "-", *options, secret=node.params["token"])
+    node.exit()
+
+
+if __name__ == "__main__":
+    main()
