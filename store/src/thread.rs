@@ -49,12 +49,14 @@ impl StorePulse {
     }
 }
 
-type Steps = Receiver<(u64, Persist)>;
+/// Boxed, because all places of the queue are in locked memory from the start.
+type Step = (u64, Box<Persist>);
+type Steps = Receiver<Step>;
 
 /// The thread that owns an open store.
 #[derive(Debug)]
 pub struct StoreThread {
-    steps: Sender<(u64, Persist)>,
+    steps: Sender<Step>,
     pulse: StorePulse,
     thread: JoinHandle<Result<(), StoreError>>,
 }
@@ -85,7 +87,7 @@ impl StoreThread {
     /// # Errors
     /// The store has failed, or is further behind than it may be.
     pub fn persist(&self, id: u64, step: Persist) -> Result<(), StoreError> {
-        let sent = self.steps.try_send((id, step)).map_err(|e| match e {
+        let sent = self.steps.try_send((id, Box::new(step))).map_err(|e| match e {
             TrySendError::Full(_) => StoreError::Behind { queued: QUEUE },
             TrySendError::Disconnected(_) => StoreError::Stopped,
         });
@@ -123,7 +125,7 @@ fn run(
             Err(RecvTimeoutError::Disconnected) => return store.close(),
         };
         let batch = std::iter::once(first).chain(queue.try_iter().take(BATCH - 1));
-        let (ids, steps): (Vec<u64>, Vec<Persist>) = batch.unzip();
+        let (ids, steps): (Vec<u64>, Vec<Persist>) = batch.map(|(id, step)| (id, *step)).unzip();
         // Nobody waits for the database to move: the log has what it lacks.
         let awaited = steps.iter().rposition(|s| !matches!(s, Persist::Apply { .. }));
         pulse.set(true);
@@ -138,7 +140,7 @@ fn run(
 
 /// The next step. The thread parks instead of sleeping at the channel, which would first give up the
 /// processor several times, and would wake it while the lock is held that it takes first.
-fn next(queue: &Steps, patience: Duration) -> Result<(u64, Persist), RecvTimeoutError> {
+fn next(queue: &Steps, patience: Duration) -> Result<Step, RecvTimeoutError> {
     let until = Instant::now() + patience;
     loop {
         match queue.try_recv() {

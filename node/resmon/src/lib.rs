@@ -44,3 +44,6 @@ pub use ledger::LedgerError;
 pub use node::NodeError;
 pub use share::take_back;
 pub use systemd::stop_unit;
+
+/// Bytes of stack for a lasting thread of the guard, which locks all its memory.
+const STACK: usize = 256 << 10;

@@ -62,7 +62,7 @@ pub fn start() {
     // Signals are for the main thread, which the guard has take them as data: this thread is born
     // with all of them blocked.
     let before = SigSet::all().thread_swap_mask(SigmaskHow::SIG_BLOCK);
-    let thread = thread::Builder::new().name("log".into());
+    let thread = thread::Builder::new().name("log".into()).stack_size(crate::STACK);
     let thread = thread.spawn(move || write_all(&inbox, &dropped));
     if let Ok(before) = before {
         // The mask was good a moment ago.

@@ -37,7 +37,9 @@ impl Pulse {
         let rounds = Arc::clone(&pulse.rounds);
         let talk = move || talk(&rounds, period);
         // Without the thread systemd takes the guard for hung and starts it anew: loud enough.
-        if let Err(e) = thread::Builder::new().name("watchdog".into()).spawn(talk) {
+        if let Err(e) =
+            thread::Builder::new().name("watchdog".into()).stack_size(crate::STACK).spawn(talk)
+        {
             tracing::error!("cannot start a thread to notify systemd: {e}");
         }
         pulse

@@ -36,9 +36,11 @@ const QUEUE: usize = 8192;
 const QUEUE_BYTES: usize = 32 << 20;
 /// Steps that are written with one call, so many bytes about.
 const BATCH_BYTES: usize = 256 << 10;
-/// The thread looks into its queue at most this often. Waiting there it would be woken by every step
-/// of a busy core, which costs the core more than the recording itself.
-const PAUSE: Duration = Duration::from_millis(20);
+/// The thread sleeps this long between two writes, because waking it costs more than the recording
+/// itself. A service that is killed loses these last steps.
+const PAUSE: Duration = Duration::from_millis(250);
+/// So many waiting steps end the pause, and so does a full batch.
+const WAKE_AT: usize = QUEUE / 16;
 
 #[derive(Debug)]
 enum Item {
@@ -59,6 +61,7 @@ struct Shared {
     waiting: Arc<AtomicUsize>,
     /// Closed when the thread has ended.
     over: Receiver<()>,
+    thread: thread::Thread,
 }
 
 #[derive(Debug)]
@@ -103,12 +106,15 @@ impl Recorder {
                 );
             }
         });
-        if let Err(e) = thread {
-            tracing::warn!("no flight recorder: cannot start its thread: {e}");
-            return Self::default();
-        }
+        let thread = match thread {
+            Ok(started) => started.thread().clone(),
+            Err(e) => {
+                tracing::warn!("no flight recorder: cannot start its thread: {e}");
+                return Self::default();
+            }
+        };
         let steps = Steps { queue: Some(queue), missing: 0, draft: None };
-        Self(Some(Arc::new(Shared { steps: Mutex::new(steps), waiting, over })))
+        Self(Some(Arc::new(Shared { steps: Mutex::new(steps), waiting, over, thread })))
     }
 
     /// A step begins: this input will be given to the core (None: the core is new).
@@ -147,6 +153,7 @@ impl Recorder {
             let _ = queue.send_timeout(Item::End(why.to_owned()), patience);
         }
         drop(steps);
+        shared.thread.unpark();
         // Nothing is ever sent: it ends when the thread does.
         let _ = shared.over.recv_timeout(patience);
     }
@@ -173,6 +180,9 @@ impl Shared {
         if waiting > QUEUE_BYTES || !steps.push(Item::Step(step)) {
             self.waiting.fetch_sub(size, Ordering::Relaxed);
             steps.missing += 1;
+        }
+        if waiting >= BATCH_BYTES || steps.queue.as_ref().is_some_and(|q| q.len() >= WAKE_AT) {
+            self.thread.unpark();
         }
     }
 }
@@ -239,7 +249,7 @@ impl Tape {
                 self.cut("the file is full; the recording continues in the next one")?;
             }
             if inbox.is_empty() {
-                thread::sleep(PAUSE);
+                thread::park_timeout(PAUSE);
             }
         }
         Ok(())

@@ -28,13 +28,11 @@ use wolfpack_resource::section::LeaseReader;
 use wolfpack_types::ResourceId;
 
 use super::priority;
+use crate::STACK;
 use crate::addresses::{Addresses, Remaining};
 
 /// What could not be shut is tried again after this time.
 const AGAIN: Duration = Duration::from_millis(100);
-
-/// Of a thread: all its memory is locked.
-pub(super) const STACK: usize = 256 * 1024;
 
 /// The kernel, as these threads see it.
 pub(super) trait Kernel: Send + 'static {

@@ -13,8 +13,8 @@ use wolfpack_ipowner::{Address, CgroupId, IpError, Silence};
 use wolfpack_os::{boottime, lock};
 use wolfpack_resource::section::LeaseReader;
 
-use super::network::STACK;
 use super::priority;
+use crate::STACK;
 use crate::addresses::Addresses;
 
 /// How often the filter is looked for during a hold: a reload of the firewall may delete it.

@@ -15,9 +15,6 @@ use super::{Timer, WatchdogError};
 /// A driver that takes longer is said to be out of order.
 const PATIENCE: Duration = Duration::from_secs(1);
 
-/// Of the thread: all its memory is locked.
-const STACK: usize = 256 * 1024;
-
 #[derive(Debug)]
 pub(super) struct Apart {
     name: String,
@@ -51,7 +48,7 @@ impl Apart {
         let seen = Seen { waiting: 0, since: Instant::ZERO, outcome: Ok(()) };
         let seen = Arc::new(Mutex::new(seen));
         let (shared, failed) = (Arc::clone(&seen), fault(&name, "start a thread for it"));
-        let thread = thread::Builder::new().name("watchdog-timer".into()).stack_size(STACK);
+        let thread = thread::Builder::new().name("watchdog-timer".into()).stack_size(crate::STACK);
         let thread = thread.spawn(move || work(timer, &receiver, &shared));
         let thread = thread.map_err(|e| failed(e.to_string()))?;
         Ok(Self { name, orders: Some(orders), seen, thread: Some(thread) })
