@@ -163,7 +163,7 @@ fn the_command_line_and_ansible_work_from_afar() {
     };
     wait_for("her name", PATIENCE, named).unwrap();
     ansible(lab, &url, &token).unwrap();
-    moves(lab, &far).unwrap();
+    moves(lab, &token, &far).unwrap();
     assert_eq!(ask(lab, "a", &token, &["-XDELETE", "/v1/groups/web"]).unwrap().0, 409);
     // The login was at b, whose programs are the second half.
     running.truncate(running.len() / 2);
@@ -173,23 +173,33 @@ fn the_command_line_and_ansible_work_from_afar() {
 }
 
 /// The API has an address and a name of its own, wherever they are.
-fn moves(lab: &Lab, far: &dyn Fn(&[&str]) -> Result<String>) -> Result<()> {
+fn moves(lab: &Lab, token: &str, far: &dyn Fn(&[&str]) -> Result<String>) -> Result<()> {
     let (address, name) = (cluster_address(), "cluster.example.com");
     let place = format!("{address}/24");
     far(&["cluster", "set", "--address", &place, "--network", "public", "--name", name])?;
-    let (known, url) =
-        (format!("{name}:3344:{address}"), format!("https://{name}:3344/v1/openapi.json"));
+    let (known, bearer) =
+        (format!("{name}:3344:{address}"), format!("Authorization: Bearer {token}"));
     // Only a node can give the authority a new name. The login goes on with the certificate that it knows.
     ensure!(far(&["status"])?.contains("lack the names cluster.example.com"));
     lab.wolfpack("a", &["api", "enable"])?;
     ensure!(!far(&["status"])?.contains("lack the names"));
     let pem = lab.dir().join("api.pem").display().to_string();
     std::fs::write(&pem, far(&["api", "certificate"])?)?;
-    let curl = ["-sSf", "--max-time", "5", "--cacert", &pem, "--resolve", &known, &url];
-    let answers = || at_client(lab, "curl", &curl).map_err(|e| format!("{e:#}"));
+    let curl = |method: &str, path: &str| -> Result<Value> {
+        let url = format!("https://{name}:3344/v1/{path}");
+        let words =
+            ["-sSfm5", "-X", method, "-H", &bearer, "--cacert", &pem, "--resolve", &known, &url];
+        Ok(serde_json::from_str(&at_client(lab, "curl", &words)?)?)
+    };
+    let get = |path: &str| curl("GET", path).map_err(|e| format!("{e:#}"));
     for _ in 0..2 {
-        wait_for("the API at the cluster's address", PATIENCE, answers)?;
-        far(&["group", "move", "cluster", "--wait"])?;
+        wait_for("the API at the cluster's address", PATIENCE, || get("overview"))?;
+        // The request takes away the address that its answer needs.
+        let begun = curl("POST", "groups/cluster/move")?;
+        let path = format!("operations/{}", begun["id"].as_str().context("an operation")?);
+        wait_for("the move, as the other node reports it", PATIENCE, || {
+            get(&path).and_then(|now| (now["state"] == "done").then_some(()).ok_or(now.to_string()))
+        })?;
     }
     Ok(())
 }

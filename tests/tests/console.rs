@@ -122,6 +122,11 @@ fn an_administrator_needs_no_shell() {
         send(browser, ("access", "Revoke token 'wall'"), &[], "Done");
         assert!(!says("access list").contains("wall"));
 
+        let address = [("address", "10.77.0.40/24"), ("network", "public")];
+        send(browser, ("access", "An address"), &address, "Done");
+        browser.shows("10.77.0.40/24");
+        stage.lab.wait_online("a", "cluster").unwrap();
+
         let receiver = [("name", "pager"), ("kind", "program"), ("command", "/bin/cat")];
         send(browser, ("notifications", "A receiver"), &receiver, "Done");
         send(browser, ("notifications", "Send 'pager'"), &[], "From node b: delivered");

@@ -27,6 +27,8 @@ use crate::tree::{Bytes, TreeEntry, TreeKey, TreeOp, TreeValue};
 
 /// The key that all of it is below.
 pub const ACCESS_KEY: &str = "Access";
+/// The resource that `cluster set --address` creates for clients of the API.
+pub const CLUSTER_ADDRESS: &str = "cluster-address";
 /// The settings of the API.
 pub const API_KEY: &str = "Access/Api";
 /// The authority of its certificates.

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use clap::Args;
 use wolfpack_insight::access;
+use wolfpack_types::access::{ApiSettings, CLUSTER_ADDRESS};
 use wolfpack_types::api::{AddressStatus, Reply, Request, ResourceStatus};
 use wolfpack_types::kinds;
 use wolfpack_types::objects::ResourceState;
@@ -19,7 +20,6 @@ use crate::session::Session;
 use crate::wait::{Goal, Target, change_and_wait};
 
 const GROUP: &str = "cluster";
-pub(crate) const RESOURCE: &str = "cluster-address";
 const PATIENCE: Duration = Duration::from_secs(60);
 
 #[derive(Args, Debug)]
@@ -55,7 +55,7 @@ pub(crate) fn set(session: &Session, output: &mut Output, place: &Place) -> Resu
     }
     if place.names.is_some() {
         let shown = if names.is_empty() { "none".to_owned() } else { names.join(", ") };
-        let ops = wolfpack_types::access::ApiSettings { names, ..api }.ops();
+        let ops = ApiSettings { names, ..api }.ops();
         let transaction = Transaction { preconditions: Vec::new(), ops };
         session.change(output, &Request::TreeApply { transaction }, &format!("names: {shown}"))?;
     }
@@ -72,7 +72,7 @@ fn set_address(
         Reply::Resources { resources } => resources,
         _ => Vec::new(),
     };
-    let known = resources.iter().find(|resource| resource.name == RESOURCE);
+    let known = resources.iter().find(|resource| resource.name == CLUSTER_ADDRESS);
     let network = match (network, known) {
         (Some(network), _) => network.to_owned(),
         (None, Some(known)) if known.properties.contains_key("network") => {
@@ -113,7 +113,7 @@ fn create(
     }
     let kind = kinds::all().iter().find(|schema| schema.traits.address.is_some());
     changes.push(Request::ResourceCreate {
-        resource: RESOURCE.to_owned(),
+        resource: CLUSTER_ADDRESS.to_owned(),
         group: group.to_owned(),
         kind: kind.expect("a built-in type gives addresses").name.to_string(),
         properties,

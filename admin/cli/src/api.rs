@@ -12,7 +12,9 @@ use clap::{Args, Subcommand};
 use serde_json::json;
 use wolfpack_insight::{access, clock};
 use wolfpack_types::VersionRange;
-use wolfpack_types::access::{AUTHORITY_KEY, Access, ApiSettings, CERTIFICATE_KEY};
+use wolfpack_types::access::{
+    AUTHORITY_KEY, Access, ApiSettings, CERTIFICATE_KEY, CLUSTER_ADDRESS,
+};
 use wolfpack_types::api::{ClusterStatus, NodeState, NodeStatus, Reply, Request};
 use wolfpack_types::tree::{Precondition, Transaction, TreeOp, TreeValue};
 
@@ -264,7 +266,7 @@ fn status(
     let nodes: Vec<_> =
         nodes.map(|n| (format!("https://{}:{port}", n.name), trouble(&s, n))).collect();
     let certificate = access.certificate.as_ref().or(access.authority.as_ref());
-    let address = s.resources.iter().find(|r| r.name == crate::address::RESOURCE);
+    let address = s.resources.iter().find(|r| r.name == CLUSTER_ADDRESS);
     let ip = address.and_then(|r| r.properties.get("address")?.split('/').next()?.parse().ok());
     let moving = ip.map(|ip| format!("https://{}", std::net::SocketAddr::new(ip, *port)));
     let more = moving

@@ -6,7 +6,7 @@ use std::process::{Command, Stdio};
 use wolfpack_insight::access;
 use wolfpack_types::VersionRange;
 use wolfpack_types::access::{
-    AUTHORITY_KEY, Access, ApiSettings, Authority, CERTIFICATE_KEY, Scope,
+    AUTHORITY_KEY, Access, ApiSettings, Authority, CERTIFICATE_KEY, CLUSTER_ADDRESS, Scope,
 };
 use wolfpack_types::api::{ClusterStatus, NodeState, Reply, Request};
 use wolfpack_types::tree::TreeOp;
@@ -65,7 +65,7 @@ impl Certificates<'_> {
                 driver.networks.iter().flat_map(|n| n.addresses.values().map(ToString::to_string)),
             );
         }
-        let own = self.status.resources.iter().filter(|r| r.name == crate::address::RESOURCE);
+        let own = self.status.resources.iter().filter(|r| r.name == CLUSTER_ADDRESS);
         all.extend(
             own.filter_map(|r| Some(r.properties.get("address")?.split('/').next()?.to_owned())),
         );

@@ -16,6 +16,7 @@ use wolfpack_ipowner::{Address, IpError, Links, Mac, ProbeOutcome, Watch, WatchE
 use wolfpack_os::boottime;
 use wolfpack_resource::kind::{Authority, Fault, ResourceType, Terminator};
 use wolfpack_types::Instant;
+use wolfpack_types::access::CLUSTER_ADDRESS;
 use wolfpack_types::kinds::ip_address;
 use wolfpack_types::monitor::{Obstacle, OnlineMode, ResourceSpec};
 use wolfpack_types::properties::resolved::BALANCED_PORTS;
@@ -26,6 +27,10 @@ use crate::ledger::{Entry, Held};
 
 /// How long to wait before an address that somebody uses is probed again.
 const PROBE_AGAIN: Duration = Duration::from_millis(200);
+
+/// The cluster's own address stays this long when it is taken offline: the request for that may have
+/// come through it, and its answer is sent at the same moment.
+const LINGER: Duration = Duration::from_millis(500);
 
 /// A second foreign claim within this time is not defended against (RFC 5227 section 2.4, DEFEND_INTERVAL).
 const DEFEND_INTERVAL: Duration = Duration::from_secs(10);
@@ -313,7 +318,11 @@ impl ResourceType for IpAddress {
         self.announce_due(boottime(), Input::Online)
     }
 
-    fn offline(&mut self, _authority: &dyn Authority) -> Result<(), Fault> {
+    fn offline(&mut self, authority: &dyn Authority) -> Result<(), Fault> {
+        if self.spec.name == CLUSTER_ADDRESS {
+            // Without a lease it is removed at once.
+            let _ = authority.wait(LINGER);
+        }
         self.schedule.handle(boottime(), Input::Offline);
         self.watch = None;
         self.end.terminate()

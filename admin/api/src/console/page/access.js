@@ -1,9 +1,9 @@
-// Who may use the cluster from afar: tokens and sessions.
+// Who may use the cluster from afar: tokens and sessions, and the address for them.
 
-import { get, part } from "./api.js";
+import { change, get, part } from "./api.js";
 import { card, inShell, line, list, top } from "./cards.js";
 import { lacking, may, RIGHTS } from "./dialog.js";
-import { command, note, quoted, state } from "./dom.js";
+import { command, h, note, quoted, state } from "./dom.js";
 import { needed, oneOf, opener } from "./form.js";
 
 /** @type {import("./form.js").Form} */
@@ -41,6 +41,39 @@ const END_SESSIONS = {
   }),
 };
 
+/** @returns {import("./form.js").Form} */
+const newAddress = (screen) => ({
+  label: "Set an address",
+  title: "An address for console and API",
+  about: "It moves to another node when its own is lost.",
+  fields: [
+    needed("address", "Address", "A free one, with its prefix length: 10.0.0.40/24"),
+    oneOf(
+      "network",
+      "Network",
+      screen.networks.map((n) => n.name),
+    ),
+  ],
+  request: (properties) => ({
+    path: "/console/groups",
+    body: { name: "cluster", resources: [{ name: "cluster-address", type: "ip-address", properties }] },
+    command: `wolfpack cluster set --address ${quoted(properties.address)} --network ${quoted(properties.network)}`,
+  }),
+  async done() {
+    await change("POST", "/v1/groups/cluster/online", {});
+  },
+});
+
+/** The cluster's address is a resource, so the page of its group changes it. */
+async function address(screen) {
+  const exists = screen.groups.some((g) => g.name === "cluster");
+  const { resources } = exists ? await get("/v1/resources?group=cluster") : { resources: [] };
+  const own = resources.find((r) => r.name === "cluster-address");
+  return own
+    ? h("p", {}, h("a", { href: "#/group/cluster" }, own.properties.address), " ", state(own.state))
+    : h("div", { className: "row" }, "There is none.", opener(screen, newAddress(screen)));
+}
+
 function token(screen, { name, right, valid, ends_ms }) {
   const until = new Date(ends_ms).toLocaleDateString(undefined, { dateStyle: "medium" });
   return line(
@@ -74,11 +107,11 @@ export function access() {
             )
           : note("off", lacking(screen, "administrator")),
       ),
+      card("Address of the cluster", await address(screen)),
       inShell({
         "Let a user of that node log in (or wolfpack-viewer, wolfpack-admin)":
           "adduser USER wolfpack-operator",
-        "Give the console an address that moves, and its certificate that name":
-          "wolfpack cluster set --address IP/PREFIX --name NAME",
+        "Add a DNS name to the certificates": "wolfpack cluster set --name NAME",
         "Print the certificate that browsers must trust": "wolfpack api certificate",
         "Use a certificate of your own": "wolfpack api enable --certificate chain.pem --key key.pem",
       }),
