@@ -1,5 +1,7 @@
 //! Troubles that pass cost an application no restart (P13), on real nodes in network namespaces.
 
+use std::time::Duration;
+
 use anyhow::{Result, ensure};
 use nix::sys::signal::Signal;
 use wolfpack_lab::clock::{now_us, wait_for};
@@ -89,6 +91,31 @@ fn an_excluded_owner_continues_the_group_that_waited_for_it() -> Result<()> {
         // Its new monitor has really attached to it.
         run(lab, "a", "group move web --to b --wait")?;
         ensure!(application(lab)?.is_empty(), "the application has stayed behind");
+        Ok(())
+    })
+}
+
+#[test]
+fn an_owner_that_stalls_again_and_again_keeps_its_group_at_last() -> Result<()> {
+    with_group("stalls", |lab, _| {
+        let stall = || {
+            lab.node("a").signal_all(Signal::SIGSTOP)?;
+            std::thread::sleep(Duration::from_secs(5));
+            lab.node("a").signal_all(Signal::SIGCONT)?;
+            lab.wait_members(&["a", "b"])?;
+            lab.wait_online("b", "web")
+        };
+        for _ in 0..2 {
+            if stall()? == "b" {
+                run(lab, "b", "group move web --to a --wait")?;
+            }
+        }
+        lab.wait_status("b", "a learned patience", |s| {
+            (s.groups[0].failover.as_ref()?.ms > 7000).then_some(())
+        })?;
+        let before = serves_again(lab)?;
+        ensure!(stall()? == "a", "the group has moved again");
+        ensure!(serves_again(lab)? == before, "the application was restarted");
         Ok(())
     })
 }

@@ -43,6 +43,8 @@ const CLIENT_HOST: u8 = 200;
 const WATCHER_HOST: u8 = 201;
 /// Names a factor by which all times of the clusters are longer, for a host that is very busy.
 pub const SLOW_VARIABLE: &str = "WOLFPACK_VM_SLOW";
+/// Sets [`ClusterOptions::default_times`], and so allows short leases.
+const DEFAULT_TIMES_VARIABLE: &str = "WOLFPACK_VM_DEFAULT_TIMES";
 /// Times for machines under emulation, on a host that does other things too: nothing is taken for
 /// dead that is only slow. The inequalities of the times hold (the service checks them).
 const TIMES: [(&str, u32); 13] = [
@@ -124,7 +126,7 @@ impl Default for ClusterOptions {
             witness: Path::Userspace,
             data: Path::Userspace,
             extra: String::new(),
-            default_times: false,
+            default_times: std::env::var_os(DEFAULT_TIMES_VARIABLE).is_some(),
             packaged: false,
             first_package: None,
             lab: LabOptions { luns: vec![QUORUM_BYTES, DATA_BYTES], ..LabOptions::default() },

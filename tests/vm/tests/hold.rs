@@ -39,10 +39,17 @@ fn is_held(cluster: &Cluster, node: &str) -> Result<()> {
     cluster.wait_status(node, "a hold", |s| s.held_ms).map(drop)
 }
 
+/// Prints the length of the owner's lease, which with default times depends on the host's delays.
+fn say_lease(cluster: &Cluster, owner: &str) -> Result<()> {
+    println!("{owner}: {:?}", cluster.status(owner)?.groups[0].failover);
+    Ok(())
+}
+
 /// No packet passes anywhere, for longer each time. The last blip outlasts any lease.
 fn blips(cluster: &Cluster, postgres: &Postgres) -> Result<()> {
     let (owner, started) = (cluster.wait_online("a", GROUP)?, postgres.started()?);
     for seconds in [1, 3, 10, 30] {
+        say_lease(cluster, &owner)?;
         WIRES.into_iter().try_for_each(|wire| cluster.lab.switch.fail(wire, true))?;
         std::thread::sleep(Duration::from_secs(seconds));
         if seconds == 30 {
@@ -60,6 +67,7 @@ fn blips(cluster: &Cluster, postgres: &Postgres) -> Result<()> {
 /// Cuts a node off from its peer and the clients, but not from its disks, and waits until it is held.
 /// The other node leads and has reserved the witness, so it wins.
 fn cut_off(cluster: &Cluster, node: &str) -> Result<()> {
+    say_lease(cluster, node)?;
     cables(cluster, node, false)?;
     is_held(cluster, node)
 }
