@@ -90,9 +90,9 @@ pub(crate) struct Options {
     /// Power cuts of each kind (default: 6).
     #[arg(long)]
     n: Option<usize>,
-    /// Debug builds: only to see that it works; the figures are worth nothing.
-    #[arg(long)]
-    debug: bool,
+    /// Take the programs from this directory, instead of building them.
+    #[arg(long, value_name = "DIRECTORY")]
+    binaries: Option<PathBuf>,
     /// Print the figures for machines.
     #[arg(long)]
     json: bool,
@@ -170,17 +170,10 @@ pub(crate) fn run(options: &Options) -> Result<()> {
     setup::run()?;
     setup::peers()?;
     wolfpack_lab::netns::requirements()?;
-    let profile = if options.debug { "dev" } else { "release" };
-    let build = ["build", "--profile", profile];
-    let bins = ["-p", "wolfpack-service", "-p", "wolfpack-resmon", "-p", "wolfpack-cli"];
-    let rest = ["-p", "wolfpack-lab", "--bins"];
-    let example = ["-p", "wolfpack-netdrv", "--examples"];
-    steps.run("build", "cargo", &[&build[..], &example[..]].concat())?;
-    if options.wants(Part::Power) {
-        step::run("cargo", &[&build[..], &bins[..], &rest[..]].concat())?;
+    let release = xtask::programs::to_measure(&mut steps, options.binaries.as_deref(), &[])?;
+    if options.binaries.is_none() {
+        step::run("cargo", &["build", "--release", "-p", "wolfpack-netdrv", "--examples"])?;
     }
-    let place = if options.debug { "debug" } else { "release" };
-    let release = xtask::programs::directory(place)?;
     let bench = release.join("examples/wolfpack-net-bench");
     if !bench.is_file() {
         bail!("{} was not built", bench.display());
