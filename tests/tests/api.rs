@@ -198,7 +198,9 @@ fn moves(lab: &Lab, token: &str, far: &dyn Fn(&[&str]) -> Result<String>) -> Res
         let begun = curl("POST", "groups/cluster/move")?;
         let path = format!("operations/{}", begun["id"].as_str().context("an operation")?);
         wait_for("the move, as the other node reports it", PATIENCE, || {
-            get(&path).and_then(|now| (now["state"] == "done").then_some(()).ok_or(now.to_string()))
+            get(&path).and_then(|now| {
+                (now["state"] == "done").then_some(()).ok_or_else(|| now.to_string())
+            })
         })?;
     }
     Ok(())

@@ -148,7 +148,12 @@ fn a_late_thread_makes_no_larger_files() {
     let steps = Steps { queue: Some(queue), missing: 0, draft: None };
     let waiting = Arc::<AtomicUsize>::default();
     let over = bounded(0).1;
-    let shared = Shared { steps: Mutex::new(steps), waiting: Arc::clone(&waiting), over };
+    let shared = Shared {
+        steps: Mutex::new(steps),
+        waiting: Arc::clone(&waiting),
+        over,
+        thread: thread::current(),
+    };
     let recorder = Recorder(Some(Arc::new(shared)));
     // All of it waits when the thread has its first turn.
     live(&recorder, 1, 6_000);
@@ -172,7 +177,12 @@ fn what_does_not_fit_is_counted_where_it_is_missing() {
     let steps = Steps { queue: Some(queue), missing: 0, draft: None };
     let over = bounded(0).1;
     let waiting = Arc::<AtomicUsize>::default();
-    let shared = Shared { steps: Mutex::new(steps), waiting: Arc::clone(&waiting), over };
+    let shared = Shared {
+        steps: Mutex::new(steps),
+        waiting: Arc::clone(&waiting),
+        over,
+        thread: thread::current(),
+    };
     let recorder = Recorder(Some(Arc::new(shared)));
     // Nobody takes from the queue: two fit, four are missing.
     live(&recorder, 1, 5);
