@@ -115,10 +115,15 @@ impl Site<'_> {
     }
 
     fn configure(&self, text: &str) -> Result<()> {
-        let new = self.own_config().with_extension("next");
+        self.write_private(&self.own_config(), text).context("writing its configuration")
+    }
+
+    /// Replaces a file that only the server's user can read.
+    fn write_private(&self, path: &Path, text: &str) -> Result<()> {
+        let new = path.with_extension("next");
         replace_file(&new, text.as_bytes(), 0o600)?;
         std::os::unix::fs::chown(&new, Some(self.user.uid.as_raw()), None)?;
-        fs::rename(new, self.own_config()).context("writing its configuration")
+        Ok(fs::rename(new, path)?)
     }
 
     /// Runs a command whose time grows with the data, and shows its last line meanwhile.

@@ -101,6 +101,18 @@ fn diverge(lab: &mut Lab, primary: &str) -> Result<()> {
     alone(lab).map(drop)
 }
 
+/// Makes the lock files of a node without power name a living process of the server's user, as after a reboot.
+fn reuse_process_number(lab: &Lab, node: &str) -> Result<()> {
+    for lock in ["data/postmaster.pid", ".s.PGSQL.5432.lock"] {
+        let path = lab.node(node).own_files().join(lock);
+        let living = fs::read_to_string(lab.other(node).own_files().join(lock))?;
+        let stale = fs::read_to_string(&path)?;
+        let lines: Vec<_> = living.lines().take(1).chain(stale.lines().skip(1)).collect();
+        fs::write(path, lines.join("\n") + "\n")?;
+    }
+    Ok(())
+}
+
 /// Starts the node, and cuts its power again while it rebuilds its copy.
 fn interrupt_rebuild(lab: &mut Lab, node: &str) -> Result<()> {
     lab.power_on(node)?;
@@ -231,9 +243,13 @@ fn neither_a_reader_nor_a_stalled_process_deceives_the_keeper() -> Result<()> {
 fn a_copy_is_rewound_if_it_can_be_and_else_cloned() -> Result<()> {
     with_database(2, |lab, commits| {
         diverge(lab, "a")?;
+        reuse_process_number(lab, "a")?;
         lab.start("a")?;
         settled(lab, &commits)?;
         ensure!((logged(lab, "a", "rewinding from"), logged(lab, "a", "cloning from")) == (1, 0));
+        // The server logs this setting whenever it changes.
+        let follows = sql(lab, lab.node("a").address(Wire::Public), "SHOW primary_conninfo")?;
+        ensure!(follows.contains("user=wolfpack") && !follows.contains("password="));
 
         diverge(lab, "b")?;
         interrupt_rebuild(lab, "b")?;

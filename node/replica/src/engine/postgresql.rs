@@ -3,6 +3,7 @@
 
 use std::fs;
 use std::net::IpAddr;
+use std::path::PathBuf;
 use std::process::{Child, Command};
 use std::time::Duration;
 
@@ -41,10 +42,14 @@ const TIMEOUTS: &str = "connect_timeout=10 keepalives_idle=2 keepalives_interval
 
 /// `ALTER SYSTEM` would override the keeper. `$1` is the file of logins, and `$2` the line for standbys.
 const PREPARE: &str = r#"touch standby.signal
-[ "/proc/$(head -n 1 postmaster.pid 2> /dev/null)/cwd" -ef . ] || rm -f postmaster.pid
 own='^(synchronous_standby_names|primary_conninfo|primary_slot_name)\b'
 if grep -qsE "$own" postgresql.auto.conf; then sed -Ei "/$own/d" postgresql.auto.conf; sync postgresql.auto.conf; fi
 grep -qxF "$2" "$1" || { sed -i --follow-symlinks "1i $2" "$1"; sync "$1"; }"#;
+/// The server honours a lock file as long as any process of its user has the number in it, which after a
+/// reboot may be another. The arguments are the sockets' lock files, whose second line names the data.
+const REMOVE_STALE_LOCKS: &str = r#"release() { [ "/proc/$(head -n 1 "$1" 2> /dev/null)/cwd" -ef . ] || rm -f "$1"; }
+release postmaster.pid
+for lock; do if [ "$(sed -n 2p "$lock" 2> /dev/null)" -ef . ]; then release "$lock"; fi; done"#;
 const STATE: &str = "SELECT concat_ws(E'\\n', 'standby:' || pg_is_in_recovery(), \
     'waits:' || current_setting('synchronous_standby_names'), 'commit:' || current_setting('synchronous_commit'), \
     'position:' || pg_last_wal_replay_lsn(), CASE WHEN pg_is_in_recovery() THEN 'paused:' || pg_is_wal_replay_paused() END, \
@@ -111,6 +116,21 @@ impl<'a> Postgresql<'a> {
             .into())
     }
 
+    fn remove_stale_locks(&self) -> Result<()> {
+        let port = self.site.properties.port;
+        let locks: Vec<String> = self
+            .setting("unix_socket_directories")?
+            .split(',')
+            .map(|directory| format!("{}/.s.PGSQL.{port}.lock", directory.trim().trim_matches('"')))
+            .collect();
+        self.site.shell(REMOVE_STALE_LOCKS, &locks.iter().map(String::as_str).collect::<Vec<_>>())
+    }
+
+    /// The server logs every new `primary_conninfo`, so that must not contain the password.
+    fn password_file(&self) -> PathBuf {
+        self.site.own_config().with_extension("pgpass")
+    }
+
     fn local(&self) -> Command {
         let started = fs::read_to_string(self.site.properties.data.join("postmaster.pid"))
             .unwrap_or_default();
@@ -138,10 +158,13 @@ impl<'a> Postgresql<'a> {
     }
 
     fn configure(&self) -> Result<()> {
-        let Site { properties, setup, password, .. } = self.site;
+        let Site { properties, setup, .. } = self.site;
         let follows = self.source.map(|source| {
             let (remote, name) = (self.remote(source), name_of(setup.node));
-            format!("{remote} password={password} application_name={name} options=--wal_sender_timeout=5s")
+            format!(
+                "{remote} passfile=''{}'' application_name={name} options=--wal_sender_timeout=5s",
+                self.password_file().display()
+            )
         });
         self.site.configure(&format!(
             "{DEFAULTS}\ninclude '{}'\ndata_directory = '{}'\nprimary_slot_name = ''\nprimary_conninfo = '{}'\n\
@@ -168,6 +191,9 @@ impl Engine for Postgresql<'_> {
     fn prepare(&mut self) -> Result<Command> {
         *self = Self::new(self.site);
         self.configure()?;
+        let login = format!("*:*:*:{LOGIN}:{}\n", self.site.password);
+        self.site.write_private(&self.password_file(), &login).context("writing its password")?;
+        self.remove_stale_locks()?;
         let line = format!("host replication,postgres {LOGIN} all scram-sha-256");
         self.site.shell(PREPARE, &[&self.setting("hba_file")?, &line])?;
         let (mut server, control) = (self.server(), output(self.tool("pg_controldata", &[]))?);
