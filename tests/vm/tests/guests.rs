@@ -92,7 +92,8 @@ fn a_guest_on_a_mirror_migrates_and_fails_over() -> Result<()> {
 
         // The guard ends it while libvirt hangs.
         on(cluster, "a", "pkill -STOP libvirtd; systemctl kill -s STOP wolfpackd")?;
-        says(cluster, "b", "group status erp", "lost")?;
+        // Until the lease has expired, the guest rightly answers on node a.
+        says(cluster, "b", "events", "owned by node b because node a was lost")?;
         ensure!(writer.look()?.boots == 2);
         on(
             cluster,
