@@ -2,7 +2,7 @@
 //! for them would bring fifty others.
 
 use std::io::{BufRead, BufReader, Read, Write};
-use std::net::TcpStream;
+use std::net::{Ipv4Addr, TcpStream};
 use std::process::{Child, Command, Stdio};
 use std::thread;
 use std::time::{Duration, Instant};
@@ -40,10 +40,20 @@ impl Browser {
 
     /// One on the client of a lab, which knows the nodes by their names.
     pub fn at_client(lab: &Lab) -> Option<Self> {
-        let nodes = lab.nodes.iter();
-        let names = nodes.map(|n| format!("MAP {} {}", n.name(), n.address(Wire::Public)));
-        let names = names.collect::<Vec<_>>().join(", ");
-        Self::start(lab.client_ns.command(DRIVER).unwrap(), Some(lab.client_ns.clone()), &names)
+        Self::in_namespace(
+            &lab.client_ns,
+            lab.nodes.iter().map(|n| (n.name(), n.address(Wire::Public))),
+        )
+    }
+
+    /// One in a network namespace, which finds only these hosts.
+    pub fn in_namespace<'a>(
+        ns: &Netns,
+        hosts: impl Iterator<Item = (&'a str, Ipv4Addr)>,
+    ) -> Option<Self> {
+        let names: Vec<String> =
+            hosts.map(|(name, address)| format!("MAP {name} {address}")).collect();
+        Self::start(ns.command(DRIVER).unwrap(), Some(ns.clone()), &names.join(", "))
     }
 
     /// `names`: Chromium's rules for the only hosts that it finds.

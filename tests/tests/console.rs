@@ -1,5 +1,6 @@
 //! The console of a real cluster, in a real browser on its public network.
 
+use std::collections::BTreeSet;
 use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixListener;
 use std::path::Path;
@@ -104,6 +105,22 @@ fn send(browser: &Browser, (page, button): (&str, &str), fields: &[(&str, &str)]
 fn an_administrator_needs_no_shell() {
     before_the_console("a", |stage, browser| {
         let says = |line: &str| wolfpack_lab::replicated::run(&stage.lab, line).unwrap();
+        browser.run("location.hash = '/create'");
+        for (role, needs, disk) in [
+            ("postgresql", "postgresql-15", "Choose"),
+            ("compose", "podman", "Choose"),
+            ("service", "", "Default: no disk"),
+        ] {
+            browser.click(&format!("button[data-key={role}]"));
+            browser
+                .until(&format!("document.querySelector('dialog')?.innerText.includes('{needs}')"));
+            assert_eq!(
+                browser.run("document.querySelector('dialog [name=disk] option').text"),
+                disk
+            );
+            browser.click("dialog [data-key=close]");
+            browser.until("!document.querySelector('dialog')");
+        }
         let role = [("group", "shop"), ("address", "10.77.0.51/24"), ("set-greeting", "awake")];
         send(browser, ("create", "sleeper"), &role, "Group 'shop' is online");
         browser.run("location.hash = '/group/shop'");
@@ -215,34 +232,53 @@ const PAGES: [(&str, &str); 16] = [
 const SERIOUS: &str = "axe.run().then(r => JSON.stringify(r.violations\
     .filter(v => /serious|critical/.test(v.impact)).map(v => [v.id, v.nodes[0].html])))";
 
-/// `cargo xtask verify console` runs it: with a file of axe-core, which looks for what keeps people out. It leaves a
-/// picture of each page.
-#[test]
-#[ignore = "needs axe-core from npm"]
-fn nobody_is_kept_out() {
+/// The buttons of a page that open a dialog. Those of the wizard's tiles have no title.
+const OPENERS: &str = "document.querySelectorAll('main button[data-key]:is([title], [data-key^=wolfpack], .tiles *):enabled')";
+
+/// Has axe-core check what is shown, on a phone and a desktop, and leaves a picture of each.
+fn audit(browser: &Browser, name: &str) {
     let axe = std::fs::read_to_string(std::env::var("WOLFPACK_AXE").unwrap()).unwrap();
     let pictures = std::env::var("WOLFPACK_PICTURES").unwrap();
+    for (width, scheme) in [(390, "dark"), (1280, "light")] {
+        browser.window(width, scheme);
+        let check = json!({ "expression": format!("{axe};{SERIOUS}"), "awaitPromise": true });
+        let found = browser.own("Runtime.evaluate", &check);
+        let file = format!("{scheme}-{}.png", name.replace('/', "-"));
+        std::fs::write(Path::new(&pictures).join(file), browser.picture()).unwrap();
+        assert_eq!(found["result"]["value"], "[]", "{name} at {width}, {scheme}");
+        let fits = "[...document.querySelectorAll('html, dialog')].every(e => e.scrollWidth <= e.clientWidth)";
+        assert_eq!(browser.run(fits), true, "{name} is wider than {width}");
+    }
+}
+
+/// `cargo xtask verify console` runs it.
+#[test]
+#[ignore = "needs axe-core from npm"]
+fn every_page_and_dialog_is_accessible() {
     before_the_console("b", |stage, browser| {
         stage.rest();
         let at = stage.lab.power_cut("a").unwrap();
         stage.wait_moved("b", at).unwrap();
         browser.shows("wait for the lease of the lost node");
+        let mut seen = BTreeSet::new();
         for (page, title) in PAGES {
             browser.run(&format!("location.hash = '/{page}'"));
             browser.until(&format!(
                 "document.title.includes('{title} –') && document.querySelector('main h1')"
             ));
-            for (width, scheme) in [(390, "dark"), (1280, "light")] {
-                browser.window(width, scheme);
-                let check =
-                    json!({ "expression": format!("{axe};{SERIOUS}"), "awaitPromise": true });
-                let found = browser.own("Runtime.evaluate", &check);
-                let file = format!("{scheme}-{}.png", page.replace('/', "-"));
-                std::fs::write(Path::new(&pictures).join(file), browser.picture()).unwrap();
-                assert_eq!(found["result"]["value"], "[]", "{page} at {width}, {scheme}");
-                let wide = browser.run("document.documentElement.scrollWidth - innerWidth");
-                assert!(wide.as_i64().unwrap() <= 0, "{page} is wider than {width}");
+            audit(browser, page);
+            let keys = browser.run(&format!("[...{OPENERS}].map(b => b.dataset.key)"));
+            for key in keys.as_array().unwrap() {
+                if seen.insert(key.to_string()) {
+                    browser
+                        .run(&format!("[...{OPENERS}].find(b => b.dataset.key === {key}).click()"));
+                    browser.until("document.querySelector('dialog')");
+                    audit(browser, &format!("dialog-{:02}", seen.len()));
+                    browser.run("document.querySelector('dialog').close()");
+                    browser.until("!document.querySelector('dialog')");
+                }
             }
         }
+        assert!(seen.len() > PAGES.len(), "few dialogs were found: {seen:?}");
     });
 }

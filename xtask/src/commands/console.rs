@@ -7,7 +7,7 @@ use xtask::step::{self, Steps, root, run};
 
 const AXE: &str = "axe-core@4.14.1";
 
-/// Has every page checked, in a small and a large window, light and dark; and makes the pictures of the manual.
+/// Has every page and dialog checked, in a small and a large window, light and dark; and makes the pictures of the manual.
 ///
 /// # Errors
 /// Somebody would be kept out; or the tool cannot be installed.

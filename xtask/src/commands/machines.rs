@@ -21,8 +21,9 @@ const USUAL: Duration = Duration::from_secs(95);
 /// What it may take if its machines install packages, as those of these programs do.
 const INSTALLING: Duration = Duration::from_secs(260);
 const INSTALL: [&str; 4] = ["package", "shared_disk_guide", "upgrade", "witness"];
-/// These need an image of their own and half an hour each, so only `cargo xtask test vm` plays them.
-const TOO_LONG: [&str; 5] = ["ansible", "getting_started", "guests", "node_update", "roles"];
+/// These need an image of their own and up to half an hour, so only `cargo xtask test vm` plays them.
+const TOO_LONG: [&str; 6] =
+    ["ansible", "getting_started", "guests", "node_update", "roles", "wizard"];
 
 /// One test of one program in `tests/vm/tests/`.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]

@@ -17,9 +17,16 @@ export async function freeDisks(screen) {
   return [...disks, ...screen.mirrors].filter((d) => !used.has(d.name)).map((d) => d.name);
 }
 
+/** Puts the defaults of a role's parameters in place of their names.
+ * @type {(role: any, text: string) => string} */
+const withDefaults = (role, text) =>
+  text.replace(
+    /\$\{(\w+)\}/g,
+    (whole, name) => role.parameters.find((p) => p.name === name)?.default ?? whole,
+  );
+
 function fields(screen, role, disks) {
-  // Directories that are a parameter alone may be left empty.
-  const required = role.data.some((place) => !/^\$\{\w+\}$/.test(place));
+  const required = role.data.some((place) => withDefaults(role, place) !== "");
   const known = { when: (v) => disks.includes(v.disk) };
   const storage = [
     oneOf("disk", "Keep the data on", [MIRROR, ...disks], { required, default: "no disk" }),
@@ -75,7 +82,9 @@ export function wizard(screen, roles) {
     open(screen, {
       label: "Create",
       title: role.about,
-      about: role.packages.length ? `Each node needs: apt install ${role.packages.join(" ")}` : "",
+      about: role.packages.length
+        ? `Each node needs: apt install ${withDefaults(role, role.packages.join(" "))}`
+        : "",
       job: true,
       fields: fields(screen, role, await freeDisks(screen)),
       request: (values) => request(role, values),

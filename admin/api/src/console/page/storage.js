@@ -16,7 +16,7 @@ export const nodeNames = (screen) => screen.nodes.filter((n) => n.state !== "evi
 
 /** The fields of a new mirror. `more` is added to each. */
 export const mirrorFields = (screen, more = {}) => [
-  needed("size", "Size", "Such as 100G.", more),
+  needed("size", "Size of the mirror", "Such as 100G.", more),
   ...["First", "Second"].flatMap((which, i) => [
     oneOf(`node${i}`, `${which} node`, nodeNames(screen), { now: nodeNames(screen)[i], ...more }),
     needed(`volume${i}`, `${which} volume`, VOLUME, more),
