@@ -89,12 +89,21 @@ impl Cluster {
                 .sh("! systemctl -q is-enabled wolfpackd && ! systemctl -q is-active wolfpackd")?;
         }
         self.remember_package(&package)?;
+        self.enable_at_next_boot()?;
+        self.lab.install_link("/usr/bin/wolfpack-demo-app", &app)?;
+        self.lab.machine("a").write(SETTINGS, times().as_bytes())
+    }
+
+    /// Enables the package's units on machines that boot from now on.
+    ///
+    /// # Errors
+    /// The links cannot be made.
+    pub fn enable_at_next_boot(&self) -> Result<()> {
         for unit in UNITS {
             let wants = format!("/etc/systemd/system/multi-user.target.wants/{unit}");
             self.lab.install_link(&wants, &format!("/usr/lib/systemd/system/{unit}"))?;
         }
-        self.lab.install_link("/usr/bin/wolfpack-demo-app", &app)?;
-        self.lab.machine("a").write(SETTINGS, times().as_bytes())
+        Ok(())
     }
 
     /// Gives the machines today's package beside the first one, and returns its path there: a new

@@ -12,6 +12,7 @@ use wolfpack_vmlab::scenario::with_cluster;
 use wolfpack_vmlab::{Cluster, ClusterOptions, MachineOptions, cluster, roles};
 
 const MANUAL: &str = include_str!("../../../docs/ansible.md");
+const BOOT: &str = "cat /proc/sys/kernel/random/boot_id";
 const WITNESS_HOST: u8 = 3;
 
 /// Installs the collection from the package, and publishes two versions of an empty package.
@@ -61,6 +62,16 @@ fn the_playbooks_build_a_database_and_update_its_nodes() -> Result<()> {
         play(cluster, &later.to_string(), &[])?;
         ensure!(cluster.status("a")?.mirrors[0].bytes >= 160 << 20);
         ensure!(on("b", "su - postgres -c \"psql -c 'SELECT n FROM orders'\"")?.contains("42"));
+
+        // Last, because a reboot of these machines forgets all but the package and the cluster's files.
+        cluster.share_todays_package()?;
+        cluster.enable_at_next_boot()?;
+        on("a", "dpkg -i /share/repository/1.deb")?;
+        let boot = on("a", BOOT)?;
+        ensure!(changed(&play(cluster, update, &["-e", "wolfpack_reboot=always"])?) == ["a"]);
+        let machine = cluster.lab.machine_mut("a");
+        machine.wait_up()?;
+        ensure!(machine.sh(BOOT)? != boot, "the node has not rebooted");
         Ok(())
     })
 }
