@@ -89,7 +89,7 @@ impl Role {
             format!("eval wolfpack role create {name} {name} --address $ip/24 \"$(options)\"");
         println!("{}", self.on(cluster, "a", &format!("everywhere; before; {create}"))?);
         self.has_all(cluster)?;
-        if self.functions.contains("--mirror") {
+        if cluster.status("a")?.mirrors.iter().any(|mirror| mirror.name == name) {
             says(cluster, "a", &format!("database get Mirrors/{name} Standing"), "both")?;
         }
         // The checks of all roles together would take the whole emulated processor.
