@@ -62,6 +62,20 @@ fn an_mtu_black_hole_removes_no_node_and_a_node_that_cannot_join_is_reported() -
 
 #[test]
 fn clients_that_wait_on_a_dead_owner_get_a_reset() -> Result<()> {
+    clients_get_a_reset(|stage| {
+        // The owner reports its connections once a second, and nothing shows that it has.
+        stage.let_pass(Duration::from_secs(6));
+        stage.lab.power_cut("a").map(drop)
+    })
+}
+
+#[test]
+fn clients_that_connect_just_before_a_move_get_a_reset() -> Result<()> {
+    clients_get_a_reset(|stage| stage.lab.wolfpack("a", &["group", "move", "web"]).map(drop))
+}
+
+/// Connects clients to a server on node a, which outlives its addresses when they `leave`.
+fn clients_get_a_reset(leave: impl FnOnce(&mut Stage<'_>) -> Result<()>) -> Result<()> {
     if let Err(e) = netns::requirements() {
         eprintln!("SKIPPED: {e}");
         return Ok(());
@@ -84,9 +98,7 @@ fn clients_that_wait_on_a_dead_owner_get_a_reset() -> Result<()> {
         stage.lab.node("a").netns()?.thread("server", listen)?.join().expect("it ends")??;
     let connect = move || addresses.map(|ip| TcpStream::connect((ip, 7000)));
     let clients = stage.lab.client_ns.thread("client", connect)?.join().expect("it ends")?;
-    // The owner reports its connections once a second, and nothing shows that it has.
-    stage.let_pass(Duration::from_secs(6));
-    stage.lab.power_cut("a")?;
+    leave(&mut stage)?;
     for (client, ip) in clients.into_iter().zip(addresses) {
         let mut client = client?;
         client.set_read_timeout(Some(PATIENCE))?;

@@ -40,7 +40,11 @@ pub(crate) type Listed = BTreeMap<IpAddr, Vec<Connection>>;
 /// What needs the kernel.
 #[derive(Debug)]
 enum Errand {
-    List(BTreeSet<IpAddr>),
+    /// An `urgent` one does not wait for the rest: there will be no later list of an address.
+    List {
+        addresses: BTreeSet<IpAddr>,
+        urgent: bool,
+    },
     Tickle(IpAddr, Vec<Connection>),
 }
 
@@ -49,6 +53,8 @@ enum Errand {
 pub(crate) struct Connections {
     pub(crate) lists: Lists,
     errands: Sender<Errand>,
+    /// Whether the functional level has the message with a list.
+    may_send: bool,
 }
 
 impl Connections {
@@ -60,13 +66,22 @@ impl Connections {
         let (errands, inbox) = bounded(QUEUE);
         let thread = thread::Builder::new().name("connections".into()).stack_size(256 << 10);
         thread.spawn(move || work(&inbox, &done))?;
-        Ok(Self { lists: Lists::default(), errands })
+        Ok(Self { lists: Lists::default(), errands, may_send: false })
     }
 
     /// A monitor has said something; an address that has come online is tickled at once.
     pub(crate) fn on_monitor(&mut self, now: Instant, event: &MonitorEvent) {
-        self.lists.on_monitor(now, event);
+        if self.lists.on_monitor(now, event) {
+            self.list();
+        }
         self.tickle(now);
+    }
+
+    fn list(&self) {
+        let (addresses, urgent) = (self.lists.watched(), self.lists.has_gone_address());
+        if self.may_send && !addresses.is_empty() && self.errands.is_empty() {
+            let _ = self.errands.try_send(Errand::List { addresses, urgent });
+        }
     }
 
     fn tickle(&mut self, now: Instant) {
@@ -83,13 +98,8 @@ impl Effects {
         let own = &mut self.connections;
         own.lists.tick(now, core.other_members());
         own.tickle(now);
-        let addresses = own.lists.watched();
-        if core.functional_level() >= VersionRange::THIRD
-            && !addresses.is_empty()
-            && own.errands.is_empty()
-        {
-            let _ = own.errands.try_send(Errand::List(addresses));
-        }
+        own.may_send = core.functional_level() >= VersionRange::THIRD;
+        own.list();
     }
 
     /// The thread has listed the connections.
@@ -107,12 +117,14 @@ fn work(errands: &Receiver<Errand>, done: &Post<Done>) {
     for errand in errands {
         let begun = boottime();
         let result = match errand {
-            Errand::List(_) if begun < rested => continue,
-            Errand::List(addresses) => wolfpack_ipowner::connections(&addresses).map(|listed| {
-                rested = begun + boottime().since(begun) * REST;
-                // A busy core gets the next list.
-                let _ = done.try_send(Done::Connections(listed));
-            }),
+            Errand::List { urgent: false, .. } if begun < rested => continue,
+            Errand::List { addresses, .. } => {
+                wolfpack_ipowner::connections(&addresses).map(|listed| {
+                    rested = begun + boottime().since(begun) * REST;
+                    // A busy core gets the next list.
+                    let _ = done.try_send(Done::Connections(listed));
+                })
+            }
             Errand::Tickle(address, connections) => wolfpack_ipowner::tickle(address, &connections),
         };
         if let Err(e) = result

@@ -20,18 +20,42 @@ const PAUSES: [Duration; 3] =
 const KEPT: Duration = Duration::from_secs(900);
 /// Unchanged lists are sent again so often, so that they are kept.
 const REFRESH: Duration = Duration::from_secs(300);
+/// An address that has gone offline is listed for so long. Its server may outlive it, and then
+/// cannot close the connections that were opened since the last list.
+const LINGER: Duration = Duration::from_secs(3);
 
-/// An address that is online here, or is being started.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Phase {
+    Starting { call: u64 },
+    Online,
+    Stopping { call: u64 },
+    Gone { since: Instant },
+}
+
+/// An address of this node.
 #[derive(Debug)]
 struct Own {
     address: IpAddr,
-    /// The call that starts it; none once it is online.
-    starting: Option<u64>,
+    phase: Phase,
     /// None until it has had a connection: an idle address causes no message.
     listed: Option<Vec<Connection>>,
     /// The members that have this list.
     told: BTreeSet<NodeId>,
     former: Option<Former>,
+}
+
+impl Own {
+    /// Begins the rounds of tickles for these connections, and for those that are being tickled.
+    fn reset(&mut self, now: Instant, connections: Vec<Connection>) {
+        if connections.is_empty() {
+            return;
+        }
+        let earlier = self.former.take().map(|former| former.connections).unwrap_or_default();
+        let connections = union(connections, &earlier, 2 * CONNECTIONS_MAX);
+        let (count, address) = (connections.len(), self.address);
+        tracing::info!("resetting {count} connections to the former owner of {address}");
+        self.former = Some(Former { connections, next: now, rounds: 0 });
+    }
 }
 
 /// The connections of former owners, while they are tickled.
@@ -58,28 +82,39 @@ impl Lists {
         match command {
             MonitorCommand::Online { call, resource, .. } => {
                 if let Some(address) = address_of(resource) {
-                    let (starting, told) = (Some(*call), BTreeSet::new());
-                    let own = Own { address, starting, listed: None, told, former: None };
+                    let (phase, told) = (Phase::Starting { call: *call }, BTreeSet::new());
+                    let own = Own { address, phase, listed: None, told, former: None };
                     self.own.insert(resource.id, own);
                 }
             }
+            MonitorCommand::Offline { call, resource } => {
+                if let Some(own) = self.own.get_mut(resource) {
+                    (own.phase, own.former) = (Phase::Stopping { call: *call }, None);
+                }
+            }
             // The members keep the last list: what is still open when the address goes is dead.
-            MonitorCommand::Offline { resource, .. }
-            | MonitorCommand::Terminate { resource, .. } => drop(self.own.remove(resource)),
+            MonitorCommand::Terminate { resource, .. } => drop(self.own.remove(resource)),
             _ => {}
         }
     }
 
-    pub(super) fn on_monitor(&mut self, now: Instant, event: &MonitorEvent) {
+    /// Returns whether an address has gone, so that a list is due before its server stops.
+    pub(super) fn on_monitor(&mut self, now: Instant, event: &MonitorEvent) -> bool {
         match event {
             MonitorEvent::Done { call, resource, outcome } => {
-                let started = |own: &&mut Own| own.starting == Some(*call);
-                let Some(own) = self.own.get_mut(resource).filter(started) else { return };
+                let Some(own) = self.own.get_mut(resource) else { return false };
+                if own.phase == (Phase::Stopping { call: *call }) {
+                    own.phase = Phase::Gone { since: now };
+                    return true;
+                }
+                if own.phase != (Phase::Starting { call: *call }) {
+                    return false;
+                }
                 if outcome.is_err() {
                     self.own.remove(resource);
-                    return;
+                    return false;
                 }
-                own.starting = None;
+                own.phase = Phase::Online;
                 let mut connections = Vec::new();
                 self.theirs.retain(|&(_, address), (_, list)| {
                     if address == own.address {
@@ -87,27 +122,25 @@ impl Lists {
                     }
                     address != own.address
                 });
-                if !connections.is_empty() {
-                    let (count, address) = (connections.len(), own.address);
-                    tracing::info!(
-                        "resetting {count} connections to the former owner of {address}"
-                    );
-                    own.former = Some(Former { connections, next: now, rounds: 0 });
-                }
+                own.reset(now, connections);
             }
             MonitorEvent::Terminated { .. } => self.own.clear(),
             _ => {}
         }
+        false
     }
 
     /// Another node has sent a list.
     pub(crate) fn heard(&mut self, now: Instant, from: NodeId, list: ConnectionList) {
         let ConnectionList { address, mut connections } = list;
         self.theirs.remove(&(from, address));
-        if self.is_online(address) {
+        connections.retain(|connection| connection.client.is_ipv4() == address.is_ipv4());
+        // A move can be faster than the former owner's last list.
+        let is_online = |own: &&mut Own| own.address == address && own.phase == Phase::Online;
+        if let Some(own) = self.own.values_mut().find(is_online) {
+            own.reset(now, connections);
             return;
         }
-        connections.retain(|connection| connection.client.is_ipv4() == address.is_ipv4());
         // Twice a node's limit, because lists of addresses that it has given up are kept for a while.
         let of_sender = self.theirs.iter().filter(|((node, _), _)| *node == from);
         let held: usize = of_sender.map(|(_, (_, list))| list.len()).sum();
@@ -128,6 +161,9 @@ impl Lists {
     /// Time passes; these are the other members now.
     pub(super) fn tick(&mut self, now: Instant, members: BTreeSet<NodeId>) {
         self.theirs.retain(|_, (heard, _)| now.since(*heard) < KEPT);
+        self.own.retain(
+            |_, own| !matches!(own.phase, Phase::Gone { since } if now.since(since) >= LINGER),
+        );
         if now.since(self.refreshed) >= REFRESH {
             self.refreshed = now;
             self.own.values_mut().for_each(|own| own.told.clear());
@@ -137,12 +173,12 @@ impl Lists {
 
     /// The addresses whose connections another member may need.
     pub(super) fn watched(&self) -> BTreeSet<IpAddr> {
-        let online = self.own.values().filter(|own| own.starting.is_none());
-        online.filter(|_| !self.members.is_empty()).map(|own| own.address).collect()
+        let started = self.own.values().filter(|own| !matches!(own.phase, Phase::Starting { .. }));
+        started.filter(|_| !self.members.is_empty()).map(|own| own.address).collect()
     }
 
-    fn is_online(&self, address: IpAddr) -> bool {
-        self.own.values().any(|own| own.address == address && own.starting.is_none())
+    pub(super) fn has_gone_address(&self) -> bool {
+        self.own.values().any(|own| matches!(own.phase, Phase::Gone { .. }))
     }
 
     /// Takes the present connections, and returns the lists that the `idle` members lack.
@@ -154,8 +190,13 @@ impl Lists {
         let ready: Vec<NodeId> = self.members.iter().copied().filter(|&node| idle(node)).collect();
         let mut out = Vec::new();
         for own in self.own.values_mut() {
-            let Some(now) = listed.remove(&own.address) else { continue };
-            if own.listed.as_deref().unwrap_or_default() != now {
+            let Some(mut now) = listed.remove(&own.address) else { continue };
+            let before = own.listed.as_deref().unwrap_or_default();
+            if own.phase != Phase::Online {
+                // Without the address, a client does not learn that its connection was closed.
+                now = union(now, before, CONNECTIONS_MAX);
+            }
+            if before != now {
                 own.listed = Some(now);
                 own.told.clear();
             }
@@ -180,6 +221,15 @@ impl Lists {
         }
         out
     }
+}
+
+/// The connections of both lists, sorted, and at most `limit`.
+fn union(mut all: Vec<Connection>, more: &[Connection], limit: usize) -> Vec<Connection> {
+    all.extend(more);
+    all.sort_unstable();
+    all.dedup();
+    all.truncate(limit);
+    all
 }
 
 /// The address that a resource of a built-in type puts on this machine.

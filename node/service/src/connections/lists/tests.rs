@@ -68,8 +68,17 @@ fn a_list_goes_to_each_member_once_and_an_idle_address_causes_none() {
     lists.tick(at(1) + REFRESH, [node(2), node(3)].into());
     assert_eq!(told(&mut lists, 2, 0), [2, 3]);
     assert_eq!(told(&mut lists, 0, 0), [2, 3]);
+
+    let gone = at(1) + REFRESH;
     lists.on_command(&MonitorCommand::Offline { call: 8, resource: RESOURCE });
-    assert!(lists.watched().is_empty() && told(&mut lists, 1, 0).is_empty());
+    assert!(
+        lists
+            .on_monitor(gone, &MonitorEvent::Done { call: 8, resource: RESOURCE, outcome: Ok(()) })
+    );
+    assert_eq!(told(&mut lists, 1, 0), [2, 3], "a connection of the last moment");
+    assert!(told(&mut lists, 0, 0).is_empty(), "its client has not seen it close");
+    lists.tick(gone + LINGER, [node(2), node(3)].into());
+    assert!(lists.watched().is_empty() && told(&mut lists, 2, 0).is_empty());
 }
 
 #[test]
@@ -83,6 +92,8 @@ fn a_former_owners_connections_are_tickled_a_few_times_and_ones_own_never() {
     let rounds: Vec<u64> = (10..100).filter(|&s| !lists.due(at(s)).is_empty()).collect();
     assert_eq!(rounds, [11, 13, 19]);
     lists.heard(at(100), node(2), list(3));
+    lists.heard(at(100), node(3), list(1));
+    assert_eq!(lists.due(at(100)), [(ADDRESS, list(3).connections)], "late lists");
     lists.listed([(ADDRESS, list(2).connections)].into(), |_| true);
     assert_eq!(start(&mut lists, at(101), Ok(())), 0, "the same node has it again");
 }
