@@ -58,8 +58,10 @@ pub(crate) struct PauseWatch {
     fresh: Option<Highest>,
     fresh_since: Instant,
     fresh_before: Option<Highest>,
-    /// Number of samples taken at distinct times, capped once the baseline has enough.
+    /// Number of samples taken at distinct times.
     readings: u32,
+    /// The baseline has had enough samples. It stays in use when a longer lease would ask for more.
+    known: bool,
     last: Instant,
 }
 
@@ -75,6 +77,7 @@ impl PauseWatch {
             fresh_since: now,
             fresh_before: None,
             readings: 1,
+            known: false,
             last: now,
         }
     }
@@ -92,24 +95,24 @@ impl PauseWatch {
         let (lease, needed) = (times.lease, times.misses);
         // Heartbeats that arrive at nearly the same time may share one delay, so count them once.
         if now.since(self.last) >= times.heartbeat / 2 {
-            self.readings = self.readings.saturating_add(1).min(needed + 1);
+            self.readings = self.readings.saturating_add(1);
             self.last = now;
         }
         self.let_rise(now, times);
         let baseline = [self.previous, self.current].into_iter().flatten();
         let expected = baseline.map(|highest| highest.expected(now)).max().unwrap_or(offset);
         let ahead = offset - expected;
-        let known = self.readings > needed;
-        if known && ahead > i128::try_from(lease.as_nanos() / 4).unwrap_or(i128::MAX) {
+        self.known |= self.readings > needed;
+        if self.known && ahead > i128::try_from(lease.as_nanos() / 4).unwrap_or(i128::MAX) {
             *self = Self::new(now, clock);
             return Some(Duration::from_nanos(u64::try_from(ahead).unwrap_or(u64::MAX)));
         }
-        if known && now.since(self.current_since) >= lease * WINDOW_LEASES / 2 {
+        if self.known && now.since(self.current_since) >= lease * WINDOW_LEASES / 2 {
             self.previous = self.current.take().or(self.previous);
             self.current_since = now;
         }
         let read = Some(Highest { offset, at: now });
-        let place = if known { &mut self.fresh } else { &mut self.current };
+        let place = if self.known { &mut self.fresh } else { &mut self.current };
         *place = higher(*place, read);
         None
     }

@@ -1,6 +1,7 @@
 //! Tests of the pause detector: real pauses of this machine, and delay or drift that resembles one.
 
 use super::*;
+use crate::pause::PauseWatch;
 
 #[test]
 fn delay_is_no_pause_and_a_clock_that_stood_still_is() {
@@ -66,6 +67,20 @@ fn a_pause_is_noticed_though_most_of_what_waited_was_lost() {
     }
     let paused = |n: &HeartbeatNotice| matches!(n, HeartbeatNotice::Paused { .. });
     assert!(lab.notices().iter().any(paused), "the baseline rose by the first");
+}
+
+#[test]
+fn a_pause_is_noticed_just_after_the_lease_has_changed_its_length() {
+    let long = Times { misses: 8, ..Times::STANDARD };
+    let short = Times { misses: 4, ..long };
+    for (before, after, heartbeats) in [(short, long, 4), (short, long, 50), (long, short, 50)] {
+        let (mut watch, mut now) = (PauseWatch::new(START, START), START);
+        for _ in 0..heartbeats {
+            now += before.heartbeat;
+            assert_eq!(watch.observe(now, now, &before), None);
+        }
+        assert!(watch.observe(now, now + after.lease, &after).is_some(), "after {heartbeats}");
+    }
 }
 
 #[test]
