@@ -181,6 +181,10 @@ impl Cluster {
         let overlay = self.lab.share_dir().join(".overlay");
         std::fs::create_dir_all(&overlay)?;
         let (package, to) = (package.display().to_string(), overlay.display().to_string());
-        run("dpkg-deb", &["-x", &package, &to], None)
+        run("dpkg-deb", &["-x", &package, &to], None)?;
+        self.lab.install(
+            "/etc/systemd/system/systemd-tmpfiles-setup.service.d/users.conf",
+            "[Service]\nExecStartPre=-systemd-sysusers wolfpack.conf\n",
+        )
     }
 }

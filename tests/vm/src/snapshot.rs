@@ -36,9 +36,11 @@ const UNUSED: Duration = Duration::from_secs(3 * 86_400);
 const BEFORE: &str = "modprobe -a iscsi_tcp sd_mod sg dm_mod; systemctl start iscsid; \
     umount /share && ip neigh flush all; sync; echo 3 > /proc/sys/vm/drop_caches";
 
-/// What is done in a machine that comes from a snapshot.
+/// What is done in a machine that comes from a snapshot. `wplab-up` must not run again, because
+/// its line on the console would count as the next boot.
 const AFTER: &str = "mount -t 9p -o trans=virtio,version=9p2000.L,msize=262144,ro,cache=loose \
     share /share && { [ ! -d /share/.overlay ] || { cp -a /share/.overlay/. /; \
+    rm /etc/systemd/system/multi-user.target.wants/wplab-up.service; \
     systemctl daemon-reload; udevadm control --reload; systemctl restart systemd-modules-load; \
     systemctl --no-block start multi-user.target; }; } && \
     echo WPLAB-UP from a snapshot > /dev/console";

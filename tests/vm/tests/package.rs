@@ -154,9 +154,13 @@ fn reboot(cluster: &mut Cluster, node: &str) -> Result<()> {
         "the group moved because {because:?}, not because its node left"
     );
     cluster.lab.machine_mut(node).wait_up()?;
+    let console = cluster.lab.machine(node).console();
+    let boot = console.rsplit_once("Restarting system");
+    ensure!(boot.is_some_and(|(_, new)| new.contains("WPLAB-UP")), "no new boot: {console}");
     let early = cluster.lab.machine(node).read(EARLY)?;
     ensure!(early.is_empty(), "the service was stopped under process {early}, which needs it");
-    cluster.wait_members(&["a", "b"])
+    cluster.wait_members(&["a", "b"])?;
+    cluster.lab.machine(node).sh("systemctl start wolfpack-login.socket wolfpack-api").map(drop)
 }
 
 /// One node after the other gets another release; only then the cluster speaks as that one does, and the
