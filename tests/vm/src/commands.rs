@@ -10,6 +10,7 @@ use xtask::package::{self, Packing, Parts};
 use xtask::step::root;
 
 use crate::cluster::{Cluster, PATIENCE, QUORUM_LUN, times};
+use crate::machine::MachineOptions;
 
 /// Where the package is in the machines.
 const PACKAGE: &str = "/share/wolfpack.deb";
@@ -73,12 +74,28 @@ impl Cluster {
     /// # Errors
     /// It cannot be built or installed, or something is enabled by it.
     pub fn install_everywhere(&mut self) -> Result<()> {
+        self.install_except(None)
+    }
+
+    /// As [`Self::install_everywhere`], and adds a machine that has only the witness's package. It
+    /// boots with the nodes, because a machine that boots later gets their package too.
+    ///
+    /// # Errors
+    /// A package cannot be built or installed.
+    pub fn install_with_witness(&mut self, witness: &str, host: u8) -> Result<()> {
+        self.lab.add(witness, host, MachineOptions::default())?;
+        self.install_except(Some(witness))?;
+        self.install_witness(witness)?;
+        self.lab.machine(witness).sh("test ! -e /usr/sbin/wolfpackd").map(drop)
+    }
+
+    fn install_except(&mut self, witness: Option<&str>) -> Result<()> {
         let package = self.options.first_package.clone().map_or_else(|| self.pack(), Ok)?;
         std::fs::copy(&package, self.lab.share_dir().join("wolfpack.deb"))?;
         let app = self.lab.share(&Binaries::find()?.app)?;
         self.lab.boot()?;
         let command = format!("{APT} install {PACKAGE} && ln -sf {app} /usr/bin/wolfpack-demo-app");
-        let nodes: Vec<_> = self.nodes().collect();
+        let nodes: Vec<_> = self.nodes().filter(|m| Some(m.name()) != witness).collect();
         let jobs = nodes.iter().map(|m| m.start(&command)).collect::<Result<Vec<_>>>()?;
         for job in jobs {
             job.wait(PATIENCE)?.ok().context("installing the package")?;

@@ -9,7 +9,7 @@ use wolfpack_vmlab::cluster::{PATIENCE, wait_for};
 use wolfpack_vmlab::commands::SETTINGS;
 use wolfpack_vmlab::mirror::{power_on, says};
 use wolfpack_vmlab::scenario::with_cluster;
-use wolfpack_vmlab::{Cluster, ClusterOptions, MachineOptions, roles};
+use wolfpack_vmlab::{Cluster, ClusterOptions, roles};
 
 const GUIDE: &str = include_str!("../../../docs/getting-started.md");
 const WITNESS: &str = "c";
@@ -91,15 +91,13 @@ fn removal(cluster: &Cluster) -> Result<()> {
 
 /// "What you need", and step 1.
 fn prepare(cluster: &mut Cluster) -> Result<()> {
-    cluster.install_everywhere()?;
+    cluster.install_with_witness(WITNESS, WITNESS_HOST)?;
     let command = "vgcreate -q vg0 /dev/vdc && systemctl add-wants multi-user.target postgresql && systemctl start postgresql";
     let jobs = ["a", "b"].map(|node| cluster.lab.machine(node).start(command));
     for job in jobs {
         job?.wait(PATIENCE)?.ok()?;
     }
-    cluster.lab.add(WITNESS, WITNESS_HOST, MachineOptions::default())?;
-    cluster.lab.boot()?;
-    cluster.install_witness(WITNESS).map(drop)
+    Ok(())
 }
 
 /// Keeps each secret as it was first printed; later commands may show it shortened.

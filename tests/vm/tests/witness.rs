@@ -2,21 +2,19 @@
 
 use anyhow::{Context, Result, ensure};
 use wolfpack_lab::network::Wire;
-use wolfpack_vmlab::Cluster;
 use wolfpack_vmlab::cluster::wait_for;
 use wolfpack_vmlab::commands::SETTINGS;
-use wolfpack_vmlab::machine::MachineOptions;
-use wolfpack_vmlab::scenario::on_packages;
+use wolfpack_vmlab::scenario::with_cluster;
+use wolfpack_vmlab::{Cluster, ClusterOptions};
 
 const BOX: &str = "c";
 const HOST: u8 = 3;
 
 #[test]
 fn a_third_machine_is_the_witness() -> Result<()> {
-    on_packages("witness", |cluster| {
-        cluster.lab.add(BOX, HOST, MachineOptions::default())?;
-        cluster.lab.boot()?;
-        cluster.install_witness(BOX)?;
+    let machines = ClusterOptions { packaged: true, ..ClusterOptions::default() };
+    with_cluster("witness", machines, |cluster| {
+        cluster.install_with_witness(BOX, HOST)?;
         let invite = format!(
             "wolfpack-witness invite demo --size 100 --address {}",
             Wire::Storage.address(HOST)
