@@ -31,6 +31,8 @@ pub struct Domain {
     pub bound_by: Option<String>,
     /// Where a UUID belongs, if it has none.
     lacks_uuid: Option<usize>,
+    /// Where `persistent_state` belongs, if an emulated TPM does not have it.
+    lacks_persistence: Option<usize>,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -99,6 +101,7 @@ impl Domain {
                 .collect(),
             bound_by: None,
             lacks_uuid: child(root, "uuid").is_none().then(|| name.range().end),
+            lacks_persistence: None,
         };
         for device in child(root, "devices").iter().flat_map(Node::children) {
             domain.add(device).map_err(|why| wrong(device, why))?;
@@ -114,6 +117,11 @@ impl Domain {
         match (device.tag_name().name(), device.attribute("type").unwrap_or("file")) {
             (element @ ("hostdev" | "filesystem" | "shmem"), _) | (_, element @ "hostdev") => {
                 self.bound_by = Some(element.into());
+            }
+            ("tpm", _) if setting(device, "backend", "type") == Some("emulator") => {
+                self.lacks_persistence = child(device, "backend")
+                    .filter(|backend| !backend.has_attribute("persistent_state"))
+                    .and_then(|backend| Some(backend.attribute_node("type")?.range().end));
             }
             ("interface", _) if setting(device, "mac", "address").is_none() => {
                 return Err(
@@ -159,7 +167,8 @@ impl Domain {
         Ok(())
     }
 
-    /// The definition in which these disks are raw block devices. It gets `uuid` if it has none.
+    /// The definition in which these disks are raw block devices. It gets `uuid` if it has none, and
+    /// its TPM outlasts a stop: libvirt would delete that of a transient guest.
     #[must_use]
     pub fn with_devices(&self, devices: &[(usize, String)], uuid: Option<u128>) -> String {
         let disks = devices.iter().filter_map(|(index, path)| {
@@ -177,7 +186,9 @@ impl Domain {
             .lacks_uuid
             .zip(uuid)
             .map(|(at, uuid)| (at..at, format!("<uuid>{uuid:032x}</uuid>")));
-        let (mut changes, mut text): (Vec<_>, _) = (disks.chain(uuid).collect(), self.text.clone());
+        let tpm = self.lacks_persistence.map(|at| (at..at, " persistent_state='yes'".into()));
+        let mut changes: Vec<_> = disks.chain(uuid).chain(tpm).collect();
+        let mut text = self.text.clone();
         changes.sort_by_key(|(range, _)| range.start);
         changes.into_iter().rev().for_each(|(range, new)| text.replace_range(range, &new));
         text
@@ -211,6 +222,16 @@ mod tests {
             (disk.path.as_deref(), &*disk.format, disk.is_cached),
             (Some("/dev/a'&"), "raw", false)
         );
+    }
+
+    #[test]
+    fn an_emulated_tpm_outlasts_a_stop_unless_the_definition_says_otherwise() {
+        let tpm = |backend| with(&format!("<tpm><backend {backend}/></tpm>")).unwrap();
+        let kept = "type='emulator' persistent_state='yes' version='2.0'";
+        assert_eq!(tpm("type='emulator' version='2.0'").with_devices(&[], None), tpm(kept).text);
+        for same in [kept, "type='emulator' persistent_state='no'", "type='passthrough'"] {
+            assert_eq!(tpm(same).with_devices(&[], None), tpm(same).text);
+        }
     }
 
     #[test]
