@@ -38,6 +38,8 @@ struct RoleParameter {
     about: String,
     /// None: it is required.
     default: Option<String>,
+    /// What the node with the data has takes the place of the default.
+    detected: bool,
 }
 
 fn describe(file: file::RoleFile) -> RoleStatus {
@@ -46,6 +48,7 @@ fn describe(file: file::RoleFile) -> RoleStatus {
     let parameters = file.parameter.into_iter().map(|(name, p)| RoleParameter {
         name: name.into_inner(),
         about: p.about,
+        detected: p.detected,
         default: p.default.map(toml::Spanned::into_inner),
     });
     RoleStatus {

@@ -198,8 +198,12 @@ fn show(output: &mut Output, role: &str) -> Result<(), Failure> {
     for (name, parameter) in &file.parameter {
         let (name, default) =
             (name.get_ref(), parameter.default.as_ref().map(|text| text.get_ref().as_str()));
-        table.row(&[name, default.unwrap_or("(required)"), &parameter.about]);
-        parameters.push(json!({ "name": name, "default": default, "about": parameter.about }));
+        let file::Parameter { about, detected, .. } = parameter;
+        let shown = if *detected { "(detected)" } else { default.unwrap_or("(required)") };
+        table.row(&[name, shown, about]);
+        parameters.push(
+            json!({ "name": name, "default": default, "detected": detected, "about": about }),
+        );
     }
     if !parameters.is_empty() {
         text += &format!("\n{}", table.render(0));

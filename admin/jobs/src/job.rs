@@ -12,6 +12,7 @@ use wolfpack_types::jobs::NewJob;
 use crate::goal::Goal;
 use crate::machine::Script;
 use crate::role::Instance;
+use crate::role::detect::Detection;
 
 /// Bounds what a script or a large cluster adds to the record.
 const LINE_CHARS_MAX: usize = 1000;
@@ -40,6 +41,8 @@ pub struct Job {
     /// How often a quorum had been forced at its start.
     pub(crate) forced: String,
     pub(crate) role: Option<Instance>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) detection: Option<Detection>,
     /// By node.
     pub(crate) facts: BTreeMap<String, Facts>,
 }
@@ -126,6 +129,7 @@ impl Job {
             undo: Vec::new(),
             forced,
             role: None,
+            detection: None,
             facts: BTreeMap::new(),
         }
     }

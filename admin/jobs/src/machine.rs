@@ -13,6 +13,7 @@ use wolfpack_types::jobs::{ExistingData, Order, Reboot, Storage};
 
 use crate::job::{Facts, Job};
 use crate::role::Instance;
+use crate::role::detect::Detection;
 
 /// The files of `scripts/`, which say what they do.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -32,8 +33,9 @@ pub(crate) enum Script {
 }
 
 impl Script {
-    pub(crate) fn text(self) -> String {
+    pub(crate) fn text(self, job: &Job) -> String {
         let own = match self {
+            Self::Inspect if job.detection.is_some() => include_str!("scripts/detect.sh"),
             Self::Inspect => include_str!("scripts/inspect.sh"),
             Self::Format => include_str!("scripts/format.sh"),
             Self::Copy => include_str!("scripts/copy.sh"),
@@ -129,6 +131,7 @@ pub(crate) fn set_up(
         }
         all.extend(variables(role, job, s));
         environment.clone_from(&role.values);
+        environment.extend(job.detection.iter().flat_map(Detection::environment));
     }
     environment.extend(all.into_iter().map(|(name, value)| (format!("WOLFPACK_{name}"), value)));
     Ok(environment)

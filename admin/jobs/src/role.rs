@@ -2,6 +2,7 @@
 //! remove it.
 
 pub(crate) mod create;
+pub(crate) mod detect;
 mod expand;
 pub mod file;
 mod fitness;

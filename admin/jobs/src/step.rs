@@ -138,7 +138,7 @@ impl Attempt {
         }
         if !self.process.has_begun() {
             let environment = machine::set_up(script, job, s, &stored::roles(service)?)?;
-            self.process.start(&script.text(), &environment)?;
+            self.process.start(&script.text(job), &environment)?;
         }
         let output = match self.process.outcome(script.may_be_killed()) {
             // Its lines are not for people.

@@ -139,7 +139,7 @@ impl Record {
         let key = jobs::key(self.number);
         let mut ops = vec![set(key.clone(), PROGRESS_VALUE, &"")];
         if self.job.is_over() {
-            (self.job.role, self.job.facts) = Default::default();
+            (self.job.role, self.job.detection, self.job.facts) = Default::default();
             ops.push(TreeOp::DeleteValue { key: KEY.into(), name: ORDER_VALUE.into() });
         }
         ops.push(set(key.clone(), JOB_VALUE, &self.job));

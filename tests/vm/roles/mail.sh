@@ -5,7 +5,11 @@ everywhere() {
 before() {
     postconf -e myhostname=mail.lab mydestination=lab mail_spool_directory=/var/mail/ smtpd_peername_lookup=no \
         smtpd_tls_security_level=none alias_maps= default_transport=error
-    printf '%s\n' 'mail_location = maildir:/var/mail/%u' 'disable_plaintext_auth = no' 'ssl = no' > /etc/dovecot/local.conf
+    case $(dovecot --version) in
+        2.3.*) set -- 'mail_location = maildir:/var/mail/%u' 'disable_plaintext_auth = no' ;;
+        *) set -- 'mail_driver = maildir' 'mail_path = /var/mail/%{user}' 'auth_allow_cleartext = yes' ;;
+    esac
+    printf '%s\n' "$@" 'ssl = no' > /etc/dovecot/local.conf
     install -d -o lab -g lab /var/mail/lab /var/mail/lab/cur /var/mail/lab/new /var/mail/lab/tmp
     printf 'Subject: 0\n\n' > /var/mail/lab/new/first
 }

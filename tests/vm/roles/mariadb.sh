@@ -1,7 +1,7 @@
 options() { echo "--mirror 96M --on a:vg0,b:vg0"; }
 before() {
     printf '%s\n' '[mariadbd]' innodb_log_file_size=8M skip_name_resolve > /etc/mysql/mariadb.conf.d/80-lab.cnf
-    systemctl start mariadb
+    systemctl restart mariadb
     mariadb -e "CREATE DATABASE lab; CREATE TABLE lab.t AS SELECT 0 AS n; GRANT ALL ON lab.* TO lab IDENTIFIED BY 'secret'"
 }
 put() {

@@ -1,11 +1,11 @@
 options() { echo "--mirror 128M --on a:vg0,b:vg0"; }
 before() {
-    systemctl start postgresql@15-main
+    systemctl start "postgresql@$(pg_lsclusters -h | awk '{ print $1 "-" $2 }')"
     su - postgres -c "psql -c \"ALTER ROLE postgres PASSWORD 'secret'; CREATE TABLE t AS SELECT 0 AS n\""
 }
 put() {
-    /usr/lib/postgresql/15/bin/psql "postgresql://postgres:secret@$ip?sslmode=disable" -XAtc "INSERT INTO t VALUES ($1)"
+    psql "postgresql://postgres:secret@$ip?sslmode=disable" -XAtc "INSERT INTO t VALUES ($1)"
 }
 get() {
-    /usr/lib/postgresql/15/bin/psql "postgresql://postgres:secret@$ip?sslmode=disable" -XAtc 'SELECT n FROM t'
+    psql "postgresql://postgres:secret@$ip?sslmode=disable" -XAtc 'SELECT n FROM t'
 }

@@ -1,7 +1,7 @@
 options() { echo "--mirror 96M --on a:vg0,b:vg0"; }
 before() {
     printf '%s\n' 'loopback_users = none' 'disk_free_limit.absolute = 1MB' > /etc/rabbitmq/rabbitmq.conf
-    systemctl start rabbitmq-server
+    systemctl restart rabbitmq-server
     ip=127.0.0.1 put 0
 }
 put() {

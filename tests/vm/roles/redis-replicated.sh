@@ -1,9 +1,5 @@
 # like redis
 options() { echo "--from a"; }
 everywhere() {
-    echo 'requirepass secret' >> /etc/redis/redis.conf
-}
-before() {
-    systemctl start redis-server
-    redis-cli -a secret sadd numbers 0
+    echo 'requirepass secret' >> "/etc/$server/$server.conf"
 }

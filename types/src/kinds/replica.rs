@@ -81,6 +81,8 @@ pub struct ReplicaProperties {
 pub fn read(given: &Given) -> Result<ReplicaProperties, PropertyError> {
     accept(NAME, given)?;
     let get = |name: &str, default| given.get(name).map_or(default, String::as_str);
+    // Stored resources rely on these defaults, which must name the same data on every node and after
+    // every upgrade. So they stay Debian 12's, and roles give the paths that they have found.
     let (engine, port, account, [data, config, program]) = match get("engine", "") {
         "mariadb" => (
             Engine::Mariadb,

@@ -12,6 +12,7 @@ use wolfpack_types::kinds::{ip_address, physical_disk};
 use wolfpack_types::mirror::asked::{Filesystem, Line, NewMirror};
 use wolfpack_types::valid_name;
 
+use super::detect::{self, Detection};
 use super::file::RoleFile;
 use super::fitness::{differences, number};
 use super::{Instance, READ, SERVERS, set, together};
@@ -22,7 +23,7 @@ use crate::machine::Script;
 /// Fresh installations differ by less.
 const DATA_NOISE_BYTES: u64 = 4 << 20;
 
-/// Checks all that needs no look at the machines.
+/// Checks all that needs no look at the machines. After a [`Detection`] it is called again.
 pub(crate) fn open(
     s: &ClusterStatus,
     others: &[Instance],
@@ -30,8 +31,17 @@ pub(crate) fn open(
     new: &NewRole,
     job: &mut Job,
 ) -> Result<(), String> {
-    let role = file.expand(new, owners(s, new)?)?;
+    let nodes = owners(s, new)?;
+    let (role, detection) = match job.role {
+        None => (file.expand(new, nodes)?, Detection::of(file, new)),
+        Some(_) => (file.expand(&detect::finish(file, new, &nodes[0], job)?, nodes)?, None),
+    };
     check_names(s, &role)?;
+    if let Some(detection) = detection {
+        detection.begin(&role.nodes[0], job);
+        job.role = Some(role);
+        return Ok(());
+    }
     check_storage(s, &role, new)?;
     let nested =
         |a: &String, b: &String| Path::new(a).starts_with(b) || Path::new(b).starts_with(a);

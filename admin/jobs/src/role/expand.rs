@@ -71,7 +71,11 @@ impl RoleFile {
         values
             .extend(OF_GUESTS.iter().filter(|_| self.guest).map(|&name| (name.into(), "x".into())));
         self.list(self.parameter.values().flat_map(|p| &p.default), &values)?;
-        for name in self.parameter.keys() {
+        for (name, parameter) in &self.parameter {
+            if parameter.detected && (parameter.default.is_none() || self.script.detect.is_empty())
+            {
+                return Err(self.wrong(name, "'detected' needs a default, and the script 'detect'"));
+            }
             let text = name.get_ref();
             let plain =
                 !text.is_empty() && text.bytes().all(|b| b.is_ascii_lowercase() || b == b'_');
@@ -330,6 +334,7 @@ impl Instance {
         if kind == generic_service::NAME {
             let unit = generic_service::read(&properties).map_err(|e| e.to_string())?.unit;
             self.files.extend(unit.ends_with(".service").then(|| start_guard(&unit, &self.name)));
+            self.units.retain(|disabled| *disabled != unit);
             self.units.push(unit);
         }
         let settings: Vec<_> =

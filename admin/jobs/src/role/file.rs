@@ -6,6 +6,7 @@ use std::io::Read;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use toml::{Spanned, Value};
 use wolfpack_insight::lines::Lines;
@@ -61,11 +62,25 @@ pub struct Parameter {
     pub about: String,
     /// None: it is required.
     pub default: Option<Text>,
+    /// What the script `detect` finds takes the place of the default.
+    #[serde(default)]
+    pub detected: bool,
+}
+
+/// A role file that is another one with some words replaced.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Variant {
+    like: Text,
+    replace: Vec<(Text, String)>,
 }
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub(crate) struct Scripts {
+    /// It is not stored with the role, because 0.2.0 refuses a script that it does not know.
+    #[serde(skip_serializing)]
+    pub(super) detect: String,
     pub(crate) verify: String,
     pub(crate) prepare: String,
     pub(crate) restore: String,
@@ -91,23 +106,59 @@ pub fn find(name: &str) -> Result<RoleFile, String> {
 /// # Errors
 /// What is wrong with the file, and in which line.
 pub fn read(path: &Path) -> Result<RoleFile, String> {
+    let text = text_of(path)?;
+    let keys = decode::<toml::Table>(path, text.clone());
+    match keys.is_ok_and(|(keys, _)| keys.contains_key("like")) {
+        true => parse(path, vary(path, text)?),
+        false => parse(path, text),
+    }
+}
+
+/// The text that a [`Variant`] stands for. Its model is beside it, or shipped.
+fn vary(path: &Path, text: String) -> Result<String, String> {
+    let (Variant { like, replace }, text) = decode(path, text)?;
+    let wrong = |item: &Text, why: &str| at(path, &text, &item.span(), why);
+    let name = format!("{}.toml", like.get_ref());
+    let places = [path.with_file_name(&name), Path::new(DIRECTORIES[0]).join(&name)];
+    let model = places.iter().find(|model| *model != path && model.exists());
+    let mut varied = text_of(model.ok_or_else(|| wrong(&like, "there is no such role"))?)?;
+    for (old, new) in &replace {
+        let count = varied.matches(old.get_ref()).count();
+        if count == 0 || old.get_ref().is_empty() {
+            return Err(wrong(old, &format!("{name} has no '{}'", old.get_ref())));
+        }
+        if (varied.len() - count * old.get_ref().len() + count * new.len()) as u64 > BYTES_MAX {
+            return Err(wrong(old, &format!("the role gets longer than {} KiB", BYTES_MAX >> 10)));
+        }
+        varied = varied.replace(old.get_ref(), new);
+    }
+    Ok(varied)
+}
+
+fn text_of(path: &Path) -> Result<String, String> {
     let (mut bytes, shown) = (Vec::new(), path.display());
     let read = File::open(path).and_then(|file| file.take(BYTES_MAX + 1).read_to_end(&mut bytes));
     if read.map_err(|e| format!("cannot read {shown}: {e}"))? as u64 > BYTES_MAX {
         return Err(format!("{shown} is longer than {} KiB", BYTES_MAX >> 10));
     }
     let text = utf16(&bytes).or_else(|| String::from_utf8(bytes).ok());
-    parse(path, text.ok_or_else(|| format!("{shown} is not valid UTF-8"))?)
+    text.ok_or_else(|| format!("{shown} is not valid UTF-8"))
 }
 
 pub(super) fn parse(path: &Path, text: String) -> Result<RoleFile, String> {
+    let (file, text) = decode(path, text)?;
+    let file = RoleFile { path: path.into(), text, ..file };
+    file.check().map(|()| file)
+}
+
+/// Also returns the text that the spans refer to.
+fn decode<T: DeserializeOwned>(path: &Path, text: String) -> Result<(T, String), String> {
     let attempt = |text: String| match toml::from_str(&text) {
-        Ok(file) => Ok(RoleFile { path: path.into(), text, ..file }),
+        Ok(file) => Ok((file, text)),
         Err(e) => Err(at(path, &text, &e.span().unwrap_or_default(), e.message())),
     };
     let text = plain(text);
-    let file = attempt(text.clone()).or_else(|_| attempt(plain_blanks(&text)))?;
-    file.check().map(|()| file)
+    attempt(text.clone()).or_else(|_| attempt(plain_blanks(&text)))
 }
 
 fn at(path: &Path, text: &str, span: &Range<usize>, why: &str) -> String {

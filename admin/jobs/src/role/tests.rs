@@ -1,6 +1,8 @@
 //! Role files, and the plan of `role create` with a failure at each step.
 
+use std::fs;
 use std::path::Path;
+use std::process::Command;
 
 use wolfpack_types::api::{ClusterStatus, NodeState};
 use wolfpack_types::jobs::{NewRole, Order, Storage};
@@ -10,7 +12,7 @@ use super::{create, decide};
 use crate::fixtures;
 use crate::job::tests::{job_of, play};
 use crate::job::{Action, Job};
-use crate::machine::Script;
+use crate::machine::{self, Script};
 
 const ROLE: &str = r#"about = "A server"
 packages = ["db-${version}"]
@@ -34,10 +36,14 @@ fn order() -> NewRole {
     NewRole { role, group, address, storage, ..NewRole::default() }
 }
 
+fn cluster() -> ClusterStatus {
+    let nodes = vec![fixtures::node(1, "a", NodeState::Up), fixtures::node(2, "b", NodeState::Up)];
+    ClusterStatus { node: "a".into(), nodes, ..fixtures::status() }
+}
+
 /// The job after its checks, where node b differs by this fact.
 fn planned(new: &NewRole, on_b: &str) -> Result<Job, String> {
-    let nodes = vec![fixtures::node(1, "a", NodeState::Up), fixtures::node(2, "b", NodeState::Up)];
-    let s = ClusterStatus { node: "a".into(), nodes, ..fixtures::status() };
+    let s = cluster();
     let mut job = job_of(Order::RoleCreate(new.clone()));
     create::open(&s, &[], &parse(ROLE)?, new, &mut job)?;
     job.steps.clear();
@@ -98,6 +104,7 @@ fn a_wrong_file_is_refused_with_line_and_reason() {
         ("db-${version}", "db-${verison}", "2: there is no parameter 'verison'"),
         ("db@${version}", "db@${version", "9: '${' lacks"),
         ("version =", "name =", "5: a parameter's name"),
+        ("{ default", "{ detected = true, default", "5: 'detected' needs"),
         ("resource.server", "resource.data", "6: this name"),
         ("type =", "#", "6: the resource needs 'type'"),
         ("unit =", "units =", "9: type generic-service has no property"),
@@ -159,5 +166,71 @@ fn after_any_failure_the_original_runs_again_and_never_beside_the_group() {
             }
         }
         assert_eq!((exists, prepared), (false, 0), "step {failing}");
+    }
+}
+
+/// The job after node b has run this script `detect`. None: b has 0.2.0.
+fn detected(script: Option<&str>, set: &[(&str, &str)]) -> Result<Job, String> {
+    let more = "detected = true }\nport = { default = '1', about = '', detected = true }\n";
+    let text = ROLE.replace(" }\n", &format!(", {more}"));
+    let file = parse(&format!("{text}[script]\ndetect = '{}'", script.unwrap_or(":")))?;
+    let parameters = set.iter().map(|&(name, value)| (name.into(), value.into())).collect();
+    let (s, new) = (cluster(), NewRole { from: Some("b".into()), parameters, ..order() });
+    let mut job = job_of(Order::RoleCreate(new.clone()));
+    job.steps.clear();
+    create::open(&s, &[], &file, &new, &mut job)?;
+    let nodes: Vec<_> = job.steps.drain(..).filter_map(|step| step.node).collect();
+    assert_eq!(nodes, ["b", "a"]);
+    let mut shell = Command::new("sh");
+    shell.envs(machine::set_up(Script::Inspect, &job, &s, &[])?);
+    let output = shell.args(["-ec", &Script::Inspect.text(&job)]).output().unwrap().stdout;
+    let facts = machine::facts(job.role.as_ref().unwrap(), &String::from_utf8(output).unwrap());
+    job.facts.insert("b".into(), facts);
+    job.detection.take_if(|_| script.is_none());
+    create::open(&s, &[], &file, &new, &mut job).map(|()| job)
+}
+
+#[test]
+fn what_is_detected_replaces_a_default_but_not_what_is_set() {
+    let script = Some("echo noise=1 >&2; echo version=2; echo port=9$version");
+    for (script, set, package, said) in [
+        (script, &[][..], "db-2", "found port=9, version=2"),
+        (script, &[("version", "3")], "db-3", "found port=93"),
+        (Some(":"), &[], "db-1", "defaults apply"),
+        (None, &[], "db-1", "older Wolfpack"),
+    ] {
+        let job = detected(script, set).unwrap();
+        assert!(job.lines[0].contains(said), "{:?}", job.lines);
+        assert!(job.facts.is_empty() && job.detection.is_none());
+        let role = job.role.unwrap();
+        assert_eq!(role.packages, [package]);
+        let stored = toml::to_string(&role.scripts).unwrap();
+        assert!(!stored.contains("detect"), "0.2.0 could not read {stored}");
+    }
+    for (script, said) in [
+        ("printf version=2; fail which", "on node b, which"),
+        ("false", "the script detect of the role fails"),
+        ("echo name=x", "'name', which is no detected parameter"),
+    ] {
+        assert!(detected(Some(script), &[]).unwrap_err().contains(said), "{script}");
+    }
+}
+
+#[test]
+fn a_variant_is_its_model_with_other_words() {
+    let dir = tempfile::tempdir().unwrap();
+    fs::write(dir.path().join("db.toml"), ROLE).unwrap();
+    let variant = |like: &str, old: &str, new: &str| {
+        let path = dir.path().join("fork.toml");
+        fs::write(&path, format!("like = '{like}'\nreplace = [['{old}', '{new}']]")).unwrap();
+        file::read(&path)
+    };
+    assert_eq!(variant("db", "db", "fork").unwrap().data[0].get_ref(), "/var/lib/fork");
+    for (wrong, said) in [
+        (variant("fork", "db", "x"), ":1: there is no such role"),
+        (variant("db", "bd", "x"), ":2: db.toml has no 'bd'"),
+        (variant("db", "db", &"x".repeat(20_000)), ":2: the role gets longer"),
+    ] {
+        assert!(wrong.unwrap_err().contains(said), "{said}");
     }
 }

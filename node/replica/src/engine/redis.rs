@@ -1,4 +1,5 @@
-//! Redis 7 and later. It acknowledges a write before it copies it, so a good copy is only a recent one.
+//! Redis 7 and later, and Valkey. They acknowledge a write before they copy it, so a good copy is only
+//! a recent one.
 
 use std::net::{IpAddr, Ipv4Addr};
 use std::process::{Child, Command};
@@ -26,7 +27,9 @@ impl<'a> Redis<'a> {
     }
 
     fn client(&self, host: IpAddr, arguments: &[&str]) -> Command {
-        let mut command = self.site.command(&self.site.tool("redis-cli"));
+        let server = self.site.properties.program.file_name().unwrap_or_default().to_string_lossy();
+        let name = if server.starts_with("valkey") { "valkey-cli" } else { "redis-cli" };
+        let mut command = self.site.command(&self.site.tool(name));
         command.args([
             "-e",
             "--user",

@@ -17,13 +17,13 @@ export async function freeDisks(screen) {
   return [...disks, ...screen.mirrors].filter((d) => !used.has(d.name)).map((d) => d.name);
 }
 
-/** Puts the defaults of a role's parameters in place of their names.
+/** Puts the defaults of a role's parameters in place of their names. A detected one is not known yet.
  * @type {(role: any, text: string) => string} */
 const withDefaults = (role, text) =>
-  text.replace(
-    /\$\{(\w+)\}/g,
-    (whole, name) => role.parameters.find((p) => p.name === name)?.default ?? whole,
-  );
+  text.replace(/\$\{(\w+)\}/g, (whole, name) => {
+    const parameter = role.parameters.find((p) => p.name === name);
+    return parameter?.detected ? name.toUpperCase() : (parameter?.default ?? whole);
+  });
 
 function fields(screen, role, disks) {
   const required = role.data.some((place) => withDefaults(role, place) !== "");
@@ -41,7 +41,10 @@ function fields(screen, role, disks) {
   const parameter = (p) =>
     p.default === null
       ? needed(`set-${p.name}`, label(p.name), p.about, role.guest && { value: "lines" })
-      : optional(`set-${p.name}`, label(p.name), p.about, { default: p.default, rare: true });
+      : optional(`set-${p.name}`, label(p.name), p.about, {
+          default: p.detected ? "detected" : p.default,
+          rare: true,
+        });
   return [
     needed("group", "Name of the group"),
     ...(role.guest

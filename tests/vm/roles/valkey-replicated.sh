@@ -1,0 +1,2 @@
+# like redis-replicated
+export server=valkey

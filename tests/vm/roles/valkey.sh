@@ -1,0 +1,2 @@
+# like redis
+export server=valkey
