@@ -19,7 +19,7 @@ pub(crate) enum Access {
     Create {
         /// Who will use it; events and logs have this name
         name: String,
-        /// viewer: see everything; operator: also online, offline, move, pause; administrator: change everything
+        /// viewer: see states, settings and events; operator: also online, offline, move, pause; administrator: change everything
         #[arg(long, value_parser = right)]
         right: Right,
         /// Days until it expires

@@ -17,7 +17,7 @@ pub(crate) enum Exit {
     /// A value is refused, or the name is taken.
     Invalid = 4,
     NoQuorum = 5,
-    /// Regrouping or overloaded: try again.
+    /// Regrouping or overloaded, or the state of an object does not allow it.
     Busy = 6,
     /// No service answers on this node.
     NotRunning = 7,
@@ -34,7 +34,7 @@ Exit codes:
   3  not found
   4  already exists, or invalid value
   5  no quorum
-  6  busy or regrouping: try again
+  6  busy, regrouping, or not possible in the present state: see the message
   7  wolfpackd is not running on this node, or does not answer
   8  started, but failed or not finished in time; validate: errors found";
 

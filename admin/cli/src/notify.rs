@@ -22,7 +22,7 @@ const LINE_BYTES_MAX: u64 = 16 << 10;
 
 #[derive(Subcommand, Debug)]
 pub(crate) enum Notify {
-    /// Add a receiver; it gets each incident, and each problem that opens or closes
+    /// Add a receiver; it is told of incidents, and of problems that open or close
     Add(Add),
     /// List the receivers, and whether messages reach them
     List,

@@ -376,7 +376,8 @@ fn witness(s: &ClusterStatus) -> Option<Problem> {
     }
     s.quorum.witness_slow.then(|| {
         let what = format!(
-            "the witness {place} answers too late: if a node fails, the groups of the others restart"
+            "the witness {place} answers too late: if a node fails, the groups of the others are \
+             held or restarted"
         );
         Problem::warning(what, "'wolfpack quorum explain' shows the times")
     })

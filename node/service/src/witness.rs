@@ -358,7 +358,7 @@ fn answers_in_time(job: &Job, naming: &Naming) -> Result<(), ErrorReply> {
         kind: ErrorKind::Invalid,
         what: format!(
             "the witness {} answers after {took} ms, and the times of this cluster leave it {most} ms: a node that \
-             takes over would stop its own groups first",
+             takes over would hold or stop its own groups first",
             shown_place(&job.place)
         ),
         advice: "choose a nearer machine, or a slower profile ('standard' or 'wan'); nothing was changed".into(),

@@ -315,7 +315,7 @@ pub struct QuorumStatus {
     /// The witness does not answer, as far as this node or the leader knows.
     #[serde(default)]
     pub witness_fails: bool,
-    /// It is on another machine, and answers so late that a node which takes over would end its own groups first.
+    /// It is on another machine, and answers so late that a node which takes over would hold or stop its own groups first.
     #[serde(default)]
     pub witness_slow: bool,
     /// It is on another machine, whose disk lacks room for what a takeover writes.
