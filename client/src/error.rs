@@ -113,15 +113,18 @@ impl ClientError {
 }
 
 const START: &str = "start it with 'systemctl start wolfpackd', or give its socket with --socket";
+const CHECK: &str = "its configuration is invalid: 'wolfpack config check \
+                     /etc/wolfpack/wolfpack.toml' shows the error";
 
 /// What lets the service of this machine run, by its configuration: a start may be of no use.
 fn to_start(config: &Path) -> &'static str {
-    let text = match std::fs::read_to_string(config) {
+    let text = match wolfpack_os::read_config(config) {
         Err(e) if e.kind() == io::ErrorKind::NotFound => {
             return "this machine does not belong to a cluster: 'wolfpack cluster create NAME' creates \
                  one, 'wolfpack node join TOKEN' joins one ('wolfpack node token' on one of its \
                  nodes prints the token)";
         }
+        Err(e) if e.kind() == io::ErrorKind::InvalidData => return CHECK,
         // Not for this user's eyes.
         Err(_) => return START,
         Ok(text) => text,
@@ -129,10 +132,7 @@ fn to_start(config: &Path) -> &'static str {
     let joined = std::fs::read_to_string(joined_path(config)).unwrap_or_default();
     match Config::parse_with(&text, &joined) {
         Ok(_) => START,
-        Err(_) => {
-            "its configuration is invalid: 'wolfpack config check /etc/wolfpack/wolfpack.toml' \
-             shows the error"
-        }
+        Err(_) => CHECK,
     }
 }
 
@@ -152,5 +152,9 @@ mod tests {
                     [[peer]]\nid = 1\nname = \"a\"\naddresses = { lan = \"10.0.0.1\" }\n";
         std::fs::write(&file, good).unwrap();
         assert_eq!(to_start(&file), START);
+        std::fs::write(&file, good.replace('\n', "\r")).unwrap();
+        assert_eq!(to_start(&file), START);
+        std::fs::write(&file, b"# Stra\xdfe").unwrap();
+        assert_eq!(to_start(&file), CHECK);
     }
 }

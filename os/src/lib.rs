@@ -4,6 +4,7 @@
 #![forbid(unsafe_code)]
 
 mod clock;
+mod config;
 mod device;
 mod file;
 pub mod mountinfo;
@@ -19,6 +20,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use serde::Serialize;
 
 pub use clock::boottime;
+pub use config::{CONFIG_BYTES_MAX, read_config};
 pub use device::DeviceNumber;
 pub use file::{replace_file, update_file};
 pub use process::deleted_program;

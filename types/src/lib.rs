@@ -57,6 +57,7 @@ pub mod secrets;
 pub mod security;
 pub mod sole;
 pub mod store;
+pub mod text;
 mod time;
 pub mod times;
 pub mod tree;

@@ -132,7 +132,7 @@ fn collect(session: &Session, output: &mut Output, place: &Path) -> Result<(), F
         }
     }
     for path in [places.config.clone(), wolfpack_types::config::joined_path(&places.config)] {
-        let (Ok(text), Some(name)) = (fs::read_to_string(&path), path.file_name()) else {
+        let (Ok(text), Some(name)) = (wolfpack_os::read_config(&path), path.file_name()) else {
             continue;
         };
         keep(&name.to_string_lossy(), &settings(&text))?;

@@ -14,8 +14,9 @@ use crate::session::{CONFIG, Session};
 use crate::table::clean;
 
 /// Of this node, if this user may read them; once for all resources of a text.
-static NETWORKS: LazyLock<Option<Vec<Network>>> =
-    LazyLock::new(|| Some(Config::parse(&std::fs::read_to_string(CONFIG).ok()?).ok()?.networks));
+static NETWORKS: LazyLock<Option<Vec<Network>>> = LazyLock::new(|| {
+    Some(Config::parse(&wolfpack_os::read_config(CONFIG.as_ref()).ok()?).ok()?.networks)
+});
 
 pub(crate) fn warn(name: &str, kind: &str, properties: &BTreeMap<String, String>) {
     let doubt = |needed: Equipment| match needed {

@@ -80,7 +80,7 @@ pub(crate) fn check_config(path: &Path, output: &mut Output) -> Result<(), Failu
         Err(e) if e.kind() == io::ErrorKind::NotFound => String::new(),
         read => read.map_err(|e| failed("read", &beside, &e))?,
     };
-    let config = Config::parse_with(&text_file::read(path)?, &joined)
+    let config = Config::parse_with(&text_file::read_config(path)?, &joined)
         .map_err(|e| Failure::new(Exit::Invalid, format!("{}: {e}", path.display()), ""))?;
     let budget = config.times.budget();
     let remote = config.witness.as_ref().is_some_and(|witness| is_remote_witness(&witness.place));

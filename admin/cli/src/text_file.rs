@@ -5,7 +5,7 @@ use std::fs::File;
 use std::io::{self, Read};
 use std::path::Path;
 
-use wolfpack_insight::text::{plain, utf16};
+use wolfpack_types::text::{plain, utf16};
 
 use crate::exit::{Exit, Failure};
 
@@ -26,7 +26,19 @@ const OTHERS: [(&[u8], &str, &str); 5] = [
 /// # Errors
 /// It cannot be read, is too long, empty, or no text in UTF-8: then with the line of the first byte that is none.
 pub(crate) fn read(path: &Path) -> Result<String, Failure> {
-    String::from_utf8(bytes(path)?).map(plain).map_err(|e| {
+    read_at_most(path, BYTES_MAX)
+}
+
+/// Accepts what [`wolfpack_os::read_config`] accepts, and explains a refusal in more detail.
+///
+/// # Errors
+/// As [`read`].
+pub(crate) fn read_config(path: &Path) -> Result<String, Failure> {
+    read_at_most(path, wolfpack_os::CONFIG_BYTES_MAX)
+}
+
+fn read_at_most(path: &Path, max: u64) -> Result<String, Failure> {
+    String::from_utf8(bytes(path, max)?).map(plain).map_err(|e| {
         let at = e.utf8_error().valid_up_to();
         let line = 1 + e.as_bytes()[..at].iter().filter(|&&b| b == b'\n').count();
         let what = format!("{}:{line}: this is not valid UTF-8", path.display());
@@ -34,16 +46,16 @@ pub(crate) fn read(path: &Path) -> Result<String, Failure> {
     })
 }
 
-/// The same for files of other programs, which read bytes: what is no UTF-8 becomes U+FFFD. That does no
+/// As [`read`], for files of other programs, which read bytes: what is no UTF-8 becomes U+FFFD. That does no
 /// harm in a comment; the reader refuses it elsewhere.
 ///
 /// # Errors
 /// It cannot be read, is too long, empty, or no text.
 pub(crate) fn read_foreign(path: &Path) -> Result<String, Failure> {
-    bytes(path).map(|bytes| plain(String::from_utf8_lossy(&bytes).into_owned()))
+    bytes(path, BYTES_MAX).map(|bytes| plain(String::from_utf8_lossy(&bytes).into_owned()))
 }
 
-fn bytes(path: &Path) -> Result<Vec<u8>, Failure> {
+fn bytes(path: &Path, max: u64) -> Result<Vec<u8>, Failure> {
     let shown = path.display();
     let failed = |e: io::Error| {
         let missing = e.kind() == io::ErrorKind::NotFound;
@@ -52,12 +64,12 @@ fn bytes(path: &Path) -> Result<Vec<u8>, Failure> {
     };
     let mut bytes = Vec::new();
     let file = File::open(path).map_err(failed)?;
-    file.take(BYTES_MAX + 1).read_to_end(&mut bytes).map_err(failed)?;
+    let saved = file.take(max + 1).read_to_end(&mut bytes).map_err(failed)?;
     if let Some(text) = utf16(&bytes) {
         bytes = text.into_bytes();
     }
-    let (what, advice) = if bytes.len() as u64 > BYTES_MAX {
-        (format!("is longer than {} MiB", BYTES_MAX >> 20), "")
+    let (what, advice) = if saved.max(bytes.len()) as u64 > max {
+        (format!("is longer than {} MiB", max >> 20), "")
     } else if let Some((_, what, advice)) = OTHERS.iter().find(|(head, ..)| bytes.starts_with(head))
     {
         ((*what).into(), *advice)
@@ -85,6 +97,28 @@ mod tests {
         ] {
             assert_eq!(plain(saved.into()), want, "{saved:?}");
         }
+    }
+
+    #[test]
+    fn a_configuration_is_checked_as_the_node_reads_it() {
+        let path = std::env::temp_dir().join(format!("wolfpack-config-{}", std::process::id()));
+        let wide = |unit: &[u8], count| [b"\xff\xfe".to_vec(), unit.repeat(count)].concat();
+        for (content, accepted) in [
+            (b"a\rb\r".to_vec(), true),
+            (wide(b"a\0", 3), true),
+            (vec![b'#'; 1 << 20], true),
+            (vec![b'#'; (1 << 20) + 1], false),
+            (wide(b"a\0", 1 << 19), false),
+            // Three bytes each in UTF-8.
+            (wide(b"\xac\x20", 400_000), false),
+            (b"# Stra\xdfe".to_vec(), false),
+        ] {
+            std::fs::write(&path, &content).unwrap();
+            let checked = read_config(&path).ok();
+            assert_eq!(checked.is_some(), accepted, "{} bytes", content.len());
+            assert_eq!(checked, wolfpack_os::read_config(&path).ok());
+        }
+        std::fs::remove_file(&path).unwrap();
     }
 
     #[test]

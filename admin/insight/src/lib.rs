@@ -28,9 +28,10 @@ pub mod receivers;
 pub mod servers;
 mod source;
 pub mod story;
-pub mod text;
 pub mod tokens;
 pub mod why;
+
+pub use wolfpack_types::text;
 
 pub use source::{Door, Service};
 

@@ -70,7 +70,7 @@ fn look(config: &Arc<Config>, workers: &mut Workers) -> Result<()> {
 
 fn main() -> Result<()> {
     let path = Args::parse().config;
-    let text = fs::read_to_string(&path).with_context(|| path.display().to_string())?;
+    let text = wolfpack_os::read_config(&path).with_context(|| path.display().to_string())?;
     let config =
         Config::parse_with(&text, &fs::read_to_string(joined_path(&path)).unwrap_or_default());
     let config = Arc::new(config.with_context(|| path.display().to_string())?);

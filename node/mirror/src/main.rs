@@ -48,7 +48,7 @@ fn main() -> ExitCode {
 
 fn configure(file: &Path) -> Result<Config, String> {
     let failed = |file: &Path, e: &dyn std::error::Error| format!("{}: {e}", file.display());
-    let text = fs::read_to_string(file).map_err(|e| failed(file, &e))?;
+    let text = wolfpack_os::read_config(file).map_err(|e| failed(file, &e))?;
     let beside = joined_path(file);
     let joined = match fs::read_to_string(&beside) {
         Err(e) if e.kind() == io::ErrorKind::NotFound => String::new(),

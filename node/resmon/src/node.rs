@@ -9,14 +9,12 @@ use std::path::{Path, PathBuf};
 use nix::sys::memfd::{MFdFlags, memfd_create};
 use serde::{Deserialize, Serialize};
 use wolfpack_netdrv::{ClusterKey, KeyError};
+use wolfpack_os::{CONFIG_BYTES_MAX, read_config};
 use wolfpack_types::codec::{self, DecodeError};
 use wolfpack_types::config::{Config, ConfigError, joined_path};
 use wolfpack_types::{ClusterId, NodeInc};
 
 use crate::cgroup::Base;
-
-/// No configuration is longer.
-const CONFIG_BYTES_MAX: u64 = 1 << 20;
 
 /// A node that cannot be started.
 #[derive(Debug, thiserror::Error)]
@@ -77,13 +75,10 @@ impl Node {
     /// # Errors
     /// Either cannot be read or used; the words say which and why.
     pub(crate) fn load(path: &Path) -> Result<Self, NodeError> {
-        let fail = |source| NodeError::Read { path: path.into(), source };
-        let mut text = String::new();
-        let file = File::open(path).map_err(|source| match source.kind() {
+        let text = read_config(path).map_err(|source| match source.kind() {
             io::ErrorKind::NotFound => NodeError::NoConfig { path: path.into() },
-            _ => fail(source),
+            _ => NodeError::Read { path: path.into(), source },
         })?;
-        file.take(CONFIG_BYTES_MAX).read_to_string(&mut text).map_err(fail)?;
         let config = with_joined(path, &text)?;
         let key = ClusterKey::load(&config.key_file)?;
         Ok(Self { text, path: path.into(), config, key })

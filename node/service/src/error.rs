@@ -30,8 +30,6 @@ pub(crate) enum StartError {
     NoConfig { path: PathBuf },
     #[error("{}: {source}", path.display())]
     Config { path: PathBuf, source: ConfigError },
-    #[error("{}: the configuration is larger than {max} bytes", path.display())]
-    TooLarge { path: PathBuf, max: u64 },
     #[error(transparent)]
     Key(#[from] KeyError),
     #[error(
@@ -96,7 +94,6 @@ impl StartError {
             Self::Read { .. }
             | Self::NoConfig { .. }
             | Self::Config { .. }
-            | Self::TooLarge { .. }
             | Self::Key(_)
             | Self::OtherNodeKey { .. }
             | Self::NoRealtime { .. }

@@ -1,6 +1,5 @@
 //! Loads and validates the configuration, the key and the store.
 
-use std::fs::File;
 use std::io::{self, BufRead, BufReader, ErrorKind, Read, Write};
 use std::os::unix::net::UnixStream;
 use std::path::Path;
@@ -14,21 +13,12 @@ use wolfpack_types::{NodeInc, Rules, VersionRange};
 use crate::args::exit;
 use crate::error::StartError;
 
-/// No configuration is longer.
-const CONFIG_BYTES_MAX: u64 = 1 << 20;
-
 /// Reads and checks the configuration.
 pub(crate) fn config(path: &Path) -> Result<Config, StartError> {
-    let read = |source| StartError::Read { path: path.to_owned(), source };
-    let file = File::open(path).map_err(|source| match source.kind() {
+    let text = wolfpack_os::read_config(path).map_err(|source| match source.kind() {
         ErrorKind::NotFound => StartError::NoConfig { path: path.to_owned() },
-        _ => read(source),
+        _ => StartError::Read { path: path.to_owned(), source },
     })?;
-    let mut text = String::new();
-    file.take(CONFIG_BYTES_MAX + 1).read_to_string(&mut text).map_err(read)?;
-    if text.len() as u64 > CONFIG_BYTES_MAX {
-        return Err(StartError::TooLarge { path: path.to_owned(), max: CONFIG_BYTES_MAX });
-    }
     let joined = match std::fs::read_to_string(joined_path(path)) {
         Err(e) if e.kind() == ErrorKind::NotFound => String::new(),
         read => read.map_err(|source| StartError::Read { path: joined_path(path), source })?,
@@ -216,10 +206,10 @@ mod tests {
         assert!(text.contains("node.toml") && text.contains("line 17"), "{text}");
         assert_eq!(syntax.exit_code(), 78);
 
-        std::fs::write(&path, [0xff, 0xfe]).unwrap();
+        std::fs::write(&path, [0xff, 0xfe, 0x61]).unwrap();
         assert!(config(&path).unwrap_err().in_full().contains("UTF-8"));
         std::fs::write(&path, vec![b'#'; 2 << 20]).unwrap();
-        assert!(config(&path).unwrap_err().to_string().contains("larger"));
+        assert!(config(&path).unwrap_err().in_full().contains("larger"));
     }
 
     #[test]

@@ -60,6 +60,22 @@ fn a_good_configuration_is_checked_without_starting() {
 }
 
 #[test]
+fn a_configuration_is_read_whichever_editor_saved_it() {
+    let dir = prepared();
+    let good = config(dir.path());
+    let windows = format!("\u{feff}{}", good.replace('\n', "\r\n"));
+    for saved in [
+        good.replace('\n', "\r").into_bytes(),
+        windows.encode_utf16().flat_map(u16::to_le_bytes).collect(),
+        windows.encode_utf16().flat_map(u16::to_be_bytes).collect(),
+        windows.into_bytes(),
+    ] {
+        fs::write(dir.path().join("node.toml"), saved).unwrap();
+        assert_ends(&run(dir.path(), &["--check"]), 0, "time budget after a power cut");
+    }
+}
+
+#[test]
 fn wrong_configurations_and_keys() {
     let dir = prepared();
     let good = config(dir.path());
