@@ -26,15 +26,21 @@ pub(crate) enum Token {
 }
 
 impl Token {
-    const fn lines(self) -> (&'static str, &'static str) {
-        match self {
+    /// Its lines in the section `totem`.
+    pub(crate) fn totem(self) -> String {
+        let (times, link) = match self {
             Self::Default => ("token: 3000\n  token_coefficient: 0", ""),
             Self::Short => (
                 "token: 70\n  token_retransmits_before_loss_const: 2\n  join: 30\n  consensus: 84\n  \
                  token_coefficient: 0",
                 "knet_ping_interval: 200\n    knet_ping_timeout: 1000\n    knet_pong_count: 1",
             ),
+        };
+        let mut text = format!("  {times}\n");
+        for number in 0..NETS.len() {
+            text += &format!("  interface {{\n    linknumber: {number}\n    {link}\n  }}\n");
         }
+        text
     }
 }
 
@@ -113,14 +119,11 @@ fn memberships(log: &Path) -> usize {
 }
 
 fn config(count: u8, token: Token, realtime: bool, key: &str, log: &Path) -> String {
-    let (totem, link) = token.lines();
+    let totem = token.totem();
     let mut text = format!(
         "totem {{\n  version: 2\n  transport: knet\n  cluster_name: bench\n  crypto_cipher: aes256\n  \
-         crypto_hash: sha256\n  keyfile: {key}\n  {totem}\n"
+         crypto_hash: sha256\n  keyfile: {key}\n{totem}"
     );
-    for number in 0..NETS.len() {
-        text += &format!("  interface {{\n    linknumber: {number}\n    {link}\n  }}\n");
-    }
     text += "}\nnodelist {\n";
     for n in 1..=count {
         text += &format!("  node {{\n    nodeid: {n}\n    name: n{n}\n");

@@ -4,7 +4,7 @@
 //! Our side is the driver alone (`netdrv/examples/wolfpack-net-bench.rs`) where the driver is
 //! measured, and whole daemons where a failover is.
 
-mod corosync;
+pub(crate) mod corosync;
 mod idle;
 mod judge;
 pub(crate) mod keepalived;

@@ -36,15 +36,21 @@ const fn case(name: &'static str, play: Play) -> Case {
     }
 }
 
-pub(super) const ALL: [Case; 11] = [
+pub(super) const ALL: [Case; 12] = [
     case("two nodes and a witness disk", plain),
     case("two nodes and a witness machine", witness_machine),
     Case { nodes: 3, quorum: LabQuorum::Majority, ..case("three nodes", plain) },
     Case { profile: Profile::Fast, ..case("profile fast", plain) },
+    Case {
+        nodes: 3,
+        quorum: LabQuorum::Majority,
+        profile: Profile::Turbo,
+        ..case("three nodes, tuned: profile turbo", plain)
+    },
     case("the standby is lost", |stage| lose_standby(stage, "a", "b")),
     case("the standby is lost, and was the leader", |stage| lose_standby(stage, "b", "a")),
     case("the other node has just joined", |stage| after_return(stage, false)),
-    case("the witness has just left the view", |stage| after_return(stage, true)),
+    case("about a second after the other node rejoined", |stage| after_return(stage, true)),
     Case { nodes: 3, ..case("the second of three nodes, with a witness", second_failure) },
     case("a resource cannot be held", not_held),
     Case { mixed: true, ..case("during a rolling upgrade", plain) },

@@ -12,8 +12,7 @@ use xtask::{setup, step};
 
 use crate::failover::machine;
 use crate::net::lab::{median, spread};
-
-const PEERS: [&str; 2] = ["keepalived", "Pacemaker"];
+use crate::troubles::PEERS;
 
 #[derive(Args, Debug)]
 pub(crate) struct Options {
@@ -34,8 +33,8 @@ pub(crate) struct Options {
 pub(crate) fn run(options: &Options) -> Result<()> {
     let chosen: Vec<_> =
         cases::ALL.iter().filter(|case| case.name.contains(&options.only)).collect();
-    let with_peers = PEERS.iter().any(|peer| peer.contains(&options.only));
-    ensure!(with_peers || !chosen.is_empty(), "no case has '{}' in its name", options.only);
+    let peers: Vec<_> = PEERS.iter().filter(|peer| peer.name.contains(&options.only)).collect();
+    ensure!(!peers.is_empty() || !chosen.is_empty(), "no case has '{}' in its name", options.only);
     let mut steps = step::Steps::new(3);
     steps.announce("set-up");
     setup::run()?;
@@ -46,7 +45,7 @@ pub(crate) fn run(options: &Options) -> Result<()> {
         options.binaries.as_deref(),
         &["wolfpack-witness"],
     )?;
-    steps.announce("power cuts, about 10 s each");
+    steps.announce("power cuts, about 10 s each, and up to a minute for a peer");
     let mut rows: Vec<(&str, Vec<f64>)> = Vec::new();
     for case in chosen {
         if let Err(why) = case.can_run() {
@@ -60,10 +59,11 @@ pub(crate) fn run(options: &Options) -> Result<()> {
         eprintln!("    {}: {all:.0?} ms", case.name);
         rows.push((case.name, all));
     }
-    if with_peers {
-        let runs = (0..options.n).map(|_| crate::troubles::peers_outages(&programs));
-        let (first, second) = runs.collect::<Result<_>>()?;
-        rows.extend(PEERS.into_iter().zip([first, second]));
+    for peer in peers {
+        let runs = (0..options.n).map(|_| peer.outage(&programs));
+        let all: Vec<f64> = runs.collect::<Result<_>>().context(peer.name)?;
+        eprintln!("    {}: {all:.0?} ms", peer.name);
+        rows.push((peer.name, all));
     }
     println!(
         "\n{}; {} runs each.\n\n| case | min / median / max |\n|---|---|",

@@ -15,7 +15,8 @@ pub(super) fn svg(bars: &[(&str, f64)]) -> String {
     );
     for (row, (name, seconds)) in bars.iter().enumerate() {
         let (y, width) = ((row + 2) * ROW, seconds / most * LONGEST);
-        let colour = if super::PEERS.contains(name) { "#8b949e" } else { "#1f6feb" };
+        let colour =
+            if super::PEERS.iter().any(|peer| peer.name == *name) { "#8b949e" } else { "#1f6feb" };
         out += &format!(
             "<g transform='translate({LEFT} {y})'><text x='-8' text-anchor='end'>{name}</text>\
              <rect y='-13' width='{width:.1}' height='17' fill='{colour}'/>\

@@ -29,6 +29,7 @@ pub(crate) struct Options {
 
 /// A fault, and how long it lasts.
 type Trouble = (Fault, Duration);
+type Play = fn(&Path, Trouble) -> Result<Cost>;
 
 const TROUBLES: [(&str, Fault, u64); 10] = [
     ("the switches pass nothing for 3 s", Fault::Silence, 3000),
@@ -69,22 +70,31 @@ pub(crate) fn run(options: &Options) -> Result<()> {
     Ok(())
 }
 
-/// Milliseconds without an answer after the loss of the owner: of keepalived, and of Pacemaker.
-pub(crate) fn peers_outages(programs: &Path) -> Result<(f64, f64)> {
-    let ms = |cost: Result<Cost>| match cost? {
-        Cost::Outage { total_us, .. } => Ok(Duration::from_micros(total_us).as_secs_f64() * 1000.0),
-        cost @ Cost::StaysDown => anyhow::bail!("a peer was {cost}"),
-    };
-    let trouble = (Fault::OwnerLost, Duration::ZERO);
-    thread::scope(|scope| {
-        let first = scope.spawn(|| clusters::keepalived(programs, trouble));
-        let second = ms(clusters::pacemaker(programs, trouble))?;
-        Ok((ms(first.join().expect("it does not panic"))?, second))
-    })
+/// Another cluster manager, with its settings.
+pub(crate) struct Peer {
+    pub(crate) name: &'static str,
+    play: Play,
+}
+
+pub(crate) const PEERS: [Peer; 3] = [
+    Peer { name: "keepalived", play: clusters::keepalived },
+    Peer { name: "Pacemaker", play: clusters::pacemaker },
+    Peer { name: "Pacemaker, tuned: token 70 ms", play: clusters::tuned_pacemaker },
+];
+
+impl Peer {
+    /// Milliseconds without an answer after the loss of the owner.
+    pub(crate) fn outage(&self, programs: &Path) -> Result<f64> {
+        match (self.play)(programs, (Fault::OwnerLost, Duration::ZERO))? {
+            Cost::Outage { total_us, .. } => {
+                Ok(Duration::from_micros(total_us).as_secs_f64() * 1000.0)
+            }
+            cost @ Cost::StaysDown => anyhow::bail!("the cluster was {cost}"),
+        }
+    }
 }
 
 fn side_by_side(programs: &Path, trouble: Trouble) -> Result<Vec<String>> {
-    type Play = fn(&Path, Trouble) -> Result<Cost>;
     let all: [Play; 3] = [clusters::wolfpack, clusters::pacemaker, clusters::keepalived];
     thread::scope(|scope| {
         let playing = all.map(|play| scope.spawn(move || play(programs, trouble)));
