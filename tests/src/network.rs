@@ -76,7 +76,7 @@ fn port(label: &str, wire: Wire) -> String {
 }
 
 /// The switch.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Switch {
     ns: Netns,
 }

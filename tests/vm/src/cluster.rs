@@ -17,6 +17,7 @@ use wolfpack_lab::watch::verdict;
 use wolfpack_types::api::{ClusterStatus, Reply, ServiceState};
 use wolfpack_types::objects::GroupState;
 
+use crate::Debian;
 use crate::lab::{Lab, LabOptions};
 use crate::lio::{self, Lio};
 use crate::machine::{Machine, Pause};
@@ -26,6 +27,9 @@ use crate::target::Target;
 pub const PATIENCE: Duration = Duration::from_secs(300);
 /// The group of all scenarios.
 pub const GROUP: &str = "web";
+/// The third machine of two nodes, and its number.
+pub const WITNESS: &str = "c";
+pub const WITNESS_HOST: u8 = 3;
 /// The array's logical unit of the witness, and that of the group's data.
 pub const QUORUM_LUN: u32 = 1;
 pub const DATA_LUN: u32 = 2;
@@ -112,8 +116,8 @@ pub struct ClusterOptions {
     pub default_times: bool,
     /// Made from the package by the three commands of a stranger, not by the lab's files.
     pub packaged: bool,
-    /// The package that is installed first, if not today's.
-    pub first_package: Option<std::path::PathBuf>,
+    /// The packages that are installed first, if not today's: that of nodes, then that of the witness.
+    pub first_packages: Vec<std::path::PathBuf>,
     pub lab: LabOptions,
 }
 
@@ -128,9 +132,26 @@ impl Default for ClusterOptions {
             extra: String::new(),
             default_times: std::env::var_os(DEFAULT_TIMES_VARIABLE).is_some(),
             packaged: false,
-            first_package: None,
+            first_packages: Vec::new(),
             lab: LabOptions { luns: vec![QUORUM_BYTES, DATA_BYTES], ..LabOptions::default() },
         }
+    }
+}
+
+impl ClusterOptions {
+    /// Containers with the packages and the product's own times.
+    #[must_use]
+    pub fn containers() -> Self {
+        let mut options = Self { packaged: true, default_times: true, ..Self::default() };
+        options.lab.containers = true;
+        options
+    }
+
+    /// With these releases, as [`LabOptions::debian`] takes them.
+    #[must_use]
+    pub fn on(mut self, releases: &[Debian]) -> Self {
+        self.lab.debian = releases.into();
+        self
     }
 }
 
@@ -162,6 +183,7 @@ pub struct Cluster {
     pub client_ns: Netns,
     pub(crate) options: ClusterOptions,
     lio: Option<Lio>,
+    pub(crate) has_witness_machine: bool,
     /// Where among the address watcher's breaches those of a frozen machine begin, and how many.
     stale: (usize, usize),
 }
@@ -200,7 +222,17 @@ impl Cluster {
         let target = lab.target.image(DATA_LUN);
         let image = lio.as_ref().map_or(target, |lio| lio.image(DATA_LUN).to_owned());
         let disk = DiskWatcher::start(&image)?;
-        Ok(Self { lab, client, address, disk, client_ns, options, lio, stale: (0, 0) })
+        Ok(Self {
+            lab,
+            client,
+            address,
+            disk,
+            client_ns,
+            options,
+            lio,
+            has_witness_machine: false,
+            stale: (0, 0),
+        })
     }
 
     /// Boots the machines, configures and starts the service, makes the cluster and the group, and
@@ -324,7 +356,8 @@ impl Cluster {
 
     /// The machines that are nodes.
     pub fn nodes(&self) -> impl Iterator<Item = &Machine> {
-        self.lab.machines.iter().filter(|m| m.name() != lio::NAME)
+        let others = self.lab.machines.iter().filter(|m| m.name() != lio::NAME);
+        others.filter(|m| !(self.has_witness_machine && m.name() == WITNESS))
     }
 
     fn config(&self, name: &str) -> String {
@@ -348,10 +381,28 @@ impl Cluster {
         }
         let disk = self.place(self.options.witness, QUORUM_LUN);
         text += &format!("[witness]\ndisk = \"{disk}\"\nexclusion = \"reserve\"\n\n");
-        if !self.options.default_times {
-            text += &times();
-        }
-        text + &self.options.extra
+        text + &self.settings() + &self.options.extra
+    }
+
+    /// What the lab adds to the product's default configuration.
+    #[must_use]
+    pub fn settings(&self) -> String {
+        if self.options.default_times { String::new() } else { times() }
+    }
+
+    /// Waits until a node says that all is well, and that any one machine may fail.
+    ///
+    /// # Errors
+    /// It does not in time: what it says.
+    pub fn wait_well(&self, node: &str) -> Result<()> {
+        wait_for("all to be well", || {
+            let said = self.wolfpack(node, "status").map_err(|e| format!("{e:#}"))?;
+            if said.contains("all is well") && said.contains("any one of") {
+                Ok(())
+            } else {
+                Err(said)
+            }
+        })
     }
 
     /// Names of the nodes.

@@ -1,16 +1,15 @@
 //! A cluster as a stranger makes it: the package installed by `apt`, then three commands. Nothing is
-//! configured by the lab but the times, which are those of machines under emulation.
+//! configured by the lab but the times of machines under emulation.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
 use wolfpack_lab::binaries::Binaries;
 use wolfpack_lab::netns::run;
-use xtask::package::{self, Packing, Parts};
-use xtask::step::root;
+use wolfpack_lab::network::Wire;
 
-use crate::cluster::{Cluster, PATIENCE, QUORUM_LUN, times};
-use crate::machine::MachineOptions;
+use crate::cluster::{Cluster, PATIENCE, QUORUM_LUN, WITNESS, WITNESS_HOST, wait_for};
+use crate::{MachineOptions, packages};
 
 /// Where the package is in the machines.
 const PACKAGE: &str = "/share/wolfpack.deb";
@@ -43,22 +42,12 @@ impl Cluster {
         self.lab.machine(machine).start(&command)?.wait(PATIENCE)?.ok()
     }
 
-    /// Installs the package of the witness on a machine.
+    /// Installs today's package of the witness on its machine.
     ///
     /// # Errors
     /// It cannot be built, or what apt said.
-    pub fn install_witness(&self, machine: &str) -> Result<String> {
-        self.install_file(machine, &self.lab.share(&self.pack_witness()?)?)
-    }
-
-    /// Builds that package in the lab's directory.
-    ///
-    /// # Errors
-    /// It cannot be built.
-    pub fn pack_witness(&self) -> Result<PathBuf> {
-        let programs = Binaries::find()?;
-        let parts = Parts { sources: root(), programs: programs.directory() };
-        package::build_witness(parts, self.lab.dir(), Packing::Quick)
+    pub fn install_witness(&self) -> Result<String> {
+        self.install_file(WITNESS, &self.lab.share(&packages::of_witness()?)?)
     }
 
     /// Removes it and all that a node leaves.
@@ -74,28 +63,13 @@ impl Cluster {
     /// # Errors
     /// It cannot be built or installed, or something is enabled by it.
     pub fn install_everywhere(&mut self) -> Result<()> {
-        self.install_except(None)
-    }
-
-    /// As [`Self::install_everywhere`], and adds a machine that has only the witness's package. It
-    /// boots with the nodes, because a machine that boots later gets their package too.
-    ///
-    /// # Errors
-    /// A package cannot be built or installed.
-    pub fn install_with_witness(&mut self, witness: &str, host: u8) -> Result<()> {
-        self.lab.add(witness, host, MachineOptions::default())?;
-        self.install_except(Some(witness))?;
-        self.install_witness(witness)?;
-        self.lab.machine(witness).sh("test ! -e /usr/sbin/wolfpackd").map(drop)
-    }
-
-    fn install_except(&mut self, witness: Option<&str>) -> Result<()> {
-        let package = self.options.first_package.clone().map_or_else(|| self.pack(), Ok)?;
+        let package =
+            self.options.first_packages.first().cloned().map_or_else(packages::of_nodes, Ok)?;
         std::fs::copy(&package, self.lab.share_dir().join("wolfpack.deb"))?;
         let app = self.lab.share(&Binaries::find()?.app)?;
         self.lab.boot()?;
         let command = format!("{APT} install {PACKAGE} && ln -sf {app} /usr/bin/wolfpack-demo-app");
-        let nodes: Vec<_> = self.nodes().filter(|m| Some(m.name()) != witness).collect();
+        let nodes: Vec<_> = self.nodes().collect();
         let jobs = nodes.iter().map(|m| m.start(&command)).collect::<Result<Vec<_>>>()?;
         for job in jobs {
             job.wait(PATIENCE)?.ok().context("installing the package")?;
@@ -105,17 +79,16 @@ impl Cluster {
             machine
                 .sh("! systemctl -q is-enabled wolfpackd && ! systemctl -q is-active wolfpackd")?;
         }
-        self.remember_package(&package)?;
-        self.enable_at_next_boot()?;
-        self.lab.install_link("/usr/bin/wolfpack-demo-app", &app)?;
-        self.lab.machine("a").write(SETTINGS, times().as_bytes())
+        if !self.options.lab.containers {
+            self.remember_package(&package)?;
+            self.enable_at_next_boot()?;
+            self.lab.install_link("/usr/bin/wolfpack-demo-app", &app)?;
+        }
+        self.lab.machine("a").write(SETTINGS, self.settings().as_bytes())
     }
 
     /// Enables the package's units on machines that boot from now on.
-    ///
-    /// # Errors
-    /// The links cannot be made.
-    pub fn enable_at_next_boot(&self) -> Result<()> {
+    fn enable_at_next_boot(&self) -> Result<()> {
         for unit in UNITS {
             let wants = format!("/etc/systemd/system/multi-user.target.wants/{unit}");
             self.lab.install_link(&wants, &format!("/usr/lib/systemd/system/{unit}"))?;
@@ -124,24 +97,77 @@ impl Cluster {
     }
 
     /// Gives the machines today's package beside the first one, and returns its path there: a new
-    /// one, because they cache `/share`. A machine that boots from now on has it installed.
+    /// one, because they cache `/share`. A virtual machine that boots from now on has it installed.
     ///
     /// # Errors
     /// It cannot be built.
     pub fn share_todays_package(&self) -> Result<String> {
-        let package = self.pack()?;
-        self.remember_package(&package)?;
+        let package = packages::of_nodes()?;
+        if !self.options.lab.containers {
+            self.remember_package(&package)?;
+        }
         self.lab.share(&package)
     }
 
-    /// Builds the package in the lab's directory.
+    /// Adds the machine [`WITNESS`], switched off.
     ///
     /// # Errors
-    /// It cannot be built.
-    pub fn pack(&self) -> Result<PathBuf> {
-        let programs = Binaries::find()?;
-        let parts = Parts { sources: root(), programs: programs.directory() };
-        package::build(parts, self.lab.dir(), Packing::Quick)
+    /// As [`crate::Lab::add`].
+    pub fn add_witness_machine(&mut self) -> Result<()> {
+        self.has_witness_machine = true;
+        self.lab.add(WITNESS, WITNESS_HOST, MachineOptions::default())
+    }
+
+    /// As [`Self::install_everywhere`], and adds a machine that has only the witness's package. It
+    /// boots with the nodes, because a virtual machine that boots later gets their package too.
+    ///
+    /// # Errors
+    /// A package cannot be built or installed.
+    pub fn install_with_witness(&mut self) -> Result<()> {
+        self.add_witness_machine()?;
+        self.install_everywhere()?;
+        match self.options.first_packages.get(1) {
+            Some(package) => self.install_file(WITNESS, &self.lab.share(package)?)?,
+            None => self.install_witness()?,
+        };
+        self.lab.machine(WITNESS).sh("test ! -e /usr/sbin/wolfpackd").map(drop)
+    }
+
+    /// Makes the cluster of the README: two nodes and a witness machine. Returns the invitation.
+    ///
+    /// # Errors
+    /// What a command said.
+    pub fn make_with_witness(&mut self) -> Result<String> {
+        self.install_with_witness()?;
+        let (witness, address) = (self.lab.machine(WITNESS), Wire::Storage.address(WITNESS_HOST));
+        wait_for("the witness", || {
+            witness.sh("wolfpack-witness status").map_err(|e| format!("{e:#}"))
+        })?;
+        let line =
+            witness.sh(&format!("wolfpack-witness invite demo --size 100 --address {address}"))?;
+        self.create_and_join(&line)?;
+        Ok(line)
+    }
+
+    /// `cluster create` on node a, with what follows its `--witness`, and `node join` on b.
+    ///
+    /// # Errors
+    /// What a command said.
+    pub fn create_and_join(&self, witness: &str) -> Result<()> {
+        self.create(witness)?;
+        self.long("b", &format!("node join {}", self.token()?))?;
+        self.wait_members(&["a", "b"])
+    }
+
+    fn create(&self, witness: &str) -> Result<String> {
+        let options = format!("--network private --network public --settings {SETTINGS}");
+        self.long("a", &format!("cluster create demo --witness {witness} {options}"))
+    }
+
+    fn token(&self) -> Result<String> {
+        let said = self.wolfpack("a", "node token --json")?;
+        let said: serde_json::Value = serde_json::from_str(&said).context("the token's line")?;
+        Ok(said["token"].as_str().context("a token")?.into())
     }
 
     /// The three commands, and what is refused on the way.
@@ -154,17 +180,9 @@ impl Cluster {
         self.wolfpack("a", "validate")?;
 
         let witness = self.place(crate::cluster::Path::Userspace, QUORUM_LUN);
-        let created = self.long(
-            "a",
-            &format!(
-                "cluster create demo --witness {witness} --network private --network public \
-                 --settings {SETTINGS}"
-            ),
-        )?;
+        let created = self.create(&witness)?;
         ensure!(created.contains("cluster 'demo' is running"), "create said: {created}");
-        let said = self.wolfpack("a", "node token --json")?;
-        let said: serde_json::Value = serde_json::from_str(&said).context("the token's line")?;
-        let token = said["token"].as_str().context("a token")?;
+        let token = &self.token()?;
         self.refused(&token[..token.len() - 5], "", "is incomplete")?;
         self.refused(token, "--name a", "node 'a' already exists")?;
         let joined = self.long("b", &format!("node join {token}"))?;
@@ -180,6 +198,53 @@ impl Cluster {
         self.lab.machine(node).start(&format!("wolfpack {arguments}"))?.wait(PATIENCE)?.ok()
     }
 
+    /// Runs a shell script that may take many minutes and stops at its first failure; prints it with its output.
+    ///
+    /// # Errors
+    /// What it said.
+    pub fn shown(&self, machine: &str, script: &str) -> Result<String> {
+        println!("{machine}# {script}");
+        let done = self.lab.machine(machine).run_for(&format!("set -e\n{script}"), 3 * PATIENCE)?;
+        done.ok().inspect(|said| println!("{said}"))
+    }
+
+    /// Lets apt find the packages that a scenario has put into `/share/repository`.
+    ///
+    /// # Errors
+    /// What `dpkg-scanpackages` said.
+    pub fn index_repository(&self) -> Result<()> {
+        let index = r#"cd "$0/repository"; dpkg-scanpackages . > Packages"#;
+        run("sh", &["-ec", index, &self.lab.share_dir().to_string_lossy()], None)
+    }
+
+    /// Checks the release of the processes that run, not of the files that are installed.
+    ///
+    /// # Errors
+    /// One is of another release.
+    pub fn runs_version(&self, node: &str, version: &str) -> Result<()> {
+        let machine = self.lab.machine(node);
+        let process = |unit: &str| format!("/proc/$(systemctl show --value -p MainPID {unit})/exe");
+        let said = machine.sh(&format!("{} --version", process("wolfpackd")))?;
+        ensure!(said.contains(version), "node {node} runs {said}");
+        for (unit, program) in
+            [("wolfpack-guard", "wolfpack-resmon"), ("wolfpack-mirror", "wolfpack-mirror")]
+        {
+            machine.sh(&format!("test {} -ef /usr/sbin/{program}", process(unit)))?;
+        }
+        Ok(())
+    }
+
+    /// Upgrades one of two nodes to today's package by hand, as `docs/install.md` says.
+    ///
+    /// # Errors
+    /// What a command said.
+    pub fn upgrade(&self, node: &str, package: &str) -> Result<()> {
+        self.install_file(node, package)?;
+        self.lab.machine(node).sh("wolfpackd --check && systemctl restart wolfpack-guard")?;
+        self.wait_members(&["a", "b"])?;
+        self.runs_version(node, env!("CARGO_PKG_VERSION"))
+    }
+
     /// A token that is of no use on machine `b`, which stays as it was.
     fn refused(&self, token: &str, more: &str, words: &str) -> Result<()> {
         let out = self.lab.machine("b").run(&format!("wolfpack node join {token} {more}"))?;
@@ -192,7 +257,7 @@ impl Cluster {
         self.lab.machine("b").sh("test ! -e /etc/wolfpack/wolfpack.toml").map(drop)
     }
 
-    /// The machines' root is in memory: what the package and the commands put there is put there again at
+    /// The root of virtual machines is in memory: what the package and the commands put there is put there again at
     /// their next start, as a disk would have kept it.
     fn remember_package(&self, package: &Path) -> Result<()> {
         let overlay = self.lab.share_dir().join(".overlay");

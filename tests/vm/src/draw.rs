@@ -10,18 +10,35 @@ use anyhow::{Context, Result};
 pub fn faults<T: Copy>(all: &[T], usual: &[T]) -> Result<Vec<T>> {
     let Some(count) = number("WOLFPACK_VM_FAULTS")? else { return Ok(usual.to_vec()) };
     let clock = std::time::SystemTime::UNIX_EPOCH.elapsed()?.as_secs();
-    let mut state = number("WOLFPACK_VM_SEED")?.unwrap_or(clock);
-    eprintln!("WOLFPACK_VM_SEED={state}");
-    let draw = |_| {
-        // Knuth's generator of MMIX; its high bits are good enough to pick one of a few.
-        state =
-            state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-        all[usize::try_from(state >> 33).unwrap_or(0) % all.len()]
-    };
-    Ok((0..count).map(draw).collect())
+    let seed = number("WOLFPACK_VM_SEED")?.unwrap_or(clock);
+    eprintln!("WOLFPACK_VM_SEED={seed}");
+    let mut dice = Dice::new(seed);
+    Ok((0..count).map(|_| dice.pick(all)).collect())
 }
 
-fn number(variable: &str) -> Result<Option<u64>> {
+/// Choices that a seed repeats.
+#[derive(Debug)]
+pub struct Dice(u64);
+
+impl Dice {
+    #[must_use]
+    pub const fn new(seed: u64) -> Self {
+        Self(seed)
+    }
+
+    pub fn pick<T: Copy>(&mut self, all: &[T]) -> T {
+        // Knuth's generator of MMIX; its high bits are good enough to pick one of a few.
+        self.0 =
+            self.0.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
+        all[usize::try_from(self.0 >> 33).unwrap_or(0) % all.len()]
+    }
+}
+
+/// The value of a variable of the environment, if it is set.
+///
+/// # Errors
+/// It is no number.
+pub fn number(variable: &str) -> Result<Option<u64>> {
     let Ok(text) = std::env::var(variable) else { return Ok(None) };
     Ok(Some(text.parse().with_context(|| format!("{variable}={text}"))?))
 }

@@ -1,4 +1,4 @@
-//! The laboratory of virtual machines: machines, their three networks, the disk array. It ends all
+//! The laboratory: virtual machines or containers, their three networks, the disk array. It ends all
 //! of it when it is dropped, and also when the test panics or is killed.
 
 use std::fs;
@@ -13,16 +13,22 @@ use wolfpack_lab::network::{Switch, Wire};
 use wolfpack_lab::node::name_of;
 use wolfpack_lab::reaper::{Reaper, directories};
 
+use crate::container::{self, Container};
 use crate::image::{self, Image};
-use crate::machine::{Machine, MachineOptions};
-use crate::snapshot;
+use crate::machine::{Kind, Machine};
+use crate::qemu::{MachineOptions, Qemu};
 use crate::target::Target;
+use crate::{Debian, snapshot};
 
 /// What a lab is to be like.
 #[derive(Clone, Debug)]
 pub struct LabOptions {
     /// Machines `a`, `b`, `c` with the numbers 1 to 3.
     pub machines: u8,
+    /// They are containers, not virtual machines.
+    pub containers: bool,
+    /// The release of each machine; the last one also of all further machines. Empty: the host's.
+    pub debian: Vec<Debian>,
     /// Bytes of each logical unit of the array.
     pub luns: Vec<u64>,
     pub machine: MachineOptions,
@@ -31,7 +37,7 @@ pub struct LabOptions {
     /// Where those programs are, if not beside the running one.
     pub binaries: Option<PathBuf>,
     /// Debian packages beside the usual ones: an image of their own.
-    pub packages: &'static [&'static str],
+    pub packages: Vec<&'static str>,
     /// A shell script that runs in that image when it is made.
     pub customize: &'static str,
 }
@@ -40,13 +46,35 @@ impl Default for LabOptions {
     fn default() -> Self {
         Self {
             machines: 2,
+            containers: false,
+            debian: Vec::new(),
             luns: vec![64 << 20],
             machine: MachineOptions::default(),
             programs: false,
             binaries: None,
-            packages: &[],
+            packages: Vec::new(),
             customize: "",
         }
+    }
+}
+
+impl LabOptions {
+    /// The release of the machine that is added as this one, from 0.
+    pub(crate) fn debian_of(&self, index: usize) -> Result<Debian> {
+        let named = self.debian.get(index).or_else(|| self.debian.last());
+        named.copied().map_or_else(Debian::usual, Ok)
+    }
+
+    /// Finds or makes the image of a virtual machine.
+    ///
+    /// # Errors
+    /// As [`Image::get`].
+    pub fn image(&self, index: usize) -> Result<Image> {
+        Image::get(self.debian_of(index)?, &self.packages, self.customize)
+    }
+
+    fn layers(&self, index: usize) -> Result<String> {
+        container::image::layers(self.debian_of(index)?, &self.packages, self.customize)
     }
 }
 
@@ -59,8 +87,7 @@ pub struct Lab {
     share: PathBuf,
     dir: PathBuf,
     memory: PathBuf,
-    image: Image,
-    binaries: Option<PathBuf>,
+    options: LabOptions,
     // Last: the reaper cleans when all the others have let go, then the next lab may begin.
     reaper: Reaper,
     _turn: Flock<fs::File>,
@@ -74,8 +101,6 @@ impl Lab {
     pub fn new(options: &LabOptions) -> Result<Self> {
         image::requirements()?;
         wolfpack_lab::netns::requirements()?;
-        let image =
-            Image::get(options.packages, options.customize, &mut |line| eprintln!("{line}"))?;
         let turn = take_turn()?;
         let reaper = Reaper::start()?;
         let prefix = reaper.prefix().to_owned();
@@ -85,7 +110,6 @@ impl Lab {
         let switch = Switch::create(&prefix)?;
         let target = Target::start(&prefix, &switch, &dir, &memory, &options.luns)?;
         let machines = Vec::new();
-        let binaries = options.binaries.clone();
         let mut lab = Self {
             machines,
             target,
@@ -93,8 +117,7 @@ impl Lab {
             share,
             dir,
             memory,
-            image,
-            binaries,
+            options: options.clone(),
             reaper,
             _turn: turn,
         };
@@ -114,12 +137,17 @@ impl Lab {
     pub fn add(&mut self, name: &str, host: u8, options: MachineOptions) -> Result<()> {
         let taken = self.machines.iter().any(|m| m.name() == name || m.host() == host);
         ensure!(!taken, "there is a machine {name} or one with number {host}");
-        for wire in Wire::ALL {
-            self.switch.tap(name, wire)?;
-        }
-        let (dir, ns) = (self.dir.join(name), self.switch.netns());
-        let machine = Machine::new(name, host, &dir, ns, &self.image, &self.share, options)?;
-        self.machines.push(machine);
+        let (dir, index) = (self.dir.join(name), self.machines.len());
+        let kind = if self.options.containers {
+            Kind::Container(Container::new(self, name, host, self.options.layers(index)?)?)
+        } else {
+            for wire in Wire::ALL {
+                self.switch.tap(name, wire)?;
+            }
+            let (ns, image) = (self.switch.netns(), self.options.image(index)?);
+            Kind::Virtual(Qemu::new(name, host, &dir, ns, &image, &self.share, options)?)
+        };
+        self.machines.push(Machine::new(name, host, dir, kind));
         Ok(())
     }
 
@@ -132,19 +160,18 @@ impl Lab {
         if std::env::var_os(snapshot::COLD_VARIABLE).is_some() {
             return self.boot_cold();
         }
-        let usual = |m: &&Machine| !m.is_on() && m.is_new() && m.is_usual();
-        let wanted: Vec<&Machine> = self.machines.iter().filter(usual).collect();
-        snapshot::take_missing(&self.image, &wanted)?;
-        for machine in self.machines.iter_mut().filter(|m| !m.is_on()) {
-            let warm = machine.is_new() && machine.is_usual();
-            if !(warm && machine.power_on_from_snapshot()?) {
-                machine.power_on()?;
-            }
-        }
-        for machine in &mut self.machines {
-            machine.finish_start()?;
-        }
-        Ok(())
+        let mut warm: Vec<_> =
+            self.virtual_machines().filter(|m| m.is_new() && m.is_usual()).collect();
+        snapshot::take_missing(&warm.iter().map(|m| &**m).collect::<Vec<_>>())?;
+        warm.iter_mut().try_for_each(|machine| machine.power_on_from_snapshot())?;
+        self.boot_cold()
+    }
+
+    fn virtual_machines(&mut self) -> impl Iterator<Item = &mut Qemu> {
+        self.machines.iter_mut().filter_map(|machine| match &mut machine.kind {
+            Kind::Virtual(qemu) => Some(qemu),
+            Kind::Container(_) => None,
+        })
     }
 
     /// As [`Self::boot`], from the kernel on: no machine begins from a snapshot.
@@ -152,13 +179,19 @@ impl Lab {
     /// # Errors
     /// As there.
     pub fn boot_cold(&mut self) -> Result<()> {
-        for machine in self.machines.iter_mut().filter(|m| !m.is_on()) {
-            machine.power_on()?;
-        }
+        let mut off: Vec<_> = self.machines.iter_mut().filter(|m| !m.is_on()).collect();
+        off.iter_mut().try_for_each(|machine| machine.power_on())?;
+        off.iter_mut().try_for_each(|machine| machine.wait_up())?;
+        self.virtual_machines().try_for_each(Qemu::finish_start)
+    }
+
+    /// Lets all containers read and write a directory or device of the host, from their next power-on.
+    pub fn bind(&mut self, host: &Path, inside: &str) {
         for machine in &mut self.machines {
-            machine.finish_start()?;
+            if let Kind::Container(container) = &mut machine.kind {
+                container.options.push(format!("--bind={}:{inside}", host.display()));
+            }
         }
-        Ok(())
     }
 
     /// A machine by its name.
@@ -219,7 +252,7 @@ impl Lab {
         symlink(target, &to).with_context(|| to.display().to_string())
     }
 
-    fn overlay(&self, path: &str) -> Result<PathBuf> {
+    pub(crate) fn overlay(&self, path: &str) -> Result<PathBuf> {
         let below = path.strip_prefix('/').context("an absolute path is needed")?;
         let to = self.share.join(".overlay").join(below);
         fs::create_dir_all(to.parent().context("a file is needed")?)?;
@@ -266,7 +299,7 @@ impl Lab {
     }
 
     pub(crate) fn binaries(&self) -> Result<Binaries> {
-        self.binaries.as_deref().map_or_else(Binaries::find, Binaries::in_dir)
+        self.options.binaries.as_deref().map_or_else(Binaries::find, Binaries::in_dir)
     }
 
     /// The directory that is `/share` in all machines.
@@ -275,10 +308,14 @@ impl Lab {
         &self.share
     }
 
-    /// What its machines run.
-    #[must_use]
-    pub const fn image(&self) -> &Image {
-        &self.image
+    /// Type, options and source with which the host can mount the image of the first machine.
+    pub(crate) fn image_mount(&self) -> Result<[String; 3]> {
+        Ok(if self.options.containers {
+            ["overlay".into(), format!("lowerdir={}", self.options.layers(0)?), "image".into()]
+        } else {
+            let root = self.options.image(0)?.root().display().to_string();
+            ["ext4".into(), "ro,loop,noload".into(), root]
+        })
     }
 
     /// What its names begin with.

@@ -44,29 +44,40 @@
 //! with limits of a second and more are safe.
 
 mod agent;
+pub mod ansible;
 pub mod cluster;
 pub mod commands;
+mod container;
+mod debian;
 pub mod disk;
 pub mod draw;
 pub mod image;
 mod initiator;
+mod job;
 pub mod lab;
 pub mod lio;
 pub mod machine;
 pub mod mirror;
 pub mod pace;
+pub mod packages;
 pub mod postgres;
+mod qemu;
 mod qmp;
+pub mod role_disk;
 pub mod roles;
 pub mod scenario;
 pub mod snapshot;
 pub mod stranger;
 pub mod target;
 pub mod visit;
+pub mod wizard;
 
 pub use agent::Output;
 pub use cluster::{Cluster, ClusterOptions};
+pub use debian::Debian;
+pub use job::Job;
 pub use lab::{Lab, LabOptions};
 pub use lio::Lio;
-pub use machine::{Job, Machine, MachineOptions, Pause};
+pub use machine::{Machine, Pause};
+pub use qemu::MachineOptions;
 pub use target::Target;

@@ -12,7 +12,7 @@ use wolfpack_lab::network::Wire;
 
 use crate::initiator;
 use crate::lab::Lab;
-use crate::machine::{Machine, MachineOptions};
+use crate::{Machine, MachineOptions};
 
 /// The machine's name and number.
 pub const NAME: &str = "lio";

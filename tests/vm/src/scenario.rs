@@ -5,17 +5,19 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
+use wolfpack_lab::released;
+use wolfpack_skip::skip;
 
 use crate::cluster::{Cluster, ClusterOptions};
-use crate::image;
-use crate::lab::Lab;
+use crate::lab::{Lab, LabOptions};
 use crate::machine::Machine;
+use crate::{Debian, container, image};
 
 /// What is asked of a machine after a failure, and the name of the file that keeps the answer.
 const QUESTIONS: [(&str, &str); 6] = [
-    ("journal.txt", "journalctl -b -o short-monotonic --no-pager"),
-    ("kernel.txt", "dmesg"),
+    ("journal.txt", "journalctl -o short-monotonic --no-pager"),
+    ("kernel.txt", "systemd-detect-virt --container || dmesg"),
     ("status.txt", "wolfpack status; systemctl --no-pager --full status wolfpack-guard wolfpackd"),
     ("events.jsonl", "cat /var/lib/wolfpack/events.jsonl"),
     ("addresses.txt", "ip -s addr; nft list ruleset"),
@@ -35,7 +37,7 @@ pub fn on_machines(
     make: impl FnOnce() -> Result<Lab>,
     body: impl FnOnce(&mut Lab) -> Result<()>,
 ) -> Result<()> {
-    if cannot_run(name) {
+    if image::requirements().map_err(skip).is_err() {
         return Ok(());
     }
     let mut lab = make()?;
@@ -96,18 +98,35 @@ pub fn with_cluster(
     options: ClusterOptions,
     body: impl FnOnce(&mut Cluster) -> Result<()>,
 ) -> Result<()> {
-    if cannot_run(name) {
+    if requirements(&options.lab).map_err(skip).is_err() {
         return Ok(());
     }
     let mut cluster = Cluster::new(options)?;
     body(&mut cluster).with_context(|| keep(&cluster.lab, name))
 }
 
-fn cannot_run(name: &str) -> bool {
-    let Err(missing) = image::requirements() else { return false };
-    let line = "=".repeat(78);
-    eprintln!("{line}\nNOT RUN: {name}: {missing:#}\n{line}");
-    true
+/// As [`with_cluster`], with the packages of an earlier release. Without them the scenario is skipped.
+///
+/// # Errors
+/// As there.
+pub fn with_release(
+    name: &str,
+    release: &str,
+    options: ClusterOptions,
+    body: impl FnOnce(&mut Cluster) -> Result<()>,
+) -> Result<()> {
+    let Some(first_packages) = released::packages_or_skip(release) else { return Ok(()) };
+    let options = ClusterOptions { packaged: true, first_packages, ..options };
+    with_cluster(&format!("{name}-{release}"), options, body)
+}
+
+fn requirements(lab: &LabOptions) -> Result<()> {
+    image::requirements()?;
+    ensure!(
+        lab.debian.iter().all(|&release| release >= Debian::oldest()),
+        "Debian 12 cannot run programs that were built on a later release"
+    );
+    if lab.containers { container::kernel_requirements() } else { Ok(()) }
 }
 
 /// Where what failed scenarios left is kept: below the directory of the build.

@@ -21,7 +21,8 @@ use wolfpack_lab::network::{Switch, Wire};
 use wolfpack_lab::reaper::{Reaper, directories};
 
 use crate::image::Image;
-use crate::machine::Machine;
+use crate::machine::COMMAND;
+use crate::qemu::Qemu;
 
 /// Set: no snapshots, all machines boot.
 pub const COLD_VARIABLE: &str = "WOLFPACK_VM_COLD";
@@ -89,7 +90,8 @@ impl Snapshot {
 ///
 /// # Errors
 /// A machine does not boot, or QEMU does not save it.
-pub(crate) fn take_missing(image: &Image, machines: &[&Machine]) -> Result<()> {
+pub(crate) fn take_missing(machines: &[&Qemu]) -> Result<()> {
+    let Some(image) = machines.first().map(|machine| &machine.image) else { return Ok(()) };
     let lock = image.dir().join("snapshots.lock");
     let lock = File::create(&lock).with_context(|| lock.display().to_string())?;
     let _lock = Flock::lock(lock, FlockArg::LockExclusive).map_err(|(_, e)| e)?;
@@ -113,9 +115,9 @@ pub(crate) fn take_missing(image: &Image, machines: &[&Machine]) -> Result<()> {
     let mut twins = Vec::new();
     for machine in missing {
         for wire in Wire::ALL {
-            switch.tap(machine.name(), wire)?;
+            switch.tap(&machine.name, wire)?;
         }
-        let mut twin = machine.twin(&dir.join(machine.name()), switch.netns(), &share)?;
+        let mut twin = machine.twin(&dir.join(&machine.name), switch.netns(), &share)?;
         twin.power_on()?;
         twins.push(twin);
     }
@@ -141,8 +143,8 @@ fn forget_old(dir: &Path) {
     }
 }
 
-fn save(machine: &mut Machine) -> Result<()> {
-    machine.sh(BEFORE)?;
+fn save(machine: &mut Qemu) -> Result<()> {
+    machine.start(BEFORE, None)?.wait(COMMAND)?.ok()?;
     let snapshot = machine.snapshot()?;
     let half = snapshot.state.with_extension("half");
     machine.qmp("stop", &json!({}))?;
@@ -158,7 +160,7 @@ fn save(machine: &mut Machine) -> Result<()> {
         }
     })?
     .map_err(anyhow::Error::msg)?;
-    let own = machine.dir().join("own.ext4");
+    let own = machine.dir.join("own.ext4");
     machine.power_cut()?;
     copy(&own, &snapshot.own)?;
     Ok(fs::rename(half, &snapshot.state)?)
@@ -168,7 +170,7 @@ fn save(machine: &mut Machine) -> Result<()> {
 ///
 /// # Errors
 /// QEMU has not taken the snapshot, or the machine does not do what is to be done then.
-pub(crate) fn resume(machine: &Machine) -> Result<()> {
+pub(crate) fn resume(machine: &Qemu) -> Result<()> {
     wait_for("the snapshot to be loaded", PATIENCE, || {
         let status = machine.qmp("query-status", &json!({})).map_err(|e| format!("{e:#}"))?;
         match status["status"].as_str() {
@@ -180,9 +182,9 @@ pub(crate) fn resume(machine: &Machine) -> Result<()> {
     let now = Command::new("date").arg("+%s.%N").output().context("starting date")?;
     let now = String::from_utf8_lossy(&now.stdout).trim().to_owned();
     ensure!(!now.is_empty(), "the date is empty");
-    let out = machine.run(&format!("date -s @{now} >/dev/null; {AFTER}"))?;
+    let out = machine.start(&format!("date -s @{now} >/dev/null; {AFTER}"), None)?.wait(COMMAND)?;
     if !out.success() {
-        bail!("after its snapshot, machine {} says: {}", machine.name(), out.stderr);
+        bail!("after its snapshot, machine {} says: {}", machine.name, out.stderr);
     }
     Ok(())
 }

@@ -5,25 +5,22 @@
 use anyhow::{Context, Result, bail, ensure};
 use wolfpack_lab::guide::{Step, judge, only_shows, steps};
 use wolfpack_lab::network::Wire;
-use wolfpack_vmlab::cluster::{PATIENCE, wait_for};
+use wolfpack_vmlab::cluster::{PATIENCE, WITNESS_HOST, wait_for};
 use wolfpack_vmlab::commands::SETTINGS;
 use wolfpack_vmlab::mirror::{power_on, says};
 use wolfpack_vmlab::scenario::with_cluster;
-use wolfpack_vmlab::{Cluster, ClusterOptions, roles};
+use wolfpack_vmlab::{Cluster, roles};
 
 const GUIDE: &str = include_str!("../../../docs/getting-started.md");
-const WITNESS: &str = "c";
-const WITNESS_HOST: u8 = 3;
 /// How the invitation and the token begin. The page has `...` for the rest.
 const SECRETS: [&str; 2] = ["wolfpack-witness1-", "wolfpack1-"];
 
-const UNIT: &str = "postgresql@15-main";
+const UNIT: &str = "postgresql@$(ls /etc/postgresql)-main";
 const SELECT: &str = "su - postgres -c \"psql -c 'SELECT n FROM orders'\"";
 
 #[test]
 fn every_command_of_the_page_does_what_it_says() -> Result<()> {
-    let machines = ClusterOptions { packaged: true, ..roles::options() };
-    with_cluster("getting-started", machines, |cluster| {
+    with_cluster("getting-started", roles::machines()?, |cluster| {
         prepare(cluster)?;
         let mut secrets = SECRETS.map(str::to_owned);
         for step in steps(GUIDE) {
@@ -91,7 +88,7 @@ fn removal(cluster: &Cluster) -> Result<()> {
 
 /// "What you need", and step 1.
 fn prepare(cluster: &mut Cluster) -> Result<()> {
-    cluster.install_with_witness(WITNESS, WITNESS_HOST)?;
+    cluster.install_with_witness()?;
     let command = "vgcreate -q vg0 /dev/vdc && systemctl add-wants multi-user.target postgresql && systemctl start postgresql";
     let jobs = ["a", "b"].map(|node| cluster.lab.machine(node).start(command));
     for job in jobs {

@@ -33,7 +33,7 @@ fn on(cluster: &Cluster, node: &str, command: &str) -> Result<()> {
 
 fn with_libvirt(name: &str, test: impl FnOnce(&mut Cluster) -> Result<()>) -> Result<()> {
     let mut options = ClusterOptions { packaged: true, ..mirror::options(2) };
-    (options.lab.packages, options.lab.machine.memory) = (PACKAGES, 2048);
+    (options.lab.packages, options.lab.machine.memory) = (PACKAGES.into(), 2048);
     with_cluster(name, options, |cluster| {
         guest::build(&cluster.lab.share_dir().join("guest"))?;
         cluster.make_by_commands()?;

@@ -47,7 +47,7 @@ pub(crate) fn run(options: &Options) -> Result<()> {
     let binaries = xtask::programs::to_measure(&mut steps, options.binaries.as_deref(), &more)?;
     let scatter = binaries.join("wplab-scatter");
     (machines.lab.binaries, machines.lab.machine.local_disk) = (Some(binaries), Some(2 << 30));
-    (machines.lab.packages, machines.lab.machine.memory) = (pacemaker::PACKAGES, 1024);
+    (machines.lab.packages, machines.lab.machine.memory) = (pacemaker::PACKAGES.into(), 1024);
     machines.default_times = true;
     with_cluster("bench-mirror", machines, |cluster| {
         cluster.lab.share(&scatter)?;

@@ -8,7 +8,7 @@ use anyhow::{Context, Result};
 use clap::{Args, Parser};
 use wolfpack_lab::reaper;
 use wolfpack_vmlab::cluster::{self, Cluster, ClusterOptions};
-use wolfpack_vmlab::image::{self, Image};
+use wolfpack_vmlab::image;
 use wolfpack_vmlab::pace;
 use wolfpack_vmlab::visit::{self, Running};
 use xtask::programs::BUILD;
@@ -72,7 +72,7 @@ fn run(what: &Vm) -> Result<()> {
 fn measure_pace() -> Result<()> {
     // Where no machine can run, the scenarios say so.
     if image::requirements().is_ok() {
-        Image::get(&[], "", &mut |line| eprintln!("    {line}"))?;
+        wolfpack_vmlab::LabOptions::default().image(0)?;
     }
     println!("{}", pace::measure()?);
     Ok(())

@@ -10,6 +10,7 @@ use anyhow::{Context, Result, bail};
 use wolfpack_lab::netns::{output, run};
 
 use super::cpio::Archive;
+use crate::Debian;
 
 /// The packages of the machines. Recommended ones are not taken.
 const PACKAGES: &[&str] = &[
@@ -180,40 +181,32 @@ const ISCSI: &str = include_str!("../../guest/iscsid.conf");
 
 const QUIET: &str = "[Service]\nLogLevelMax=notice\n";
 
+/// Unpacks the newest stock kernel beside the root. Installing it would build an initramfs that nobody uses.
+const FETCH_KERNEL: &str = r#"--customize-hook=set -e; cd "$1/.."; export APT_CONFIG="$MMDEBSTRAP_APT_CONFIG"
+apt-get -q -o APT::Sandbox::User=root download \
+    $(apt-cache depends linux-image-amd64 | sed -n 's/.* Depends: linux-image/linux-image/p')
+dpkg-deb -x linux-image-*.deb kernel"#;
+
 /// Megabytes of a machine's own disk.
 const BLANK_MB: u64 = 256;
 
 /// Everything that an image is made from.
-pub(super) fn ingredients(take: &mut dyn FnMut(&[u8])) {
-    for list in [PACKAGES, MODULES, USELESS, FIRST_MODULES, MASKED, DISABLED, GENERATORS] {
-        take(list.join(" ").as_bytes());
-    }
-    for text in [SETUP, INIT, SETUP_UNIT, UP_UNIT, ISCSI, QUIET] {
-        take(text.as_bytes());
-    }
-    take(&BLANK_MB.to_le_bytes());
+pub(super) fn ingredients() -> String {
+    let lists = [PACKAGES, MODULES, USELESS, FIRST_MODULES, MASKED, DISABLED, GENERATORS];
+    let texts = [SETUP, INIT, SETUP_UNIT, UP_UNIT, ISCSI, QUIET];
+    format!("{lists:?} {texts:?} {BLANK_MB}")
 }
 
 /// Makes it in an empty directory.
-pub(super) fn build(
-    to: &Path,
-    more: &[&str],
-    customize: &str,
-    say: &mut dyn FnMut(&str),
-) -> Result<()> {
+pub(super) fn build(to: &Path, debian: Debian, more: &[&str], customize: &str) -> Result<()> {
     let work = Work { dir: to.join("work") };
     fs::create_dir_all(&work.dir)?;
     let (root, kernel_root) = (work.dir.join("root"), work.dir.join("kernel"));
-    // The kernel's package is fetched and unpacked while the others are installed.
-    let fetched = std::thread::scope(|scope| {
-        let kernel = scope.spawn(|| kernel(&work.dir, &kernel_root));
-        let packages = packages(&root, more);
-        let kernel = kernel.join().unwrap_or_else(|_| bail!("fetching the kernel panicked"));
-        packages?;
-        kernel
-    });
-    let version = fetched?;
-    say(&format!("Debian packages and kernel {version} are unpacked"));
+    debian.bootstrap(&root, &[PACKAGES, more].concat(), &[FETCH_KERNEL])?;
+    let version = fs::read_dir(kernel_root.join("boot"))?
+        .flatten()
+        .find_map(|file| Some(file.file_name().to_str()?.strip_prefix("vmlinuz-")?.to_owned()))
+        .context("the kernel's package has no kernel")?;
     modules(&root, &kernel_root, &version)?;
     furnish(&root)?;
     run("chroot", &[text(&root)?, "sh", "-ec", customize], None)?;
@@ -242,66 +235,6 @@ fn text(path: &Path) -> Result<&str> {
     path.to_str().with_context(|| format!("the path {} is not UTF-8", path.display()))
 }
 
-/// The Debian release of this machine, which is the machines' too: programs built here run there.
-fn codename() -> Result<String> {
-    let release = fs::read_to_string("/etc/os-release").context("/etc/os-release")?;
-    let line = release.lines().find_map(|l| l.strip_prefix("VERSION_CODENAME="));
-    Ok(line.context("/etc/os-release names no VERSION_CODENAME: is this Debian?")?.trim().into())
-}
-
-fn packages(root: &Path, more: &[&str]) -> Result<()> {
-    let include = format!("--include={}", [PACKAGES, more].concat().join(","));
-    let (codename, root) = (codename()?, text(root)?);
-    let mut args =
-        vec!["-q", "--mode=root", "--variant=minbase", "--dpkgopt=force-unsafe-io", &include];
-    // What apt is told about the way to the mirror here holds for the image too.
-    let proxies = output("apt-config", &["dump", "--format", "%f \"%v\";%n", "Acquire"], None)?;
-    let proxies: Vec<String> = proxies
-        .lines()
-        .filter(|l| l.contains("::Proxy") && !l.contains("\"\""))
-        .map(|l| format!("--aptopt={l}"))
-        .collect();
-    args.extend(proxies.iter().map(String::as_str));
-    args.extend([codename.as_str(), root]);
-    let sources = ["/etc/apt/sources.list", "/etc/apt/sources.list.d/debian.sources"];
-    args.extend(sources.into_iter().filter(|s| Path::new(s).exists()));
-    run("mmdebstrap", &args, None).context("making the machines' root file system")
-}
-
-/// Fetches and unpacks the newest stock kernel; its version.
-fn kernel(work: &Path, to: &Path) -> Result<String> {
-    let package = fetch_kernel(work).or_else(|first| {
-        // This machine's lists may be old, or not there at all.
-        run("apt-get", &["-q", "update"], None).with_context(|| format!("{first:#}"))?;
-        fetch_kernel(work)
-    })?;
-    let archive = fs::read_dir(work)?
-        .flatten()
-        .map(|e| e.path())
-        .find(|p| p.extension().is_some_and(|e| e == "deb"))
-        .context("apt-get downloaded no kernel")?;
-    run("dpkg-deb", &["-x", text(&archive)?, text(to)?], None)?;
-    Ok(package.trim_start_matches("linux-image-").to_owned())
-}
-
-/// Fetches the package of the newest stock kernel; its name.
-fn fetch_kernel(work: &Path) -> Result<String> {
-    let depends = output("apt-cache", &["depends", "linux-image-amd64"], None)?;
-    let package = depends
-        .lines()
-        .filter_map(|l| l.trim().strip_prefix("Depends: "))
-        .find(|p| p.starts_with("linux-image-"))
-        .context("apt knows no kernel package")?;
-    let mut command = Command::new("apt-get");
-    command.args(["-q", "-o", "APT::Sandbox::User=root", "download", package]).current_dir(work);
-    let out = command.stdin(Stdio::null()).output().context("starting apt-get")?;
-    if !out.status.success() {
-        let said = String::from_utf8_lossy(&out.stderr);
-        bail!("`apt-get download {package}` failed: {}", said.trim());
-    }
-    Ok(package.to_owned())
-}
-
 /// Copies the modules that are of use into the root, and indexes them.
 fn modules(root: &Path, kernel: &Path, version: &str) -> Result<()> {
     let usr = kernel.join("usr/lib/modules");
@@ -315,13 +248,8 @@ fn modules(root: &Path, kernel: &Path, version: &str) -> Result<()> {
         let (source, parent) = (from.join("kernel").join(module), Path::new(module).parent());
         let target = to.join("kernel").join(parent.unwrap_or_else(|| Path::new("")));
         fs::create_dir_all(&target)?;
+        let source = if source.exists() { source } else { source.with_extension("ko.xz") };
         run("cp", &["-r", text(&source)?, text(&target)?], None)?;
-    }
-    // Needed by net_failover, and moved about between versions.
-    let failover = from.join("kernel/net/core/failover.ko");
-    if failover.exists() {
-        fs::create_dir_all(to.join("kernel/net/core"))?;
-        fs::copy(failover, to.join("kernel/net/core/failover.ko"))?;
     }
     for module in USELESS {
         let path = to.join("kernel").join(module);
@@ -329,6 +257,8 @@ fn modules(root: &Path, kernel: &Path, version: &str) -> Result<()> {
             fs::remove_dir_all(path)?;
         }
     }
+    // Debian 13 compresses its modules, and unpacking them under emulation is slow.
+    run("find", &[text(&to)?, "-name", "*.ko.xz", "-exec", "unxz", "{}", "+"], None)?;
     run("chroot", &[text(root)?, "depmod", version], None)
 }
 
@@ -414,22 +344,25 @@ fn archive(root: &Path, version: &str) -> Result<Vec<u8>> {
 /// Takes the kernel out of its compressed image: unpacking it under emulation costs a second of
 /// every start.
 fn uncompressed(image: &Path, to: &Path) -> Result<()> {
-    const MAGIC: &[u8] = b"\xfd7zXZ\0";
+    const FORMATS: [(&[u8], &str); 2] = [(b"\xfd7zXZ\0", "xz"), (b"\x28\xb5\x2f\xfd", "zstd")];
     let image = fs::read(image).with_context(|| format!("the kernel {}", image.display()))?;
-    let packed = to.with_extension("xz");
-    for at in (0..image.len()).filter(|&at| image[at..].starts_with(MAGIC)) {
+    let packed = to.with_extension("packed");
+    for at in 0..image.len() {
+        let format = FORMATS.iter().find(|(magic, _)| image[at..].starts_with(magic));
+        let Some((_, program)) = format else { continue };
         fs::write(&packed, &image[at..])?;
-        let mut xz = Command::new("xz");
-        xz.args(["-dc", "--single-stream"]).arg(&packed).stdout(fs::File::create(to)?);
-        // What follows the stream in the image is no compressed data, which xz minds or does not.
-        let _ = xz.stderr(Stdio::null()).status().context("starting xz")?;
+        let mut unpack = Command::new(program);
+        unpack.arg("-dc").stdin(fs::File::open(&packed)?).stdout(fs::File::create(to)?);
+        // What follows the stream in the image is no compressed data, so the program fails at its end.
+        let _ =
+            unpack.stderr(Stdio::null()).status().with_context(|| format!("starting {program}"))?;
         let mut magic = [0; 4];
         let read = fs::File::open(to).and_then(|mut f| std::io::Read::read(&mut f, &mut magic))?;
         if read == 4 && magic == *b"\x7fELF" {
             return Ok(fs::remove_file(&packed)?);
         }
     }
-    bail!("no kernel was found in the package's image: is it packed by something else than xz?")
+    bail!("no kernel was found in the package's image: is it packed by neither xz nor zstd?")
 }
 
 /// Makes an ext4 file system of so many megabytes in a file, with the content of a directory.

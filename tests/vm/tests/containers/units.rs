@@ -1,19 +1,28 @@
 //! The cluster's units under a real systemd.
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Result, ensure};
 use wolfpack_lab::clock::now_us;
 use wolfpack_vmlab::cluster::{GROUP, wait_for};
 use wolfpack_vmlab::scenario::on_cluster;
-use wolfpack_vmlab::{Cluster, ClusterOptions};
+use wolfpack_vmlab::{Cluster, ClusterOptions, Debian};
 
 fn property(cluster: &Cluster, unit: &str, name: &str) -> Result<String> {
     cluster.lab.machine("a").sh(&format!("systemctl show --value -p {name} {unit}"))
 }
 
-/// Start, readiness, watchdog, stop and restart, and what stands in the journal.
 #[test]
-fn units_under_systemd() -> Result<()> {
-    on_cluster("units", ClusterOptions::default(), |cluster| {
+fn under_the_systemd_of_debian_12() -> Result<()> {
+    units(Debian::Twelve)
+}
+
+#[test]
+fn under_the_systemd_of_debian_13() -> Result<()> {
+    units(Debian::Thirteen)
+}
+
+/// Start, readiness, watchdog, stop and restart, and what stands in the journal.
+fn units(debian: Debian) -> Result<()> {
+    on_cluster("units", ClusterOptions::containers().on(&[debian]), |cluster| {
         let a = cluster.lab.machine("a");
         a.sh("systemd-analyze verify wolfpackd.service wolfpack-guard.service")?;
         for unit in ["wolfpack-guard", "wolfpackd"] {
@@ -26,8 +35,6 @@ fn units_under_systemd() -> Result<()> {
             !property(cluster, "wolfpackd", "StatusText")?.is_empty(),
             "the service tells systemd no status"
         );
-        let weight = a.sh("cat /sys/fs/cgroup/wolfpack.slice/wolfpackd.service/cpu.weight")?;
-        ensure!(weight.trim() == "1000", "beside busy resources the service weighs {weight}");
         let mode = a.sh("stat -c %a /var/lib/wolfpack")?;
         ensure!(mode.trim() == "700", "the database's directory has the mode {mode}");
         for (unit, name, want) in [
@@ -40,39 +47,9 @@ fn units_under_systemd() -> Result<()> {
         }
         a.sh("systemctl start wolfpack-backup.service")?;
         a.sh("cd /var/backups/wolfpack && test -s $(LC_ALL=C date +%a).backup")?;
-        limits(cluster)?;
         hung_guard(cluster)?;
         stop_and_start(cluster)
     })
-}
-
-/// What a resource may take at most is enforced by the control groups (version 2) that systemd hands to
-/// the guard, and one that wants more memory fails with the reason.
-fn limits(cluster: &Cluster) -> Result<()> {
-    let a = cluster.lab.machine("a");
-    let greedy = "cat /proc/self/cgroup > /run/greedy.new; mv /run/greedy.new /run/greedy; \
-                  until [ -e /run/eat ]; do sleep 0.2; done; exec tail /dev/zero";
-    a.write("/root/greedy", greedy.as_bytes())?;
-    for command in [
-        "group create greedy --preferred a",
-        "resource create glutton --group greedy --type generic-application \
-         --set 'command=/bin/sh /root/greedy' --set memory_max=32M --set cpu_max=50 --set pids_max=20",
-        "group online greedy",
-    ] {
-        cluster.wolfpack("a", command)?;
-    }
-    let place = wait_for("the application to say where it is", || {
-        a.sh("cat /run/greedy").map_err(|e| format!("{e:#}"))
-    })?;
-    let place = place.trim().strip_prefix("0::").context("it is in no group of version 2")?;
-    ensure!(place.contains("/wolfpack-guard.service/"), "it is in {place}");
-    let limits = a.sh(&format!("cd /sys/fs/cgroup{place} && cat memory.max cpu.max pids.max"))?;
-    ensure!(limits.trim() == "33554432\n50000 100000\n20", "its limits are {limits}");
-    a.sh("touch /run/eat")?;
-    cluster.wait_event("a", "", "they reached memory_max")?;
-    cluster.wolfpack("a", "group offline greedy --wait=100")?;
-    cluster.wolfpack("a", "resource delete glutton")?;
-    cluster.wolfpack("a", "group delete greedy").map(drop)
 }
 
 /// A guard that hangs is ended by systemd, and started again; the group goes on somewhere.

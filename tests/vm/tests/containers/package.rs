@@ -21,7 +21,7 @@ const EARLY: &str = "/state/early";
 
 #[test]
 fn package_and_three_commands() -> Result<()> {
-    let options = ClusterOptions { packaged: true, ..ClusterOptions::default() };
+    let options = crate::mixed();
     on_cluster("package", options, |cluster| {
         password(cluster)?;
         upgrade(cluster)?;
@@ -41,7 +41,7 @@ fn a_reboot_is_a_move() -> Result<()> {
          ExecStop=-/bin/sh -c \"pgrep -fx '{READER}' > {EARLY}\"\n"
     );
     let files = vec![(UNIT.to_owned(), unit)];
-    let options = ClusterOptions { packaged: true, files, ..ClusterOptions::default() };
+    let options = ClusterOptions { files, ..crate::mixed() };
     on_cluster("reboot", options, |cluster| {
         service_of_systemd(cluster)?;
         planned_move(cluster, "b")?;
@@ -55,43 +55,36 @@ fn a_reboot_is_a_move() -> Result<()> {
 fn a_failed_check_and_a_full_disk_are_notified() -> Result<()> {
     let unit = "[Service]\nExecStart=/bin/sh -c 'seq 5; echo out of luck; exec sleep infinity'\n";
     let files = vec![(UNIT.to_owned(), unit.to_owned())];
-    on_cluster(
-        "notify",
-        ClusterOptions { packaged: true, files, ..ClusterOptions::default() },
-        |cluster| {
-            let [a, b] = ["a", "b"].map(|node| cluster.lab.machine(node));
-            let notified = |words: &str| {
-                wait_for(words, || {
-                    std::thread::sleep(std::time::Duration::from_secs(2));
-                    let all =
-                        [a, b].map(|m| m.sh("cat /run/notified").unwrap_or_default()).concat();
-                    if all.contains(words) { Ok(()) } else { Err(all) }
-                })
-            };
-            for machine in [a, b] {
-                // An emulated machine is slow at the first start of a program.
-                machine.sh("touch /run/healthy; journalctl --lines=1")?;
-            }
-            for command in [
-                "notify add file --run 'tee -a /run/notified'",
-                "notify test file",
-                "group create jobs --preferred a",
-                "resource create ballast --group jobs --type generic-service --set unit=ballast \
+    on_cluster("notify", ClusterOptions { files, ..crate::mixed() }, |cluster| {
+        let [a, b] = ["a", "b"].map(|node| cluster.lab.machine(node));
+        let notified = |words: &str| {
+            wait_for(words, || {
+                let all = [a, b].map(|m| m.sh("cat /run/notified").unwrap_or_default()).concat();
+                if all.contains(words) { Ok(()) } else { Err(all) }
+            })
+        };
+        for machine in [a, b] {
+            machine.sh("touch /run/healthy")?;
+        }
+        for command in [
+            "notify add file --run 'tee -a /run/notified'",
+            "notify test file",
+            "group create jobs --preferred a",
+            "resource create ballast --group jobs --type generic-service --set unit=ballast \
              --set 'check=test -e /run/healthy'",
-                "group online jobs --wait=100",
-            ] {
-                cluster.wolfpack("a", command)?;
-            }
-            a.sh("rm /run/healthy; ! WOLFPACK_CHECK=tcp:9 wolfpack-probe 2> /run/probed; grep 'port 9' /run/probed")?;
-            b.sh("cd /var/lib/wolfpack; fallocate -l $(( $(df --output=avail -B1 . | tail -1) / 100 * 96 )) ballast")?;
-            notified("its check keeps failing: exit status 1; its last output: 4; 5; out of luck")?;
-            notified("the disk with the database of node 'b' is nearly full")?;
-            b.sh("rm /var/lib/wolfpack/ballast")?;
-            notified("RESOLVED: the disk")?;
-            purge(cluster, "a")?;
-            a.sh("! ls /run/systemd/system/*/zz-wolfpack.conf && ! pgrep wolfpack-notify").map(drop)
-        },
-    )
+            "group online jobs --wait=100",
+        ] {
+            cluster.wolfpack("a", command)?;
+        }
+        a.sh("rm /run/healthy; ! WOLFPACK_CHECK=tcp:9 wolfpack-probe 2> /run/probed; grep 'port 9' /run/probed")?;
+        b.sh("cd /var/lib/wolfpack; fallocate -l $(( $(df --output=avail -B1 . | tail -1) / 100 * 96 )) ballast")?;
+        notified("its check keeps failing: exit status 1; its last output: 4; 5; out of luck")?;
+        notified("the disk with the database of node 'b' is nearly full")?;
+        b.sh("rm /var/lib/wolfpack/ballast")?;
+        notified("RESOLVED: the disk")?;
+        purge(cluster, "a")?;
+        a.sh("! ls /run/systemd/system/*/zz-wolfpack.conf && ! pgrep wolfpack-notify").map(drop)
+    })
 }
 
 fn power_cut(cluster: &mut Cluster, node: &str) -> Result<()> {
@@ -154,9 +147,6 @@ fn reboot(cluster: &mut Cluster, node: &str) -> Result<()> {
         "the group moved because {because:?}, not because its node left"
     );
     cluster.lab.machine_mut(node).wait_up()?;
-    let console = cluster.lab.machine(node).console();
-    let boot = console.rsplit_once("Restarting system");
-    ensure!(boot.is_some_and(|(_, new)| new.contains("WPLAB-UP")), "no new boot: {console}");
     let early = cluster.lab.machine(node).read(EARLY)?;
     ensure!(early.is_empty(), "the service was stopped under process {early}, which needs it");
     cluster.wait_members(&["a", "b"])?;
@@ -207,8 +197,6 @@ fn upgrade(cluster: &Cluster) -> Result<()> {
     })?;
     play_next(cluster, "b", true)?;
     b.sh("systemctl reset-failed wolfpackd; systemctl start wolfpackd")?;
-    // The root of these machines is in memory: at the next start, too.
-    cluster.lab.install(NEXT, &format!("{PLAY_NEXT}\n"))?;
     cluster.wait_members(&["a", "b"])
 }
 
@@ -276,9 +264,7 @@ fn purge(cluster: &Cluster, node: &str) -> Result<()> {
     cluster.purge_package(node)?;
     let address = Cluster::cluster_address();
     machine.sh(&format!("! ip -brief address | grep -w {address}"))?;
-    machine.sh(
-        "! nft list ruleset | grep -i wolfpack; ! pgrep -l wolfpack; ! dmsetup ls | grep wolfpack",
-    )?;
+    machine.sh("! nft list ruleset | grep -i wolfpack && ! pgrep -l wolfpack")?;
     machine.sh("test -z \"$(ls -A /etc/wolfpack /var/lib/wolfpack 2>/dev/null | grep -v : )\"")?;
     machine.sh("! command -v wolfpackd").map(drop)
 }
@@ -289,9 +275,8 @@ const ELSEWHERE: &str = "/state";
 
 #[test]
 fn all_is_lost_and_comes_back_from_a_backup() -> Result<()> {
-    let options = ClusterOptions { packaged: true, ..ClusterOptions::default() };
+    let options = crate::mixed();
     on_cluster("restore", options, |cluster| {
-        odd_surroundings(cluster)?;
         cluster.wolfpack("a", "database set app before 1")?;
         cluster.wolfpack("a", &format!("database backup {ELSEWHERE}/backup"))?;
         cluster.wolfpack("a", "database set app after 1")?;
@@ -299,57 +284,6 @@ fn all_is_lost_and_comes_back_from_a_backup() -> Result<()> {
         restore(cluster)
     })
 }
-
-/// What may be wrong with a machine is named by 'validate', and by the service when it starts. Seen by
-/// these commands alone, on a node that serves on meanwhile; but for the clock, which is everybody's.
-fn odd_surroundings(cluster: &Cluster) -> Result<()> {
-    let b = cluster.lab.machine("b");
-    let (identity, key) =
-        (b.sh("cat /etc/machine-id")?, b.sh("base64 -w0 /var/lib/wolfpack/node.key")?);
-    let a = cluster.lab.machine("a");
-    let view =
-        |cluster: &Cluster| Ok::<_, anyhow::Error>(cluster.status("b")?.view.map(|v| v.ballot));
-    let before = view(cluster)?;
-    a.write("/run/odd.sh", ODD.replace("IDENTITY", &identity).replace("KEY", &key).as_bytes())?;
-    let job = a.start("date -s '+10 years'; unshare -m -u sh /run/odd.sh; date -s '-10 years'")?;
-    let said = job.wait(PATIENCE)?;
-    let said = said.stdout + &said.stderr;
-    for words in [
-        "the clock is wrong by years",
-        "are free at /var/lib/wolfpack",
-        "/etc/wolfpack is on a file system that is mounted read-only",
-        "the host name is 'other'",
-        "it has the identity of node 'b'",
-        "this machine has the key of node 'b'",
-        "root lacks CAP_NET_ADMIN",
-        "no address can be brought online (EPERM)",
-        // The service's own words.
-        "the clock of this machine is wrong by years",
-        "No space left on device",
-        "Read-only file system",
-    ] {
-        ensure!(said.contains(words), "nobody says '{words}':\n{said}");
-    }
-    ensure!(view(cluster)? == before, "ten years more or less on a clock made a regroup");
-    cluster.wait_steady("a")
-}
-
-const ODD: &str = "\
-hostname other
-mount -t tmpfs -o size=1m,mode=700 tmpfs /var/lib/wolfpack
-(umask 077; echo KEY | base64 -d > /var/lib/wolfpack/node.key)
-echo IDENTITY > /run/odd.id
-mount --bind /run/odd.id /etc/machine-id
-mount --bind /etc/wolfpack /etc/wolfpack
-mount -o remount,bind,ro /etc/wolfpack
-setpriv --bounding-set=-net_admin,-sys_rawio wolfpack validate
-# Without the guard that serves the node: these services end before they look for one.
-mount -t tmpfs tmpfs /run/wolfpack
-dd if=/dev/zero of=/var/lib/wolfpack/ballast
-timeout 20 wolfpackd --foreground --config /etc/wolfpack/wolfpack.toml
-mount -t tmpfs -o ro tmpfs /var/lib/wolfpack
-timeout 20 wolfpackd --foreground --config /etc/wolfpack/wolfpack.toml
-";
 
 /// Both nodes at once: programs, configuration, keys and databases.
 fn lose_all(cluster: &Cluster) -> Result<()> {

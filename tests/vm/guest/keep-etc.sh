@@ -1,8 +1,5 @@
 #!/bin/sh
-# Runs in the image with the packages of all roles. Together their servers would take minutes to boot.
-for unit in cups dovecot epmd haproxy kea mariadb named nginx nmbd podman postfix postgresql rabbitmq redis samba smbd tgt logrotate; do
-    rm -f /etc/systemd/system/*.wants/"$unit"*
-done
+# Runs in the image of virtual machines that play roles.
 printf '127.0.0.1 localhost a b\n' > /etc/hosts
 
 # What a role writes to /etc must be there after a boot, so the changes go to the machine's own disk.

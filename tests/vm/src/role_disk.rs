@@ -1,0 +1,62 @@
+//! The disk of a role in containers, which have neither device-mapper nor DRBD.
+//!
+//! All nodes see one loop device with an ext4. A relay on the local socket turns the `physical-disk`
+//! that a job creates into a script that mounts this device. Checks, plan, copy and units remain the
+//! product's own. There is no gate, so this disk proves nothing about partitions.
+
+use std::fs::{self, File, Permissions};
+use std::os::unix::fs::PermissionsExt;
+use std::path::Path;
+
+use anyhow::Result;
+use wolfpack_lab::netns::{output, run};
+
+use crate::{Lab, container};
+
+const DEVICE: &str = "/dev/role-disk";
+const SCRIPT: &str = "/usr/local/sbin/role-disk";
+const FILES: [(&str, &str); 5] = [
+    (SCRIPT, include_str!("../container/disk.sh")),
+    ("/usr/local/lib/relay.py", include_str!("../container/relay.py")),
+    (
+        "/etc/systemd/system/relay.socket",
+        "[Socket]\nListenStream=/run/wolfpack/relay.sock\nSocketMode=0600\n",
+    ),
+    ("/etc/systemd/system/relay.service", "[Service]\nExecStart=python3 /usr/local/lib/relay.py\n"),
+    (
+        "/etc/systemd/system/wolfpack-jobs.service.d/relay.conf",
+        "[Unit]\nWants=relay.socket\nAfter=relay.socket\n\
+         [Service]\nEnvironment=WOLFPACK_SOCKET=/run/wolfpack/relay.sock\n",
+    ),
+];
+
+/// Keeps the loop device. The kernel removes that at its last close, also if the test is killed.
+#[derive(Debug)]
+pub struct RoleDisk {
+    _device: File,
+}
+
+impl RoleDisk {
+    /// Gives the disk to containers that have not booted yet. One role can then use `--disk` with any name.
+    ///
+    /// # Errors
+    /// There is no free loop device.
+    pub fn attach(lab: &mut Lab) -> Result<Self> {
+        let file = lab.memory().join("role.ext4");
+        container::make_disk(&file)?;
+        let device = output("losetup", &["--find", "--show", &file.to_string_lossy()], None)?;
+        let (device, disk) = (device.trim(), Self { _device: File::open(device.trim())? });
+        run("losetup", &["--detach", device], None)?;
+        lab.bind(Path::new(device), DEVICE);
+        FILES.iter().try_for_each(|(path, content)| lab.install(path, content))?;
+        fs::set_permissions(lab.overlay(SCRIPT)?, Permissions::from_mode(0o755))?;
+        Ok(disk)
+    }
+}
+
+/// Where the host reaches the disk, if the container with this systemd has mounted it.
+pub(crate) fn mounted_by(init: u32) -> Option<String> {
+    let mounts = fs::read_to_string(format!("/proc/{init}/mounts")).ok()?;
+    let line = mounts.lines().find(|line| line.contains(" /srv/wolfpack/"))?;
+    Some(format!("/proc/{init}/root{}", line.split(' ').nth(1)?))
+}

@@ -1,0 +1,68 @@
+//! Machines with the real servers and clients that roles are tried with.
+
+mod trial;
+
+use anyhow::Result;
+
+pub use self::trial::{Trial, play};
+use crate::{ClusterOptions, Debian, mirror};
+
+const PACKAGES: &[&str] = &[
+    "bind9",
+    "bind9-dnsutils",
+    "busybox-static",
+    "cups-client",
+    "cups-daemon",
+    "curl",
+    "dovecot-imapd",
+    "haproxy",
+    "kea-dhcp4-server",
+    "libnfs-utils",
+    "mariadb-server",
+    "nginx",
+    "openssh-server",
+    "podman",
+    "podman-compose",
+    "postfix",
+    "postgresql",
+    "python3-apt",
+    "python3-pika",
+    "qemu-block-extra",
+    "qemu-utils",
+    "rabbitmq-server",
+    "redis-server",
+    "rsync",
+    "samba",
+    "smbclient",
+    "tgt",
+    "xz-utils",
+];
+
+/// Together the servers would take minutes to boot, and some would want the same port.
+const NO_SERVERS: &str = include_str!("../../guest/no-servers.sh");
+const ON_MACHINES: &str =
+    concat!(include_str!("../../guest/no-servers.sh"), include_str!("../../guest/keep-etc.sh"));
+
+/// Two containers with the applications of all roles. No server starts at boot.
+#[must_use]
+pub fn containers(debian: Debian) -> ClusterOptions {
+    let mut options = ClusterOptions::containers().on(&[debian]);
+    (options.lab.packages, options.lab.customize) = (packages(debian), NO_SERVERS);
+    options
+}
+
+/// The same as virtual machines with a local disk each, whose `/etc` survives a power cut.
+///
+/// # Errors
+/// The environment names an unknown release of Debian.
+pub fn machines() -> Result<ClusterOptions> {
+    let mut options = ClusterOptions { packaged: true, ..mirror::options(2) };
+    (options.lab.packages, options.lab.customize) = (packages(Debian::usual()?), ON_MACHINES);
+    (options.lab.machine.memory, options.lab.machine.local_disk) = (2048, Some(2 << 30));
+    Ok(options)
+}
+
+fn packages(debian: Debian) -> Vec<&'static str> {
+    let valkey = (debian >= Debian::Thirteen).then_some("valkey-server");
+    PACKAGES.iter().copied().chain(valkey).collect()
+}

@@ -1,0 +1,180 @@
+//! Takes a role through `role create`, a planned move and a power cut, under its real client.
+//!
+//! The table is `tests/vm/roles/`, with these shell functions for each role. `$ip` is its address.
+//!
+//! | function | where | does |
+//! |---|---|---|
+//! | `everywhere` | both nodes | what a user has done on each, if anything |
+//! | `before` | node a | gives the application its configuration, and the number 0 as data |
+//! | `options` | node a | prints options of `role create` |
+//! | `put N` | client | stores a number, and succeeds if that was acknowledged |
+//! | `get N` | client | prints the stored numbers, of which N were acknowledged |
+//!
+//! A file that begins with `# like NAME` has the functions of that role, and replaces some.
+
+use std::fs;
+use std::thread;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, bail};
+use wolfpack_lab::lab::cluster_address;
+use wolfpack_lab::network::Wire;
+use wolfpack_lab::watch::verdict;
+use xtask::step::root;
+
+use crate::cluster::{PATIENCE, wait_for};
+use crate::mirror::{power_on, says, volume_groups};
+use crate::role_disk::RoleDisk;
+use crate::scenario::with_cluster;
+use crate::{Cluster, ClusterOptions};
+
+/// Clients run from the machines' image, on the host's kernel.
+const CLIENT: &str = r#"mkdir -p "$4/root" "$4/tmp"; cd "$4"; mount -t "$1" -o "$2" "$3" root; mount --bind tmp root/tmp
+mount --rbind /dev root/dev; mount -t proc proc root/proc; mount -t tmpfs run root/run
+exec timeout -s KILL "$5" chroot root env -i PATH=/usr/sbin:/usr/bin sh -ec "$6""#;
+/// So many writes come just before the power cut, so that what is not flushed is lost.
+const LAST_WRITES: u32 = 5;
+
+/// A role, and what its client was told.
+#[derive(Debug)]
+pub struct Trial {
+    name: String,
+    functions: String,
+    acknowledged: u32,
+}
+
+impl Trial {
+    /// Creates the role on node a, as a group of the same name, at the public address with this number.
+    ///
+    /// # Errors
+    /// It is refused, or has lost the application's data.
+    pub fn create(cluster: &Cluster, name: &str, host: u8) -> Result<Self> {
+        let (address, table) = (Wire::Public.address(host), functions_of(name)?);
+        let functions = format!("ip={address}\neverywhere() {{ :; }}\n{table}");
+        let on = |node: &str, command: &str| {
+            let script = format!("set -e\n{functions}\n{command}");
+            cluster.lab.machine(node).run_for(&script, 3 * PATIENCE)?.ok()
+        };
+        let options = match cluster.options.lab.containers {
+            true => "options | sed 's/--mirror [^ ]* --on [^ ]*/--disk lab/'",
+            false => "options",
+        };
+        on("b", "everywhere")?;
+        let create =
+            format!("wolfpack role create {name} {name} --address $ip/24 \"$({options})\"");
+        println!("{}", on("a", &format!("everywhere; before; eval {create}"))?);
+        let mut trial = Self { name: name.into(), functions, acknowledged: 0 };
+        trial.has_all(cluster).context("after 'role create'")?;
+        Ok(trial)
+    }
+
+    fn client(&self, cluster: &Cluster, command: &str) -> Result<String> {
+        let seconds = if cluster.options.lab.containers { "20" } else { "90" };
+        let mut shell = cluster.client_ns.command("unshare")?;
+        shell.args(["-m", "sh", "-ec", CLIENT, "client"]).args(cluster.lab.image_mount()?);
+        shell.arg(cluster.lab.dir().join("client")).arg(seconds);
+        let out = shell.arg(format!("{}\n{command}", self.functions)).output()?;
+        let [said, errors] =
+            [out.stdout, out.stderr].map(|b| String::from_utf8_lossy(&b).into_owned());
+        if out.status.success() { Ok(said) } else { bail!(said + &errors) }
+    }
+
+    fn put(&mut self, cluster: &Cluster) -> Result<(), String> {
+        let stored = self.client(cluster, &format!("put {}", self.acknowledged + 1));
+        stored.map(|_| self.acknowledged += 1).map_err(|e| format!("{e:#}"))
+    }
+
+    /// Writes once more, and reads all that was acknowledged.
+    ///
+    /// # Errors
+    /// The application does not answer, or has lost a write.
+    pub fn has_all(&mut self, cluster: &Cluster) -> Result<()> {
+        wait_for("an acknowledgement", || self.put(cluster))?;
+        // Mail arrives some time after it is accepted.
+        wait_for("all that was acknowledged", || {
+            let stored = self.client(cluster, &format!("get {}", self.acknowledged));
+            let stored = stored.map_err(|e| format!("{e:#}"))?;
+            let lost = (0..=self.acknowledged).find(|n| stored.lines().all(|l| l != n.to_string()));
+            lost.map_or(Ok(()), |n| Err(format!("{n} is not among: {stored}")))
+        })
+    }
+
+    /// Keeps writing while node a runs a command, and returns its output.
+    ///
+    /// # Errors
+    /// The command fails, or as [`Self::has_all`].
+    pub fn during(&mut self, cluster: &Cluster, command: &str) -> Result<String> {
+        let pause = if cluster.options.lab.containers { 50 } else { 1000 };
+        let said = thread::scope(|scope| {
+            let running = scope.spawn(|| cluster.shown("a", command));
+            while !running.is_finished() {
+                // Writes fail while the group moves.
+                let _ = self.put(cluster);
+                thread::sleep(Duration::from_millis(pause));
+            }
+            running.join().unwrap_or_else(|_| bail!("the command's thread has panicked"))
+        })?;
+        self.has_all(cluster).with_context(|| format!("after '{command}'"))?;
+        Ok(said)
+    }
+
+    fn move_to(&mut self, cluster: &Cluster, node: &str) -> Result<()> {
+        self.wait_copies(cluster)?;
+        self.during(cluster, &format!("wolfpack group move {} --to {node} --wait=600", self.name))?;
+        self.wait_copies(cluster)
+    }
+
+    fn wait_copies(&self, cluster: &Cluster) -> Result<()> {
+        if cluster.status("a")?.mirrors.iter().any(|mirror| mirror.name == self.name) {
+            says(cluster, "a", &format!("database get Mirrors/{} Standing", self.name), "both")?;
+            return Ok(());
+        }
+        cluster.wait_well("a")
+    }
+}
+
+fn functions_of(role: &str) -> Result<String> {
+    let file = root().join(format!("tests/vm/roles/{role}.sh"));
+    let own = fs::read_to_string(&file).with_context(|| file.display().to_string())?;
+    let like = own.lines().next().and_then(|line| line.strip_prefix("# like "));
+    Ok(like.map(functions_of).transpose()?.unwrap_or_default() + &own)
+}
+
+/// The whole scenario of a role.
+///
+/// # Errors
+/// Where it has failed.
+pub fn play(name: &str, options: ClusterOptions) -> Result<()> {
+    let (containers, debian) = (options.lab.containers, options.lab.debian_of(0)?);
+    with_cluster(&format!("role-{name}-{}", debian.codename()), options, |cluster| {
+        let _disk = containers.then(|| RoleDisk::attach(&mut cluster.lab)).transpose()?;
+        if containers {
+            cluster.make_with_witness()?;
+        } else {
+            cluster.make_by_commands()?;
+            volume_groups(cluster)?;
+        }
+        // The address watcher asks for this address.
+        let mut trial = Trial::create(cluster, name, cluster_address().octets()[3])?;
+        trial.move_to(cluster, "b")?;
+
+        (0..LAST_WRITES).try_for_each(|_| wait_for("a write", || trial.put(cluster)))?;
+        let cut = Instant::now();
+        cluster.lab.machine_mut("b").power_cut()?;
+        trial.has_all(cluster).context("after the power cut")?;
+        println!(
+            "{name} has all {} writes {:.1?} after the cut",
+            trial.acknowledged,
+            cut.elapsed()
+        );
+
+        // A virtual machine forgets most of its files.
+        if containers {
+            power_on(cluster, &["b"])?;
+            cluster.wait_members(&["a", "b"])?;
+            trial.move_to(cluster, "b")?;
+            cluster.shown("b", &format!("wolfpack role check {name}"))?;
+        }
+        verdict::judge(&cluster.address.breaches())
+    })
+}

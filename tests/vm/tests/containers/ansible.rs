@@ -1,0 +1,59 @@
+//! The playbooks of `docs/ansible.md`, over SSH, on three machines without Wolfpack.
+
+use anyhow::{Result, ensure};
+use serde_json::json;
+use wolfpack_vmlab::ansible::{blocks, changed, play, prepare};
+use wolfpack_vmlab::mirror::says;
+use wolfpack_vmlab::role_disk::RoleDisk;
+use wolfpack_vmlab::scenario::with_cluster;
+use wolfpack_vmlab::{Debian, roles};
+
+const BOOT: &str = "cat /proc/sys/kernel/random/boot_id";
+
+#[test]
+fn the_playbooks_build_a_database_and_update_its_nodes() -> Result<()> {
+    // The host's Ansible may not know the Python of a later Debian.
+    with_cluster("ansible", roles::containers(Debian::oldest()), |cluster| {
+        let _disk = RoleDisk::attach(&mut cluster.lab)?;
+        cluster.add_witness_machine()?;
+        cluster.lab.boot()?;
+        prepare(cluster)?;
+        let (books, on) = (blocks("yaml"), |node, command| cluster.lab.machine(node).sh(command));
+        // The module for mirrors needs DRBD, and is played on virtual machines.
+        let site = books[0].replace("drbd-utils, ", "").replace("- wolfpack.cluster.mirror", "#");
+        let update = books[1];
+
+        let tried = play(cluster, &site, &["--check"])?;
+        ensure!(changed(&tried) == ["a", "b", "c"] && tried.contains("create group shop"));
+        on("a", "! command -v wolfpack")?;
+
+        let built = play(cluster, &site, &["-vvv"])?;
+        let token = on("a", "cat /root/prometheus.token")?;
+        let logs = built + &on("a", "journalctl")? + &on("b", "journalctl")?;
+        // In the witness's line, the secret follows the port.
+        for secret in ["-3345-", "wolfpack1-", token.trim()] {
+            ensure!(!logs.contains(secret), "{secret} was printed");
+        }
+        says(cluster, "b", "status", "all is well")?;
+        on("a", "su - postgres -c \"psql -c 'CREATE TABLE orders AS SELECT 42 AS n'\"")?;
+        ensure!(changed(&play(cluster, &site, &[])?).is_empty());
+
+        on("b", "dpkg -i /share/repository/1.deb")?;
+        ensure!(changed(&play(cluster, update, &[])?) == ["b"]);
+        ensure!(on("b", "dpkg-query -W empty")?.trim().ends_with('2'));
+
+        let later = json!([{ "hosts": "a", "gather_facts": false, "tasks": [
+            { "wolfpack.cluster.group": { "name": "shop", "node": "b" } },
+        ] }]);
+        play(cluster, &later.to_string(), &[])?;
+        ensure!(on("b", "su - postgres -c \"psql -c 'SELECT n FROM orders'\"")?.contains("42"));
+
+        on("a", "dpkg -i /share/repository/1.deb")?;
+        let boot = on("a", BOOT)?;
+        ensure!(changed(&play(cluster, update, &["-e", "wolfpack_reboot=always"])?) == ["a"]);
+        let machine = cluster.lab.machine_mut("a");
+        machine.wait_up()?;
+        ensure!(machine.sh(BOOT)? != boot, "the node has not rebooted");
+        Ok(())
+    })
+}

@@ -1,0 +1,18 @@
+//! The scenarios in containers: real packages under a real systemd, with the product's default times.
+
+mod ansible;
+mod lab;
+mod node_update;
+mod package;
+mod roles;
+mod units;
+mod upgrade;
+mod witness;
+mod wizard;
+
+use wolfpack_vmlab::{ClusterOptions, Debian};
+
+/// Node a has Debian 12 where the host can build for that, and all other machines have Debian 13.
+fn mixed() -> ClusterOptions {
+    ClusterOptions::containers().on(&[Debian::oldest(), Debian::Thirteen])
+}

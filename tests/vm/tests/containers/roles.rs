@@ -1,0 +1,43 @@
+//! Every shipped role on both releases of Debian, as `tests/vm/src/roles/trial.rs` describes it. One of them:
+//! `cargo xtask test containers debian_13::nginx`.
+
+use std::collections::BTreeSet;
+
+use wolfpack_vmlab::{Debian, roles};
+
+/// These need a kernel of their own.
+const ON_MACHINES: [&str; 2] = ["nfs", "virtual-machine"];
+
+macro_rules! on {
+    ($module:ident, $debian:ident: $($role:ident)*) => {
+        mod $module {
+            use super::{Debian, roles};
+            $(#[test]
+            fn $role() -> anyhow::Result<()> {
+                roles::play(&stringify!($role).replace('_', "-"), roles::containers(Debian::$debian))
+            })*
+        }
+    };
+}
+
+macro_rules! scenarios {
+    (everywhere: $($role:ident)*; since_debian_13: $($newer:ident)*) => {
+        const PLAYED: &[&str] = &[$(stringify!($role),)* $(stringify!($newer),)*];
+        on!(debian_12, Twelve: $($role)*);
+        on!(debian_13, Thirteen: $($role)* $($newer)*);
+    };
+}
+
+scenarios! {
+    everywhere: bind9 compose container cups haproxy iscsi kea mail mariadb mariadb_replicated nginx
+        postgresql postgresql_replicated rabbitmq redis redis_replicated samba service;
+    since_debian_13: valkey valkey_replicated
+}
+
+#[test]
+fn every_shipped_role_has_a_scenario() {
+    let files = std::fs::read_dir(xtask::step::root().join("roles")).unwrap().flatten();
+    let shipped: BTreeSet<_> =
+        files.map(|file| file.file_name().to_string_lossy().replace(".toml", "")).collect();
+    assert_eq!(shipped, PLAYED.iter().chain(&ON_MACHINES).map(|n| n.replace('_', "-")).collect());
+}

@@ -1,0 +1,170 @@
+//! Clusters that the packages of earlier releases made are upgraded while they serve.
+
+use std::fs;
+use std::time::Duration;
+
+use anyhow::{Result, ensure};
+use wolfpack_lab::clock::now_us;
+use wolfpack_lab::guest::{self, Writer};
+use wolfpack_lab::released::{FIRST, THIRD};
+use wolfpack_vmlab::cluster::{Path, QUORUM_LUN, WITNESS, wait_for};
+use wolfpack_vmlab::mirror::says;
+use wolfpack_vmlab::role_disk::RoleDisk;
+use wolfpack_vmlab::roles::{self, Trial};
+use wolfpack_vmlab::scenario::with_release;
+use wolfpack_vmlab::{Cluster, ClusterOptions, Debian};
+
+#[test]
+fn a_cluster_of_the_first_release_is_upgraded_and_gets_the_new_services() -> Result<()> {
+    with_release("upgrade", FIRST, ClusterOptions::containers(), |cluster| {
+        // `make_by_commands` expects messages that this release words differently.
+        cluster.install_everywhere()?;
+        let witness = cluster.place(Path::Userspace, QUORUM_LUN);
+        cluster.create_and_join(&format!("{witness} --yes"))?;
+        cluster.make_group()?;
+        cluster.wait_steady("a")?;
+        ensure!(cluster.status("a")?.protocol == 1);
+
+        let package = cluster.share_todays_package()?;
+        cluster.upgrade("b", &package)?;
+        cluster.wait_steady("a")?;
+        cluster.upgrade("a", &package)?;
+        cluster.wait_moved("b", now_us())?;
+
+        cluster.long("a", "cluster upgrade")?;
+        // These need units that the first release did not have.
+        for command in [
+            "api enable",
+            "notify add file --run /bin/cat",
+            "notify test file",
+            "node update a --reboot never --command true",
+        ] {
+            println!("{}", cluster.long("b", command)?);
+        }
+        let at = cluster.lab.machine_mut("b").power_cut()?;
+        cluster.wait_moved("a", at)?;
+        cluster.check_watchers()
+    })
+}
+
+const BALANCER: &str = "wolfpack group create front
+wolfpack resource create front-address --group front --type ip-address --set address=10.77.0.80/24
+wolfpack resource create balancer --group front --type load-balancer --depends-on front-address \\
+    --set port=80 --set servers=10.77.0.3:8000
+wolfpack group online front --wait
+wolfpack notify add file --run 'tee -a /run/notified'";
+
+/// Gives the witness machine today's package, and returns the command of `docs/updates.md` for the nodes.
+fn begin_update(cluster: &Cluster) -> Result<String> {
+    cluster.runs_version("a", "0.2.0")?;
+    cluster.install_witness()?;
+    cluster.wait_well("a")?;
+    let package = cluster.share_todays_package()?;
+    Ok(format!(
+        "wolfpack node update --command 'apt-get -y install {package} && wolfpackd --check'"
+    ))
+}
+
+fn is_updated(cluster: &Cluster) -> Result<()> {
+    ["a", "b"].iter().try_for_each(|node| cluster.runs_version(node, env!("CARGO_PKG_VERSION")))?;
+    cluster.wait_well("a")
+}
+
+#[test]
+fn node_update_carries_the_roles_balancers_and_receivers_of_the_third_release() -> Result<()> {
+    with_release("upgrade-roles", THIRD, roles::containers(Debian::Twelve), |cluster| {
+        let _disk = RoleDisk::attach(&mut cluster.lab)?;
+        cluster.make_with_witness()?;
+        let names = [
+            "postgresql-replicated",
+            "mariadb-replicated",
+            "redis-replicated",
+            "haproxy",
+            "service",
+        ];
+        let create = |(name, host)| Trial::create(cluster, name, host);
+        let mut trials = names.into_iter().zip(60..).map(create).collect::<Result<Vec<_>>>()?;
+        cluster.shown(WITNESS, "systemd-run busybox httpd -f -p 8000 -h /etc")?;
+        cluster.nodes().try_for_each(|node| node.sh("sysctl net.ipv4.ip_forward=1").map(drop))?;
+        cluster.shown("a", BALANCER)?;
+        let configuration = cluster.wolfpack("a", "config export")?;
+
+        // The former release begins this job, and today's ends it.
+        trials[0].during(cluster, &begin_update(cluster)?)?;
+        is_updated(cluster)?;
+        ensure!(cluster.wolfpack("b", "config export")? == configuration);
+        let jobs = cluster.shown("b", "wolfpack job list")?;
+        ensure!(jobs.contains("role create") && jobs.contains("node update"), "{jobs}");
+        for (name, trial) in names.iter().zip(&mut trials) {
+            trial.during(cluster, &format!("wolfpack role check {name}"))?;
+        }
+
+        cluster.shown("b", "rm -f /run/notified")?;
+        cluster.lab.machine_mut("a").power_cut()?;
+        trials.iter_mut().try_for_each(|trial| trial.has_all(cluster))?;
+        for (machine, command) in [
+            (WITNESS, "curl -fsS -m 2 http://10.77.0.80/hostname"),
+            ("b", "grep -i down /run/notified"),
+        ] {
+            wait_for(command, || {
+                cluster.lab.machine(machine).sh(command).map_err(|e| format!("{e:#}"))
+            })?;
+        }
+        Ok(())
+    })
+}
+
+/// libvirt does without what a container lacks.
+const LIBVIRT: &str = r#"printf '%s\n' 'security_driver="none"' remember_owner=0 'cgroup_controllers=[]' 'namespaces=[]' \
+    >> /etc/libvirt/qemu.conf
+echo 'host_uuid_source="machine-id"' >> /etc/libvirt/libvirtd.conf"#;
+const GUEST_DISK: &str = "<disk type='network'><driver cache='none'/><source protocol='nbd'><host name='10.99.0.3'/></source>";
+
+#[test]
+fn node_update_carries_a_running_guest_of_the_third_release() -> Result<()> {
+    let mut options = ClusterOptions::containers().on(&[Debian::Twelve]);
+    options.lab.packages =
+        vec!["libvirt-daemon-system", "qemu-system-x86", "qemu-utils", "systemd-container"];
+    options.lab.customize = LIBVIRT;
+    with_release("upgrade-guest", THIRD, options, |cluster| {
+        let share = cluster.lab.share_dir();
+        guest::build(&share.join("guest"))?;
+        let interface = "<interface type='bridge'><source bridge='guests'/>";
+        fs::write(
+            share.join("erp.xml"),
+            guest::domain("/var/lib/libvirt/boot/guest", GUEST_DISK, interface),
+        )?;
+        cluster.make_with_witness()?;
+        cluster.shown(WITNESS, "truncate -s 4M /erp.img; qemu-nbd --fork --persistent --shared=0 --format=raw /erp.img")?;
+        for node in ["a", "b"] {
+            cluster.shown(
+                node,
+                "cp /share/guest /var/lib/libvirt/boot; ip link add guests up type bridge",
+            )?;
+            let machine = format!("{}-{node}", cluster.lab.prefix());
+            let cable = format!(
+                "link add {node}-guests master public up type veth peer uplink netns {machine}"
+            );
+            cluster.lab.switch.netns().ip(&cable)?;
+            cluster.shown(node, "ip link set uplink master guests up")?;
+        }
+        // Containers have no watchdog, but their power cut ends all writes.
+        cluster.shown(
+            "a",
+            "wolfpack role create virtual-machine erp --domain /share/erp.xml
+            wolfpack resource set erp-guest --set runs_outside=false",
+        )?;
+        let writer = Writer::start(&cluster.client_ns, Duration::from_millis(100))?;
+        let first = writer.look()?;
+        says(cluster, "a", "what-if move erp", "migrate live")?;
+
+        cluster.shown("a", &begin_update(cluster)?)?;
+        is_updated(cluster)?;
+        let seen = writer.look()?;
+        ensure!((seen.boots, seen.connections) == (first.boots, first.connections), "{seen:?}");
+        let owner = cluster.wait_online("a", "erp")?;
+        cluster.lab.machine_mut(&owner).power_cut()?;
+        ensure!(writer.look()?.boots == first.boots + 1);
+        Ok(())
+    })
+}
