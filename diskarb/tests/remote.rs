@@ -232,7 +232,7 @@ fn a_full_disk_costs_no_takeover_or_both_sides_warn() {
     let path = dir.path().to_owned();
     let test = move || {
         if unshare(CloneFlags::CLONE_NEWNS).is_err() || !sh(&path, mount) {
-            return eprintln!("SKIPPED: mounting a small disk needs root");
+            return wolfpack_skip::skip("mounting a small disk needs root");
         }
         let server = serve(&path, 0);
         let secret = server.invite("shop", 100, Vec::new()).unwrap();

@@ -402,7 +402,7 @@ mod tests {
     fn a_file_of_another_user_becomes_roots() {
         let file = file(TEXT, 0o600);
         if fchown(file.as_file(), Some(65534), Some(65534)).is_err() {
-            return println!("SKIPPED: only root can give files away");
+            return wolfpack_skip::skip("only root can give files away");
         }
         claim(file.path());
         assert_eq!(file.as_file().metadata().unwrap().uid(), 0);

@@ -96,7 +96,9 @@ impl Lab {
     /// None, and said loudly, where there are no network namespaces.
     fn or_said(event_loop: EventLoop, kind: Kind) -> Option<Self> {
         Self::new(event_loop, kind)
-            .inspect_err(|missing| eprintln!("SKIPPED: no network namespaces here: {missing}"))
+            .inspect_err(|missing| {
+                wolfpack_skip::skip(format!("no network namespaces here: {missing}"))
+            })
             .ok()
     }
 

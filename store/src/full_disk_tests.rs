@@ -23,7 +23,7 @@ fn on_a_small_disk(test: &str, story: impl FnOnce(&Path)) {
     let apart = ["--map-root-user", "--mount"];
     let allowed = Command::new("unshare").args(apart).arg("true").status();
     if !allowed.is_ok_and(|status| status.success()) {
-        eprintln!("SKIPPED: missing the right to make a namespace with file systems of its own");
+        wolfpack_skip::skip("missing the right to make a namespace with file systems of its own");
         return;
     }
     let dir = tempfile::tempdir().unwrap();

@@ -61,7 +61,9 @@ impl Browser {
         let profile = tempfile::tempdir().unwrap();
         driver.args(["--port=0", "--log-level=SEVERE"]);
         let Ok(mut driver) = driver.stdout(Stdio::piped()).stderr(Stdio::null()).spawn() else {
-            eprintln!("SKIPPED: missing {DRIVER} (Debian packages chromium and chromium-driver)");
+            wolfpack_skip::skip(format!(
+                "missing {DRIVER} (Debian packages chromium and chromium-driver)"
+            ));
             return None;
         };
         let said = BufReader::new(driver.stdout.take().unwrap());

@@ -16,6 +16,8 @@ pub const DIRECTORY_VARIABLE: &str = "WOLFPACK_RELEASED_DIR";
 pub const FIRST: &str = "f1f24e1";
 /// The release of functional level 2, with the Cluster API, witness machines and mirrors.
 pub const SECOND: &str = "04ec63d";
+/// The release of functional level 3, with roles, replicas, guests, balancers, receivers and jobs.
+pub const THIRD: &str = "2ac9d62";
 
 /// What the release wrote, in the repository: unpacked into this directory.
 ///
@@ -45,6 +47,11 @@ pub fn packages(release: &str) -> Result<Vec<PathBuf>> {
         dir.display()
     );
     Ok(packages)
+}
+
+/// As [`packages`], for a test: it is skipped where they are not at hand.
+pub fn packages_or_skip(release: &str) -> Option<Vec<PathBuf>> {
+    packages(release).map_err(wolfpack_skip::skip).ok()
 }
 
 /// The release's programs, from its packages, unpacked into this directory.

@@ -38,7 +38,7 @@ fn arrives(lab: &Lab, node: &str) -> Result<()> {
 #[test]
 fn a_group_follows_the_network_of_its_address() -> Result<()> {
     if let Err(e) = netns::requirements() {
-        eprintln!("SKIPPED: {e}");
+        wolfpack_skip::skip(e);
         return Ok(());
     }
     let mut say = |line: &str| eprintln!("{line}");

@@ -37,7 +37,7 @@ fn open(say: &mut dyn FnMut(&str)) -> Option<(Stage<'_>, Vec<Background>)> {
     let curl = Command::new("curl").arg("--version").output();
     if let Err(e) = netns::requirements().and_then(|()| curl.map(drop).context("'curl' is missing"))
     {
-        eprintln!("SKIPPED: {e:#}");
+        wolfpack_skip::skip(e);
         return None;
     }
     let mut stage = Stage::new(LabOptions::default(), say).unwrap();
@@ -209,7 +209,7 @@ fn moves(lab: &Lab, token: &str, far: &dyn Fn(&[&str]) -> Result<String>) -> Res
 /// The module changes what differs, says so before, and nothing twice.
 fn ansible(lab: &Lab, url: &str, token: &str) -> Result<()> {
     if let Err(e) = Command::new("ansible-playbook").arg("--version").output() {
-        eprintln!("SKIPPED: 'ansible-playbook' (Debian's package ansible-core): {e}");
+        wolfpack_skip::skip(format!("'ansible-playbook' (Debian's package ansible-core): {e}"));
         return Ok(());
     }
     let collection = lab.dir().join("ansible_collections/wolfpack");

@@ -94,7 +94,7 @@ fn until_event(lab: &Lab, words: &str, act: impl Fn() -> Result<String>) -> Resu
 
 fn with_nodes(test: impl Fn(&mut Stage<'_>) -> Result<()>) -> Result<()> {
     if let Err(e) = netns::requirements() {
-        eprintln!("SKIPPED: {e}");
+        wolfpack_skip::skip(e);
         return Ok(());
     }
     let mut say = |line: &str| eprintln!("{line}");

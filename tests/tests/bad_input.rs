@@ -27,7 +27,7 @@ static ONE_AT_A_TIME: Mutex<()> = Mutex::new(());
 /// Whether labs can be made here; labs do not run beside each other.
 fn ready() -> Option<MutexGuard<'static, ()>> {
     if let Err(e) = netns::requirements() {
-        eprintln!("SKIPPED: {e}");
+        wolfpack_skip::skip(e);
         return None;
     }
     Some(ONE_AT_A_TIME.lock().unwrap_or_else(PoisonError::into_inner))
@@ -360,7 +360,7 @@ fn a_full_disk_under_the_store_makes_the_node_leave_cleanly() {
 fn a_text_with_parameters_that_an_agent_refuses_changes_nothing() {
     let Some(_alone) = ready() else { return };
     if !std::path::Path::new("/usr/lib/ocf/resource.d/heartbeat/Dummy").exists() {
-        eprintln!("SKIPPED: the package resource-agents is missing");
+        wolfpack_skip::skip("the package resource-agents is missing");
         return;
     }
     let lab = single(LabOptions::default());

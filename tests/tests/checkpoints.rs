@@ -63,7 +63,7 @@ impl Stage {
 
 fn stage() -> Option<Stage> {
     if let Err(e) = netns::requirements() {
-        eprintln!("SKIPPED: {e}");
+        wolfpack_skip::skip(e);
         return None;
     }
     let mut lab = Lab::new(LabOptions::default()).unwrap();

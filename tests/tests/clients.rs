@@ -81,7 +81,7 @@ fn drain(lab: &Lab) -> Result<()> {
 #[test]
 fn programs_and_commands_ask_the_service() -> Result<()> {
     if let Err(e) = netns::requirements() {
-        eprintln!("SKIPPED: {e}");
+        wolfpack_skip::skip(e);
         return Ok(());
     }
     let mut say = |line: &str| eprintln!("{line}");
@@ -97,7 +97,7 @@ fn programs_and_commands_ask_the_service() -> Result<()> {
 #[test]
 fn a_resource_changes_its_group() -> Result<()> {
     if let Err(e) = netns::requirements() {
-        eprintln!("SKIPPED: {e}");
+        wolfpack_skip::skip(e);
         return Ok(());
     }
     let mut say = |line: &str| eprintln!("{line}");

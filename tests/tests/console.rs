@@ -15,7 +15,7 @@ use wolfpack_lab::scenarios::{GROUP, Stage};
 /// Plays something with the console of a node open, while `a` serves the group.
 fn before_the_console(node: &str, play: impl FnOnce(&mut Stage<'_>, &Browser)) {
     if let Err(e) = netns::requirements() {
-        eprintln!("SKIPPED: {e}");
+        wolfpack_skip::skip(e);
         return;
     }
     let mut say = |line: &str| eprintln!("{line}");
@@ -107,7 +107,7 @@ fn an_administrator_needs_no_shell() {
         let says = |line: &str| wolfpack_lab::replicated::run(&stage.lab, line).unwrap();
         browser.run("location.hash = '/create'");
         for (role, needs, disk) in [
-            ("postgresql", "postgresql-15", "Choose"),
+            ("postgresql", "postgresql-VERSION", "Choose"),
             ("compose", "podman", "Choose"),
             ("service", "", "Default: no disk"),
         ] {

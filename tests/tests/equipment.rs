@@ -47,7 +47,7 @@ fn install_plugin(lab: &Lab) -> Result<()> {
 #[test]
 fn a_node_that_lacks_something_is_named_and_passed_over() -> Result<()> {
     if let Err(e) = netns::requirements() {
-        eprintln!("SKIPPED: {e}");
+        wolfpack_skip::skip(e);
         return Ok(());
     }
     let mut say = |line: &str| eprintln!("{line}");

@@ -21,7 +21,7 @@ fn recordings(stage: &Stage<'_>, node: &str) -> Vec<(String, Vec<u8>)> {
 #[test]
 fn a_recorded_failover_runs_again_without_a_difference() {
     if let Err(e) = wolfpack_lab::netns::requirements() {
-        eprintln!("SKIPPED: {e}");
+        wolfpack_skip::skip(e);
         return;
     }
     let mut say = |line: &str| eprintln!("{line}");

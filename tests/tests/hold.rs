@@ -21,7 +21,7 @@ fn application(lab: &Lab) -> Result<Vec<i32>> {
 /// Plays `body` on two nodes, with an address and an application on `a`. It gets that one's pid.
 fn with_group(name: &str, body: impl FnOnce(&mut Lab, i32) -> Result<()>) -> Result<()> {
     if let Err(e) = netns::requirements() {
-        eprintln!("SKIPPED: {e}");
+        wolfpack_skip::skip(e);
         return Ok(());
     }
     let mut say = |line: &str| eprintln!("{line}");

@@ -8,7 +8,7 @@ use wolfpack_lab::scenarios::Stage;
 #[test]
 fn a_cluster_of_ipv6_alone_fails_over() {
     if let Err(e) = wolfpack_lab::netns::requirements() {
-        eprintln!("SKIPPED: {e}");
+        wolfpack_skip::skip(e);
         return;
     }
     let mut say = |line: &str| eprintln!("{line}");

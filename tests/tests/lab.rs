@@ -32,7 +32,7 @@ fn fake_programs() -> tempfile::TempDir {
 
 fn lab(programs: &Path) -> Option<Lab> {
     if let Err(e) = netns::requirements() {
-        eprintln!("SKIPPED: {e}");
+        wolfpack_skip::skip(e);
         return None;
     }
     let binaries = Some(programs.to_owned());
@@ -153,7 +153,7 @@ fn nothing_is_left_when_the_lab_is_dropped() {
 #[test]
 fn nothing_is_left_when_the_labs_process_is_killed() {
     if let Err(e) = netns::requirements() {
-        eprintln!("SKIPPED: {e}");
+        wolfpack_skip::skip(e);
         return;
     }
     let programs = fake_programs();

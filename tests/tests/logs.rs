@@ -49,7 +49,7 @@ fn logged(lab: &Lab, node: &str, words: &str) -> Result<()> {
 /// Three nodes, each with its section `[log]`; the plug-in runs on the first.
 fn with_talker(sections: [&str; 3], test: impl Fn(&Lab) -> Result<()>) -> Result<()> {
     if let Err(e) = netns::requirements() {
-        eprintln!("SKIPPED: {e}");
+        wolfpack_skip::skip(e);
         return Ok(());
     }
     let mut say = |line: &str| eprintln!("{line}");

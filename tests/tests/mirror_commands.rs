@@ -40,7 +40,7 @@ fn report(lab: &Lab, said: &Value) -> Result<()> {
 #[test]
 fn a_mirror_is_made_changed_and_removed_by_commands() -> Result<()> {
     if let Err(e) = netns::requirements() {
-        eprintln!("SKIPPED: {e}");
+        wolfpack_skip::skip(e);
         return Ok(());
     }
     let mut say = |line: &str| eprintln!("{line}");

@@ -92,7 +92,7 @@ fn step(lab: &mut Lab, step: &Step<'_>) -> Result<()> {
 #[test]
 fn every_command_of_the_page_does_what_it_says() {
     if let Err(e) = netns::requirements() {
-        eprintln!("SKIPPED: {e}");
+        wolfpack_skip::skip(e);
         return;
     }
     let mut lab = Lab::new(LabOptions::default()).unwrap();

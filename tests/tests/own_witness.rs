@@ -10,7 +10,7 @@ use wolfpack_lab::scenarios::Stage;
 #[test]
 fn a_program_is_the_third_vote() -> Result<()> {
     if let Err(e) = netns::requirements() {
-        eprintln!("SKIPPED: {e}");
+        wolfpack_skip::skip(e);
         return Ok(());
     }
     let mut say = |line: &str| eprintln!("{line}");

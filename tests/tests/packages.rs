@@ -9,7 +9,7 @@ use xtask::step::root;
 #[test]
 fn lintian_finds_no_error() -> Result<()> {
     if !std::path::Path::new("/usr/bin/lintian").exists() {
-        eprintln!("SKIPPED: there is no lintian (package lintian)");
+        wolfpack_skip::skip("there is no lintian (package lintian)");
         return Ok(());
     }
     let (dir, programs) = (tempfile::tempdir()?, Binaries::find()?);
@@ -27,7 +27,7 @@ fn lintian_finds_no_error() -> Result<()> {
 #[test]
 fn an_rpm_has_the_same_files() -> Result<()> {
     if !std::path::Path::new("/usr/bin/rpmbuild").exists() {
-        eprintln!("SKIPPED: there is no rpmbuild (package rpm)");
+        wolfpack_skip::skip("there is no rpmbuild (package rpm)");
         return Ok(());
     }
     let dir = tempfile::tempdir()?;

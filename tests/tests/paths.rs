@@ -21,7 +21,7 @@ fn drop_above(lab: &Lab, bytes: u32) -> Result<()> {
 #[test]
 fn an_mtu_black_hole_removes_no_node_and_a_node_that_cannot_join_is_reported() -> Result<()> {
     if let Err(e) = netns::requirements() {
-        eprintln!("SKIPPED: {e}");
+        wolfpack_skip::skip(e);
         return Ok(());
     }
     let mut say = |line: &str| eprintln!("{line}");
@@ -77,7 +77,7 @@ fn clients_that_connect_just_before_a_move_get_a_reset() -> Result<()> {
 /// Connects clients to a server on node a, which outlives its addresses when they `leave`.
 fn clients_get_a_reset(leave: impl FnOnce(&mut Stage<'_>) -> Result<()>) -> Result<()> {
     if let Err(e) = netns::requirements() {
-        eprintln!("SKIPPED: {e}");
+        wolfpack_skip::skip(e);
         return Ok(());
     }
     let mut say = |line: &str| eprintln!("{line}");

@@ -159,7 +159,7 @@ fn all(lab: &mut Lab) -> Result<()> {
 #[test]
 fn each_arrangement_of_the_page_survives_the_loss_of_a_node() {
     if let Err(e) = netns::requirements() {
-        eprintln!("SKIPPED: {e}");
+        wolfpack_skip::skip(e);
         return;
     }
     let options = LabOptions { nodes: 4, quorum: LabQuorum::Majority, ..LabOptions::default() };

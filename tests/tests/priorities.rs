@@ -20,7 +20,7 @@ fn wait_group(lab: &Lab, asked: &str, group: &str, state: GroupState, on: &str) 
 #[test]
 fn the_less_important_makes_room_and_who_is_worked_on_stays() {
     if let Err(e) = netns::requirements() {
-        eprintln!("SKIPPED: {e}");
+        wolfpack_skip::skip(e);
         return;
     }
     let mut say = |line: &str| eprintln!("{line}");

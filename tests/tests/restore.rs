@@ -9,7 +9,7 @@ use wolfpack_lab::scenarios::Stage;
 #[test]
 fn a_running_cluster_is_restored_from_any_node_and_back() -> Result<()> {
     if let Err(e) = netns::requirements() {
-        eprintln!("SKIPPED: {e}");
+        wolfpack_skip::skip(e);
         return Ok(());
     }
     let mut say = |line: &str| eprintln!("{line}");

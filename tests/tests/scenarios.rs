@@ -167,7 +167,7 @@ fn database() {
 fn large_text() {
     let _alone = ONE_AT_A_TIME.lock().unwrap_or_else(PoisonError::into_inner);
     if let Err(e) = wolfpack_lab::netns::requirements() {
-        eprintln!("SKIPPED: {e}");
+        wolfpack_skip::skip(e);
         return;
     }
     let mut say = |line: &str| eprintln!("{line}");

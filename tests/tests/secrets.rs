@@ -25,7 +25,7 @@ const IN_FILE: &str = "MARKER;of=a 'file'";
 
 fn with_cluster(test: impl FnOnce(&mut Lab) -> Result<()>) -> Result<()> {
     if let Err(e) = netns::requirements() {
-        eprintln!("SKIPPED: {e}");
+        wolfpack_skip::skip(e);
         return Ok(());
     }
     let mut say = |line: &str| eprintln!("{line}");
@@ -211,7 +211,7 @@ fn no_reply_event_log_or_datagram_has_a_secret() -> Result<()> {
 fn a_script_keeps_its_user_and_its_secret_file_on_every_path() -> Result<()> {
     with_cluster(|lab| {
         if !nix::unistd::geteuid().is_root() {
-            eprintln!("SKIPPED: another user needs root");
+            wolfpack_skip::skip("another user needs root");
             return Ok(());
         }
         let dir = tempfile::tempdir()?;

@@ -30,7 +30,7 @@ struct Wires {
 impl Wires {
     fn make() -> Option<Self> {
         if let Err(e) = netns::requirements() {
-            eprintln!("SKIPPED: {e}");
+            wolfpack_skip::skip(e);
             return None;
         }
         let reaper = Reaper::start().unwrap();

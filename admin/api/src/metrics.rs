@@ -414,7 +414,7 @@ mod tests {
         promtool.args(["test", "rules", "wolfpack.rules.test.yml"]).current_dir(examples());
         match promtool.output() {
             Ok(out) => assert!(out.status.success(), "{}", String::from_utf8_lossy(&out.stderr)),
-            Err(e) => eprintln!("SKIPPED: 'promtool' (Debian's package prometheus): {e}"),
+            Err(e) => wolfpack_skip::skip(format!("'promtool' (Debian's package prometheus): {e}")),
         }
     }
 }

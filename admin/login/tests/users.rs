@@ -59,7 +59,7 @@ fn a_password_and_a_group_let_a_user_in() {
     let mounts = Command::new("unshare").args(["--mount", "--", "true"]).output();
     let mounts = mounts.is_ok_and(|out| out.status.success());
     if !mounts || !Path::new("/etc/shadow").exists() {
-        eprintln!("SKIPPED: this needs root, and 'unshare' of util-linux");
+        wolfpack_skip::skip("this needs root, and 'unshare' of util-linux");
         return;
     }
     let dir = tempfile::tempdir().unwrap();

@@ -30,7 +30,7 @@ pub(crate) fn available() -> bool {
     };
     for program in ["tgtd", "tgtadm", "setpriv"] {
         if !here(program) {
-            eprintln!("SKIPPED: missing {program} (Debian packages tgt and util-linux)");
+            wolfpack_skip::skip(format!("missing {program} (Debian packages tgt and util-linux)"));
             return false;
         }
     }

@@ -45,7 +45,7 @@ pub(crate) fn possible() -> bool {
     .into_iter()
     .find(|(there, _)| !there);
     if let Some((_, what)) = missing {
-        eprintln!("SKIPPED: missing {what}");
+        wolfpack_skip::skip(format!("missing {what}"));
     }
     missing.is_none()
 }

@@ -100,7 +100,7 @@ fn a_renewed_lease_has_no_gap() {
         let node = &lab.nodes[0];
         let lengthens = node.run(|| lengthens(renewal));
         if renewal == Some(Renewal::Extend) && !lengthens {
-            eprintln!("SKIPPED: missing a kernel (6.12 or later) that extends set elements");
+            wolfpack_skip::skip("this kernel cannot extend set elements (6.12 or later can)");
             continue;
         }
         assert!(lengthens, "{renewal:?}");

@@ -261,7 +261,7 @@ mod tests {
 
     fn play() {
         if !run("ip", "-V") || !run("nft", "-v") || unshare(CloneFlags::CLONE_NEWNET).is_err() {
-            eprintln!("SKIPPED: missing root, ip (iproute2) or nft (nftables)");
+            wolfpack_skip::skip("missing root, ip (iproute2) or nft (nftables)");
             return;
         }
         assert!(run("ip", "link add eth0 type veth peer name eth1"));

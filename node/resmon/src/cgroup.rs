@@ -346,7 +346,7 @@ mod tests {
         let former = match Base::create("t", before.path()) {
             Ok(base) => base,
             Err(why) => {
-                eprintln!("SKIPPED: no cgroup to test with: {why}");
+                wolfpack_skip::skip(format!("no cgroup to test with: {why}"));
                 return;
             }
         };
@@ -377,7 +377,7 @@ mod tests {
         let base = match Base::create("t", &run_dir) {
             Ok(base) => base,
             Err(why) => {
-                eprintln!("SKIPPED: no cgroup to test with: {why}");
+                wolfpack_skip::skip(format!("no cgroup to test with: {why}"));
                 return;
             }
         };

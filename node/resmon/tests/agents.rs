@@ -14,7 +14,9 @@ use wolfpack_types::schema::Origin;
 fn setup() -> Option<(Lab, Service, Monitor)> {
     let needed = ["/usr/lib/ocf/resource.d/heartbeat/Dummy", "/usr/bin/redis-check-rdb"];
     if let Some(missing) = needed.into_iter().find(|p| !std::path::Path::new(p).exists()) {
-        eprintln!("SKIPPED: {missing} is missing (packages resource-agents, redis-tools)");
+        wolfpack_skip::skip(format!(
+            "{missing} is missing (packages resource-agents, redis-tools)"
+        ));
         return None;
     }
     lab::can_run().then(|| {
@@ -98,7 +100,7 @@ fn what_can_never_run_here_says_so_at_once() {
 #[test]
 fn parameters_are_judged_before_there_is_a_resource() {
     if !std::path::Path::new("/usr/lib/ocf/resource.d/heartbeat/Dummy").exists() {
-        eprintln!("SKIPPED: the package resource-agents is missing");
+        wolfpack_skip::skip("the package resource-agents is missing");
         return;
     }
     let judge = |agent: &str, parameters: &str| {
@@ -127,7 +129,7 @@ fn parameters_are_judged_before_there_is_a_resource() {
 #[test]
 fn parameters_are_judged_in_a_private_directory() {
     if !lab::can_run() || !std::path::Path::new("/usr/lib/ocf/resource.d/heartbeat").is_dir() {
-        eprintln!("SKIPPED: needs root and the package resource-agents");
+        wolfpack_skip::skip("needs root and the package resource-agents");
         return;
     }
     let dir = tempfile::tempdir().unwrap();

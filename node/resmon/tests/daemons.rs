@@ -21,14 +21,14 @@ fn can_run(programs: &[&str]) -> bool {
         !Path::new("/usr/bin").join(p).exists() && !Path::new("/usr/sbin").join(p).exists()
     };
     if let Some(program) = programs.iter().find(missing) {
-        eprintln!(
-            "SKIPPED: {program} is missing (packages libvirt-daemon-driver-qemu, libvirt-clients, podman, \
+        wolfpack_skip::skip(format!(
+            "{program} is missing (packages libvirt-daemon-driver-qemu, libvirt-clients, podman, \
              runc): what becomes of real virtual machines and containers is not tested"
-        );
+        ));
         return false;
     }
     if !Path::new(agents).exists() {
-        eprintln!("SKIPPED: {agents} is missing (package resource-agents)");
+        wolfpack_skip::skip(format!("{agents} is missing (package resource-agents)"));
         return false;
     }
     lab::can_run()
@@ -199,7 +199,11 @@ fn shell(lab: &Lab, script: &str) -> Result<String, String> {
 
 #[test]
 fn a_container_ends_with_the_lease() {
-    if !can_run(&["podman"]) || !Path::new("/etc/containers").is_dir() {
+    if !can_run(&["podman"]) {
+        return;
+    }
+    if !Path::new("/etc/containers").is_dir() {
+        wolfpack_skip::skip("/etc/containers is missing (package podman)");
         return;
     }
     let mut lab = Lab::without_guard(true);
@@ -221,7 +225,7 @@ fn a_container_ends_with_the_lease() {
         tried.is_ok()
     });
     if !works {
-        eprintln!("SKIPPED: podman can run no container here: {}", why.join("; "));
+        wolfpack_skip::skip(format!("podman can run no container here: {}", why.join("; ")));
         return;
     }
     lab.start_guard();

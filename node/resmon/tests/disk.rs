@@ -24,7 +24,7 @@ struct Target {
 impl Target {
     fn start(lab: &Lab) -> Option<Self> {
         if !Path::new("/usr/sbin/tgtd").exists() {
-            eprintln!("SKIPPED: missing tgtd (Debian package tgt)");
+            wolfpack_skip::skip("missing tgtd (Debian package tgt)");
             return None;
         }
         let socket = lab.path("tgt");

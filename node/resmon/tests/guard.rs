@@ -416,7 +416,7 @@ fn lease_end_ends_everything_while_the_kernel_answers_nothing_about_addresses() 
         .arg("-ldl")
         .output();
     let Ok(built) = built else {
-        eprintln!("SKIPPED: no C compiler (cc)");
+        wolfpack_skip::skip("no C compiler (cc)");
         return;
     };
     assert!(built.status.success(), "{}", String::from_utf8_lossy(&built.stderr));

@@ -73,7 +73,7 @@ fn name(n: u128, properties: &[(&str, &str)]) -> ResourceSpec {
 fn setup() -> Option<(Lab, Service, lab::Monitor)> {
     for program in ["/usr/sbin/named", "/usr/bin/nsupdate", "/usr/bin/dig"] {
         if !Path::new(program).exists() {
-            eprintln!("SKIPPED: missing {program} (packages bind9, bind9-dnsutils)");
+            wolfpack_skip::skip(format!("missing {program} (packages bind9, bind9-dnsutils)"));
             return None;
         }
     }

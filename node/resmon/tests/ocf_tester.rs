@@ -92,7 +92,7 @@ fn prepare(dir: &Path) -> Vec<(&'static str, Parameters)> {
 fn installed(file: &str, agent: &str, package: &str) -> bool {
     let there = Path::new(file).exists();
     if !there {
-        eprintln!("SKIPPED: {agent}: the package {package} is missing");
+        wolfpack_skip::skip(format!("{agent}: the package {package} is missing"));
     }
     there
 }
@@ -151,7 +151,7 @@ fn postgres(dir: &Path) -> Option<Parameters> {
     let versions = fs::read_dir("/usr/lib/postgresql").into_iter().flatten().flatten();
     let programs: Vec<PathBuf> = versions.map(|v| v.path().join("bin")).collect();
     let Some(bin) = programs.into_iter().find(|bin| bin.join("initdb").exists()) else {
-        eprintln!("SKIPPED: pgsql: the package postgresql is missing");
+        wolfpack_skip::skip("pgsql: the package postgresql is missing");
         return None;
     };
     let home = dir.join("postgres");
@@ -220,7 +220,7 @@ fn the_monitor_judges_agents_as_ocf_tester_does() {
         ("/usr/bin/redis-check-rdb", "redis-tools"),
     ] {
         if !Path::new(file).exists() {
-            eprintln!("SKIPPED: {file} is missing (package {package})");
+            wolfpack_skip::skip(format!("{file} is missing (package {package})"));
             return;
         }
     }
@@ -252,7 +252,7 @@ fn the_monitor_judges_agents_as_ocf_tester_does() {
         assert_eq!(ours.is_ok(), complaints.is_empty(), "{agent}: {ours:?}, but {complaints:?}");
         match ours {
             Ok(()) => ran.push(agent),
-            Err(why) => eprintln!("NOT RUN HERE: {agent}: {why}"),
+            Err(why) => wolfpack_skip::skip(format!("{agent}: {why}")),
         }
     }
     eprintln!("ran, with the same verdict: {}", ran.join(", "));
@@ -266,7 +266,7 @@ fn the_monitor_judges_agents_as_ocf_tester_does() {
 #[test]
 fn parameters_are_judged_as_the_agents_do() {
     if !Path::new(AGENTS).join("Dummy").exists() {
-        eprintln!("SKIPPED: the package resource-agents is missing");
+        wolfpack_skip::skip("the package resource-agents is missing");
         return;
     }
     for (agent, name, value) in [

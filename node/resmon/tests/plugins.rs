@@ -24,7 +24,7 @@ fn repository() -> PathBuf {
 fn can_run() -> bool {
     let cc = Command::new("cc").arg("--version").output().is_ok_and(|out| out.status.success());
     if !cc {
-        eprintln!("SKIPPED: no C compiler (cc)");
+        wolfpack_skip::skip("no C compiler (cc)");
     }
     cc && lab::can_run()
 }

@@ -137,7 +137,7 @@ fn service(n: u128, unit: &str) -> ResourceSpec {
 fn can_run() -> bool {
     for program in ["/lib/systemd/systemd", "/usr/bin/dbus-daemon", "/usr/bin/unshare"] {
         if !Path::new(program).exists() {
-            eprintln!("SKIPPED: missing {program}");
+            wolfpack_skip::skip(format!("missing {program}"));
             return false;
         }
     }

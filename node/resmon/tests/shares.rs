@@ -31,7 +31,9 @@ fn setup(programs: &[&str]) -> Option<Lab> {
         !Path::new("/usr/sbin").join(p).exists() && !Path::new("/usr/bin").join(p).exists()
     };
     if let Some(program) = programs.iter().find(missing) {
-        eprintln!("SKIPPED: missing {program} (packages nfs-kernel-server, samba, smbclient)");
+        wolfpack_skip::skip(format!(
+            "missing {program} (packages nfs-kernel-server, samba, smbclient)"
+        ));
         return None;
     }
     if !lab::can_run() {
@@ -67,7 +69,7 @@ fn unlocked(server: &Path) -> String {
 fn an_nfs_export_is_there_as_long_as_its_resource_is_online() {
     let Some(mut lab) = setup(&["exportfs"]) else { return };
     if !Path::new("/proc/fs/nfsd").is_dir() {
-        eprintln!("SKIPPED: this kernel was built without an NFS server");
+        wolfpack_skip::skip("this kernel was built without an NFS server");
         return;
     }
     lab.start_guard();

@@ -161,7 +161,7 @@ pub(crate) fn run(options: &Options) -> Result<()> {
     ];
     match Path::new("/proc/net/ip_vs").exists() {
         true => all.push(("IPVS by keepalived, direct", Balancer::Ipvs, Vec::new())),
-        false => println!("SKIPPED: IPVS, which this kernel has not loaded (modprobe ip_vs)"),
+        false => println!("IPVS is not measured: this kernel has not loaded it (modprobe ip_vs)"),
     }
     for run in 0..options.n {
         all.iter_mut().try_for_each(|(_, balancer, runs)| {

@@ -348,7 +348,7 @@ pub const KEEP_LOGS: &str = "WOLFPACK_LAB_KEEP_LOGS";
 /// The scenario fails, or there is none of this name.
 pub fn test(name: &str) {
     if let Err(e) = crate::netns::requirements() {
-        eprintln!("SKIPPED: {e}");
+        wolfpack_skip::skip(e);
         return;
     }
     let scenario = Scenario::find(name).expect("a scenario of this name");

@@ -32,7 +32,7 @@ fn on_stage(
         Ok(())
     };
     if let Err(e) = netns::requirements().and_then(|()| needs.iter().try_for_each(present)) {
-        eprintln!("SKIPPED: {e}");
+        wolfpack_skip::skip(e);
         return Ok(());
     }
     let mut say = |line: &str| eprintln!("{line}");

@@ -23,7 +23,7 @@ fn on_stage(nodes: u8, needs: &str, test: impl FnOnce(&mut Stage<'_>) -> Result<
         Ok(())
     };
     if let Err(e) = netns::requirements().and_then(present) {
-        eprintln!("SKIPPED: {e}");
+        wolfpack_skip::skip(e);
         return Ok(());
     }
     let mut say = |line: &str| eprintln!("{line}");

@@ -1,5 +1,5 @@
 //! House rules that no compiler checks: every file has a header, none is too long, nothing is left
-//! unfinished, and every `unsafe` has its reason.
+//! unfinished, no skip is hidden, and every `unsafe` has its reason.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -17,6 +17,10 @@ const MARKS: [&str; 6] = [
     concat!("unimplemented", "!("),
     concat!("allow(", "dead_code)"),
 ];
+/// What a test would print to say that it is skipped. Nobody sees the output of a test that passes.
+const SKIP_WORDS: [&str; 2] = [concat!("SKIP", "PED"), concat!("NOT", " RUN")];
+/// The crate that prints a skip, and records it too.
+const SKIP_CRATE: &str = "tests/skip/";
 
 /// Everything untidy below `root`, as `file:line: what`.
 ///
@@ -32,7 +36,9 @@ pub(crate) fn problems(root: &Path) -> Result<Vec<String>> {
         let name = path.strip_prefix(root).unwrap_or(&path).display().to_string();
         match String::from_utf8(bytes) {
             Ok(text) => {
-                found.extend(check(&text).into_iter().map(|(n, p)| format!("{name}:{n}: {p}")));
+                found.extend(
+                    check(&name, &text).into_iter().map(|(n, p)| format!("{name}:{n}: {p}")),
+                );
             }
             Err(_) => found.push(format!("{name}:1: is not UTF-8")),
         }
@@ -57,7 +63,7 @@ fn collect(dir: &Path, files: &mut Vec<PathBuf>) -> Result<()> {
 }
 
 /// Checks one file: line numbers from 1 on, and what is wrong there.
-fn check(text: &str) -> Vec<(usize, String)> {
+fn check(name: &str, text: &str) -> Vec<(usize, String)> {
     let lines: Vec<&str> = text.lines().collect();
     let mut found = Vec::new();
     if !lines.first().is_some_and(|l| l.starts_with("//! ")) {
@@ -69,6 +75,12 @@ fn check(text: &str) -> Vec<(usize, String)> {
     for (i, line) in lines.iter().enumerate() {
         for mark in MARKS.iter().filter(|m| line.contains(**m)) {
             found.push((i + 1, format!("'{mark}' is a mark of unfinished work")));
+        }
+        if !name.starts_with(SKIP_CRATE) && SKIP_WORDS.iter().any(|word| line.contains(word)) {
+            found.push((
+                i + 1,
+                "a printed skip counts as a pass: call `wolfpack_skip::skip`".into(),
+            ));
         }
         if opens_unsafe(line) && !explained(&lines[..i]) {
             found.push((i + 1, "`unsafe` without a `// SAFETY:` comment above it".into()));
@@ -112,9 +124,13 @@ mod tests {
 
     #[test]
     fn untidy_things_are_found() {
-        let what = |text: &str| check(text).into_iter().map(|(n, _)| n).collect::<Vec<_>>();
+        let what = |text: &str| check("a.rs", text).into_iter().map(|(n, _)| n).collect::<Vec<_>>();
         assert_eq!(what("//! A file.\nfn f() {}\n"), Vec::<usize>::new());
         assert_eq!(what("fn f() {}\n"), [1]);
+        assert_eq!(
+            what(&format!("//! A file.\neprintln!(\"{}: no curl\");\n", SKIP_WORDS[0])),
+            [2]
+        );
         assert_eq!(what(&format!("//! A file.\n{}(x);\n", concat!("dbg", "!"))), [2]);
         assert_eq!(what("//! A file.\nlet a = 1;\nlet x = unsafe { f() };\n"), [3]);
         assert_eq!(
@@ -131,6 +147,7 @@ mod tests {
         let tree = ["tree", "--offline", "-p", "xtask", "-e", "normal,build", "--prefix=none"];
         let tree = xtask::step::output(env!("CARGO"), &tree).unwrap();
         assert!(tree.contains("\nclap "), "{tree}");
-        assert!(!tree.contains("\nwolfpack"), "{tree}");
+        let mut own = tree.lines().filter(|line| line.starts_with("wolfpack"));
+        assert!(own.all(|line| line.starts_with("wolfpack-skip ")), "{tree}");
     }
 }

@@ -34,7 +34,7 @@ fn accepts(lab: &Lab, trusted: &Authority, name: &str) -> bool {
 #[test]
 fn the_authority_is_good_for_its_names_alone_and_can_get_more() {
     if Command::new("curl").arg("--version").output().is_err() {
-        eprintln!("SKIPPED: this needs curl");
+        wolfpack_skip::skip("this needs curl");
         return;
     }
     let lab = Lab::new(one_group);

@@ -362,7 +362,7 @@ mod tests {
     fn all_agents_of_the_package_describe_themselves() {
         let all = agents();
         if all.is_empty() {
-            eprintln!("SKIPPED: the package resource-agents is not installed");
+            wolfpack_skip::skip("the package resource-agents is not installed");
             return;
         }
         assert!(all.len() > 100, "{} agents only", all.len());

@@ -214,8 +214,8 @@ mod tests {
         let poke = EventFd::from_value_and_flags(0, EfdFlags::EFD_CLOEXEC).unwrap();
         gates.begin(poke.as_fd());
         if gate::possible() {
-            eprintln!(
-                "SKIPPED: this kernel has device-mapper; it is looked at in the virtual machines"
+            wolfpack_skip::skip(
+                "this kernel has device-mapper; it is looked at in the virtual machines",
             );
             return;
         }

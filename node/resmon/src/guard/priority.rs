@@ -78,7 +78,7 @@ mod tests {
     #[test]
     fn an_urgent_thread_begins_with_its_priority_and_can_give_it_up() {
         if let Err(e) = thread::spawn(|| sys::make_realtime(0, URGENT)).join().unwrap() {
-            eprintln!("SKIPPED: real-time scheduling is not permitted: {e}");
+            wolfpack_skip::skip(format!("real-time scheduling is not permitted: {e}"));
             return;
         }
         let seen = spawn_urgent("test", || {

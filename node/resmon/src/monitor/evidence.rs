@@ -62,6 +62,8 @@ mod tests {
         }
         if nix::unistd::geteuid().is_root() {
             assert!(text.contains("kernel stack: ") && text.contains("futex"), "{text}");
+        } else {
+            wolfpack_skip::skip("reading a kernel stack needs root");
         }
         drop(stop);
         thread.join().unwrap();

@@ -186,7 +186,7 @@ mod tests {
     #[test]
     fn a_real_file_system_is_checked_by_the_policy() {
         if !Path::new("/sbin/mke2fs").exists() {
-            eprintln!("SKIPPED: missing mke2fs (Debian package e2fsprogs)");
+            wolfpack_skip::skip("missing mke2fs (Debian package e2fsprogs)");
             return;
         }
         let dir = tempfile::tempdir().unwrap();

@@ -57,7 +57,7 @@ fn run(program: &str, args: &[&str]) {
 /// Says loudly why the tests cannot run; they need root and these programs.
 pub fn can_run() -> bool {
     if !nix::unistd::geteuid().is_root() {
-        eprintln!("SKIPPED: needs root (network namespaces)");
+        wolfpack_skip::skip("needs root (network namespaces)");
         return false;
     }
     for program in ["ip", "nft", "nsenter", "setpriv"] {
@@ -65,7 +65,7 @@ pub fn can_run() -> bool {
             .iter()
             .any(|dir| Path::new(dir).join(program).exists());
         if !found {
-            eprintln!("SKIPPED: missing {program}");
+            wolfpack_skip::skip(format!("missing {program}"));
             return false;
         }
     }

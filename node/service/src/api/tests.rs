@@ -356,7 +356,7 @@ fn members_of_groups_may_what_their_right_allows_and_strangers_find_no_way_in() 
     let perl = Command::new("perl").args(["-MIO::Socket::UNIX", "-e", "1"]).output();
     let perl = perl.is_ok_and(|out| out.status.success());
     if !nix::unistd::geteuid().is_root() || known.is_err() || !perl {
-        eprintln!("SKIPPED: this needs root, perl, and a file system with access lists");
+        wolfpack_skip::skip("this needs root, perl, and a file system with access lists");
         return;
     }
     std::fs::set_permissions(dir, std::fs::Permissions::from_mode(0o755)).unwrap();

@@ -390,8 +390,8 @@ mod tests {
         agent.options = BTreeMap::from([("status_file".into(), status.display().to_string())]);
         match examine(&agent, "b") {
             Err(AgentError::Missing { .. }) => {
-                eprintln!(
-                    "SKIPPED: no fence_dummy: apt-get install --no-install-recommends fence-agents"
+                wolfpack_skip::skip(
+                    "no fence_dummy: apt-get install --no-install-recommends fence-agents",
                 );
                 return;
             }
