@@ -35,7 +35,11 @@ const TESTS: &[Package] = &[
     ("qemu-system-x86", "the virtual machines of their laboratory"),
     ("mmdebstrap", "what runs in them, made from Debian packages"),
     ("xz-utils", "their kernel, unpacked"),
-    ("fence-agents", "a real fencing agent to test with (fence_dummy)"),
+    ("zstd", "the same on Debian 13"),
+    ("e2fsprogs", "file systems of images and disks (mke2fs)"),
+    ("systemd-container", "the lab of containers (systemd-nspawn)"),
+    ("debian-archive-keyring", "the keys of the Debian releases in its images"),
+    ("dpkg-dev", "a repository of packages for them (dpkg-scanpackages)"),
     ("resource-agents", "the OCF agents that are tested as resource types"),
     ("systemd", "a manager of services to test with"),
     ("dbus-daemon", "the bus to speak with it"),
@@ -232,7 +236,30 @@ const SERVERS: &[(&str, &str)] = &[
 /// # Errors
 /// Not root (with the line to run), or apt-get fails.
 pub fn run() -> Result<()> {
-    install_quietly(&[LIBRARIES, LAB, TESTS].concat())
+    install_quietly(&[LIBRARIES, LAB, TESTS, &[fence_dummy()]].concat())
+}
+
+/// From Debian 13 on each agent has its own package, and `fence-agents` brings all of them, with
+/// multipathd and the libraries of every cloud.
+fn fence_dummy() -> Package {
+    let version = std::fs::read_to_string("/etc/debian_version").unwrap_or_default();
+    let major = version.split('.').next().and_then(|major| major.parse::<u32>().ok());
+    let name = if major >= Some(13) { "fence-agents-dummy" } else { "fence-agents" };
+    (name, "a real fencing agent to test with (fence_dummy)")
+}
+
+/// Installs what the checks of the API, the console and the fuzz targets need beside [`run`].
+///
+/// # Errors
+/// As [`run`].
+pub fn checkers() -> Result<()> {
+    let mut packages =
+        vec![("python3-venv", "a place for schemathesis"), ("g++", "to build libFuzzer")];
+    // Node.js from its makers has its own, and conflicts with Debian's.
+    if !step::works("npm", &["--version"]) {
+        packages.push(("npm", "what fetches axe-core"));
+    }
+    install(&packages)
 }
 
 /// Installs what the demo needs, and `more` for its scenario.
@@ -289,7 +316,13 @@ fn install(packages: &[Package]) -> Result<()> {
     if let Err(e) = apt(&["update"]) {
         eprintln!("    {e}: trying with the package lists that are here");
     }
-    apt(&[&["install", "-y", "--no-install-recommends"], names.as_slice()].concat())
+    let install =
+        |names: &[&str]| apt(&[&["install", "-y", "--no-install-recommends"], names].concat());
+    install(&names)?;
+    // apt removes what conflicts with the new packages, such as a qemu-utils from backports.
+    let removed: Vec<_> =
+        packages.iter().map(|(name, _)| *name).filter(|name| !installed(name)).collect();
+    if removed.is_empty() { Ok(()) } else { install(&removed) }
 }
 
 fn apt(args: &[&str]) -> Result<()> {

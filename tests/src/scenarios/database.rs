@@ -67,7 +67,7 @@ pub(super) fn run(stage: &mut Stage<'_>) -> Result<()> {
         (REDIS, "redis-tools"),
         ("/usr/sbin/nginx", "nginx"),
         ("/usr/lib/ocf/resource.d/heartbeat/nginx", "resource-agents"),
-        ("/usr/bin/qemu-storage-daemon", "qemu-system-x86"),
+        ("/usr/bin/qemu-storage-daemon", "qemu-system-x86 and qemu-utils"),
         ("/dev/fuse", "a kernel with FUSE"),
     ] {
         ensure!(Path::new(file).exists(), "{file} is missing: install {package}");

@@ -59,6 +59,8 @@ fn needs(scenario: &str) -> (&'static [Package], &'static [&'static str]) {
                 ("postgresql", "PostgreSQL"),
                 ("nginx", "nginx"),
                 ("qemu-system-x86", "the database's disk as a file (qemu-storage-daemon)"),
+                ("qemu-utils", "the same on Debian 13"),
+                ("e2fsprogs", "its file system"),
             ],
             &[],
         ),
