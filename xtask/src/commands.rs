@@ -1,12 +1,10 @@
 //! The commands of `cargo xtask`, and the checks that they run.
 
 pub(crate) mod api;
-mod beside;
 pub(crate) mod console;
 pub(crate) mod demo;
 mod dependencies;
 pub(crate) mod fuzz;
-mod machines;
 pub(crate) mod package;
 mod pages;
 pub(crate) mod sim;

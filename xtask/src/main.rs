@@ -1,4 +1,4 @@
-//! `cargo xtask`: the project's commands. Each does its own set-up on a fresh Debian 12.
+//! `cargo xtask`: the project's commands. Each does its own set-up on a fresh Debian 12 or 13.
 //!
 //! This program is compiled before anything is printed, so it links no crate of the product. The
 //! demo, the benchmarks and the virtual machines are programs in `tests/`, which it builds and starts.
@@ -27,12 +27,8 @@ struct Arguments {
 enum Command {
     /// A cluster of two nodes in network namespaces, a fault, and what a client sees of it.
     Demo(demo::Options),
-    /// Everything that is checked: format, lints, simulator, unit and property tests, scenarios.
-    Test {
-        /// Only a part of it.
-        #[command(subcommand)]
-        part: Option<Part>,
-    },
+    /// What CI runs: format, lints, simulator, tests, and some scenarios in containers and on machines.
+    Test(test::Options),
     /// A cluster of virtual machines to play with.
     #[command(disable_help_flag = true)]
     Vm(PassedOn),
@@ -45,7 +41,7 @@ enum Command {
     Fuzz(fuzz::Options),
     /// Format, lints, tidiness and (where cargo-deny is installed) dependencies; changes nothing.
     Verify {
-        /// Something else, which takes longer.
+        /// One check alone; `api` and `console` run only when named.
         #[command(subcommand)]
         part: Option<Verified>,
     },
@@ -74,20 +70,19 @@ impl PassedOn {
 }
 
 #[derive(Subcommand, Debug)]
-enum Part {
-    /// The scenarios on virtual machines, as root.
-    Vm {
-        /// Only those whose name contains this.
-        name: Option<String>,
-    },
-}
-
-#[derive(Subcommand, Debug)]
 enum Verified {
     /// The Cluster API against its description, by schemathesis (installed from PyPI).
     Api,
     /// The console for people with disabilities, by axe-core (installed from npm); makes the pictures of the manual.
-    Console,
+    Console {
+        /// Leave the pictures of the manual as they are.
+        #[arg(long)]
+        keep_pictures: bool,
+    },
+    /// Licences, sources and advisories of the dependencies, by cargo-deny.
+    Dependencies,
+    /// Linters and type checkers for Python, shell and JavaScript.
+    Scripts,
 }
 
 fn main() -> ExitCode {
@@ -97,15 +92,18 @@ fn main() -> ExitCode {
 fn run(command: Command) -> Result<()> {
     match command {
         Command::Demo(options) => demo::run(&options),
-        Command::Test { part: None } => test::run(),
-        Command::Test { part: Some(Part::Vm { name }) } => test::vm(name.as_deref()),
+        Command::Test(options) => test::run(&options),
         Command::Vm(args) => args.to("wolfpack-vmlab", "wplab-vm"),
         Command::Sim(options) => sim::run(&options),
         Command::Bench(args) => args.to("wolfpack-bench", "wolfpack-bench"),
         Command::Fuzz(options) => fuzz::run(&options),
         Command::Verify { part: None } => verify::verify(),
         Command::Verify { part: Some(Verified::Api) } => api::verify(),
-        Command::Verify { part: Some(Verified::Console) } => console::verify(),
+        Command::Verify { part: Some(Verified::Console { keep_pictures }) } => {
+            console::verify(keep_pictures)
+        }
+        Command::Verify { part: Some(Verified::Dependencies) } => verify::deny(),
+        Command::Verify { part: Some(Verified::Scripts) } => verify::scripts(),
         Command::Fix => verify::fix(),
         Command::Tidy => verify::tidy(),
         Command::Package(options) => package::run(&options),

@@ -7,11 +7,12 @@ use xtask::step::{self, Steps, root, run};
 
 const AXE: &str = "axe-core@4.14.1";
 
-/// Has every page and dialog checked, in a small and a large window, light and dark; and makes the pictures of the manual.
+/// Has every page and dialog checked, in a small and a large window, light and dark; and makes the pictures of the manual,
+/// unless they are to be kept.
 ///
 /// # Errors
 /// Somebody would be kept out; or the tool cannot be installed.
-pub(crate) fn verify() -> Result<()> {
+pub(crate) fn verify(keep_pictures: bool) -> Result<()> {
     let mut steps = Steps::new(3);
     let tools = root().join("target/axe");
     let program = tools.join("node_modules/axe-core/axe.min.js");
@@ -28,8 +29,12 @@ pub(crate) fn verify() -> Result<()> {
     cargo.args(["test", "--quiet", "--workspace", "--test", "console", "--", "--ignored"]);
     cargo.env("WOLFPACK_AXE", &program).env("WOLFPACK_PICTURES", &pictures).current_dir(root());
     ensure!(step::wait_for(&mut cargo)?.success(), "a page is not as it should be: see above");
-    for (made, shown) in [("light-.png", "console.png"), ("light-incidents.png", "incident.png")] {
-        std::fs::copy(pictures.join(made), root().join("docs/images").join(shown))?;
+    if !keep_pictures {
+        for (made, shown) in
+            [("light-.png", "console.png"), ("light-incidents.png", "incident.png")]
+        {
+            std::fs::copy(pictures.join(made), root().join("docs/images").join(shown))?;
+        }
     }
     eprintln!("    pictures of all pages are in {}", pictures.display());
     Ok(())

@@ -6,8 +6,6 @@ use anyhow::{Context, Result};
 use clap::Args;
 use xtask::step::{self, Steps, commit_number};
 
-use super::beside::Beside;
-
 const GATE_SEEDS: u64 = 3_000;
 /// They end when the run, with its build, is so many minutes old: about when the tests do.
 const GATE_OVER_AT: u64 = 28;
@@ -30,17 +28,10 @@ pub(crate) struct Options {
 
 /// What every change must pass: histories that nobody has played before, for some minutes at most. Who finds
 /// one in which a rule is broken has found a mistake that was there; it is mended, and its seed becomes a
-/// regression. The simulator is the one that `cargo build --workspace` has made: a release build takes
-/// longer than these seeds. It runs beside the tests, in the processor time that they leave.
-pub(crate) fn gate(steps: &mut Steps) -> Result<Beside> {
-    let seeds = seeds(first_seed()?, GATE_SEEDS);
-    steps.announce(&format!("simulator, seeds {seeds}; beside the next step"));
-    // Those of mirrored disks take seconds.
-    let simulator = xtask::programs::directory("debug")?.join("wolfpack-sim");
-    step::run(&simulator.to_string_lossy(), &["--mirror", "--seeds", &seeds])?;
-    let failure = "the simulator failed: look for 'VIOLATION' above";
+/// regression. Returns the seeds, and the minutes that they may take.
+pub(crate) fn gate() -> Result<(String, u64)> {
     let minutes = GATE_OVER_AT.saturating_sub(step::age()?.as_secs() / 60).max(GATE_MINUTES_MIN);
-    Beside::start(simulator, &["--seeds", &seeds, "--minutes", &minutes.to_string()], failure)
+    Ok((seeds(first_seed()?, GATE_SEEDS), minutes))
 }
 
 /// Builds the simulator and runs the seeds, also of mirrored disks, the directed scenes, and a crash at every point

@@ -9,14 +9,19 @@ pub(crate) fn verify() -> Result<()> {
     let mut steps = Steps::new(5);
     steps.run("format", "cargo", &["fmt", "--all", "--check"])?;
     steps.run("lints", "cargo", &CLIPPY)?;
-    scripts(&mut steps)?;
+    steps.announce("lints of scripts");
+    scripts()?;
     steps.announce("tidiness");
     tidy()?;
     steps.announce("dependencies");
+    deny()
+}
+
+pub(crate) fn deny() -> Result<()> {
     if works("cargo", &["deny", "--version"]) {
         return run("cargo", &["deny", "check"]);
     }
-    eprintln!("    SKIPPED: cargo-deny is not installed (cargo install cargo-deny)");
+    wolfpack_skip::skip("cargo-deny is not installed (cargo install cargo-deny)");
     Ok(())
 }
 
@@ -31,9 +36,8 @@ pub(crate) const CLIPPY: [&str; 7] = [
     "-Dwarnings",
 ];
 
-/// Linters and type checkers of the other languages, as one step.
-pub(crate) fn scripts(steps: &mut Steps) -> Result<()> {
-    steps.announce("lints of scripts");
+/// Linters and type checkers of the other languages.
+pub(crate) fn scripts() -> Result<()> {
     let on = |patterns: &[&str], program: &str, options: &[&str]| {
         let files = output("git", &[&["ls-files"], patterns].concat())?;
         run(program, &options.iter().copied().chain(files.lines()).collect::<Vec<_>>())
