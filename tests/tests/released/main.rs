@@ -2,8 +2,10 @@
 //! written against it (programs, texts, plug-ins) works. `tests/vm/tests/upgrade.rs` has the mirror.
 
 mod compare;
+mod record;
 mod rest;
 mod upgrade;
+mod workloads;
 
 use std::fs;
 use std::path::Path;
@@ -13,7 +15,7 @@ use serde_json::Value;
 use wolfpack_lab::binaries::Binaries;
 use wolfpack_lab::lab::{Lab, LabOptions};
 use wolfpack_lab::netns;
-use wolfpack_lab::released::{self, FIRST, SECOND};
+use wolfpack_lab::released::{self, FIRST, SECOND, THIRD};
 use wolfpack_lab::san::Lun;
 
 use self::compare::compare;
@@ -22,8 +24,8 @@ use self::compare::compare;
 const NODES: [&str; 2] = ["a", "b"];
 
 /// The questions whose answers a release's archive lacks.
-const NOT_ASKED: [(&str, &str); 3] =
-    [(FIRST, "api-status"), (FIRST, "access-list"), (SECOND, "events")];
+const NOT_ASKED: [(&str, &str); 4] =
+    [(FIRST, "api-status"), (FIRST, "access-list"), (SECOND, "events"), (THIRD, "events")];
 
 /// What a program asked for, and the file with the answer that it got.
 const QUESTIONS: [(&str, &[&str]); 16] = [
@@ -47,7 +49,7 @@ const QUESTIONS: [(&str, &[&str]); 16] = [
 
 fn lab() -> Option<Lab> {
     if let Err(e) = netns::requirements() {
-        eprintln!("SKIPPED: {e}");
+        wolfpack_skip::skip(e);
         return None;
     }
     Some(Lab::new(LabOptions::default()).unwrap())
@@ -55,7 +57,16 @@ fn lab() -> Option<Lab> {
 
 /// The release's programs; none, loudly, where its package is not at hand.
 fn programs(release: &str, dir: &Path) -> Option<Binaries> {
-    released::programs(release, dir).inspect_err(|e| eprintln!("SKIPPED: {e:#}")).ok()
+    released::packages_or_skip(release)?;
+    Some(released::programs(release, dir).unwrap())
+}
+
+/// A lab with a release's programs alone, its workers too. A lab looks for all of them in one directory.
+fn only_with(former: &Binaries) -> std::io::Result<LabOptions> {
+    let dir = former.service.parent().expect("it is in usr/sbin");
+    fs::hard_link(&former.cli, dir.join("wolfpack"))?;
+    fs::hard_link(&former.app, dir.join("wolfpack-demo-app"))?;
+    Ok(LabOptions { binaries: Some(dir.into()), ..LabOptions::default() })
 }
 
 /// The lab's machines get the disks of others.
@@ -92,6 +103,12 @@ fn ask(lab: &Lab, args: &[&str]) -> Vec<Value> {
 /// The lines of a text that are no comments.
 fn settings(text: &str) -> Vec<&str> {
     text.lines().filter(|l| !l.trim().is_empty() && !l.starts_with('#')).collect()
+}
+
+fn same_configuration(lab: &Lab, written: &Path) {
+    let text = fs::read_to_string(written.join("cluster.toml")).unwrap();
+    let today = lab.wolfpack("a", &["config", "export"]).unwrap();
+    assert_eq!(settings(&today), settings(&text), "the configuration");
 }
 
 fn answers_are_still_there(lab: &Lab, release: &str, written: &Path) {
@@ -135,6 +152,11 @@ macro_rules! for_each_release {
             fn second() {
                 super::$check(super::SECOND);
             }
+
+            #[test]
+            fn third() {
+                super::$check(super::THIRD);
+            }
         }
     )*};
 }
@@ -144,9 +166,7 @@ for_each_release!(stores_open_whole_and_programs_are_answered, a_backup_restores
 fn stores_open_whole_and_programs_are_answered(release: &str) {
     let dir = tempfile::tempdir().unwrap();
     let Some(mut lab) = stored_cluster(release, dir.path()) else { return };
-    let text = fs::read_to_string(dir.path().join("cluster.toml")).unwrap();
-    let today = lab.wolfpack("a", &["config", "export"]).unwrap();
-    assert_eq!(settings(&today), settings(&text), "the configuration");
+    same_configuration(&lab, dir.path());
     answers_are_still_there(&lab, release, dir.path());
 
     // The text that it exported, and its command line, work with today's service.
@@ -165,14 +185,16 @@ fn a_backup_restores(release: &str) {
     let Some(mut lab) = lab() else { return };
     let dir = tempfile::tempdir().unwrap();
     released::unpack_written(release, dir.path()).unwrap();
+    restore(&mut lab, dir.path());
+}
+
+fn restore(lab: &mut Lab, written: &Path) {
     lab.start("a").unwrap();
-    let backup = dir.path().join("cluster.backup");
+    let backup = written.join("cluster.backup");
     let restore = ["database", "restore", backup.to_str().unwrap(), "--dead", "b", "--yes"];
     lab.wolfpack("a", &restore).unwrap();
     lab.wait_members(&["a"]).unwrap();
-    let text = fs::read_to_string(dir.path().join("cluster.toml")).unwrap();
-    let today = lab.wolfpack("a", &["config", "export"]).unwrap();
-    assert_eq!(settings(&today), settings(&text));
+    same_configuration(lab, written);
 }
 
 fn a_plug_in_runs(release: &str) {

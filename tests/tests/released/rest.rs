@@ -1,4 +1,4 @@
-//! The second release's clients of the Cluster API: its authority and token are still good, and its
+//! A release's clients of the Cluster API: its authority and token are still good, and its
 //! endpoints, fields and metrics are still there.
 
 use std::collections::BTreeSet;
@@ -9,8 +9,10 @@ use serde_json::{Value, json};
 use wolfpack_lab::api::Api;
 use wolfpack_lab::clock::wait_for;
 use wolfpack_lab::lab::{Lab, PATIENCE};
+use wolfpack_lab::netns::output;
 use wolfpack_lab::network::Wire;
-use wolfpack_lab::released::SECOND;
+use wolfpack_lab::released::{SECOND, THIRD};
+use xtask::step::root;
 
 use crate::compare::compare;
 use crate::stored_cluster;
@@ -29,12 +31,12 @@ const ENDPOINTS: [&str; 10] = [
     "incidents",
 ];
 
-fn read(file: &Path) -> Value {
+pub(crate) fn read(file: &Path) -> Value {
     serde_json::from_slice(&fs::read(file).unwrap()).unwrap()
 }
 
 /// Asks node a, with the authority and the token that the release gave out. The token ends in 2036.
-fn get(lab: &Lab, written: &Path, path: &str) -> String {
+pub(crate) fn get(lab: &Lab, written: &Path, path: &str) -> String {
     let token = read(&written.join("token.json"));
     let resolve = format!("a:3344:{}", lab.node("a").address(Wire::Public));
     let ask = || {
@@ -76,7 +78,7 @@ fn not_described(place: &str, then: &Value, now: &Value) -> Vec<String> {
 }
 
 /// The type of each metric, and each label of each metric.
-fn metrics(text: &str) -> BTreeSet<String> {
+pub(crate) fn metrics(text: &str) -> BTreeSet<String> {
     let mut found: BTreeSet<_> =
         text.lines().filter(|l| l.starts_with("# TYPE")).map(String::from).collect();
     for (name, labels) in
@@ -90,8 +92,17 @@ fn metrics(text: &str) -> BTreeSet<String> {
 
 #[test]
 fn clients_of_the_second_release_are_answered() {
+    clients_are_answered(SECOND);
+}
+
+#[test]
+fn clients_of_the_third_release_are_answered() {
+    clients_are_answered(THIRD);
+}
+
+fn clients_are_answered(release: &str) {
     let dir = tempfile::tempdir().unwrap();
-    let Some(lab) = stored_cluster(SECOND, dir.path()) else { return };
+    let Some(lab) = stored_cluster(release, dir.path()) else { return };
     let _api = Api::start(&lab, "a").unwrap();
     // The newest incident is then a move, as in the archive.
     for to in ["b", "a"] {
@@ -110,6 +121,16 @@ fn clients_of_the_second_release_are_answered() {
     let then = metrics(&fs::read_to_string(dir.path().join("metrics.txt")).unwrap());
     assert!(then.contains("wolfpack_path_up network"), "{then:?}");
     missing.extend(then.difference(&metrics(&get(&lab, dir.path(), "/metrics"))).cloned());
+    assert!(missing.is_empty(), "clients look for these in vain:\n  {}", missing.join("\n  "));
+}
+
+/// The third release added `/openapi.json`. A test of the API keeps today's file equal to what it serves.
+#[test]
+fn the_third_releases_description_still_holds() {
+    let packed = root().join("tests/released").join(THIRD).join("openapi.json.xz");
+    let then = output("xz", &["-dc", packed.to_str().unwrap()], None).unwrap();
+    let now = read(&root().join("admin/api/openapi.json"));
+    let missing = not_described("openapi", &serde_json::from_str(&then).unwrap(), &now);
     assert!(missing.is_empty(), "clients look for these in vain:\n  {}", missing.join("\n  "));
 }
 

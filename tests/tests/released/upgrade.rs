@@ -3,17 +3,21 @@
 use std::path::Path;
 use std::time::Duration;
 
+use anyhow::Result;
 use wolfpack_lab::binaries::Binaries;
+use wolfpack_lab::clock::wait_for;
 use wolfpack_lab::far::FarWitness;
 use wolfpack_lab::lab::{Lab, LabOptions, PATIENCE};
+use wolfpack_lab::libvirt::Hosts;
 use wolfpack_lab::netns;
-use wolfpack_lab::released::{FIRST, SECOND};
+use wolfpack_lab::released::{FIRST, SECOND, THIRD};
+use wolfpack_lab::replicated::run;
 use wolfpack_lab::san::{Lun, San};
 use wolfpack_lab::scenarios::{GROUP, Stage};
 use wolfpack_types::api::ClusterStatus;
 use wolfpack_types::membership::shown_place;
 
-use crate::{NODES, programs};
+use crate::{NODES, only_with, programs};
 
 /// A cluster that runs a release's programs, and those, which are unpacked into `dir`. None: the test is skipped.
 fn cluster_of<'a>(
@@ -22,7 +26,7 @@ fn cluster_of<'a>(
     say: &'a mut dyn FnMut(&str),
 ) -> Option<(Stage<'a>, Binaries)> {
     if let Err(e) = netns::requirements() {
-        eprintln!("SKIPPED: {e}");
+        wolfpack_skip::skip(e);
         return None;
     }
     let former = programs(release, dir)?;
@@ -121,8 +125,17 @@ fn fail_over_from(stage: &mut Stage<'_>, node: &str) {
 
 #[test]
 fn from_the_second_release_with_its_witness_machine() {
+    with_witness_machine(SECOND, 2);
+}
+
+#[test]
+fn from_the_third_release_with_its_witness_machine() {
+    with_witness_machine(THIRD, 3);
+}
+
+fn with_witness_machine(release: &str, level: u16) {
     let (dir, mut say) = (tempfile::tempdir().unwrap(), |line: &str| eprintln!("{line}"));
-    let Some((mut stage, former)) = cluster_of(SECOND, dir.path(), &mut say) else { return };
+    let Some((mut stage, former)) = cluster_of(release, dir.path(), &mut say) else { return };
     let today = stage.lab.binaries.clone();
     let program = former.service.with_file_name("wolfpack-witness");
     let mut far = FarWitness::start_program(&stage.lab, Duration::ZERO, program).unwrap();
@@ -137,7 +150,7 @@ fn from_the_second_release_with_its_witness_machine() {
     }
 
     replace(&mut stage, "b", &today);
-    assert_eq!(versions(&stage.lab, "b"), (2, None));
+    assert_eq!(versions(&stage.lab, "b"), (level, None));
     // Today's node with the release's witness.
     fail_over_from(&mut stage, "a");
     // The release's node with today's witness, which reads the release's files.
@@ -145,8 +158,46 @@ fn from_the_second_release_with_its_witness_machine() {
     far.wait_status("nodes 1, 2 are connected").unwrap();
     fail_over_from(&mut stage, "b");
     replace(&mut stage, "a", &today);
-    stage.lab.wolfpack("a", &["cluster", "upgrade"]).unwrap();
+    if level < 3 {
+        stage.lab.wolfpack("a", &["cluster", "upgrade"]).unwrap();
+    }
     assert_eq!(versions(&stage.lab, "a"), (3, None));
     fail_over_from(&mut stage, "a");
     stage.lab.check_watchers().unwrap();
+}
+
+#[test]
+fn a_guest_migrates_between_the_third_release_and_today() -> Result<()> {
+    if let Err(e) = netns::requirements() {
+        wolfpack_skip::skip(e);
+        return Ok(());
+    }
+    if !Path::new("/usr/bin/qemu-nbd").exists() {
+        wolfpack_skip::skip("qemu-nbd is missing: run 'cargo xtask setup'");
+        return Ok(());
+    }
+    let (dir, mut say) = (tempfile::tempdir()?, |line: &str| eprintln!("{line}"));
+    let Some(former) = programs(THIRD, dir.path()) else { return Ok(()) };
+    let mut stage = Stage::new(only_with(&former)?, &mut say)?;
+    let (mut hosts, lab) = (Hosts::create(&mut stage)?, &mut stage.lab);
+    run(lab, "group online erp --wait")?;
+    let first = hosts.writer.look()?;
+
+    lab.node("b").stop_cleanly(PATIENCE)?;
+    lab.power_cut("b")?;
+    lab.binaries = Binaries::find()?;
+    lab.nodes[1].install(&lab.binaries);
+    lab.power_on("b")?;
+    hosts.boot(lab, "b")?;
+    lab.wait_members(&NODES)?;
+    for to in ["b", "a"] {
+        wait_for("a way to migrate", PATIENCE, || {
+            let said = run(lab, "what-if move erp").map_err(|e| format!("{e:#}"))?;
+            if said.contains("would migrate live") { Ok(()) } else { Err(said) }
+        })?;
+        run(lab, &format!("group move erp --to {to} --wait"))?;
+        let seen = hosts.writer.look()?;
+        assert_eq!((seen.boots, seen.connections), (first.boots, first.connections));
+    }
+    Ok(())
 }
