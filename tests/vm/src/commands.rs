@@ -8,7 +8,7 @@ use wolfpack_lab::binaries::Binaries;
 use wolfpack_lab::netns::run;
 use wolfpack_lab::network::Wire;
 
-use crate::cluster::{Cluster, PATIENCE, QUORUM_LUN, WITNESS, WITNESS_HOST, wait_for};
+use crate::cluster::{Cluster, PATIENCE, QUORUM_LUN, WITNESS, WITNESS_HOST, times, wait_for};
 use crate::{MachineOptions, packages};
 
 /// Where the package is in the machines.
@@ -84,7 +84,7 @@ impl Cluster {
             self.enable_at_next_boot()?;
             self.lab.install_link("/usr/bin/wolfpack-demo-app", &app)?;
         }
-        self.lab.machine("a").write(SETTINGS, self.settings().as_bytes())
+        self.lab.machine("a").write(SETTINGS, times().as_bytes())
     }
 
     /// Enables the package's units on machines that boot from now on.
@@ -160,8 +160,14 @@ impl Cluster {
     }
 
     fn create(&self, witness: &str) -> Result<String> {
-        let options = format!("--network private --network public --settings {SETTINGS}");
+        let options = self.options_of_create();
         self.long("a", &format!("cluster create demo --witness {witness} {options}"))
+    }
+
+    /// What `cluster create` needs in this lab, beside the name and the witness.
+    fn options_of_create(&self) -> String {
+        let networks = "--network private --network public";
+        if self.options.default_times { networks.into() } else { format!("{networks} --settings {SETTINGS}") }
     }
 
     fn token(&self) -> Result<String> {

@@ -13,9 +13,9 @@ use xtask::step::{output, root};
 use crate::image::cache;
 
 const KEPT: Duration = Duration::from_hours(1);
-/// What of the repository is in the packages, or says how they are made.
+/// What of the repository is in the packages, or says how they are made. No scenario reads their manual.
 const SOURCES: &str =
-    "docs examples roles systemd udev witness/package xtask/src/package xtask/src/package.rs";
+    "examples roles systemd udev witness/package xtask/src/package xtask/src/package.rs";
 
 /// # Errors
 /// It cannot be built.
