@@ -1,0 +1,178 @@
+//! The scripts inside the shipped role files: their lints, and what they make of programs that shell
+//! functions stand in for. The labs run them with the real programs.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use toml::Table;
+
+/// What every script has besides the role's parameters.
+const GIVEN: &str = "name address host subnet source";
+const GIVEN_TO_GUESTS: &str = "guest image image_format device storage";
+
+fn roles() -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../../roles")
+}
+
+fn read(path: &Path) -> Table {
+    fs::read_to_string(path).unwrap().parse().unwrap()
+}
+
+/// Runs a script after `scene`, in an empty directory. Returns its output on one line, or its refusal.
+fn run(role: &str, script: &str, scene: &str) -> Result<String, String> {
+    let (role, dir) = (read(&roles().join(format!("{role}.toml"))), tempfile::tempdir().unwrap());
+    let script = role["script"][script].as_str().unwrap();
+    let text = format!("fail() {{ echo \"$1\" >&2; exit 1; }}\n{scene}\n{script}");
+    let mut shell = Command::new("sh");
+    shell.env_clear().env("PATH", "/usr/sbin:/usr/bin").current_dir(&dir);
+    let done = shell.args(["-ec", &text]).output().unwrap();
+    let line = |bytes| String::from_utf8(bytes).unwrap().trim().replace('\n', " ");
+    if done.status.success() { Ok(line(done.stdout)) } else { Err(line(done.stderr)) }
+}
+
+fn has(program: &str) -> bool {
+    let answer = Command::new(program).arg("--version").output();
+    answer.inspect_err(|e| wolfpack_skip::skip(format!("this needs {program}: {e}"))).is_ok()
+}
+
+#[test]
+fn shellcheck_finds_nothing() {
+    if !has("shellcheck") {
+        return;
+    }
+    let (dir, mut shellcheck) = (tempfile::tempdir().unwrap(), Command::new("shellcheck"));
+    for path in roles().read_dir().unwrap().map(|entry| entry.unwrap().path()) {
+        let role = read(&path);
+        let table = |key| role.get(key).into_iter().flat_map(|value| value.as_table().unwrap());
+        let mut given: Vec<&str> = table("parameter").map(|(name, _)| &**name).collect();
+        given.extend(role.get("guest").map(|_| GIVEN_TO_GUESTS));
+        for (name, script) in table("script") {
+            let file = format!("{}.{name}", path.file_stem().unwrap().display());
+            let (given, script) = (given.join(" "), script.as_str().unwrap());
+            let given: String = format!("{GIVEN} {given}")
+                .split_whitespace()
+                .flat_map(|n| [n, "=\"$1\" "])
+                .collect();
+            fs::write(dir.path().join(&file), format!("set -e; export {given}\n{script}")).unwrap();
+            shellcheck.arg(file);
+        }
+    }
+    let done = shellcheck.args(["--shell=dash", "-Sinfo"]).current_dir(&dir).output().unwrap();
+    assert!(done.status.success(), "{}", String::from_utf8_lossy(&done.stdout));
+}
+
+/// `instances` are separated by commas.
+fn postgresql(role: &str, versions: &str, instances: &str, set: &str) -> String {
+    let scene = format!(
+        "packages() {{ printf 'installed postgresql-%s\\n' common {versions}; }}
+         alias dpkg-query=packages
+         pg_lsclusters() {{ printf '{instances}' | tr , '\\n'; }}
+         {set}"
+    );
+    run(role, "detect", &scene).unwrap_or_else(|why| format!("refused: {why}"))
+}
+
+#[test]
+fn postgresql_is_the_only_instance_that_fits_or_that_of_the_defaults() {
+    let (two, three) = ("17 a 1,17 b 2", "15 main 1,17 main 2,17 b 3");
+    for (versions, instances, set, said) in [
+        ("17", "17 shop 5433", "", "version=17 instance=shop port=5433"),
+        ("17", "15 main 1 binaries_missing,17 main 2", "", "version=17 instance=main port=2"),
+        ("15 17", three, "", "version=15 instance=main port=1"),
+        ("15 17", three, "version=17", "version=17 instance=main port=2"),
+        ("15 17", three, "instance=b", "version=17 instance=b port=3"),
+        ("17", two, "", "several instances: add --set version=17 --set instance=a, or --set"),
+        ("17", two, "version=16", "no such instance: use --set version=17 --set instance=a"),
+        ("17", "", "", "no instance: run 'pg_createcluster 17 main'"),
+        ("", "", "", "'apt install postgresql'"),
+    ] {
+        for role in ["postgresql", "postgresql-replicated"] {
+            let found = postgresql(role, versions, instances, set);
+            assert!(found.contains(said), "{role}, {instances}, {set}: {found}");
+        }
+    }
+}
+
+#[test]
+fn postgresql_on_a_disk_that_is_kept_needs_no_instance_on_the_node() {
+    for (versions, instances, said) in [
+        ("15 17", "17 main 2", ""),
+        ("17", "", "version=17"),
+        ("17", "17 shop 2", "version=17 instance=shop port=2"),
+    ] {
+        assert_eq!(postgresql("postgresql", versions, instances, "WOLFPACK_EXISTING=keep"), said);
+    }
+}
+
+#[test]
+fn mariadb_has_its_data_where_the_server_says() {
+    for role in ["mariadb", "mariadb-replicated"] {
+        for (options, said) in [("", "/var/lib/mariadb"), ("--datadir=/srv/db/", "/srv/db")] {
+            let scene = format!(
+                "my_print_defaults() {{ echo {options}; }}
+                 mariadbd() {{ echo 'datadir     /var/lib/mariadb/'; }}"
+            );
+            assert_eq!(run(role, "detect", &scene), Ok(format!("datadir={said}")));
+        }
+    }
+}
+
+#[test]
+fn mailboxes_must_move_with_either_dovecot() {
+    for (settings, moves) in [
+        ("v=2.3.19 mail_location=maildir:/var/mail/%u", true),
+        ("v=2.3.19 mail_location='mbox:~/mail:INBOX=/var/mail/%u'", false),
+        ("v=2.4.1 mail_path=/var/mail/%{user} mail_inbox_path=.", true),
+        ("v=2.4.1 mail_path=%{home}/mail mail_inbox_path=/var/mail/%{user}", false),
+        ("v=2.4.1 mail_path=/var/mail/%{user} mail_inbox_path=/srv/%{user}", false),
+    ] {
+        let scene = format!(
+            "mailboxes=/var/mail {settings}
+             postconf() {{ :; }}; dovecot() {{ echo $v; }}; doveconf() {{ eval echo \\$$2; }}"
+        );
+        assert_eq!(run("mail", "verify", &scene).is_ok(), moves, "{settings}");
+    }
+}
+
+#[test]
+fn samba_gets_a_share_only_if_it_has_none() {
+    if !has("testparm") {
+        return;
+    }
+    for (more, gets_one) in [
+        ("", true),
+        ("add '[payroll]' 'path = /srv/samba/payroll'", false),
+        ("add '[homes]' 'path = /srv/samba/%S'", false),
+        ("add '[print$]' 'path = /srv/samba/drivers'", false),
+        ("home=/srv/samba/boss", false),
+        ("add 'include = /etc/samba/%U.conf'", false),
+        ("add 'config file = /etc/samba/%m.conf'", false),
+        ("net() { echo payroll; }", false),
+        ("touch usershares/payroll", false),
+    ] {
+        let scene = format!(
+            r#"name=files directory=/srv/samba home=/home/boss
+            mkdir -p etc/samba usershares
+            add() {{ printf '%s\n' "$@" >> etc/samba/smb.conf; }}
+            add '[homes]' 'valid users = %S' '[printers]' 'path = /var/tmp' 'printable = yes'
+            add '[print$]' 'path = /var/lib/samba/printers' '[global]' "usershare path = $PWD/usershares"
+            testparm() {{ command testparm "$@" etc/samba/smb.conf; }}
+            getent() {{ echo "boss:x:1000:1000::$home:"; }}
+            net() {{ :; }}
+            trap 'cat etc/samba/smb.conf' EXIT
+            {more}"#
+        );
+        let file = run("samba", "configure", &scene).unwrap();
+        assert_eq!(file.contains("[files]"), gets_one, "{more}");
+    }
+}
+
+#[test]
+fn the_advice_to_undefine_a_guest_keeps_its_tpm() {
+    let refusal = run("virtual-machine", "verify", "guest=erp; virsh() { :; }").unwrap_err();
+    let page = fs::read_to_string(roles().join("../docs/virtual-machines.md")).unwrap();
+    for text in [refusal, page] {
+        assert!(text.contains("virsh undefine --keep-nvram --keep-tpm erp"), "{text}");
+    }
+}
