@@ -15,7 +15,16 @@ use crate::netns;
 use crate::scenarios::Stage;
 
 pub const PATIENCE: Duration = Duration::from_mins(2);
-pub const BIN: &str = "/usr/lib/postgresql/15/bin";
+
+/// The programs of the newest PostgreSQL server of this machine. Without one, a path that does not exist.
+#[must_use]
+pub fn bin() -> String {
+    let of = |version: &str| format!("/usr/lib/postgresql/{version}/bin");
+    let all = std::fs::read_dir("/usr/lib/postgresql").into_iter().flatten().flatten();
+    let servers = all.filter(|entry| entry.path().join("bin/postgres").exists());
+    let newest = servers.filter_map(|entry| entry.file_name().to_str()?.parse::<u32>().ok()).max();
+    newest.map_or_else(|| of("VERSION"), |version| of(&version.to_string()))
+}
 
 /// A server as a package leaves it, with the table `t` on node a. For [`prepare`].
 pub const POSTGRESQL: &str = r#"echo 'local all all peer
@@ -27,8 +36,7 @@ max_standby_streaming_delay = -1" > postgresql.conf
 chown -R postgres .
 [ $NODE != a ] || runuser -u postgres -- sh -ec "$BIN/initdb --locale=C --wal-segsize=1 -N data
 echo 'CREATE TABLE t (n bigint)' | $BIN/postgres --single -D data postgres""#;
-pub const POSTGRESQL_REPLICA: &str =
-    "replica engine=postgresql first=a data=$DIR/data config=$DIR/postgresql.conf";
+pub const POSTGRESQL_REPLICA: &str = "replica engine=postgresql first=a data=$DIR/data config=$DIR/postgresql.conf program=$BIN/postgres";
 
 /// Runs a script in each node's own directory, which its resources will see at `$DIR`. Returns that path.
 ///
@@ -41,7 +49,10 @@ pub fn prepare(lab: &Lab, script: &str) -> Result<String> {
         let (own, name) = (node.own_files(), node.name());
         netns::run(
             "sh",
-            &["-ec", &format!("cd {}; NODE={name} DIR={dir} BIN={BIN}\n{script}", own.display())],
+            &[
+                "-ec",
+                &format!("cd {}; NODE={name} DIR={dir} BIN={}\n{script}", own.display(), bin()),
+            ],
             None,
         )?;
     }
@@ -67,7 +78,7 @@ fn asked(lab: &Lab) -> &'static str {
 pub fn create(stage: &mut Stage<'_>, script: &str, resource: &str) -> Result<()> {
     let dir = prepare(&stage.lab, script)?;
     stage.make_empty_cluster()?;
-    let resource = resource.replace(' ', " --set=").replace("$DIR", &dir);
+    let resource = resource.replace(' ', " --set=").replace("$DIR", &dir).replace("$BIN", &bin());
     for line in [
         "group create db --every all",
         &format!("resource create server --group db --unchecked --type {resource}"),
@@ -136,6 +147,14 @@ pub fn client(lab: &Lab, arguments: &[&str]) -> Result<String> {
 pub fn sql(lab: &Lab, address: Ipv4Addr, text: &str) -> Result<String> {
     client(
         lab,
-        &[&format!("{BIN}/psql"), "-XqAt", "-Upostgres", "-h", &address.to_string(), "-c", text],
+        &[
+            &format!("{}/psql", bin()),
+            "-XqAt",
+            "-Upostgres",
+            "-h",
+            &address.to_string(),
+            "-c",
+            text,
+        ],
     )
 }

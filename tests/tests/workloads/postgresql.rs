@@ -15,14 +15,14 @@ use wolfpack_lab::network::Wire;
 use wolfpack_lab::node::Daemon;
 use wolfpack_lab::process::Background;
 use wolfpack_lab::replicated::{
-    BIN, POSTGRESQL, POSTGRESQL_REPLICA, create, run, serves, sql, whole,
+    POSTGRESQL, POSTGRESQL_REPLICA, bin, create, run, serves, sql, whole,
 };
 use wolfpack_sim::draw::Dice;
 
 use crate::{eventually, on_stage, run_all, says};
 
 fn with_database(nodes: u8, test: impl FnOnce(&mut Lab, Commits) -> Result<()>) -> Result<()> {
-    on_stage(nodes, BIN, |stage| {
+    on_stage(nodes, &bin(), |stage| {
         create(stage, POSTGRESQL, POSTGRESQL_REPLICA)?;
         let lab = &mut stage.lab;
         ensure!(whole(lab)? == "a");
@@ -160,7 +160,7 @@ fn an_update_waits_for_a_good_standby() -> Result<()> {
             )
         };
         let _workers = (worker("a")?, worker("b")?);
-        let is_stopped = format!("! {BIN}/pg_isready -h 127.0.0.1");
+        let is_stopped = format!("! {}/pg_isready -h 127.0.0.1", bin());
         eprintln!(
             "{}",
             lab.wolfpack("a", &["node", "update", "--reboot", "never", "--command", &is_stopped])?
@@ -181,7 +181,7 @@ fn neither_a_reader_nor_a_stalled_process_deceives_the_keeper() -> Result<()> {
             cluster_address(),
             "SET synchronous_commit = remote_apply; CREATE TABLE locked ()",
         )?;
-        let mut reader = lab.client_ns.command(format!("{BIN}/psql"))?;
+        let mut reader = lab.client_ns.command(format!("{}/psql", bin()))?;
         reader.args([
             "-Upostgres",
             "-h",

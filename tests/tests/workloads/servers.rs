@@ -5,7 +5,7 @@ use std::net::Ipv4Addr;
 use anyhow::{Result, ensure};
 use wolfpack_lab::lab::{Lab, cluster_address};
 use wolfpack_lab::network::Wire;
-use wolfpack_lab::replicated::{BIN, POSTGRESQL, client, create, run, serves, sql, whole};
+use wolfpack_lab::replicated::{POSTGRESQL, bin, client, create, run, serves, sql, whole};
 
 use crate::{eventually, on_stage, run_all, says};
 
@@ -164,8 +164,9 @@ fn agent_mariadb() -> Result<()> {
 /// A former primary waits for a person, as under Pacemaker.
 #[test]
 fn agent_pgsql() -> Result<()> {
+    let bin = bin();
     let resource = format!(
-        "ocf:heartbeat:pgsql promoted=true rep_mode=sync node_list=a+b pgctl={BIN}/pg_ctl psql={BIN}/psql pgdata=$DIR/data \
+        "ocf:heartbeat:pgsql promoted=true rep_mode=sync node_list=a+b pgctl={bin}/pg_ctl psql={bin}/psql pgdata=$DIR/data \
          tmpdir=$DIR/tmp socketdir=$DIR logfile=$DIR/log master_ip={} restore_command=false xlog_check_count=1",
         cluster_address()
     );
@@ -181,6 +182,7 @@ fn agent_pgsql() -> Result<()> {
 
 #[test]
 fn agent_pgsqlms() -> Result<()> {
+    let bin = bin();
     let standby = format!(
         r#"echo "primary_conninfo = 'host={} application_name=$NODE'" >> data/postgresql.conf
         sed -i "1i host replication all {0}/32 reject" pg_hba.conf
@@ -189,7 +191,7 @@ fn agent_pgsqlms() -> Result<()> {
         cluster_address()
     );
     let resource =
-        format!("ocf:heartbeat:pgsqlms promoted=true bindir={BIN} pgdata=$DIR/data pghost=$DIR");
+        format!("ocf:heartbeat:pgsqlms promoted=true bindir={bin} pgdata=$DIR/data pghost=$DIR");
     takes_over(
         &format!("{AGENTS}/pgsqlms"),
         &[POSTGRESQL, COPIED, &standby],

@@ -14,7 +14,7 @@ use wolfpack_lab::lab::{Lab, LabOptions};
 use wolfpack_lab::netns::Netns;
 use wolfpack_lab::network::Wire;
 use wolfpack_lab::process::Background;
-use wolfpack_lab::replicated::{BIN, PATIENCE, client, prepare, sql};
+use wolfpack_lab::replicated::{PATIENCE, bin, client, prepare, sql};
 
 use super::Pair;
 
@@ -109,11 +109,12 @@ impl Pair for Patroni {
             node.own_files().display().to_string(),
             Wire::Public.address(CLIENT_HOST),
         );
+        let bin = bin();
         let configuration = format!(
             "{{scope: db, name: {name}, etcd: {{host: '{etcd}:2379'}}, watchdog: {{mode: 'off'}},
              restapi: {{listen: '{ip}:8008', connect_address: '{ip}:8008'}},
              bootstrap: {{dcs: {{{}, synchronous_mode: true}}, initdb: [locale: C, wal-segsize: '1']}},
-             postgresql: {{listen: '{ip}:5432', connect_address: '{ip}:5432', data_dir: {dir}/data, bin_dir: {BIN},
+             postgresql: {{listen: '{ip}:5432', connect_address: '{ip}:5432', data_dir: {dir}/data, bin_dir: {bin},
                use_pg_rewind: true, pgpass: {dir}/pgpass, pg_hba: ['host all,replication all all trust'],
                parameters: {{unix_socket_directories: {dir}, dynamic_shared_memory_type: mmap}},
                authentication: {{superuser: {{username: postgres}}, replication: {{username: standby}}}}}}}}",

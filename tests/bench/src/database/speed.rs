@@ -4,13 +4,14 @@
 use anyhow::{Context, Result, ensure};
 use wolfpack_lab::lab::{Lab, cluster_address};
 use wolfpack_lab::network::Wire;
-use wolfpack_lab::replicated::{BIN, client, whole};
+use wolfpack_lab::replicated::{bin, client, whole};
 
 fn start_bare(lab: &Lab, node: &str, source_port: u16, options: &str) -> Result<()> {
+    let bin = bin();
     let source = lab.node("a").address(Wire::Private);
     let script = format!(
-        "{BIN}/pg_basebackup -cfast -h {source} -p {source_port} -D bare {options}
-         {BIN}/pg_ctl -D bare -l bare.log start -o \"-i -p 5433 -k $PWD --hba_file=$PWD/pg_hba.conf \
+        "{bin}/pg_basebackup -cfast -h {source} -p {source_port} -D bare {options}
+         {bin}/pg_ctl -D bare -l bare.log start -o \"-i -p 5433 -k $PWD --hba_file=$PWD/pg_hba.conf \
          --dynamic_shared_memory_type=mmap --synchronous_standby_names=walreceiver --max_wal_size=1GB\""
     );
     let mut command = lab.node(node).netns()?.command("runuser")?;
@@ -23,9 +24,10 @@ fn start_bare(lab: &Lab, node: &str, source_port: u16, options: &str) -> Result<
 }
 
 pub(super) fn run(lab: &Lab, pairs: usize) -> Result<()> {
+    let bin = bin();
     ensure!(whole(lab)? == "a");
     let pgbench = |options: &str| {
-        let line = format!("{BIN}/pgbench -Upostgres -h{} {options} postgres", cluster_address());
+        let line = format!("{bin}/pgbench -Upostgres -h{} {options} postgres", cluster_address());
         client(lab, &line.split(' ').collect::<Vec<_>>())
     };
     pgbench("-i -s2")?;
