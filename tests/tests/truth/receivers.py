@@ -34,7 +34,9 @@ class Webhook(BaseHTTPRequestHandler):
 
 class Mailbox:
     async def handle_DATA(self, _server: Any, session: Any, envelope: Any) -> str:
-        mail = email.message_from_bytes(envelope.content, policy=email.policy.default)
+        # The type stubs of Debian 13's mypy reject the default policy here.
+        policy: Any = email.policy.default
+        mail = email.message_from_bytes(envelope.content, policy=policy)
         record(",".join(envelope.rcpt_tos), {"title": str(mail["Subject"]), "tls": session.ssl is not None})
         return "250 OK"
 
