@@ -16,8 +16,8 @@ use anyhow::{Context, Result, ensure};
 
 use crate::step::output;
 
-/// What the programs are linked with or start. `ip` is not needed, and util-linux is essential.
-const DEPENDS: &str = "libc6 (>= 2.36), libgcc-s1, libiscsi7, libpam0g, nftables, systemd, udev";
+/// What the programs are linked with or start, beside the C library. `ip` is not needed, and util-linux is essential.
+const DEPENDS: &str = "libgcc-s1, libiscsi7, libpam0g, nftables, systemd, udev";
 const RECOMMENDS: &str = "lvm2, e2fsprogs, rsync, iputils-ping, bash-completion, ca-certificates";
 const SUGGESTS: &str = "drbd-utils, tgt, fence-agents, open-iscsi, multipath-tools, nfs-kernel-server, samba, \
      bind9-dnsutils, conntrack, libvirt-daemon-system";
@@ -25,7 +25,9 @@ const SUGGESTS: &str = "drbd-utils, tgt, fence-agents, open-iscsi, multipath-too
 /// What the control file of a package has, beside what all have.
 struct About {
     name: &'static str,
-    /// `Depends:` and the like, and at last the description.
+    /// Beside the C library.
+    depends: &'static str,
+    /// `Recommends:` and the like, and at last the description.
     fields: String,
     /// Where its scripts are in the repository.
     scripts: &'static str,
@@ -262,11 +264,16 @@ pub fn build(parts: Parts<'_>, to: &Path, packing: Packing) -> Result<PathBuf> {
     let stage = Stage { tree: work.join("root"), sources: parts.sources };
     fill(&stage, parts.programs, &work, packing)?;
     stage.copy(&parts.sources.join("systemd/wolfpack.pam"), PAM, 0o644)?;
-    let fields = format!(
-        "Depends: {DEPENDS}\nRecommends: {RECOMMENDS}\nSuggests: {SUGGESTS}\n{DESCRIPTION}"
-    );
+    let fields = format!("Recommends: {RECOMMENDS}\nSuggests: {SUGGESTS}\n{DESCRIPTION}");
     let (scripts, conffiles) = ("systemd/package", &[NEEDRESTART, PAM][..]);
-    let about = About { name: "wolfpack", fields, scripts, conffiles, architecture: None };
+    let about = About {
+        name: "wolfpack",
+        depends: DEPENDS,
+        fields,
+        scripts,
+        conffiles,
+        architecture: None,
+    };
     let package = debian(&stage, to, packing, &about)?;
     fs::remove_dir_all(&work)?;
     Ok(package)
@@ -434,7 +441,7 @@ fn for_developers(stage: &Stage<'_>, doc: &str) -> Result<()> {
 }
 
 fn debian(stage: &Stage<'_>, to: &Path, packing: Packing, about: &About) -> Result<PathBuf> {
-    let About { name, fields, scripts, conffiles, architecture } = about;
+    let About { name, depends, fields, scripts, conffiles, architecture } = about;
     for script in ["postinst", "prerm", "postrm"] {
         let from = stage.sources.join(scripts).join(script);
         stage.copy(&from, &format!("DEBIAN/{script}"), 0o755)?;
@@ -443,10 +450,13 @@ fn debian(stage: &Stage<'_>, to: &Path, packing: Packing, about: &About) -> Resu
     let (architecture, version) =
         (architecture.unwrap_or_else(|| own.trim()), env!("CARGO_PKG_VERSION"));
     let size = kilobytes(&stage.tree)?;
+    // Programs that are linked on Debian 13 do not start on Debian 12.
+    let libc = output("getconf", &["GNU_LIBC_VERSION"])?;
+    let libc = libc.trim().trim_start_matches("glibc ");
     let control = format!(
         "Package: {name}\nVersion: {version}\nArchitecture: {architecture}\n\
          Maintainer: Wolfpack developers <wolfpack@example.org>\nInstalled-Size: {size}\n\
-         Section: admin\nPriority: optional\n{fields}"
+         Section: admin\nPriority: optional\nDepends: libc6 (>= {libc}), {depends}\n{fields}"
     );
     stage.write("DEBIAN/control", control, 0o644)?;
     if !conffiles.is_empty() {

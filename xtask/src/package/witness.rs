@@ -11,14 +11,20 @@ pub(super) const NAME: &str = "wolfpack-witness";
 const FROM: &str = "witness/package";
 
 const FIELDS: &str = "\
-Depends: libc6 (>= 2.36), libgcc-s1
 Description: witness for Wolfpack clusters
  The third vote of failover clusters whose machines share no disk. Runs on any
  small machine that their nodes can reach. Begin with 'wolfpack-witness invite'.
 ";
 
 pub(super) fn about() -> About {
-    About { name: NAME, fields: FIELDS.into(), scripts: FROM, conffiles: &[], architecture: None }
+    About {
+        name: NAME,
+        depends: "libgcc-s1",
+        fields: FIELDS.into(),
+        scripts: FROM,
+        conffiles: &[],
+        architecture: None,
+    }
 }
 
 /// Everything that is installed.
