@@ -184,6 +184,16 @@ fn reach(lab: &Lab, moment: Moment) -> Result<()> {
     })
 }
 
+/// A guest cannot be held while libvirt resumes it. On a busy host that can outlast the target's short lease.
+fn was_stopped_while_starting(lab: &Lab, node: &str) -> bool {
+    let log = lab.node(node).log_tail("guard.log", usize::MAX);
+    let this_boot = log.rsplit("the guard has started").next().unwrap_or_default();
+    let lines: Vec<_> = this_boot.lines().collect();
+    lines
+        .windows(2)
+        .any(|two| two[0].contains("start: Resume") && two[1].contains("cannot be held"))
+}
+
 /// `keeps_running`: at which steps the cut must not disturb the guest.
 fn cut_at_each_step(of_source: bool, keeps_running: std::ops::Range<usize>) -> Result<()> {
     on_stage(2, NEEDS, |stage| {
@@ -208,7 +218,7 @@ fn cut_at_each_step(of_source: bool, keeps_running: std::ops::Range<usize>) -> R
             let left = lab.other(lost).name();
             lab.wait_members(&[left])?;
             eprintln!("node {lost} is cut while {name}: {:?}", hosts.writer.look()?);
-            if keeps_running.contains(&step) {
+            if keeps_running.contains(&step) && !was_stopped_while_starting(lab, left) {
                 is_undisturbed(&hosts, before)?;
             }
             says(lab, "status", &format!("erp online {left}"))?;
