@@ -167,7 +167,11 @@ impl Cluster {
     /// What `cluster create` needs in this lab, beside the name and the witness.
     fn options_of_create(&self) -> String {
         let networks = "--network private --network public";
-        if self.options.default_times { networks.into() } else { format!("{networks} --settings {SETTINGS}") }
+        if self.options.default_times {
+            networks.into()
+        } else {
+            format!("{networks} --settings {SETTINGS}")
+        }
     }
 
     fn token(&self) -> Result<String> {

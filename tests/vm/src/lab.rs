@@ -5,9 +5,9 @@ use std::fs;
 use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use nix::fcntl::{Flock, FlockArg};
 use wolfpack_lab::binaries::Binaries;
 use wolfpack_lab::network::{Switch, Wire};
 use wolfpack_lab::node::name_of;
@@ -90,7 +90,7 @@ pub struct Lab {
     options: LabOptions,
     // Last: the reaper cleans when all the others have let go, then the next lab may begin.
     reaper: Reaper,
-    _turn: Flock<fs::File>,
+    _turn: fs::File,
 }
 
 impl Lab {
@@ -101,7 +101,7 @@ impl Lab {
     pub fn new(options: &LabOptions) -> Result<Self> {
         image::requirements()?;
         wolfpack_lab::netns::requirements()?;
-        let turn = take_turn()?;
+        let turn = take_turn(options.containers)?;
         let reaper = Reaper::start()?;
         let prefix = reaper.prefix().to_owned();
         let [dir, memory] = directories(&prefix);
@@ -341,18 +341,23 @@ impl Lab {
 /// the time, and not more, or what a scenario waits for comes too late.
 const PLACES: u32 = 2;
 
+/// Containers emulate nothing, so more of them fit.
+const CONTAINER_PLACES: u32 = 4;
+
 /// Takes a place; waits for the end of another lab where there is none.
-fn take_turn() -> Result<Flock<fs::File>> {
+fn take_turn(containers: bool) -> Result<fs::File> {
     let me = std::env::current_exe().context("the path of the running program")?;
-    let place = |n: u32| -> Result<fs::File> {
-        let path = me.with_file_name(format!("vmlab.place{n}"));
-        fs::File::create(&path).with_context(|| path.display().to_string())
-    };
-    for n in 0..PLACES {
-        if let Ok(taken) = Flock::lock(place(n)?, FlockArg::LockExclusiveNonblock) {
-            return Ok(taken);
+    let (kind, places) =
+        if containers { ("containers", CONTAINER_PLACES) } else { ("vmlab", PLACES) };
+    loop {
+        for n in 0..places {
+            let path = me.with_file_name(format!("{kind}.place{n}"));
+            let place = fs::File::create(&path).with_context(|| path.display().to_string())?;
+            match place.try_lock() {
+                Err(fs::TryLockError::WouldBlock) => {}
+                taken => return Ok(taken.map(|()| place)?),
+            }
         }
+        std::thread::sleep(Duration::from_millis(200));
     }
-    let waited = Flock::lock(place(std::process::id() % PLACES)?, FlockArg::LockExclusive);
-    waited.map_err(|(_, e)| e).context("waiting for the end of another lab of machines")
 }

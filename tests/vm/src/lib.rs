@@ -1,6 +1,6 @@
-//! The laboratory of virtual machines: one to three machines with a real kernel, systemd and three
-//! cards each, a disk array, and everything that can befall them. For what network namespaces cannot
-//! show: `/dev/sdX`, reservations through the kernel, device-mapper, units, watchdogs, power cuts, panics.
+//! The laboratory of machines: one to three with systemd and three cards each, a disk array, and everything
+//! that can befall them. They are containers ([`ClusterOptions::containers`]) for packages, units and roles.
+//! They are virtual for what needs a kernel: `/dev/sdX`, reservations, device-mapper, watchdogs, panics.
 //!
 //! ```no_run
 //! # fn main() -> anyhow::Result<()> {
@@ -32,15 +32,15 @@
 //! A test runs its body by [`scenario::on_machines`] or [`scenario::on_cluster`] (a cluster under systemd
 //! with a group, client and watchers): what the machines said is then kept when it fails.
 //!
-//! Commands reach a machine by the guest agent on a serial line of QEMU: no network is needed. What
+//! Commands reach a virtual machine by the guest agent on a serial line of QEMU: no network is needed. What
 //! survives a power cut is on the machine's own disk, `/state`: `/etc/wolfpack`, `/var/lib/wolfpack` and
 //! open-iscsi's nodes are there; all else is memory over the read-only image. `/share` is read-only. That
 //! disk has a write cache, so only what was flushed survives ([`disk`]).
 //!
 //! Needs root and the programs that [`image::requirements`] names. A lab ends only what it started: it is
 //! one namespace for the machines, one for the array, and the cleaning helper of the namespace lab
-//! ([`wolfpack_lab::reaper`]) ends what is in them also when the test is killed. Two labs at a time run
-//! of one build; a third one waits. Times in a machine under emulation: heartbeats of 200 ms and more
+//! ([`wolfpack_lab::reaper`]) ends what is in them also when the test is killed. Only a few labs of one build
+//! run at a time; others wait. Times in a machine under emulation: heartbeats of 200 ms and more
 //! with limits of a second and more are safe.
 
 mod agent;

@@ -56,14 +56,14 @@ struct Power {
 
 /// What containers need of the host's kernel.
 pub(crate) fn kernel_requirements() -> Result<()> {
-    ensure!(Path::new("/dev/loop-control").exists(), "containers need loop devices");
+    ensure!(Path::new("/dev/loop-control").exists(), "this kernel has no loop devices");
     control_groups().map(drop)
 }
 
 fn control_groups() -> Result<PathBuf> {
     let places = ["/sys/fs/cgroup", "/sys/fs/cgroup/unified"].map(PathBuf::from);
     let found = places.into_iter().find(|place| place.join("cgroup.controllers").exists());
-    found.context("containers need control groups of version 2")
+    found.context("this kernel has no control groups of version 2")
 }
 
 /// Makes a sparse file with an empty ext4.

@@ -24,8 +24,15 @@ const ALWAYS: [&str; 7] = [
 ];
 
 /// Programs whose machines need an image of their own, or install packages.
-const LONG: [&str; 6] =
-    ["front_ends", "getting_started", "guests", "roles", "shared_disk_guide", "upgrade"];
+const LONG: [&str; 7] = [
+    "front_ends",
+    "getting_started",
+    "guests",
+    "own_kernel",
+    "roles",
+    "shared_disk_guide",
+    "upgrade",
+];
 /// How the names of scenarios end that play one fault after the other.
 const MANY_FAULTS: &str = "_through_faults";
 

@@ -4,11 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// How the reasons begin that `--strict` accepts. All others are cured by being root, or by a
 /// package that belongs into `setup.rs`.
-const EXPECTED: [&str; 3] = [
+const EXPECTED: [&str; 4] = [
     // No set-up changes what the host's kernel can do.
     "this kernel ",
     // The packages of earlier releases are not in the repository.
     "there is no package of release ",
+    // They would need the newer C library.
+    "Debian 12 cannot run programs that were built on a later release",
     // Building it takes minutes.
     "cargo-deny is not installed",
 ];

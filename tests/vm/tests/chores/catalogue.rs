@@ -1,0 +1,86 @@
+//! What a seed draws from. Histories and chores are functions of `chores.sh`.
+
+/// What a server has been through before the cluster is made.
+pub(crate) const HISTORIES: [&str; 7] = [
+    "has_a_firewall",
+    "has_a_failed_unit",
+    "has_a_second_database",
+    "has_other_user_numbers",
+    "has_another_time_zone",
+    "has_a_second_address",
+    "has_old_files",
+];
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Fault {
+    PowerCut,
+    Reboot,
+    /// The node reaches neither the other one nor the witness, but still its clients.
+    Partition,
+    AllCablesPulled,
+    PrivateCablePulled,
+    WitnessPowerCut,
+}
+
+pub(crate) const FAULTS: &[Fault] = &[
+    Fault::PowerCut,
+    Fault::Reboot,
+    Fault::Partition,
+    Fault::AllCablesPulled,
+    Fault::PrivateCablePulled,
+    Fault::WitnessPowerCut,
+];
+
+/// What a chore needs while a fault lasts.
+#[derive(Clone, Copy, Debug)]
+enum Needs {
+    Power,
+    /// Its node is a member.
+    Quorum,
+    /// The cluster could lose any machine.
+    Everybody,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Chore {
+    pub(crate) name: &'static str,
+    needs: Needs,
+}
+
+const fn chore(name: &'static str, needs: Needs) -> Chore {
+    Chore { name, needs }
+}
+
+pub(crate) const CHORES: &[Chore] = &[
+    // On a held node, each of these four can start a second owner (docs/holds.md).
+    chore("restart_units", Needs::Quorum),
+    chore("reload_units", Needs::Quorum),
+    chore("stop_units", Needs::Quorum),
+    chore("upgrade_worker", Needs::Quorum),
+    chore("edit_proxy", Needs::Quorum),
+    chore("mistype_proxy", Needs::Quorum),
+    chore("mistype_database", Needs::Quorum),
+    chore("mistype_wolfpack", Needs::Power),
+    chore("dump_and_restore", Needs::Quorum),
+    chore("back_up_files", Needs::Power),
+    chore("back_up_cluster", Needs::Quorum),
+    chore("rotate_logs", Needs::Power),
+    chore("reexecute_systemd", Needs::Power),
+    chore("reload_firewall", Needs::Quorum),
+    chore("reload_network", Needs::Quorum),
+    chore("nearly_fill_disk", Needs::Power),
+    chore("move_groups", Needs::Everybody),
+    chore("upgrade_wolfpack", Needs::Everybody),
+];
+
+impl Chore {
+    /// Whether the chore is done while this fault lasts. `is_victim`: on the node that has the fault.
+    pub(crate) fn goes_with(self, fault: Fault, is_victim: bool) -> bool {
+        match (self.needs, fault) {
+            (Needs::Everybody, _) => false,
+            (_, Fault::PowerCut | Fault::Reboot) => !is_victim,
+            (Needs::Quorum, Fault::Partition | Fault::AllCablesPulled) => !is_victim,
+            _ => true,
+        }
+    }
+}

@@ -1,0 +1,175 @@
+#!/bin/bash
+# What people do to servers. Each function runs on one node, with 'set -e', and tidies up after itself.
+# $shop is the address of the database.
+
+sql() { runuser -u postgres -- psql -XqAt -v ON_ERROR_STOP=1 "$@"; }
+runs_here() { systemctl --quiet is-active "$1"; }
+database_file() { echo /etc/postgresql/*/main/"$1"; }
+
+# The applications, as they run before there is a cluster.
+
+install_applications() {
+    upgrade_worker
+    sed -i '1i host all postgres 10.77.0.0/24 trust' "$(database_file pg_hba.conf)"
+    printf '%s\n' '#!/usr/sbin/nft -f' 'flush ruleset' > /etc/nftables.conf
+    # The manual advises KeepConfiguration=yes, which this administrator has not read.
+    printf '%s\n' '[Match]' Name=public '[Network]' IPv6AcceptRA=no \
+        "Address=$(ip -4 -brief address show public | awk '{ print $3 }')" > /etc/systemd/network/public.network
+    systemctl --quiet enable --now systemd-networkd
+    systemctl --quiet mask systemd-networkd-wait-online
+}
+
+use_applications() {
+    sql -c 'CREATE TABLE t (n bigint)' -c 'CREATE DATABASE "Old Orders"'
+    sql -d 'Old Orders' -c 'CREATE TABLE orders AS SELECT n, md5(n::text) FROM generate_series(1, 20000) n'
+    printf '%s\n' 'frontend site' '  bind :80' '  http-request return content-type text/plain string page' \
+        >> /etc/haproxy/haproxy.cfg
+    systemctl reload haproxy
+    systemctl --quiet enable --now worker
+}
+
+# Histories.
+
+has_a_firewall() {
+    echo 'table inet filter { chain input { type filter hook input priority 0; policy drop;
+        ct state established,related accept; iif lo accept; meta l4proto { icmp, ipv6-icmp } accept;
+        tcp dport { 22, 80, 3343, 5432 } accept; udp dport 3343 accept; }; }' >> /etc/nftables.conf
+    systemctl --quiet enable --now nftables
+}
+
+has_a_failed_unit() {
+    printf '%s\n' '[Service]' ExecStart=/opt/gone/agent '[Install]' WantedBy=multi-user.target > /etc/systemd/system/agent.service
+    systemctl --quiet enable --now agent
+}
+
+has_a_second_database() {
+    pg_createcluster "$(ls /etc/postgresql)" reports --start -- --no-sync
+}
+
+has_other_user_numbers() {
+    local former
+    former=$(id -u postgres)
+    systemctl stop 'postgresql@*'
+    usermod -u 970 postgres
+    chown -hR --from="$former" postgres /etc/postgresql /var/log/postgresql /run/postgresql
+    systemctl restart postgresql
+}
+
+has_another_time_zone() {
+    ln -sf /usr/share/zoneinfo/Asia/Kathmandu /etc/localtime
+}
+
+has_a_second_address() {
+    echo Address=192.168.9.9/24 >> /etc/systemd/network/public.network
+    networkctl reload
+}
+
+has_old_files() {
+    cp /etc/haproxy/haproxy.cfg '/etc/haproxy/haproxy.cfg (copy).dpkg-old'
+    cp -p "$(database_file pg_hba.conf)" "$(database_file pg_hba.conf)~"
+    install -d -o postgres /var/lib/postgresql/11/main
+    echo 11 > /var/lib/postgresql/11/main/PG_VERSION
+}
+
+# Chores. On an idle node systemd refuses the cluster's units, which this administrator overlooks.
+
+restart_units() { systemctl restart worker haproxy postgresql || true; }
+reload_units() { systemctl reload worker haproxy || true; }
+stop_units() { systemctl stop worker haproxy; }
+reexecute_systemd() { systemctl daemon-reexec; }
+reload_firewall() { systemctl reload-or-restart nftables; }
+reload_network() { systemctl restart systemd-networkd; networkctl reconfigure public; }
+back_up_cluster() { systemctl start wolfpack-backup; }
+
+# The worker appends its node and its invocation to a file on another server, as it might over NFS.
+upgrade_worker() {
+    local tree=/var/tmp/worker
+    mkdir -p $tree/{DEBIAN,usr/bin,usr/lib/systemd/system}
+    printf '%s\n' 'Package: worker' "Version: $(date +%s.%N)" 'Architecture: all' > $tree/DEBIAN/control
+    printf '%s\n' '#!/bin/sh' 'systemctl daemon-reload' 'systemctl try-restart worker' > $tree/DEBIAN/postinst
+    printf '%s\n' '#!/bin/bash' 'exec 3<> <(:)' \
+        'while echo "$HOSTNAME $INVOCATION_ID" >> /outside/ledger; do read -rt 0.02 -u 3; done' > $tree/usr/bin/worker
+    printf '%s\n' '[Service]' ExecStart=worker ExecReload=true Restart=always '[Install]' WantedBy=multi-user.target \
+        > $tree/usr/lib/systemd/system/worker.service
+    chmod +x $tree/DEBIAN/postinst $tree/usr/bin/worker
+    dpkg-deb -Znone -b $tree $tree.deb 2> /dev/null
+    dpkg -i $tree.deb
+}
+
+upgrade_wolfpack() {
+    wolfpack node update "$HOSTNAME" --command 'dpkg -i /share/wolfpack.deb' --stay > /dev/null
+}
+
+move_groups() {
+    for group in shop proxy worker; do wolfpack group move $group --wait; done
+}
+
+edit_proxy() {
+    sed -i 's/string page/&+/' /etc/haproxy/haproxy.cfg
+    if runs_here haproxy; then
+        systemctl reload haproxy
+        wolfpack resource checkpoint proxy-server
+    fi
+}
+
+# Puts a mistake into a file, runs a command, and takes the mistake out again.
+with_mistake() {
+    local file=$1
+    echo "$2" >> "$file"
+    shift 2
+    "$@" || true
+    sleep 2
+    sed -i '$d' "$file"
+    sync -f "$file"
+}
+
+mistype_proxy() {
+    with_mistake /etc/haproxy/haproxy.cfg '  bnid :81' systemctl reload haproxy
+    ! runs_here haproxy || wolfpack resource checkpoint proxy-server
+}
+
+mistype_database() { with_mistake "$(database_file postgresql.conf)" 'work_men = 8MB' sql -c 'SELECT pg_reload_conf()'; }
+mistype_wolfpack() { with_mistake /etc/wolfpack/wolfpack.toml '[tims' systemctl reload wolfpackd; }
+
+dump_and_restore() {
+    local server=(-h "${shop:?}" -U postgres -d 'Old Orders')
+    pg_dump "${server[@]}" -Fc -f /var/backups/orders.dump
+    pg_restore "${server[@]}" --clean --single-transaction /var/backups/orders.dump
+}
+
+back_up_files() {
+    # Status 1 says that files have changed meanwhile.
+    tar -C / -cf /var/backups/files.tar etc var/lib/postgresql var/lib/wolfpack --ignore-failed-read || [ $? = 1 ]
+    tar -C / -xf /var/backups/files.tar etc/wolfpack etc/postgresql
+    rm /var/backups/files.tar
+    sync -f /etc
+}
+
+rotate_logs() {
+    logrotate --force /etc/logrotate.conf || true
+    journalctl --rotate
+}
+
+nearly_fill_disk() {
+    fallocate -l $(($(df --output=avail -B1 / | tail -n 1) - (60 << 20))) /var/tmp/download.iso
+    sleep 3
+    rm /var/tmp/download.iso
+}
+
+# No seed draws the following ones. With them the judges convict 0.2.0.
+
+take_base_backup() { runuser -u postgres -- pg_basebackup --checkpoint=fast -D /var/lib/postgresql/nightly; }
+switch_log() { sql -c 'SELECT pg_switch_wal()'; }
+keep_wolfpack_from_starting() { systemctl --quiet disable wolfpackd wolfpack-guard; sync -f /etc; }
+
+restore_base_backup() {
+    local data
+    data=/var/lib/postgresql/$(ls /etc/postgresql)/main
+    rm -r "$data"
+    mv /var/lib/postgresql/nightly "$data"
+    systemctl --quiet enable --now wolfpack-guard wolfpackd
+}
+
+close_the_proxys_port() {
+    nft 'table inet closed { chain input { type filter hook input priority 0; tcp dport 80 reject; }; }'
+}

@@ -1,0 +1,76 @@
+//! A careless administrator. From a seed, faults are mixed with what people do to servers, while three
+//! judges watch from outside. `docs/internals/testing.md` says how to add a chore.
+
+mod catalogue;
+mod judges;
+mod released;
+mod site;
+
+use std::time::{Duration, Instant, SystemTime};
+
+use anyhow::{Context, Result};
+use wolfpack_vmlab::Debian;
+use wolfpack_vmlab::draw::{Dice, number};
+use wolfpack_vmlab::scenario::with_cluster;
+
+use crate::catalogue::{CHORES, FAULTS, HISTORIES};
+use crate::site::{NODES, Site};
+
+/// Of a fixed seed.
+const ROUNDS: u32 = 2;
+const CHORES_IN_A_ROUND: u32 = 4;
+const MINUTES: u64 = 10;
+
+#[test]
+fn seed_1() -> Result<()> {
+    play(1, |round, _| round < ROUNDS)
+}
+
+#[test]
+fn seed_2() -> Result<()> {
+    play(2, |round, _| round < ROUNDS)
+}
+
+#[test]
+#[ignore = "cargo xtask test chores"]
+fn by_hand() -> Result<()> {
+    let now = SystemTime::UNIX_EPOCH.elapsed()?.as_secs();
+    let seed = number("WOLFPACK_SEED")?.unwrap_or(now);
+    let minutes = number("WOLFPACK_MINUTES")?.unwrap_or(MINUTES);
+    play(seed, |round, played| round == 0 || played.as_secs() / 60 < minutes)
+}
+
+fn play(seed: u64, goes_on: impl Fn(u32, Duration) -> bool) -> Result<()> {
+    let debian = if seed.is_multiple_of(2) { Debian::oldest() } else { Debian::Thirteen };
+    println!("seed {seed}, on {}", debian.codename());
+    let mut dice = Dice::new(seed);
+    // Each history is on one node only, so the nodes are unlike.
+    let histories = HISTORIES.map(|history| (dice.pick(&NODES), history));
+    with_cluster(&format!("chores-{seed}"), site::options(debian), |cluster| {
+        Site::with(cluster, &histories, |site| {
+            let began = Instant::now();
+            let mut rounds = (0..).take_while(|&round| goes_on(round, began.elapsed()));
+            rounds.try_for_each(|_| round(site, &mut dice))
+        })
+    })
+    .with_context(|| format!("to play it again: cargo xtask test chores --seed {seed}"))
+}
+
+/// What is drawn depends on the seed alone, never on the state of the cluster.
+fn round(site: &mut Site<'_>, dice: &mut Dice) -> Result<()> {
+    for _ in 0..CHORES_IN_A_ROUND {
+        let (chore, node) = (dice.pick(CHORES), dice.pick(&NODES));
+        let (fault, victim) = (dice.pick(FAULTS), dice.pick(&NODES));
+        if dice.pick(&[true, false]) {
+            site.chore(node, chore.name)?;
+        } else if chore.goes_with(fault, node == victim) {
+            site.during(fault, victim, |site| site.chore(node, chore.name))?;
+        } else {
+            site.chore(node, chore.name)?;
+            site.settle()?;
+            site.during(fault, victim, |_| Ok(()))?;
+        }
+        site.settle()?;
+    }
+    site.prove_failover(dice.pick(&site::GROUPS))
+}

@@ -1,0 +1,188 @@
+//! The cluster that the administrator looks after, and the story of what was done to it.
+
+use std::fs;
+use std::net::Ipv4Addr;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, bail};
+use wolfpack_lab::network::Wire;
+use wolfpack_types::api::Reply;
+use wolfpack_types::objects::GroupState;
+use wolfpack_vmlab::cluster::{WITNESS, wait_for};
+use wolfpack_vmlab::mirror::power_on;
+use wolfpack_vmlab::{Cluster, ClusterOptions, Debian};
+
+use crate::catalogue::Fault;
+use crate::judges::Judges;
+
+pub(crate) const NODES: [&str; 2] = ["a", "b"];
+pub(crate) const GROUPS: [&str; 3] = ["shop", "proxy", "worker"];
+/// Those of [`GROUPS`], with their options.
+const ROLES: [(&str, &str); 3] = [
+    ("postgresql-replicated", "--set instance=main"),
+    ("haproxy", ""),
+    ("service", "--set unit=worker"),
+];
+const FUNCTIONS: &str = include_str!("chores.sh");
+
+pub(crate) fn options(debian: Debian) -> ClusterOptions {
+    let mut options = ClusterOptions::containers().on(&[debian]);
+    options.lab.packages = vec!["cron", "haproxy", "logrotate", "postgresql"];
+    options
+}
+
+pub(crate) fn address(group: &str) -> Ipv4Addr {
+    let (host, _) = (60..).zip(GROUPS).find(|(_, name)| *name == group).expect("one of the groups");
+    Wire::Public.address(host)
+}
+
+pub(crate) struct Site<'a> {
+    pub(crate) cluster: &'a mut Cluster,
+    pub(crate) judges: Judges,
+    began: Instant,
+    story: Vec<String>,
+}
+
+fn call(cluster: &Cluster, node: &str, function: &str) -> Result<()> {
+    let script = format!("set -e; shop={}\n{FUNCTIONS}\n{function}", address("shop"));
+    cluster
+        .lab
+        .machine(node)
+        .run(&script)?
+        .ok()
+        .map(drop)
+        .with_context(|| format!("{function} on {node}"))
+}
+
+impl<'a> Site<'a> {
+    /// Makes a cluster of servers with these histories, and runs `body`. A failure gets the story.
+    pub(crate) fn with(
+        cluster: &'a mut Cluster,
+        histories: &[(&str, &str)],
+        body: impl FnOnce(&mut Self) -> Result<()>,
+    ) -> Result<()> {
+        let outside = cluster.lab.memory().join("outside");
+        fs::create_dir(&outside)?;
+        fs::write(outside.join("ledger"), "")?;
+        cluster.lab.bind(&outside, "/outside");
+        cluster.lab.boot()?;
+        let judges = Judges::start(&cluster.client_ns, outside.join("ledger"))?;
+        let mut site = Self { cluster, judges, began: Instant::now(), story: Vec::new() };
+        let played = site.move_in(histories).and_then(|()| body(&mut site));
+        // A second owner may be the cause of any other failure.
+        let judged = site.judges.nothing_ran_twice().and(played);
+        judged.with_context(|| format!("the story:\n{}", site.story.join("\n")))
+    }
+
+    fn move_in(&mut self, histories: &[(&str, &str)]) -> Result<()> {
+        NODES.iter().try_for_each(|node| call(self.cluster, node, "install_applications"))?;
+        call(self.cluster, "a", "use_applications")?;
+        histories.iter().try_for_each(|(node, history)| self.chore(node, history))?;
+        self.tell("the cluster and its roles are created");
+        self.cluster.make_with_witness()?;
+        for (group, (role, options)) in GROUPS.into_iter().zip(ROLES) {
+            let address = address(group);
+            let create =
+                format!("role create {role} {group} --address {address}/24 --from a {options}");
+            self.cluster.long("a", &create)?;
+        }
+        self.settle()
+    }
+
+    fn tell(&mut self, what: &str) {
+        let line = format!("{:7.1} s  {what}", self.began.elapsed().as_secs_f32());
+        println!("{line}");
+        self.story.push(line);
+    }
+
+    pub(crate) fn chore(&mut self, node: &str, name: &str) -> Result<()> {
+        self.tell(&format!("node {node}: {name}"));
+        call(self.cluster, node, name)
+    }
+
+    /// Begins a fault, lets the cluster deal with it, runs `meanwhile`, and ends the fault.
+    pub(crate) fn during(
+        &mut self,
+        fault: Fault,
+        node: &str,
+        meanwhile: impl FnOnce(&mut Self) -> Result<()>,
+    ) -> Result<()> {
+        let machine = if fault == Fault::WitnessPowerCut { WITNESS } else { node };
+        self.tell(&format!("{fault:?} of {machine} begins"));
+        let (other, lab) = (self.cluster.other(node), &mut self.cluster.lab);
+        match fault {
+            Fault::PowerCut | Fault::WitnessPowerCut => drop(lab.machine_mut(machine).power_cut()?),
+            Fault::Reboot => drop(lab.machine(node).start("systemctl reboot")?),
+            Fault::Partition => Wire::ALL.into_iter().try_for_each(|wire| {
+                [&other, WITNESS].iter().try_for_each(|far| lab.switch.part(node, far, wire))
+            })?,
+            Fault::AllCablesPulled => lab.switch.unplug_all(node)?,
+            Fault::PrivateCablePulled => lab.switch.cable(node, Wire::Private, false)?,
+        }
+        if !matches!(fault, Fault::PrivateCablePulled | Fault::WitnessPowerCut) {
+            self.wait_all_on(&other)?;
+        }
+        self.answers()?;
+        meanwhile(self)?;
+        self.answers()?;
+        self.tell(&format!("{fault:?} of {machine} ends"));
+        let lab = &mut self.cluster.lab;
+        match fault {
+            Fault::PowerCut | Fault::WitnessPowerCut => power_on(self.cluster, &[machine]),
+            Fault::Reboot => lab.machine_mut(node).wait_up(),
+            Fault::Partition => lab.switch.heal(),
+            Fault::AllCablesPulled | Fault::PrivateCablePulled => {
+                Wire::ALL.into_iter().try_for_each(|wire| lab.switch.cable(node, wire, true))
+            }
+        }
+    }
+
+    fn wait_all_on(&self, node: &str) -> Result<()> {
+        self.cluster.wait_status(node, "all groups to be online there", |status| {
+            let mut groups = status.groups.iter().filter(|g| GROUPS.contains(&g.name.as_str()));
+            groups
+                .all(|g| g.owner.as_deref() == Some(node) && g.state == GroupState::Online)
+                .then_some(())
+        })
+    }
+
+    fn answers(&self) -> Result<String> {
+        wait_for("all applications to answer", || {
+            self.judges.answers().map_err(|e| format!("{e:#}"))
+        })
+    }
+
+    /// Waits until all is well, and hears the first two judges.
+    pub(crate) fn settle(&mut self) -> Result<()> {
+        self.judges.nothing_ran_twice()?;
+        self.cluster.wait_members(&NODES)?;
+        // A node that is lost three times in an hour gets no groups until a person trusts it again.
+        self.cluster.lab.machine("a").run("wolfpack node resume a; wolfpack node resume b")?;
+        let commits = self.judges.nothing_is_lost()?;
+        self.answers()?;
+        NODES.iter().try_for_each(|node| self.cluster.wait_well(node))?;
+        self.tell(&format!("all is well, with {commits} commits"));
+        Ok(())
+    }
+
+    /// Takes "all is well" at its word: cuts the power of a group's owner, and hears the third judge.
+    pub(crate) fn prove_failover(&mut self, group: &str) -> Result<()> {
+        let (owner, answers) = (self.cluster.wait_online("a", group)?, self.answers()?);
+        self.cluster.wait_well(&owner)?;
+        let said = self.cluster.wolfpack(&owner, &format!("what-if node-fails {owner} --json"))?;
+        let Reply::Forecast(forecast) = serde_json::from_str(&said)? else {
+            bail!("no forecast: {said}")
+        };
+        let longest = forecast.failover.values().map(|time| time.ms).max();
+        let forecast =
+            Duration::from_millis(longest.with_context(|| format!("no time in {said}"))?);
+        self.tell(&format!("the power of {owner} is cut; the forecast is {forecast:.1?}"));
+        let cut = Instant::now();
+        self.cluster.lab.machine_mut(&owner).power_cut()?;
+        self.judges.answers_return(&answers, cut, forecast)?;
+        self.tell(&format!("the same answers after {:.1?}", cut.elapsed()));
+        self.judges.nothing_is_lost()?;
+        power_on(self.cluster, &[&owner])?;
+        self.settle()
+    }
+}
