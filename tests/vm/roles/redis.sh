@@ -1,7 +1,7 @@
 server=redis
 options() { echo "--mirror 16M --on a:vg0,b:vg0"; }
 before() {
-    echo 'requirepass secret' >> "/etc/$server/$server.conf"
+    grep -q '^requirepass' "/etc/$server/$server.conf" || echo 'requirepass secret' >> "/etc/$server/$server.conf"
     systemctl restart "$server-server"
     "$server-cli" -a secret sadd numbers 0
 }

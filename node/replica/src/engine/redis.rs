@@ -87,7 +87,7 @@ impl Engine for Redis<'_> {
         ensure!(!field(&state, "role").is_empty(), "{state}");
         let is_recent = |line: &&str| {
             let silence =
-                line.rsplit_once("lag=").and_then(|(_, seconds)| seconds.parse::<u64>().ok());
+                line.split(',').find_map(|part| part.strip_prefix("lag=")?.parse::<u64>().ok());
             line.contains("state=online") && silence.is_some_and(|seconds| seconds < SILENCE_S)
         };
         let is_attached = |peer: &&Peer| {
