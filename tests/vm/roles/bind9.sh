@@ -2,7 +2,7 @@ options() { echo "--mirror 16M --on a:vg0,b:vg0"; }
 before() {
     printf '%s\n' '@ 60 SOA ns root 1 60 60 60 60' '@ NS ns' "ns A $ip" '0 TXT kept' > /var/lib/bind/lab
     chown bind /var/lib/bind/lab
-    echo 'zone "lab" { type primary; file "/var/lib/bind/lab"; allow-update { any; }; };' > /etc/bind/named.conf.local
+    echo 'zone "lab" { type primary; file "/var/lib/bind/lab"; allow-update { any; }; allow-transfer { any; }; };' > /etc/bind/named.conf.local
     echo 'options { directory "/var/cache/bind"; recursion no; dnssec-validation no; notify no; };' > /etc/bind/named.conf.options
 }
 put() {
