@@ -1,7 +1,7 @@
 //! Bindings for the libiscsi functions in use, wrapped in a safe session type. All `unsafe` code of
 //! the iSCSI transport is here.
 //!
-//! libiscsi (1.19 was examined) invokes callbacks only from inside `iscsi_service` and
+//! libiscsi (1.19 and 1.20) invokes callbacks only from inside `iscsi_service` and
 //! `iscsi_destroy_context`, on the calling thread. It keeps pointers to a command's data until that
 //! command's callback has run. A session therefore owns everything that libiscsi may point to, has
 //! at most one command in flight, and destroys the context before it drops any of that memory.
@@ -41,7 +41,7 @@ const NO_USER: &CStr = c"wolfpack-none";
 
 type Callback = extern "C" fn(*mut c_void, c_int, *mut c_void, *mut c_void);
 
-/// `struct scsi_task` of libiscsi 7 (`scsi-lowlevel.h`); made by the library, read here.
+/// The beginning of `struct scsi_task` (`scsi-lowlevel.h`); made by the library, read here.
 #[repr(C)]
 struct ScsiTask {
     status: c_int,
@@ -56,16 +56,24 @@ struct ScsiTask {
     /// Additional sense code and qualifier as one number.
     sense_ascq: c_int,
     sense_specific: [u8; 4],
-    datain_size: c_int,
-    datain: *const c_uchar,
-    rest: [u8; 96],
 }
 
+/// The next fields of that structure. Version 1.20 has eight more bytes of sense before them, and Debian
+/// ships it under the same soname, so their place is found at run time.
+#[repr(C)]
+struct TaskData {
+    size: c_int,
+    bytes: *const c_uchar,
+    memory: *mut c_void,
+    private: *mut c_void,
+}
+
+/// Where [`TaskData`] is in a task of 1.19, and of 1.20.
+const DATA_OFFSETS: [usize; 2] = [64, 72];
+
 const _: () = {
-    assert!(size_of::<ScsiTask>() == 176);
+    assert!(size_of::<ScsiTask>() == 64);
     assert!(std::mem::offset_of!(ScsiTask, sense_type) == 48);
-    assert!(std::mem::offset_of!(ScsiTask, datain_size) == 64);
-    assert!(std::mem::offset_of!(ScsiTask, datain) == 72);
 };
 
 /// `struct iscsi_data`.
@@ -124,6 +132,7 @@ unsafe extern "C" {
         direction: c_int,
         length: c_int,
     ) -> *mut ScsiTask;
+    fn scsi_set_task_private_ptr(task: *mut ScsiTask, private: *mut c_void);
     fn scsi_free_scsi_task(task: *mut ScsiTask);
 }
 
@@ -195,6 +204,8 @@ pub(super) struct Session {
     ctx: *mut c_void,
     mailbox: Box<Mailbox>,
     flight: Option<Flight>,
+    /// One of [`DATA_OFFSETS`].
+    data_offset: usize,
 }
 
 impl fmt::Debug for Session {
@@ -212,13 +223,13 @@ impl Session {
     pub(super) fn new(initiator: &str, target: &str, isid: (u32, u16)) -> Result<Self, String> {
         let text = |s: &str| CString::new(s).map_err(|_| "a name has a zero byte".to_owned());
         let (initiator, target) = (text(initiator)?, text(target)?);
-        check_task_layout()?;
+        let data_offset = find_task_layout()?;
         // SAFETY: the name is a valid string, which libiscsi copies.
         let ctx = unsafe { iscsi_create_context(initiator.as_ptr()) };
         if ctx.is_null() {
             return Err("libiscsi made no context".into());
         }
-        let session = Self { ctx, mailbox: Box::default(), flight: None };
+        let session = Self { ctx, mailbox: Box::default(), flight: None, data_offset };
         // SAFETY: a fresh context and valid strings. Reconnecting by itself would lose a reservation
         // silently and repeat commands, so it is off.
         let good = unsafe {
@@ -378,11 +389,12 @@ impl Session {
             return Err(Unmet::Lost(self.error()));
         }
         // SAFETY: the task is alive until `end` frees it, and of the layout that was checked.
-        let task = unsafe { &*task };
-        let data = match usize::try_from(task.datain_size) {
-            Ok(n) if n > 0 && !task.datain.is_null() => {
-                // SAFETY: libiscsi owns `datain_size` bytes there until the task is freed.
-                unsafe { std::slice::from_raw_parts(task.datain, n) }.to_vec()
+        let (task, read) =
+            unsafe { (&*task, &*task.byte_add(self.data_offset).cast::<TaskData>()) };
+        let data = match usize::try_from(read.size) {
+            Ok(n) if n > 0 && !read.bytes.is_null() => {
+                // SAFETY: libiscsi owns `size` bytes there until the task is freed.
+                unsafe { std::slice::from_raw_parts(read.bytes, n) }.to_vec()
             }
             _ => Vec::new(),
         };
@@ -511,7 +523,8 @@ impl Drop for Session {
 }
 
 /// A library with another layout of its tasks would be read wrongly: look at one before use.
-fn check_task_layout() -> Result<(), String> {
+/// Returns the offset of its [`TaskData`].
+fn find_task_layout() -> Result<usize, String> {
     let mut cdb: [c_uchar; 6] = [0x12, 1, 2, 3, 4, 5];
     // SAFETY: six bytes are there, which libiscsi copies.
     let task = unsafe { scsi_create_task(6, cdb.as_mut_ptr(), 1, 0x0102) };
@@ -526,7 +539,17 @@ fn check_task_layout() -> Result<(), String> {
             && task.expxferlen == 0x0102
             && task.cdb[..6] == cdb
     };
+    let marker = cdb.as_mut_ptr().cast();
+    // SAFETY: a live task, zeroed by the library and at least 176 bytes long. The marker is only stored.
+    let offset = unsafe {
+        scsi_set_task_private_ptr(task, marker);
+        DATA_OFFSETS
+            .into_iter()
+            .find(|&at| (*task.byte_add(at).cast::<TaskData>()).private == marker)
+    };
     // SAFETY: made above, used by nobody.
     unsafe { scsi_free_scsi_task(task) };
-    if known { Ok(()) } else { Err("this libiscsi has an unknown layout of its tasks".into()) }
+    offset
+        .filter(|_| known)
+        .ok_or_else(|| "this libiscsi has an unknown layout of its tasks".into())
 }
