@@ -55,9 +55,19 @@ impl Debian {
         args.extend(proxies.iter().map(String::as_str));
         args.extend(options);
         args.extend([self.codename(), &root]);
-        let mirrors =
-            output("apt-get", &["indextargets", "--format=$(REPO_URI)", "Label: Debian"], None)?;
-        args.extend(mirrors.lines().find(|uri| uri.starts_with("http")));
+        let (name, main) = (self.codename(), mirror("Debian", "debian")?);
+        let security = mirror("Debian-Security", "debian-security")?;
+        let sources =
+            [format!("deb {main} {name} main"), format!("deb {security} {name}-security main")];
+        args.extend(sources.iter().map(String::as_str));
         run("mmdebstrap", &args, None).context("making the machines' root file system")
     }
+}
+
+/// The host's mirror of the archive with this label, or else Debian's own.
+fn mirror(label: &str, archive: &str) -> Result<String> {
+    let label = format!("Label: {label}");
+    let known = output("apt-get", &["indextargets", "--format=$(REPO_URI)", &label], None)?;
+    let found = known.lines().find(|uri| uri.starts_with("http"));
+    Ok(found.map_or_else(|| format!("http://deb.debian.org/{archive}"), String::from))
 }

@@ -3,6 +3,7 @@
 
 use anyhow::Result;
 use wolfpack_lab::released::{SECOND, THIRD};
+use wolfpack_vmlab::Debian;
 use wolfpack_vmlab::cluster::GROUP;
 use wolfpack_vmlab::mirror::{options, power_on, set_up, volume_groups, whole};
 use wolfpack_vmlab::scenario::with_release;
@@ -20,7 +21,7 @@ fn a_mirror_of_the_third_release_is_upgraded_under_load() -> Result<()> {
 }
 
 fn under_load(release: &str, version: &str) -> Result<()> {
-    with_release("upgrade-mirror", release, options(2), |cluster| {
+    with_release("upgrade-mirror", release, options(2).on(&[Debian::Twelve]), |cluster| {
         cluster.make_by_commands()?;
         cluster.runs_version("a", version)?;
         volume_groups(cluster)?;

@@ -16,7 +16,7 @@ use wolfpack_vmlab::{Cluster, ClusterOptions, Debian};
 
 #[test]
 fn a_cluster_of_the_first_release_is_upgraded_and_gets_the_new_services() -> Result<()> {
-    with_release("upgrade", FIRST, ClusterOptions::containers(), |cluster| {
+    with_release("upgrade", FIRST, ClusterOptions::containers().on(&[Debian::Twelve]), |cluster| {
         // `make_by_commands` expects messages that this release words differently.
         cluster.install_everywhere()?;
         let witness = cluster.place(Path::Userspace, QUORUM_LUN);
