@@ -75,12 +75,13 @@ fn postgresql(role: &str, versions: &str, instances: &str, set: &str) -> String 
 
 #[test]
 fn postgresql_is_the_only_instance_that_fits_or_that_of_the_defaults() {
-    let (two, three) = ("17 a 1,17 b 2", "15 main 1,17 main 2,17 b 3");
+    let (two, three) = ("17 a 1,17 b 2", "15 main 5432,17 main 2,17 b 3");
     for (versions, instances, set, said) in [
         ("17", "17 shop 5433", "", "version=17 instance=shop port=5433"),
         ("17", "15 main 1 binaries_missing,17 main 2", "", "version=17 instance=main port=2"),
-        ("15 17", three, "", "version=15 instance=main port=1"),
-        ("15 17", three, "version=17", "version=17 instance=main port=2"),
+        ("15 17", three, "", "version=15 instance=main port=5432"),
+        ("15 17", "15 main 5433,17 main 5432", "", "several instances"),
+        ("15 17", three, "version=17 port=2", "version=17 instance=main port=2"),
         ("15 17", three, "instance=b", "version=17 instance=b port=3"),
         ("17", two, "", "several instances: add --set version=17 --set instance=a, or --set"),
         ("17", two, "version=16", "no such instance: use --set version=17 --set instance=a"),
