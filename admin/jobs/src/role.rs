@@ -81,6 +81,12 @@ impl Instance {
             || self.is_guest && self.values.get("device").is_some_and(|device| !device.is_empty())
     }
 
+    /// A socket, path or timer that is only disabled. Those come and go with updates of a package.
+    fn may_lack(&self, unit: &str) -> bool {
+        let runs_it = |request: &Request| matches!(request, Request::ResourceCreate { properties, .. } if properties.values().any(|v| v == unit));
+        !unit.ends_with(".service") && !self.requests.iter().any(runs_it)
+    }
+
     pub(crate) fn resource(&self, name: &str) -> String {
         format!("{}-{name}", self.name)
     }

@@ -36,6 +36,7 @@ pub(super) fn differences(role: &Instance, all: &BTreeMap<String, Facts>) -> Vec
                 ),
                 (("unit", unit), _) => match value.split(' ').next().unwrap_or_default() {
                     "loaded" => continue,
+                    "not-found" if role.may_lack(unit) => continue,
                     _ if role.files.keys().any(|path| path.rsplit('/').next() == Some(unit)) => {
                         continue;
                     }

@@ -147,6 +147,12 @@ fn an_unfit_node_or_a_wrong_order_is_refused_before_any_change() {
 }
 
 #[test]
+fn a_socket_that_is_only_disabled_may_be_missing() {
+    planned(&order(), "unit db-extra.socket=not-found inactive ").unwrap();
+    planned(&order(), "unit db@1.service=not-found inactive ").unwrap_err();
+}
+
+#[test]
 fn after_any_failure_the_original_runs_again_and_never_beside_the_group() {
     let job = planned(&order(), "").unwrap();
     for failing in 1..=job.steps.iter().position(|s| s.action == Action::Commit).unwrap() {

@@ -14,7 +14,11 @@ hook() {
 }
 
 stop_units() {
-    [ -z "$WOLFPACK_UNITS" ] || systemctl stop -- $WOLFPACK_UNITS
+    set --
+    for unit in $WOLFPACK_UNITS; do
+        [ "$(systemctl show -P LoadState -- "$unit")" = not-found ] || set -- "$@" "$unit"
+    done
+    [ $# = 0 ] || systemctl stop -- "$@"
 }
 
 # All later paths on the disk are relative: if it is taken away, writes fail, and do not go to the root disk.
