@@ -465,11 +465,10 @@ fn debian(stage: &Stage<'_>, to: &Path, packing: Packing, about: &About) -> Resu
     }
     stage.sums()?;
     let package = to.join(format!("{name}_{version}_{architecture}.deb"));
-    let pack = if packing == Packing::Quick { "-Zgzip" } else { "-Zxz" };
-    let level = if packing == Packing::Quick { "-z1" } else { "-z6" };
+    let pack = if packing == Packing::Quick { "-Znone" } else { "-Zxz" };
     let (tree, file) = (stage.tree.display().to_string(), package.display().to_string());
     let time = format!("SOURCE_DATE_EPOCH={}", epoch(stage.sources));
-    let packer = ["dpkg-deb", "--root-owner-group", pack, level, "--build", &tree, &file];
+    let packer = ["dpkg-deb", "--root-owner-group", pack, "--build", &tree, &file];
     output("env", &[&[time.as_str()], &packer[..]].concat())?;
     Ok(package)
 }

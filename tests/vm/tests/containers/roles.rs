@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 
 use wolfpack_vmlab::{Debian, roles};
 
-/// These need a kernel of their own.
-const ON_MACHINES: [&str; 2] = ["nfs", "virtual-machine"];
+/// `nfs` needs a kernel of its own, and the guest is in `guest.rs`.
+const ELSEWHERE: [&str; 2] = ["nfs", "virtual-machine"];
 
 macro_rules! on {
     ($module:ident, $debian:ident: $($role:ident)*) => {
@@ -39,5 +39,5 @@ fn every_shipped_role_has_a_scenario() {
     let files = std::fs::read_dir(xtask::step::root().join("roles")).unwrap().flatten();
     let shipped: BTreeSet<_> =
         files.map(|file| file.file_name().to_string_lossy().replace(".toml", "")).collect();
-    assert_eq!(shipped, PLAYED.iter().chain(&ON_MACHINES).map(|n| n.replace('_', "-")).collect());
+    assert_eq!(shipped, PLAYED.iter().chain(&ELSEWHERE).map(|n| n.replace('_', "-")).collect());
 }

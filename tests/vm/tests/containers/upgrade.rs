@@ -1,18 +1,15 @@
 //! Clusters that the packages of earlier releases made are upgraded while they serve.
 
-use std::fs;
-use std::time::Duration;
-
 use anyhow::{Result, ensure};
 use wolfpack_lab::clock::now_us;
-use wolfpack_lab::guest::{self, Writer};
 use wolfpack_lab::released::{FIRST, THIRD};
 use wolfpack_vmlab::cluster::{Path, QUORUM_LUN, WITNESS, wait_for};
-use wolfpack_vmlab::mirror::says;
 use wolfpack_vmlab::role_disk::RoleDisk;
 use wolfpack_vmlab::roles::{self, Trial};
 use wolfpack_vmlab::scenario::with_release;
 use wolfpack_vmlab::{Cluster, ClusterOptions, Debian};
+
+use crate::guest;
 
 #[test]
 fn a_cluster_of_the_first_release_is_upgraded_and_gets_the_new_services() -> Result<()> {
@@ -114,57 +111,12 @@ fn node_update_carries_the_roles_balancers_and_receivers_of_the_third_release() 
     })
 }
 
-/// libvirt does without what a container lacks.
-const LIBVIRT: &str = r#"printf '%s\n' 'security_driver="none"' remember_owner=0 'cgroup_controllers=[]' 'namespaces=[]' \
-    >> /etc/libvirt/qemu.conf
-echo 'host_uuid_source="machine-id"' >> /etc/libvirt/libvirtd.conf"#;
-const GUEST_DISK: &str = "<disk type='network'><driver cache='none'/><source protocol='nbd'><host name='10.99.0.3'/></source>";
-
 #[test]
 fn node_update_carries_a_running_guest_of_the_third_release() -> Result<()> {
-    let mut options = ClusterOptions::containers().on(&[Debian::Twelve]);
-    options.lab.packages =
-        vec!["libvirt-daemon-system", "qemu-system-x86", "qemu-utils", "systemd-container"];
-    options.lab.customize = LIBVIRT;
-    with_release("upgrade-guest", THIRD, options, |cluster| {
-        let share = cluster.lab.share_dir();
-        guest::build(&share.join("guest"))?;
-        let interface = "<interface type='bridge'><source bridge='guests'/>";
-        fs::write(
-            share.join("erp.xml"),
-            guest::domain("/var/lib/libvirt/boot/guest", GUEST_DISK, interface),
-        )?;
-        cluster.make_with_witness()?;
-        cluster.shown(WITNESS, "truncate -s 4M /erp.img; qemu-nbd --fork --persistent --shared=0 --format=raw /erp.img")?;
-        for node in ["a", "b"] {
-            cluster.shown(
-                node,
-                "cp /share/guest /var/lib/libvirt/boot; ip link add guests up type bridge",
-            )?;
-            let machine = format!("{}-{node}", cluster.lab.prefix());
-            let cable = format!(
-                "link add {node}-guests master public up type veth peer uplink netns {machine}"
-            );
-            cluster.lab.switch.netns().ip(&cable)?;
-            cluster.shown(node, "ip link set uplink master guests up")?;
-        }
-        // Containers have no watchdog, but their power cut ends all writes.
-        cluster.shown(
-            "a",
-            "wolfpack role create virtual-machine erp --domain /share/erp.xml
-            wolfpack resource set erp-guest --set runs_outside=false",
-        )?;
-        let writer = Writer::start(&cluster.client_ns, Duration::from_millis(100))?;
-        let first = writer.look()?;
-        says(cluster, "a", "what-if move erp", "migrate live")?;
-
-        cluster.shown("a", &begin_update(cluster)?)?;
-        is_updated(cluster)?;
-        let seen = writer.look()?;
-        ensure!((seen.boots, seen.connections) == (first.boots, first.connections), "{seen:?}");
-        let owner = cluster.wait_online("a", "erp")?;
-        cluster.lab.machine_mut(&owner).power_cut()?;
-        ensure!(writer.look()?.boots == first.boots + 1);
-        Ok(())
+    with_release("upgrade-guest", THIRD, guest::options(Debian::Twelve), |cluster| {
+        guest::outlives(cluster, |cluster| {
+            cluster.shown("a", &begin_update(cluster)?)?;
+            is_updated(cluster)
+        })
     })
 }

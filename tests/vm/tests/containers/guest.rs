@@ -1,0 +1,85 @@
+//! The role `virtual-machine` under Debian's libvirt, with the guest's disk on the network.
+
+use std::fs;
+use std::time::Duration;
+
+use anyhow::{Result, ensure};
+use wolfpack_lab::guest::{self, Writer};
+use wolfpack_vmlab::cluster::WITNESS;
+use wolfpack_vmlab::mirror::says;
+use wolfpack_vmlab::scenario::with_cluster;
+use wolfpack_vmlab::{Cluster, ClusterOptions, Debian};
+
+/// libvirt does without what a container lacks.
+const LIBVIRT: &str = r#"printf '%s\n' 'security_driver="none"' remember_owner=0 'cgroup_controllers=[]' 'namespaces=[]' \
+    max_core=0 >> /etc/libvirt/qemu.conf
+echo 'host_uuid_source="machine-id"' >> /etc/libvirt/libvirtd.conf"#;
+const GUEST_DISK: &str = "<disk type='network'><driver cache='none'/><source protocol='nbd'><host name='10.99.0.3'/></source>";
+
+#[test]
+fn a_guest_migrates_and_fails_over_on_debian_13() -> Result<()> {
+    with_cluster("guest", options(Debian::Thirteen), |cluster| {
+        outlives(cluster, |cluster| cluster.shown("a", "wolfpack group move erp --wait").map(drop))
+    })
+}
+
+pub(crate) fn options(debian: Debian) -> ClusterOptions {
+    let mut options = ClusterOptions::containers().on(&[debian]);
+    options.lab.packages =
+        vec!["libvirt-daemon-system", "qemu-system-x86", "qemu-utils", "systemd-container"];
+    options.lab.customize = LIBVIRT;
+    options
+}
+
+/// Makes a cluster with a guest, which must keep running during `work`, and boot again after a power cut.
+pub(crate) fn outlives(
+    cluster: &mut Cluster,
+    work: impl FnOnce(&Cluster) -> Result<()>,
+) -> Result<()> {
+    create(cluster)?;
+    let writer = Writer::start(&cluster.client_ns, Duration::from_millis(100))?;
+    let first = writer.look()?;
+    says(cluster, "a", "what-if move erp", "migrate live")?;
+    work(cluster)?;
+    let seen = writer.look()?;
+    ensure!((seen.boots, seen.connections) == (first.boots, first.connections), "{seen:?}");
+    cluster.wait_well("a")?;
+    let owner = cluster.wait_online("a", "erp")?;
+    cluster.lab.machine_mut(&owner).power_cut()?;
+    ensure!(writer.look()?.boots == first.boots + 1);
+    Ok(())
+}
+
+fn create(cluster: &mut Cluster) -> Result<()> {
+    let share = cluster.lab.share_dir();
+    guest::build(&share.join("guest"))?;
+    let interface = "<interface type='bridge'><source bridge='guests'/>";
+    fs::write(
+        share.join("erp.xml"),
+        guest::domain("/var/lib/libvirt/boot/guest", GUEST_DISK, interface),
+    )?;
+    cluster.make_with_witness()?;
+    cluster.shown(
+        WITNESS,
+        "truncate -s 4M /erp.img; qemu-nbd --fork --persistent --shared=0 --format=raw /erp.img",
+    )?;
+    for node in ["a", "b"] {
+        cluster.shown(
+            node,
+            "cp /share/guest /var/lib/libvirt/boot; ip link add guests up type bridge",
+        )?;
+        let machine = format!("{}-{node}", cluster.lab.prefix());
+        let cable = format!(
+            "link add {node}-guests master public up type veth peer uplink netns {machine}"
+        );
+        cluster.lab.switch.netns().ip(&cable)?;
+        cluster.shown(node, "ip link set uplink master guests up")?;
+    }
+    // Containers have no watchdog, but their power cut ends all writes.
+    cluster.shown(
+        "a",
+        "wolfpack role create virtual-machine erp --domain /share/erp.xml
+            wolfpack resource set erp-guest --set runs_outside=false",
+    )?;
+    Ok(())
+}
