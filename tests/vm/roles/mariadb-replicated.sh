@@ -5,5 +5,5 @@ everywhere() {
 }
 before() {
     systemctl restart mariadb
-    mariadb -e "CREATE DATABASE lab; CREATE TABLE lab.t AS SELECT 0 AS n; GRANT ALL ON lab.* TO lab IDENTIFIED BY 'secret'"
+    mariadb --skip-ssl -e "CREATE DATABASE lab; CREATE TABLE lab.t AS SELECT 0 AS n; GRANT ALL ON lab.* TO lab IDENTIFIED BY 'secret'"
 }

@@ -60,6 +60,8 @@ impl<'a> Mariadb<'a> {
             "--vertical",
             "--unbuffered",
             "--skip-reconnect",
+            // Since 11.4 the client would refuse a server without TLS, even on its socket.
+            "--skip-ssl-verify-server-cert",
         ]);
         command
     }
@@ -143,12 +145,16 @@ impl Engine for Mariadb<'_> {
     }
 
     fn follow(&mut self, source: IpAddr) -> Result<()> {
+        // Since 11.4 a standby demands TLS. Its own configuration waives that, never the other side's answer.
+        let has_tls = field(&self.sql("SELECT @@have_ssl AS tls", PATIENCE)?, "tls") == "YES";
+        let plain =
+            if has_tls { "" } else { ", master_ssl = 0, master_ssl_verify_server_cert = 0" };
         let (port, password) = (self.site.properties.port, &self.site.password);
         let change = format!(
             "STOP SLAVE; SET GLOBAL gtid_slave_pos = @@gtid_current_pos, GLOBAL rpl_semi_sync_slave_enabled = 1; \
              CHANGE MASTER TO master_host = '{source}', master_port = {port}, master_user = '{LOGIN}', \
              master_password = '{password}', master_use_gtid = slave_pos, master_connect_retry = 1, \
-             master_heartbeat_period = 1; START SLAVE"
+             master_heartbeat_period = 1{plain}; START SLAVE"
         );
         self.sql(&change, PATIENCE).map(drop)
     }

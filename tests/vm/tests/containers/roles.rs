@@ -3,6 +3,8 @@
 
 use std::collections::BTreeSet;
 
+use wolfpack_vmlab::roles::Trial;
+use wolfpack_vmlab::scenario::with_cluster;
 use wolfpack_vmlab::{Debian, roles};
 
 /// `nfs` needs a kernel of its own, and the guest is in `guest.rs`.
@@ -40,4 +42,17 @@ fn every_shipped_role_has_a_scenario() {
     let shipped: BTreeSet<_> =
         files.map(|file| file.file_name().to_string_lossy().replace(".toml", "")).collect();
     assert_eq!(shipped, PLAYED.iter().chain(&ELSEWHERE).map(|n| n.replace('_', "-")).collect());
+}
+
+#[test]
+fn mariadb_of_debian_13_replicates_without_tls() -> anyhow::Result<()> {
+    with_cluster("mariadb-without-tls", roles::containers(Debian::Thirteen), |cluster| {
+        cluster.make_with_witness()?;
+        let plain = "printf '%s\\n' '[mariadbd]' skip-ssl > /etc/mysql/conf.d/plain.cnf";
+        cluster.nodes().try_for_each(|node| node.sh(plain).map(drop))?;
+        let mut trial = Trial::create(cluster, "mariadb-replicated", 60)?;
+        cluster.wait_well("a")?;
+        cluster.lab.machine_mut("a").power_cut()?;
+        trial.has_all(cluster)
+    })
 }
