@@ -137,6 +137,12 @@ fn mailboxes_must_move_with_either_dovecot() {
 }
 
 #[test]
+fn dovecot_names_its_own_mistakes() {
+    let scene = "doveconf() { echo 'Fatal: line 3' >&2; return 89; }";
+    assert_eq!(run("mail", "verify", scene), Err("Fatal: line 3".into()));
+}
+
+#[test]
 fn samba_gets_a_share_only_if_it_has_none() {
     if !has("testparm") {
         return;

@@ -11,6 +11,13 @@ pub(super) fn differences(role: &Instance, all: &BTreeMap<String, Facts>) -> Vec
     let Some(&(first, model)) = nodes.first() else { return Vec::new() };
     let mut found = Vec::new();
     for (node, facts) in nodes {
+        if let Some((own, other)) = other_system(facts, model) {
+            found.push(format!(
+                "node {node} runs {own} and {first} runs {other}, with other versions of the role's \
+                 packages: upgrade the older system, or install the same versions on both"
+            ));
+            continue;
+        }
         let missing = facts.iter().filter(|(_, value)| value.is_empty());
         let missing: Vec<_> =
             missing.filter_map(|(fact, _)| fact.strip_prefix("package ")).collect();
@@ -28,7 +35,9 @@ pub(super) fn differences(role: &Instance, all: &BTreeMap<String, Facts>) -> Vec
                 (("problem", _), _) => value.clone(),
                 (("user" | "group", _), _) if value.is_empty() => format!("there is no {fact}"),
                 (("package", _), Some(other)) => {
-                    format!("{fact} has version {value}, but {other} on {first}: update it")
+                    format!(
+                        "{fact} has version {value}, but {other} on {first}: update the older one"
+                    )
                 }
                 ((kind @ ("user" | "group"), name), Some(other)) => format!(
                     "{fact} has the number {value}, but {other} on {first}: change it with \
@@ -48,6 +57,14 @@ pub(super) fn differences(role: &Instance, all: &BTreeMap<String, Facts>) -> Vec
         }
     }
     found
+}
+
+/// The systems of two nodes, if they differ and so does a package that `model` has.
+fn other_system<'a>(facts: &'a Facts, model: &'a Facts) -> Option<(&'a String, &'a String)> {
+    let (own, other) = (facts.get("system")?, model.get("system")?);
+    let mut installed =
+        model.iter().filter(|(fact, v)| fact.starts_with("package ") && !v.is_empty());
+    (own != other && installed.any(|(fact, v)| facts.get(fact) != Some(v))).then_some((own, other))
 }
 
 /// What a node lacks of the preparation that `role create` gives it.

@@ -24,7 +24,7 @@ type = "generic-service"
 depends_on = ["data", "address"]
 unit = "db@${version}"
 "#;
-const FIT: &str = "package db-1=1.2;user db=105;unit db@1.service=loaded active enabled;bytes=1000";
+const FIT: &str = "package db-1=1.2;user db=105;unit db@1.service=loaded active enabled;bytes=1000;system=debian 12";
 
 fn parse(text: &str) -> Result<RoleFile, String> {
     file::parse(Path::new("db.toml"), text.into())
@@ -41,14 +41,14 @@ fn cluster() -> ClusterStatus {
     ClusterStatus { node: "a".into(), nodes, ..fixtures::status() }
 }
 
-/// The job after its checks, where node b differs by this fact.
+/// The job after its checks, where node b differs by these facts.
 fn planned(new: &NewRole, on_b: &str) -> Result<Job, String> {
     let s = cluster();
     let mut job = job_of(Order::RoleCreate(new.clone()));
     create::open(&s, &[], &parse(ROLE)?, new, &mut job)?;
     job.steps.clear();
     for (node, more) in [("a", ""), ("b", on_b)] {
-        let facts = FIT.split(';').chain([more]).filter_map(|fact| fact.split_once('='));
+        let facts = FIT.split(';').chain(more.split(';')).filter_map(|fact| fact.split_once('='));
         job.facts.insert(node.into(), facts.map(|(k, v)| (k.into(), v.into())).collect());
     }
     decide(&s, &mut job).map(|()| job)
@@ -123,6 +123,7 @@ fn an_unfit_node_or_a_wrong_order_is_refused_before_any_change() {
     for (fact, said) in [
         ("package db-1=", "apt install db-1"),
         ("package db-1=1.3", "version 1.3, but 1.2 on a"),
+        ("package db-1=;system=debian 13", "b runs debian 13 and a runs debian 12"),
         ("user db=106", "'usermod -u 105 db'"),
         ("user db=", "there is no user db"),
         ("unit db@1.service=masked inactive masked", "is masked"),

@@ -11,6 +11,8 @@ version() {
     fi
 }
 
+fact system "$([ ! -r /etc/os-release ] || { . /etc/os-release; echo "$ID $VERSION_ID"; })"
+
 for package in $WOLFPACK_PACKAGES; do
     fact "package $package" "$(version "$package")"
 done
