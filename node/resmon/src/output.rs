@@ -129,8 +129,13 @@ fn plain(line: &str) -> String {
         |c: char| c.is_control() || matches!(c, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
     let text = first.into_iter().chain(rest).collect::<String>().replace(hidden, " ");
     let text = text.trim();
-    let more = if text.chars().count() > LINE_CHARS { " ..." } else { "" };
-    format!("{text:.LINE_CHARS$}{more}")
+    let length = text.chars().count();
+    if length <= LINE_CHARS {
+        return text.into();
+    }
+    // A line of a log begins with time and source, and ends with the reason.
+    let end: String = text.chars().skip(length - LINE_CHARS / 2).collect();
+    format!("{text:.*} ... {end}", LINE_CHARS / 2)
 }
 
 #[cfg(test)]
@@ -141,7 +146,8 @@ mod tests {
     fn the_last_lines_are_short_and_plain() {
         let said = last_lines("one\ntwo\r\n\n\x1b[1;31mthree\x1b[0m\nfo\u{202e}ur\x07\n\x1b[0m\n");
         assert_eq!(said.unwrap(), "two; three; fo ur");
-        assert_eq!(last_lines(&"x".repeat(4000)).unwrap().len(), LINE_CHARS + 4);
+        let long = last_lines(&("x".repeat(4000) + "reason")).unwrap();
+        assert!(long.len() == LINE_CHARS + 5 && long.ends_with("reason"), "{long}");
         assert_eq!(last_lines(" \n"), None);
     }
 }
