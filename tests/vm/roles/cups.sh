@@ -3,11 +3,11 @@ before() {
     systemctl start cups
     lpadmin -p lab -v file:/dev/null -o printer-is-shared=true
     cupsaccept lab
-    lp -d lab -U u0 /etc/hosts
+    lp -d lab -U u0 /etc/passwd
     sed -i 's/JobPrivateValues default/JobPrivateValues none/' /etc/cups/cupsd.conf
 }
 put() {
-    lp -h "$ip" -U "u$1" -d lab /etc/hosts
+    lp -h "$ip" -U "u$1" -d lab /etc/passwd
 }
 get() {
     jobs=$(lpstat -h "$ip" -o lab)

@@ -1,10 +1,10 @@
 options() { echo "--mirror 16M --on a:vg0,b:vg0"; }
 before() {
     install -d -m 777 /srv/nfs /srv/nfs/d
-    cp /etc/hosts /srv/nfs/d/0.first
+    cp /etc/passwd /srv/nfs/d/0.first
 }
 put() {
-    nfs-cp /etc/hosts "nfs://$ip/d/$1.$$?version=4"
+    nfs-cp /etc/passwd "nfs://$ip/d/$1.$$?version=4"
 }
 get() {
     files=$(nfs-ls "nfs://$ip/d?version=4")

@@ -1,12 +1,12 @@
 options() { echo "--mirror 32M --on a:vg0,b:vg0"; }
 before() {
     install -d -o backup /srv/samba/private
-    cp /etc/hosts /srv/samba/private/0
+    cp /etc/passwd /srv/samba/private/0
     printf '%s\n' '[private]' 'path = /srv/samba/private' 'valid users = backup' 'read only = no' >> /etc/samba/smb.conf
     for user in backup games; do printf 'secret\nsecret\n' | smbpasswd -sa $user; done
 }
 put() {
-    smbclient -U backup%secret "//$ip/private" -c "put /etc/hosts $1"
+    smbclient -U backup%secret "//$ip/private" -c "put /etc/passwd $1"
 }
 get() {
     # No share may show the files to a user whom their own share keeps out.

@@ -149,6 +149,23 @@ impl Cluster {
         Ok(line)
     }
 
+    /// Waits until the witness machine has both nodes, and they say that all is well. Just after its restart
+    /// they may say so only because they have not missed it yet.
+    ///
+    /// # Errors
+    /// It does not come to that.
+    pub fn wait_witness(&self) -> Result<()> {
+        wait_for("both nodes at the witness", || {
+            let said = self
+                .lab
+                .machine(WITNESS)
+                .sh("wolfpack-witness status")
+                .map_err(|e| format!("{e:#}"))?;
+            if said.contains("nodes 1, 2 are connected") { Ok(()) } else { Err(said) }
+        })?;
+        self.nodes().try_for_each(|node| self.wait_well(node.name()))
+    }
+
     /// `cluster create` on node a, with what follows its `--witness`, and `node join` on b.
     ///
     /// # Errors

@@ -63,6 +63,10 @@ pub fn machines() -> Result<ClusterOptions> {
 }
 
 fn packages(debian: Debian) -> Vec<&'static str> {
-    let valkey = (debian >= Debian::Thirteen).then_some("valkey-server");
-    PACKAGES.iter().copied().chain(valkey).collect()
+    let own = match debian {
+        // Its crun fails on a host that limits locked memory.
+        Debian::Twelve => "runc",
+        Debian::Thirteen => "valkey-server",
+    };
+    [PACKAGES, &[own]].concat()
 }

@@ -160,7 +160,7 @@ impl<'a> Site<'a> {
         self.cluster.lab.machine("a").run("wolfpack node resume a; wolfpack node resume b")?;
         let commits = self.judges.nothing_is_lost()?;
         self.answers()?;
-        NODES.iter().try_for_each(|node| self.cluster.wait_well(node))?;
+        self.cluster.wait_witness()?;
         self.tell(&format!("all is well, with {commits} commits"));
         Ok(())
     }

@@ -55,7 +55,7 @@ wolfpack notify add file --run 'tee -a /run/notified'";
 fn begin_update(cluster: &Cluster) -> Result<String> {
     cluster.runs_version("a", "0.2.0")?;
     cluster.install_witness()?;
-    cluster.wait_well("a")?;
+    cluster.wait_witness()?;
     let package = cluster.share_todays_package()?;
     Ok(format!(
         "wolfpack node update --command 'apt-get -y install {package} && wolfpackd --check'"

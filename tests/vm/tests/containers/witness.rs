@@ -1,8 +1,6 @@
 //! Two machines without a shared disk and a third as their witness, from the packages, by the commands of the README.
 
 use anyhow::{Context, Result, ensure};
-use wolfpack_vmlab::Cluster;
-use wolfpack_vmlab::cluster::{WITNESS, wait_for};
 use wolfpack_vmlab::scenario::with_cluster;
 
 #[test]
@@ -11,7 +9,7 @@ fn a_third_machine_is_the_witness() -> Result<()> {
     with_cluster("witness", machines, |cluster| {
         let line = cluster.make_with_witness()?;
         cluster.make_group()?;
-        both_connected(cluster)?;
+        cluster.wait_witness()?;
         let checked = cluster.long("b", "validate")?;
         ensure!(checked.contains("ms for each answer of the witness"), "{checked}");
         let secret = line.trim().rsplit('-').next().context("a line has parts")?;
@@ -19,21 +17,10 @@ fn a_third_machine_is_the_witness() -> Result<()> {
 
         // An upgrade of the witness, under the running cluster.
         cluster.install_witness()?;
-        both_connected(cluster)?;
+        cluster.wait_witness()?;
         cluster.wait_steady("a")?;
         let at = cluster.lab.machine_mut("a").power_cut()?;
         cluster.wait_moved("b", at)?;
         cluster.check_watchers()
-    })
-}
-
-fn both_connected(cluster: &Cluster) -> Result<()> {
-    wait_for("both nodes at the witness", || {
-        let said = cluster
-            .lab
-            .machine(WITNESS)
-            .sh("wolfpack-witness status")
-            .map_err(|e| format!("{e:#}"))?;
-        if said.contains("nodes 1, 2 are connected") { Ok(()) } else { Err(said) }
     })
 }
