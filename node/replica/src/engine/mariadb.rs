@@ -27,7 +27,8 @@ const BARRIER: &str = "DROP VIEW IF EXISTS mysql.wolfpack_barrier";
 /// A dump of `$1` is loaded with `$2`; the rest are the dump's options.
 const LOAD: &str = r#"set -o pipefail; "$1" --no-defaults "${@:4}" --all-databases --routines --events --hex-blob \
     --max-allowed-packet=1G --single-transaction --master-data --gtid --ignore-table=mysql.gtid_slave_pos |
-    dd bs=1M status=progress | env -u MYSQL_PWD "$2" "$3" --binary-mode --max-allowed-packet=1G"#;
+    dd bs=1M status=progress | env -u MYSQL_PWD "$2" "$3" --binary-mode --max-allowed-packet=1G \
+    --skip-ssl-verify-server-cert"#;
 
 pub(super) struct Mariadb<'a> {
     site: &'a Site<'a>,
