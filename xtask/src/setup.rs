@@ -229,6 +229,10 @@ const SERVERS: &[(&str, &str)] = &[
     ("bind9", "named"),
     ("nfs-kernel-server", "nfs-server"),
     ("podman", "podman.socket"),
+    // Only Debian 13 has these packages, and gets libvirt's units with them.
+    ("libvirt-daemon-log", "virtlogd"),
+    ("libvirt-daemon-common", "libvirtd"),
+    ("libvirt-daemon-common", "libvirt-guests"),
 ];
 
 /// Installs what the tests need.
