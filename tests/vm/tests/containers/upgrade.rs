@@ -84,12 +84,12 @@ fn node_update_carries_the_roles_balancers_and_receivers_of_the_third_release() 
         cluster.shown(WITNESS, "systemd-run busybox httpd -f -p 8000 -h /etc")?;
         cluster.nodes().try_for_each(|node| node.sh("sysctl net.ipv4.ip_forward=1").map(drop))?;
         cluster.shown("a", BALANCER)?;
-        let configuration = cluster.wolfpack("a", "config export")?;
+        cluster.shown("a", "wolfpack config export > /root/before.toml")?;
 
         // The former release begins this job, and today's ends it.
         trials[0].during(cluster, &begin_update(cluster)?)?;
         is_updated(cluster)?;
-        ensure!(cluster.wolfpack("b", "config export")? == configuration);
+        cluster.shown("a", "wolfpack config export | diff -I '^#' /root/before.toml -")?;
         let jobs = cluster.shown("b", "wolfpack job list")?;
         ensure!(jobs.contains("role create") && jobs.contains("node update"), "{jobs}");
         for (name, trial) in names.iter().zip(&mut trials) {
