@@ -63,7 +63,7 @@ pub(super) fn install(setup: &Setup) -> Result<PathBuf> {
 }
 
 fn parse<'a>(arguments: &[&'a str]) -> Result<Options<'a>> {
-    let (mut options, mut rest) = (Options::new(), arguments.iter().copied());
+    let (mut options, mut rest) = (Options::new(), arguments.iter().copied().peekable());
     while let Some(argument) = rest.next() {
         let (name, value) =
             argument.split_once('=').map_or((argument, None), |(name, value)| (name, Some(value)));
@@ -71,7 +71,14 @@ fn parse<'a>(arguments: &[&'a str]) -> Result<Options<'a>> {
             OPTIONS.iter().find(|(spellings, _)| spellings.split(' ').any(|one| one == name));
         let (spellings, has_value) =
             known.with_context(|| format!("Wolfpack does not support the option '{name}'"))?;
-        let value = if *has_value { value.or_else(|| rest.next()) } else { Some("") };
+        let value = match name {
+            _ if *has_value => value.or_else(|| rest.next()),
+            // The name of the resource may follow.
+            "-p" | "--promotion" => {
+                value.or_else(|| rest.next_if(|word| !word.starts_with('-'))).or(Some(""))
+            }
+            _ => Some(""),
+        };
         options.insert(
             &spellings[..2],
             value.with_context(|| format!("option '{name}' needs a value"))?,
@@ -138,7 +145,8 @@ fn attribute(setup: &Setup, tool: &str, options: &Options<'_>) -> Result<Option<
             None => bail!("Wolfpack supports only --meta --get-parameter, and --ban"),
         };
     }
-    let (is_attrd, score) = (tool == "attrd_updater", score_name(&setup.resource));
+    let scored = get("-p").filter(|name| !name.is_empty()).unwrap_or(&setup.resource);
+    let (is_attrd, score) = (tool == "attrd_updater", score_name(scored));
     let is_score = tool == "crm_master" || has("-p") && !is_attrd;
     let scope = match get("-l").or_else(|| get("-t")) {
         Some(scope) => scope,
@@ -198,6 +206,11 @@ mod tests {
             parse(&["--quiet", "--node=a", "--update", "-INFINITY", "--name=x=y"]).unwrap()
         );
         assert_eq!(short["-v"], "-INFINITY");
+        assert_eq!(
+            parse(&["-p", "server", "-v", "5"]).unwrap(),
+            [("-p", "server"), ("-v", "5")].into()
+        );
+        assert_eq!(parse(&["-p", "-v", "5"]).unwrap(), [("-p", ""), ("-v", "5")].into());
         assert!(parse(&["--utilization"]).is_err() && parse(&["-v"]).is_err());
     }
 }
