@@ -115,7 +115,7 @@ fn parameters_are_judged_before_there_is_a_resource() {
     let (code, why) = judge("ocf:heartbeat:IPaddr2", r#"{"ip": "not-an-address"}"#);
     assert_eq!(code, 1, "{why}");
     for (agent, parameters, want) in [
-        ("ocf:heartbeat:pgsql", r#"{"pgctl": "/no/such"}"#, "couldn't find command"),
+        ("ocf:heartbeat:redis", r#"{"bin": "/no/such"}"#, "is not executable"),
         ("ocf:heartbeat:exportfs", r#"{"clientspec": "*", "directory": "/no"}"#, "does not exist"),
         ("ocf:heartbeat:NoSuchAgent", "{}", "there is no agent"),
         ("ocf:heartbeat:Dummy", "{", "EOF"),

@@ -194,7 +194,8 @@ fn complaints(lab: &Lab, agent: &str, parameters: &Parameters) -> Vec<String> {
         return Vec::new();
     }
     let mut command = lab.beside(TESTER);
-    command.args(["-n", "tested"]);
+    // The usual place in /run exists only where systemd has made it.
+    command.env("HA_RSCTMP", lab.dir.path()).args(["-n", "tested"]);
     for (name, value) in parameters {
         command.arg("-o").arg(format!("{name}={value}"));
     }

@@ -17,7 +17,17 @@ use wolfpack_lab::scenarios::{GROUP, Stage};
 use wolfpack_types::api::ClusterStatus;
 use wolfpack_types::membership::shown_place;
 
-use crate::{NODES, only_with, programs};
+use crate::{NODES, only_with};
+
+/// A release's programs, if they can use this lab's disks.
+fn programs(release: &str, dir: &Path) -> Option<Binaries> {
+    let library = netns::output("dpkg-query", &["-Wf", "${Version}", "libiscsi7"], None);
+    if library.is_ok_and(|version| !version.starts_with("1.19")) {
+        wolfpack_skip::skip("releases before 0.3.0 need the libiscsi of Debian 12");
+        return None;
+    }
+    crate::programs(release, dir)
+}
 
 /// A cluster that runs a release's programs, and those, which are unpacked into `dir`. None: the test is skipped.
 fn cluster_of<'a>(
