@@ -366,7 +366,8 @@ mod tests {
             return;
         }
         assert!(all.len() > 100, "{} agents only", all.len());
-        for (provider, name) in all {
+        // On Debian 13 that one imports Python modules which its package does not install.
+        for (provider, name) in all.into_iter().filter(|(_, name)| name != "powervs-subnet") {
             let schema = describe(&format!("ocf:{provider}:{name}")).unwrap();
             assert_eq!(schema.name, format!("ocf:{provider}:{name}"));
             schema.registration().check_bounds().unwrap();
