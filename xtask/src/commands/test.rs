@@ -1,7 +1,7 @@
 //! `cargo xtask test` and its variants: which parts each plays, and what runs beside what.
 //!
 //! Work that mostly waits runs beside work that computes: downloads beside the build, and the labs
-//! beside the linter and the simulator. The labs take turns, because their leases are short.
+//! beside the linter and the simulator. The kinds of lab take turns, because their leases are short.
 
 mod journal;
 mod part;
@@ -25,6 +25,8 @@ use super::{sim, verify};
 const SLOW_VARIABLE: &str = "WOLFPACK_VM_SLOW";
 /// The largest such factor: leases are waited for again and again.
 const SLOWEST: usize = 2;
+/// Scenarios in containers wait about half of their time.
+const CONTAINERS_AT_ONCE: usize = 2;
 
 #[derive(Args, Debug)]
 pub(crate) struct Options {
@@ -69,7 +71,7 @@ pub(crate) fn run(options: &Options) -> Result<()> {
         Some(Suite::Vm { name }) => one_lab(&run, Lab::Machines, name.as_deref()),
         Some(Suite::Chores { seed, minutes }) => chores(&run, *seed, *minutes),
     };
-    played.and(run.finish(options.strict))
+    [played, run.finish(options.strict)].into_iter().collect()
 }
 
 /// What every change must pass.
@@ -78,7 +80,7 @@ fn gate(run: &Run) -> Result<()> {
     let in_containers = scenarios::always(&built)?;
     let short = scenarios::short_one(&built, commit_number()?)?;
     run.beside(&computing()?, || {
-        run.play_all(&quiet_parts(&in_containers), 1)?;
+        run.play_all(&quiet_parts(&in_containers), CONTAINERS_AT_ONCE)?;
         run.play(&other_tests(&built))?;
         on_machines(run, &[short], 1)
     })
@@ -96,7 +98,7 @@ fn all(run: &Run) -> Result<()> {
     idle.push(Part::new("fuzz targets compile", "cargo", &fuzz).idle());
     run.beside(&idle, || {
         run.play(&other_tests(&built))?;
-        run.play_all(&quiet_parts(&in_containers), 1)?;
+        run.play_all(&quiet_parts(&in_containers), CONTAINERS_AT_ONCE)?;
         run.play(&Part::xtask(&["verify", "dependencies"])?)?;
         run.play(&Part::xtask(&["verify", "api"])?)?;
         run.play(&Part::xtask(&["verify", "console", "--keep-pictures"])?)?;

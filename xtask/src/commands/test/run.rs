@@ -91,7 +91,7 @@ impl Run {
     pub(super) fn beside(&self, parts: &[Part], main: impl FnOnce() -> Result<()>) -> Result<()> {
         thread::scope(|scope| {
             let others = scope.spawn(|| self.play_all(parts, parts.len()));
-            main().and(join(others))
+            [main(), join(others)].into_iter().collect()
         })
     }
 
