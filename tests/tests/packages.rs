@@ -17,6 +17,8 @@ fn lintian_finds_no_error() -> Result<()> {
     for build in [package::build, package::build_witness] {
         let package = build(parts, dir.path(), Packing::Quick)?;
         let mut lintian = std::process::Command::new("lintian");
+        // Only the packages of tests are not compressed.
+        lintian.arg("--suppress-tags=uses-no-compression-for-control-tarball,uses-no-compression-for-data-tarball");
         let checked = lintian.args(["--allow-root", "--fail-on=error"]).arg(package).output()?;
         ensure!(checked.status.success(), "{checked:?}");
     }

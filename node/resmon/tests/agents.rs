@@ -116,7 +116,7 @@ fn parameters_are_judged_before_there_is_a_resource() {
     assert_eq!(code, 1, "{why}");
     for (agent, parameters, want) in [
         ("ocf:heartbeat:redis", r#"{"bin": "/no/such"}"#, "is not executable"),
-        ("ocf:heartbeat:exportfs", r#"{"clientspec": "*", "directory": "/no"}"#, "does not exist"),
+        ("ocf:heartbeat:nginx", r#"{"configfile": "/no"}"#, "Cannot parse config file"),
         ("ocf:heartbeat:NoSuchAgent", "{}", "there is no agent"),
         ("ocf:heartbeat:Dummy", "{", "EOF"),
     ] {
