@@ -230,7 +230,8 @@ fn neither_a_reader_nor_a_stalled_process_deceives_the_keeper() -> Result<()> {
         run(lab, "group move shop --wait")?;
         ensure!(settled(lab, &commits)? == "a");
 
-        // A primary that has crashed does not return as one.
+        // A primary that has crashed does not return as one, even if it is slow to end.
+        signal(lab, "a", "checkpointer", Signal::SIGSTOP)?;
         signal(lab, "a", "walwriter", Signal::SIGKILL)?;
         says(lab, "status", "shop online b")?;
         settled(lab, &commits)?;

@@ -91,6 +91,12 @@ impl Driver<'_> {
         Ok(())
     }
 
+    /// Asks the server again, because its last answer may be from just before a crash.
+    pub(super) fn is_silent_primary(&mut self) -> bool {
+        matches!(self.server, Server::Primary { .. })
+            && (self.run.silence.is_some() || self.engine.look(&self.cluster.view.peers).is_err())
+    }
+
     /// Finds out why a standby does not follow. A good one waits until the primary has gone on without it.
     fn watch_standby(&mut self, record: &Record) {
         let Server::Standby { follows: Some(node) } = self.server else { return };
