@@ -588,3 +588,21 @@ fn drbd_with_several_volumes_is_left_out_whole() {
         assert!(text.is_empty() && !report.contains("drbdadm down"), "{text}{report}");
     }
 }
+
+#[test]
+fn a_file_system_is_not_put_on_the_only_drbd_resource_that_can_be_imported() {
+    let clone = |name: &str, most: u8| {
+        format!(
+            "<master id='ms-{name}'><meta_attributes><nvpair name='master-max' value='{most}'/></meta_attributes>\
+             <primitive id='p-{name}' class='ocf' provider='linbit' type='drbd'><instance_attributes>\
+             <nvpair name='drbd_resource' value='{name}'/></instance_attributes></primitive></master>"
+        )
+    };
+    let mount = "<primitive id='www' class='ocf' provider='heartbeat' type='Filesystem'><instance_attributes>\
+        <nvpair name='device' value='/dev/drbd1'/><nvpair name='directory' value='/srv'/>\
+        <nvpair name='fstype' value='ext4'/></instance_attributes></primitive>";
+    for (other, is_used) in [(String::new(), true), (clone("web", 2), false)] {
+        let (text, _) = two_nodes(&(clone("vm", 1) + &other + mount), "");
+        assert_eq!(text.contains("disk = \"vm\""), is_used, "{text}");
+    }
+}

@@ -69,7 +69,10 @@ impl<'a> Cib<'a> {
             return self.drbd.iter().position(|clone| clone.resource == name);
         }
         device.strip_prefix("/dev/drbd")?.parse::<u32>().ok()?;
-        if self.drbd.len() == 1 {
+        // The device may be that of a clone which is not imported.
+        if self.drbd.len() == 1
+            && self.ids.values().filter(|n| n.attribute("type") == Some("drbd")).count() == 1
+        {
             return Some(0);
         }
         let group = self.ids.get(id)?.parent().and_then(|parent| parent.attribute("id"));
