@@ -10,7 +10,7 @@ use wolfpack_types::NodeId;
 
 use super::{Engine, LOGIN, LOOK, Look, Site, field, number};
 use crate::cluster::Peer;
-use crate::process::{END, PATIENCE, Session, end, output, wait};
+use crate::process::{END, PATIENCE, Session, Stopwatch, end, output, wait};
 
 /// By itself the primary would stop waiting after 10 s (R3). A server that starts as a semi-synchronous
 /// standby may cut its log, although it may have acknowledged those commits alone.
@@ -29,6 +29,8 @@ const LOAD: &str = r#"set -o pipefail; "$1" --no-defaults "${@:4}" --all-databas
     --max-allowed-packet=1G --single-transaction --master-data --gtid --ignore-table=mysql.gtid_slave_pos |
     dd bs=1M status=progress | env -u MYSQL_PWD "$2" "$3" --binary-mode --max-allowed-packet=1G \
     --skip-ssl-verify-server-cert"#;
+/// A start without recovery takes less.
+const START: Duration = Duration::from_secs(10);
 
 pub(super) struct Mariadb<'a> {
     site: &'a Site<'a>,
@@ -83,6 +85,17 @@ impl<'a> Mariadb<'a> {
         self.session
             .ask(self.local(), &format!("{text};\nSELECT '{END}' AS last;"), limit)
             .map_err(hide)
+    }
+
+    /// A server that gets SIGTERM just before it accepts connections hangs until it is killed.
+    fn await_start(&mut self, server: &mut Child) -> Result<()> {
+        let mut time = Stopwatch::default();
+        while self.sql("SELECT 1", LOOK).is_err() && time.elapsed() < START {
+            if wait(server, Duration::from_millis(100))?.is_some() {
+                break;
+            }
+        }
+        Ok(())
     }
 
     fn load(&mut self, server: &mut Child, source: IpAddr) -> Result<()> {
@@ -203,6 +216,9 @@ impl Engine for Mariadb<'_> {
 
     /// An orderly stop would release the commits that wait. `read_only` returns only when there are none.
     fn stop(&mut self, server: &mut Child, limit: Duration) -> Result<()> {
+        if !self.is_primary {
+            self.await_start(server)?;
+        }
         let is_quiet = !self.is_primary || self.sql("SET GLOBAL read_only = 1", limit).is_ok();
         end(
             server,
