@@ -4,7 +4,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use wolfpack_types::api::ErrorReply;
-use wolfpack_types::config::{Config, joined_path};
+use wolfpack_types::record::Unreadable;
 
 /// Of the node that listens at the usual socket.
 const CONFIG: &str = "/etc/wolfpack/wolfpack.toml";
@@ -43,6 +43,8 @@ pub enum ClientError {
     Unreachable { what: String, advice: String },
     #[error("{}", .0.what)]
     Refused(#[from] ErrorReply),
+    #[error(transparent)]
+    Unreadable(#[from] Unreadable),
 }
 
 impl ClientError {
@@ -68,6 +70,7 @@ impl ClientError {
             }
             Self::Unreachable { advice, .. } => advice,
             Self::Refused(refusal) => &refusal.advice,
+            Self::Unreadable(_) => Unreadable::ADVICE,
         }
     }
 
@@ -118,21 +121,15 @@ const CHECK: &str = "its configuration is invalid: 'wolfpack config check \
 
 /// What lets the service of this machine run, by its configuration: a start may be of no use.
 fn to_start(config: &Path) -> &'static str {
-    let text = match wolfpack_os::read_config(config) {
+    match wolfpack_os::load_config(config) {
         Err(e) if e.kind() == io::ErrorKind::NotFound => {
-            return "this machine does not belong to a cluster: 'wolfpack cluster create NAME' creates \
+            "this machine does not belong to a cluster: 'wolfpack cluster create NAME' creates \
                  one, 'wolfpack node join TOKEN' joins one ('wolfpack node token' on one of its \
-                 nodes prints the token)";
+                 nodes prints the token)"
         }
-        Err(e) if e.kind() == io::ErrorKind::InvalidData => return CHECK,
-        // Not for this user's eyes.
-        Err(_) => return START,
-        Ok(text) => text,
-    };
-    let joined = std::fs::read_to_string(joined_path(config)).unwrap_or_default();
-    match Config::parse_with(&text, &joined) {
-        Ok(_) => START,
-        Err(_) => CHECK,
+        Err(e) if e.kind() == io::ErrorKind::InvalidData => CHECK,
+        // It is valid, or not for this user's eyes.
+        _ => START,
     }
 }
 

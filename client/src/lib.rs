@@ -1,6 +1,6 @@
 //! A blocking client for the service's local API: one JSON object per line over a Unix socket.
 //!
-//! It does not interpret replies and never retries a change: if the connection breaks, the caller
+//! Programs use [`Service`]. No change is ever repeated: if the connection breaks, the caller
 //! must find out whether the request was executed. Used by the command line, the other Wolfpack
 //! programs and the test labs.
 
@@ -8,7 +8,9 @@
 
 mod error;
 mod line;
+mod records;
 mod reply;
+mod service;
 
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
@@ -24,6 +26,7 @@ use wolfpack_types::secrets::Secret;
 pub use error::ClientError;
 use line::Lines;
 pub use reply::reply_from_json;
+pub use service::{Door, Service};
 
 /// Where the service listens unless told otherwise.
 pub const DEFAULT_SOCKET: &str = "/run/wolfpack/api.sock";
@@ -141,7 +144,9 @@ impl Client {
     fn receive(&mut self) -> Result<Reply, ClientError> {
         let line = self.lines.read().map_err(|e| ClientError::io(&self.path, e))?;
         let line = line.ok_or_else(|| ClientError::Closed { path: self.path.clone() })?;
-        reply_from_json(&line).map_err(|e| ClientError::garbled(&self.path, e))
+        let mut reply = reply_from_json(&line).map_err(|e| ClientError::garbled(&self.path, e))?;
+        wolfpack_types::legacy::complete(&mut reply);
+        Ok(reply)
     }
 }
 

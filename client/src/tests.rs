@@ -79,11 +79,7 @@ fn a_refusal_is_an_error_with_advice() {
         read_request(&stream);
         say(
             &stream,
-            &Reply::Error(ErrorReply {
-                kind: ErrorKind::NoQuorum,
-                what: "no quorum".into(),
-                advice: "start node b".into(),
-            }),
+            &Reply::Error(ErrorReply::new(ErrorKind::NoQuorum, "no quorum", "start node b")),
         );
     });
     let mut client = Client::connect(&path, PATIENCE).unwrap();
@@ -167,8 +163,7 @@ fn a_service_of_an_earlier_release_is_named_as_such() {
         read_request(&stream);
         let what = "this is not a valid request: unknown variant `mirror-verify`, expected one of \
                     `cluster-create`, `cluster-status` at line 1 column 23";
-        let refusal =
-            ErrorReply { kind: ErrorKind::Invalid, what: what.into(), advice: String::new() };
+        let refusal = ErrorReply::new(ErrorKind::Invalid, what, "");
         say(&stream, &Reply::Error(refusal));
     });
     let verify = Request::MirrorVerify { disk: "data".into() };

@@ -18,7 +18,8 @@ mod together;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use wolfpack_types::api::{ErrorKind, ErrorReply, Request};
+use wolfpack_types::api::{ErrorKind, ErrorReply, Request, refused};
+use wolfpack_types::condition::Condition;
 use wolfpack_types::event::Cause;
 use wolfpack_types::objects::{Group, Policy, Resource, ResourceState, ResourceType, Wanted};
 use wolfpack_types::policy::{Decision, GroupPolicy, Placing};
@@ -28,12 +29,11 @@ use wolfpack_types::tree::{Transaction, TreeOp};
 use wolfpack_types::update::{Object, PropertyChange, Refusal, Update};
 use wolfpack_types::values;
 use wolfpack_types::{
-    GroupId, Guid, NodeId, ResourceId, Seq, VersionRange, balance, guest, replica,
+    GroupId, Guid, NodeId, ResourceId, Seq, VersionRange, balance, guest, legacy, replica,
 };
 
 use crate::database::Database;
 use crate::level::changes_level;
-use crate::resource::words;
 pub(crate) use noted::with_notes;
 pub(crate) use together::together;
 
@@ -53,11 +53,11 @@ pub(crate) fn translate(
 ) -> Result<Option<Update>, ErrorReply> {
     let needs_cluster = request.changes() && !matches!(request, Request::ClusterCreate { .. });
     if needs_cluster && database.cluster.is_none() {
-        return Err(ErrorReply {
-            kind: ErrorKind::Unknown,
-            what: "there is no cluster yet".into(),
-            advice: "create it with 'wolfpack cluster create NAME'".into(),
-        });
+        return Err(ErrorReply::new(
+            ErrorKind::Unknown,
+            "there is no cluster yet",
+            "create it with 'wolfpack cluster create NAME'",
+        ));
     }
     instances::check(database, request).map_err(|refusal| refused(&refusal))?;
     let update = match request {
@@ -134,93 +134,11 @@ pub(crate) fn translate(
             Some(update) => update,
             None => return Ok(None),
         },
-        Request::JobStart(job) => Ok(database.start_job(job, up)?),
-        Request::JobCancel => Ok(database.cancel_job()?),
-        Request::NotifyAdd { name, channel } => Ok(database.add_receiver(name, channel)?),
-        Request::NotifyRemove { name } => Ok(database.remove_receiver(name)?),
-        Request::NotifyTest { name } => Ok(database.test_receiver(name, up, entropy)?),
-        Request::ClusterCreate { .. }
-        | Request::TreeGet { .. }
-        | Request::TreeList { .. }
-        | Request::TreeWatch { .. }
-        | Request::ObjectLog
-        | Request::Backup { .. }
-        | Request::Restore { .. }
-        | Request::StopForRestore { .. }
-        | Request::ResourceControl { .. }
-        | Request::ResourceOutput { .. }
-        | Request::ClusterStatus
-        | Request::ClusterSummary
-        | Request::ClusterUpgrade
-        | Request::NetworkStatus { .. }
-        | Request::NetworkInterfaceStatus
-        | Request::KeyReload
-        | Request::LogLevel { .. }
-        | Request::KeyRotate { .. }
-        | Request::DiskAdd { .. }
-        | Request::DiskScan
-        | Request::MirrorCreate(_)
-        | Request::MirrorGrow { .. }
-        | Request::MirrorReplace { .. }
-        | Request::MirrorVerify { .. }
-        | Request::MirrorChoose { .. }
-        | Request::MirrorSet { .. }
-        | Request::MirrorRemove { .. }
-        | Request::AccessCheck
-        | Request::AccessLogIn { .. }
-        | Request::AccessLogOut
-        | Request::AccessSession { .. }
-        | Request::AccessLink { .. }
-        | Request::ApiKeys
-        | Request::ApiReport { .. }
-        | Request::ApiRefused { .. }
-        | Request::NetworkDriver
-        | Request::WhatIf(_)
-        | Request::ConfigApply { .. }
-        | Request::ResourceTypeStatus { .. }
-        | Request::NodeStatus
-        | Request::GroupStatus { .. }
-        | Request::ResourceStatus { .. }
-        | Request::QuorumShow
-        | Request::QuorumExplain
-        | Request::QuorumForce { .. }
-        | Request::NodeDiscard
-        | Request::Events(_) => return Ok(None),
+        _ => return Ok(None),
     };
     update
         .map(|update| Some(instances::spread(database, update)))
         .map_err(|refusal| refused(&refusal))
-}
-
-/// A refusal as the administrator gets it: what, and what to do.
-pub(crate) fn refused(refusal: &Refusal) -> ErrorReply {
-    let (kind, advice) = match refusal {
-        Refusal::Invalid(_) => (ErrorKind::Invalid, String::new()),
-        // Only these three have a command that lists them; a good guess needs none.
-        Refusal::Unknown { what, hint, .. }
-            if what == "resource type" && !hint.contains("did you mean") =>
-        {
-            (ErrorKind::Unknown, "'wolfpack resource-type list' lists the known types".into())
-        }
-        Refusal::Unknown { what, hint, .. }
-            if ["node", "group", "resource"].contains(&&**what)
-                && !hint.contains("did you mean") =>
-        {
-            (ErrorKind::Unknown, format!("'wolfpack {what} status' lists them all"))
-        }
-        Refusal::Unknown { .. } => (ErrorKind::Unknown, String::new()),
-        Refusal::Exists { what, .. } => {
-            (ErrorKind::Exists, format!("choose another name, or delete that {what} first"))
-        }
-        Refusal::NoQuorum(_) => {
-            (ErrorKind::NoQuorum, "'wolfpack quorum show' shows what is missing".into())
-        }
-        Refusal::Regrouping | Refusal::Busy(_) => (ErrorKind::Busy, String::new()),
-        Refusal::Precondition { .. } => {
-            (ErrorKind::Busy, "read it again, then retry with the current value".into())
-        }
-    };
-    ErrorReply { kind, what: refusal.to_string(), advice }
 }
 
 fn create_group(
@@ -344,12 +262,12 @@ fn delete_resource(
 ) -> Result<Update, Refusal> {
     let (id, name) = (resource.id, &resource.name);
     let failed = resource.state == ResourceState::Failed;
-    if failed && !force && words::is_not_ended(&resource.state_why) {
-        return Err(Refusal::Busy(format!(
+    if failed && !force && resource.condition.not_ended {
+        return Err(Refusal::State(format!(
             "parts of resource '{name}' may still be running: {}; fix that, or stop the cluster \
              service on its node. '--force' deletes the resource anyway and leaves those parts \
              running without the cluster",
-            resource.state_why
+            resource.shown_reason()
         )));
     }
     let mut parts = Vec::new();
@@ -358,9 +276,8 @@ fn delete_resource(
     }
     parts.push(Update::DeleteResource(id));
     let group = database.groups.get(&resource.group);
-    let because = format!("resource '{name}' failed ");
     if let Some(group) =
-        group.filter(|g| g.failed.as_ref().is_some_and(|w| w.starts_with(&because)))
+        group.filter(|g| g.failed.as_ref().is_some_and(|w| legacy::blames(w, name)))
     {
         parts.push(Update::RetryGroup { group: group.id, since: group.owned_since });
     }
@@ -455,7 +372,7 @@ fn remove_type(database: &Database, name: &str) -> Result<Update, Refusal> {
         return Err(Refusal::Invalid(format!("resource type '{name}' is built in")));
     }
     if let Some(user) = database.resources.values().find(|r| r.kind == kind) {
-        return Err(Refusal::Busy(format!(
+        return Err(Refusal::State(format!(
             "resource '{}' is of type '{name}'; delete it first",
             user.name
         )));
@@ -486,6 +403,7 @@ pub(crate) fn new_resource(
         state: ResourceState::Offline,
         state_by: None,
         state_why: String::new(),
+        condition: Condition::default(),
         reported: None,
     }
 }

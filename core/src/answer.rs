@@ -2,7 +2,7 @@
 
 mod tree;
 
-use wolfpack_types::api::{NodeState, QuorumExplanation, Reply, Request, ServiceState};
+use wolfpack_types::api::{NodeState, QuorumExplanation, Reply, Request, ServiceState, refused};
 use wolfpack_types::backup::{Backup, BackupHeader};
 use wolfpack_types::heartbeat::Reach;
 use wolfpack_types::membership::Stage;
@@ -10,7 +10,6 @@ use wolfpack_types::register::is_sealed;
 use wolfpack_types::update::Refusal;
 use wolfpack_types::{Instant, NodeId, Rule};
 
-use crate::administration::refused;
 use crate::status::{self, Facts};
 use crate::update::room::Room;
 use crate::{Core, Output};
@@ -186,7 +185,9 @@ impl Core {
                 let mut status = status::cluster(&facts, database);
                 status.stuck = self.stuck(now);
                 status.joining = self.events.joining.status(self, now);
-                status.unready.extend(self.networks.interfaces.misplaced(&self.config, database));
+                let misplaced = self.networks.interfaces.misplaced(&self.config, database);
+                status.unready.extend(misplaced.iter().map(ToString::to_string));
+                status.lacks.extend(misplaced);
                 let members = m.installed.iter().flat_map(|v| v.members.keys().copied());
                 let possible = self.versions.level(members);
                 // Nothing is known of the release of a node that is away.

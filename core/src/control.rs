@@ -2,7 +2,9 @@
 //! reply.
 
 use wolfpack_types::api::Reply;
-use wolfpack_types::monitor::{CONTROL_BYTES_MAX, CONTROL_OWN, MonitorCommand};
+use wolfpack_types::monitor::{
+    CONTROL_BYTES_MAX, CONTROL_OUTPUT, CONTROL_OWN, DEFAULT_MONITOR, MonitorCommand,
+};
 use wolfpack_types::update::Refusal;
 
 use crate::{Core, Output};
@@ -34,7 +36,9 @@ impl Core {
         input: &str,
     ) -> Result<(), Refusal> {
         let resource = self.database.resource_by_name(name)?;
-        let Some(monitor) = self.manager.monitor_of_online(resource.id) else {
+        // Any monitor can read the output that another has kept at a failure.
+        let any = (code == CONTROL_OUTPUT).then_some(DEFAULT_MONITOR);
+        let Some(monitor) = self.manager.monitor_of_online(resource.id).or(any) else {
             let elsewhere =
                 resource.state_by.map(|by| by.node).filter(|n| *n != self.config.me.node);
             let advice =

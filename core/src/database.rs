@@ -18,14 +18,12 @@ mod guests;
 mod history;
 mod index;
 pub(crate) mod instances;
-mod jobs;
 mod key;
 #[cfg(test)]
 mod large_tests;
 mod lookup;
 mod mirrors;
 pub(crate) mod newer_nodes;
-mod notifications;
 mod object_log;
 pub(crate) mod properties;
 #[cfg(test)]
@@ -58,6 +56,7 @@ pub(crate) use undo::Undo;
 use std::collections::{BTreeMap, BTreeSet};
 
 use wolfpack_types::codec::{DecodeError, decode, encode};
+use wolfpack_types::condition::Condition;
 use wolfpack_types::objects::{Cluster, Group, GroupState, Node, Resource, ResourceState, Wanted};
 use wolfpack_types::store::Snapshot;
 use wolfpack_types::tree::{TreeChange, check_value};
@@ -142,6 +141,8 @@ pub enum Change {
     },
     /// An administrator wants it online (again): failures so far are forgiven.
     Retry(ResourceId),
+    /// The cluster tries its failed group again.
+    NextAttempt(ResourceId),
     /// It reports another load.
     LoadChanged(ResourceId),
     /// The owner is to treat it as failed.
@@ -498,6 +499,7 @@ fn forget_volatile(resource: Resource) -> Resource {
         state: ResourceState::Offline,
         state_by: None,
         state_why: String::new(),
+        condition: Condition::default(),
         reported: None,
         ..resource
     }

@@ -203,7 +203,10 @@ impl Core {
                 self.networks.judged(&mut context!(self, now), from, ballot, verdicts);
             }
             // The service keeps them for itself.
-            PeerMessage::Proof(_) | PeerMessage::Key(_) | PeerMessage::Connections(_) => {}
+            PeerMessage::Proof(_)
+            | PeerMessage::Key(_)
+            | PeerMessage::Connections(_)
+            | PeerMessage::Output(_) => {}
             PeerMessage::Contacts(nodes) => self.on_contacts(now, from.node, nodes),
             PeerMessage::Evicted { you } => self.on_evicted(now, from, you),
             PeerMessage::EventBatch(_) | PeerMessage::EventFetch { .. } => {
@@ -359,6 +362,7 @@ impl Core {
                         self.tell_proofs(now);
                     }
                 }
+                Change::Retry(id) => self.since.forgive(*id),
                 // A type may say now that its resources run outside.
                 Change::Tree(change) if change.key.starts_with(REGISTRY_KEY) => {
                     self.tell_proofs(now)

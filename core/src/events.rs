@@ -96,7 +96,7 @@ impl Events {
                     self.look = true;
                     self.causes.node_changed(self.next, *node, cause);
                 }
-                Change::ResourceChanged(id) | Change::Retry(id) => {
+                Change::ResourceChanged(id) | Change::Retry(id) | Change::NextAttempt(id) => {
                     if let Some(r) = db.resources.get(id) {
                         self.causes.drives(self.next, r.group, cause);
                     }

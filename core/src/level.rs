@@ -14,7 +14,7 @@ use crate::{Core, ExitReason};
 
 impl Database {
     /// What the cluster speaks: the first version until it was raised.
-    pub(crate) fn functional_level(&self) -> u16 {
+    pub fn functional_level(&self) -> u16 {
         match self.content(LEVEL_KEY, LEVEL_VALUE) {
             // More than any release speaks is refused like the version after the next.
             Some(TreeValue::Dword(level)) => u16::try_from(*level).unwrap_or(u16::MAX),

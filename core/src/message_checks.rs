@@ -143,9 +143,10 @@ impl Core {
             }
             PeerMessage::Copy(copy) => self.legal_copy(copy),
             // The service keeps them for itself.
-            PeerMessage::Proof(_) | PeerMessage::Key(_) | PeerMessage::Connections(_) => {
-                Err(Illegal::ImpossibleStage)
-            }
+            PeerMessage::Proof(_)
+            | PeerMessage::Key(_)
+            | PeerMessage::Connections(_)
+            | PeerMessage::Output(_) => Err(Illegal::ImpossibleStage),
             PeerMessage::Contacts(nodes) => {
                 must(nodes.len() <= usize::from(NodeId::MAX), Illegal::TooLarge)
             }

@@ -237,11 +237,11 @@ impl Networks {
         {
             let names: Vec<&str> = all.values().map(String::as_str).collect();
             let shown: String = wanted.chars().take(80).flat_map(char::escape_debug).collect();
-            return Reply::Error(ErrorReply {
-                kind: ErrorKind::Unknown,
-                what: format!("network '{shown}' does not exist"),
-                advice: format!("the networks are: {}", names.join(", ")),
-            });
+            return Reply::Error(ErrorReply::new(
+                ErrorKind::Unknown,
+                format!("network '{shown}' does not exist"),
+                format!("the networks are: {}", names.join(", ")),
+            ));
         }
         let one = |(&network, name): (&NetworkId, &String)| {
             let verdict = self.verdict(cx, network);

@@ -1,4 +1,4 @@
-//! Read-only access to the core's state for the simulator and tests. The daemon does not need it.
+//! Read-only access to the core's state for the service, the simulator and tests.
 
 use std::collections::{BTreeMap, BTreeSet};
 

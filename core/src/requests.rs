@@ -4,7 +4,7 @@
 
 use std::collections::BTreeSet;
 
-use wolfpack_types::api::{ErrorKind, ErrorReply, Reply, Request};
+use wolfpack_types::api::{ErrorKind, ErrorReply, Reply, Request, refused};
 use wolfpack_types::call::Call;
 use wolfpack_types::codec::encoded_bytes;
 use wolfpack_types::config::valid_name;
@@ -12,7 +12,7 @@ use wolfpack_types::monitor::CONTROL_OUTPUT;
 use wolfpack_types::update::{Refusal, UPDATE_BYTES_MAX, Update};
 use wolfpack_types::{Instant, NodeId};
 
-use crate::administration::{refused, together, translate, with_notes};
+use crate::administration::{together, translate, with_notes};
 use crate::{Core, Output, control};
 
 /// What is answered at once; none where the answer comes later.
@@ -41,7 +41,7 @@ impl Core {
                 self.watch(id, key, *recursive);
                 None
             }
-            Request::ResourceOutput { resource } => {
+            Request::ResourceOutput { resource, .. } => {
                 self.control(id, resource, CONTROL_OUTPUT, "").err().map(|why| refuse(&why))
             }
             _ => Some(self.status_reply(now, request).unwrap_or_else(|| not_here(request))),
@@ -123,7 +123,9 @@ impl Core {
         }
     }
 
-    fn members_that_stay(&self) -> BTreeSet<NodeId> {
+    /// Empty without a view.
+    #[must_use]
+    pub fn members_that_stay(&self) -> BTreeSet<NodeId> {
         let members = self.membership.installed.iter().flat_map(|v| v.members.keys().copied());
         members.filter(|n| !self.membership.leaving.contains(n)).collect()
     }
@@ -143,7 +145,7 @@ impl Core {
 }
 
 fn refusal(kind: ErrorKind, what: impl Into<String>, advice: &str) -> Reply {
-    Reply::Error(ErrorReply { kind, what: what.into(), advice: advice.into() })
+    Reply::Error(ErrorReply::new(kind, what, advice))
 }
 
 fn refuse(refusal: &Refusal) -> Reply {

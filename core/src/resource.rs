@@ -35,7 +35,6 @@ mod retry;
 mod sole;
 #[cfg(test)]
 mod tests;
-pub(crate) mod words;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
@@ -49,7 +48,7 @@ use wolfpack_types::policy::RestartAction;
 use wolfpack_types::properties::{outside, resolved};
 use wolfpack_types::schema::{Origin, TypeSchema};
 use wolfpack_types::update::Update;
-use wolfpack_types::{GroupId, Instant, NodeId, NodeInc, ResourceId, Rules, Seq};
+use wolfpack_types::{GroupId, Instant, NodeId, NodeInc, ResourceId, Rules, Seq, legacy};
 
 use crate::database::instances::{counterpart, node_of_instance};
 use crate::database::{Change, Database};
@@ -359,7 +358,7 @@ impl ResourceManager {
                     local.told = None;
                 }
             }
-            Change::Retry(id) => self.on_retry(now, here, *id),
+            Change::Retry(id) | Change::NextAttempt(id) => self.on_retry(now, here, *id),
             Change::FailRequested(id) => {
                 let why = "an administrator requested it";
                 match self.locals.get(id).filter(|l| l.phase == Phase::Online) {
@@ -439,7 +438,10 @@ impl ResourceManager {
             MonitorEvent::Remark { resource, trouble, text } => {
                 self.on_remark(*resource, *trouble, text);
             }
-            MonitorEvent::Concern { resource, what } => self.on_concern(*resource, what.as_deref()),
+            MonitorEvent::Concern { resource, what } => {
+                self.on_concerns(*resource, &legacy::concerns(what.as_deref().unwrap_or_default()));
+            }
+            MonitorEvent::Concerns { resource, all } => self.on_concerns(*resource, all),
             MonitorEvent::Adopted { resource, properties } => {
                 self.on_adopted(here, *resource, properties)
             }
@@ -486,8 +488,8 @@ impl ResourceManager {
                 self.renew(here, id);
             }
             (Phase::Starting { .. }, Err(why)) => {
-                let concern = local.concern.as_ref().map(|concern| format!("; {concern}"));
-                let why = format!("it failed to come online: {why}{}", concern.unwrap_or_default());
+                let why = format!("it failed to come online: {why}");
+                let why = local.concerns.iter().fold(why, |why, c| why + "; " + &c.what);
                 // Restarts help against a crash. What cannot even be restarted here is better
                 // tried elsewhere, where there is an elsewhere.
                 let again =
@@ -592,7 +594,7 @@ impl ResourceManager {
         }
         local.phase = phase;
         local.why = why;
-        local.concern = None;
+        local.concerns.clear();
         local.outdated.clear();
         let state = local.state();
         if state == before || quiet || local.is_probing() {
@@ -608,13 +610,14 @@ impl ResourceManager {
         } else {
             Severity::Info
         };
-        self.state_event(id, severity, text);
+        let (name, entered) = (local.name.clone(), Some(true));
+        self.event(EventKind::ResourceState { resource: id, name, state, entered }, severity, text);
     }
 
     fn state_event(&mut self, id: ResourceId, severity: Severity, text: String) {
         let Some(local) = self.locals.get(&id) else { return };
-        let (name, state) = (local.name.clone(), local.state());
-        self.event(EventKind::ResourceState { resource: id, name, state }, severity, text);
+        let (name, state, entered) = (local.name.clone(), local.state(), Some(false));
+        self.event(EventKind::ResourceState { resource: id, name, state, entered }, severity, text);
     }
 
     fn event(&mut self, kind: EventKind, severity: Severity, text: String) {

@@ -15,7 +15,6 @@ mod quorum;
 mod since;
 #[cfg(test)]
 mod tests;
-mod twice;
 mod unready;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -25,7 +24,7 @@ use wolfpack_types::api::{
     ClusterStatus, GroupStatus, NodeState, NodeStatus, PathStatus, Protection, ResourceStatus,
     ServiceState, ViewStatus,
 };
-use wolfpack_types::equipment::FULL_VALUE;
+use wolfpack_types::copies::STAYS;
 use wolfpack_types::forecast::DecisionStatus;
 use wolfpack_types::heartbeat::Reach;
 use wolfpack_types::instances::is_instance;
@@ -42,7 +41,6 @@ use crate::database::Database;
 use crate::failover::{Nodes, reasons};
 use crate::fencing::waits_for_proof;
 use crate::lengths::Lengths;
-use crate::resource::words;
 pub(crate) use since::Since;
 
 /// What this node knows beside the database.
@@ -144,9 +142,9 @@ impl Facts<'_> {
     }
 }
 
-/// Everything at a glance.
+/// Everything at a glance, but for what the service adds from the records of its programs.
 pub(crate) fn cluster(facts: &Facts<'_>, database: &Database) -> ClusterStatus {
-    let (sightings, unsearched) = twice::sightings(facts, database);
+    let lacks = unready::lacks(facts, database);
     ClusterStatus {
         name: database.cluster.as_ref().map(|c| c.name.clone()),
         cluster: facts.cluster.to_string(),
@@ -164,33 +162,16 @@ pub(crate) fn cluster(facts: &Facts<'_>, database: &Database) -> ClusterStatus {
         lease_ms: (facts.lease_end > Instant::ZERO).then(|| millis(facts.lease_end - facts.now)),
         commit_seq: facts.commit_seq.0,
         protocol: facts.protocol,
-        next_protocol: None,
-        stuck: Vec::new(),
-        joining: Vec::new(),
-        refused: BTreeMap::new(),
-        watchdog: None,
-        held_ms: None,
-        budget: None,
         policy: database
             .cluster
             .as_ref()
             .map(|c| database.cluster_properties(c))
             .unwrap_or_default(),
-        unready: unready::missing(facts, database)
-            .iter()
-            .map(|m| m.words(facts, database))
-            .collect(),
-        exposed: Vec::new(),
-        nearly_full: database.reporting(&facts.members(), FULL_VALUE),
-        sightings,
-        unsearched,
-        twins: twice::twins(facts, database),
+        unready: lacks.iter().map(ToString::to_string).collect(),
+        lacks,
         misplaced: owners::misplaced(database),
-        notifications: database.notify_status(&facts.members()),
-        log_level: None,
         mirrors: mirrors::all(facts, database),
         damaged_mirrors: database.mirrors().filter_map(|m| m.as_ref().err().cloned()).collect(),
-        api: database.api_status(),
         nodes: nodes(facts),
         groups: groups_of(
             facts,
@@ -203,6 +184,7 @@ pub(crate) fn cluster(facts: &Facts<'_>, database: &Database) -> ClusterStatus {
             database.resources.values().filter(|r| !is_instance(&r.name)),
         ),
         quorum: quorum::status(facts),
+        ..ClusterStatus::default()
     }
 }
 
@@ -336,7 +318,7 @@ fn group(
         // Of a group whose owner is not here nobody can say that it runs.
         None if !known => GroupState::Offline,
         Some(_) if !known => GroupState::Failed,
-        _ => crate::database::state_of(group, members.iter().map(|r| words::shown(r))),
+        _ => crate::database::state_of(group, members.iter().map(|r| r.shown_state())),
     };
     let disks = members.iter().any(|r| database.has_disk(r) && database.mirror_of(r).is_none());
     let is_other = |&node: &NodeId| {
@@ -357,6 +339,7 @@ fn group(
         because: failure
             .fold(because(facts, database, nodes, group), |why, more| why + "; " + more),
         guest,
+        awaits: mirrors::stays(facts, database, group),
         decision: DecisionStatus::new(&group.decision, |n| facts.name(n)),
         policy: facts.policy(group.policy.maintenance, || database.group_properties(group)),
         protection: if disks { Protection::Reserved } else { Protection::Lease },
@@ -375,7 +358,7 @@ fn group(
             && facts.living_view().is_some()
             && group.wanted == Wanted::Online
             && database.is_as_wanted(group)
-            && members.iter().all(|r| words::shown(r) == r.state),
+            && members.iter().all(|r| r.shown_state() == r.state),
     }
 }
 
@@ -458,7 +441,9 @@ fn because(facts: &Facts<'_>, database: &Database, nodes: &Nodes<'_>, group: &Gr
         {
             why += "; it does not fail back at present, because its failback limit is used up";
         }
-        return why + &mirrors::stays(facts, database, group).unwrap_or_default();
+        let stays = mirrors::stays(facts, database, group);
+        why.extend(stays.map(|(node, bar)| format!("; {STAYS} '{node}': {bar}")));
+        return why;
     }
     awaits_owner(facts, database, group, owner)
 }
@@ -527,7 +512,7 @@ fn resource(facts: &Facts<'_>, database: &Database, resource: &Resource) -> Reso
     let group = database.groups.get(&resource.group);
     let owner = group.and_then(|g| g.owner);
     let (state, why) = match owner {
-        Some(owner) if facts.in_view(owner) => (words::shown(resource), resource.state_why.clone()),
+        Some(owner) if facts.in_view(owner) => (resource.shown_state(), resource.shown_reason()),
         Some(_) if facts.view.is_none() => (
             ResourceState::Offline,
             "unknown: this node is not a member of the cluster at present".into(),
@@ -537,7 +522,8 @@ fn resource(facts: &Facts<'_>, database: &Database, resource: &Resource) -> Reso
         }
         None => (ResourceState::Offline, "its group has no owner yet".into()),
     };
-    let (reason, _) = words::split(&why);
+    let known = owner.filter(|&owner| facts.in_view(owner));
+    let condition = known.map(|_| resource.condition.clone()).unwrap_or_default();
     let since = facts.since.of(resource.id, state).map(|since| facts.now - since);
     ResourceStatus {
         unknown: facts.unknown(),
@@ -547,14 +533,21 @@ fn resource(facts: &Facts<'_>, database: &Database, resource: &Resource) -> Reso
             .restarts_in(facts.now, resource)
             .filter(|_| state == ResourceState::Failed)
             .map(millis),
-        not_ended: state == ResourceState::Failed && words::is_not_ended(&why),
+        not_ended: condition.not_ended,
+        concerns: condition.concerns,
+        failures: facts
+            .since
+            .crashes(facts.now, resource.id)
+            .into_iter()
+            .chain(condition.failures)
+            .max_by_key(|f| f.count),
         name: resource.name.clone(),
         id: resource.id.to_string(),
         group: group.map_or_else(String::new, |g| g.name.clone()),
         kind: resource.kind.to_string(),
         state,
         node: owner.map(|o| facts.name(o.node)),
-        why: reason.to_owned(),
+        why,
         reported_load: resource.reported,
         servers: if state == ResourceState::Online {
             database.servers_of(resource)

@@ -12,6 +12,13 @@ groups:
         annotations:
           summary: No node answers, so no other alert can fire
           description: "The nodes are down, or the token or certificate has expired. See 'wolfpack api status'."
+      - alert: WolfpackNodeNotScraped
+        expr: (max by (job, node) (wolfpack_node_up) == 1) unless on (job, node) wolfpack_info
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "Node {{ $labels.node }} is a member, but its metrics do not arrive"
+          description: "If it were the last node, no alert would be right. See 'wolfpack api status'."
       - alert: WolfpackNoQuorum
         expr: max by (job) (wolfpack_quorate) == 0
         for: 30s
@@ -81,7 +88,8 @@ groups:
           summary: "A resource of group {{ $labels.group }} has failed"
           description: "'wolfpack why group {{ $labels.group }}' has the cause."
       - alert: WolfpackProblems
-        expr: max by (job) (wolfpack_problems) > 0
+        # Only those that are neither acknowledged nor muted. The second part is for nodes of 0.2.0.
+        expr: (max by (job) (wolfpack_problem{severity!="info"}) or max by (job) (wolfpack_problems)) > 0
         for: 10m
         labels: { severity: warning }
         annotations:

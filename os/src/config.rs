@@ -5,6 +5,7 @@ use std::fs::File;
 use std::io::{self, ErrorKind, Read};
 use std::path::Path;
 
+use wolfpack_types::config::{Config, joined_path};
 use wolfpack_types::text::{plain, utf16};
 
 /// No configuration is longer, as a file or in UTF-8.
@@ -25,4 +26,20 @@ pub fn read_config(path: &Path) -> io::Result<String> {
     String::from_utf8(bytes)
         .map(plain)
         .map_err(|_| invalid("the file is neither UTF-8 nor UTF-16 with a byte-order mark".into()))
+}
+
+/// A node's configuration with the nodes that have joined later.
+///
+/// # Errors
+/// As [`read_config`], also for an invalid one. The text names the file.
+pub fn load_config(path: &Path) -> io::Result<Config> {
+    let named =
+        |file: &Path, e: io::Error| io::Error::new(e.kind(), format!("{}: {e}", file.display()));
+    let (text, beside) = (read_config(path).map_err(|e| named(path, e))?, joined_path(path));
+    let joined = match read_config(&beside) {
+        Err(e) if e.kind() == ErrorKind::NotFound => String::new(),
+        read => read.map_err(|e| named(&beside, e))?,
+    };
+    Config::parse_with(&text, &joined)
+        .map_err(|e| named(path, io::Error::new(ErrorKind::InvalidData, e)))
 }

@@ -3,6 +3,7 @@
 
 #![forbid(unsafe_code)]
 
+pub mod beat;
 mod clock;
 mod config;
 mod device;
@@ -20,7 +21,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use serde::Serialize;
 
 pub use clock::boottime;
-pub use config::{CONFIG_BYTES_MAX, read_config};
+pub use config::{CONFIG_BYTES_MAX, load_config, read_config};
 pub use device::DeviceNumber;
 pub use file::{replace_file, update_file};
 pub use process::deleted_program;

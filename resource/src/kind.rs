@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use wolfpack_types::Instant;
+use wolfpack_types::condition::Concern;
 use wolfpack_types::monitor::{Obstacle, OnlineMode, ResourceSpec};
 
 /// Why an entry point failed: one plain sentence that says what and where, and what to do.
@@ -142,10 +143,10 @@ pub trait ResourceType: Send {
         false
     }
 
-    /// Asked after each check: what is wrong with it, although it has not failed. The text must stay
+    /// Asked after each check: what is wrong with it, although it has not failed. A text must stay
     /// the same while the trouble does, because each new one is sent to all nodes.
-    fn concern(&self) -> Option<String> {
-        None
+    fn concerns(&self) -> Vec<Concern> {
+        Vec::new()
     }
 
     /// Asked after each check: what has happened since the last one, for the event log.
@@ -159,7 +160,7 @@ pub trait ResourceType: Send {
         false
     }
 
-    /// The end of what its program has written, without the secrets that it was given.
+    /// The end of what its program has written. The monitor hides its secrets.
     fn last_output(&self) -> Option<String> {
         None
     }

@@ -108,7 +108,7 @@ fn requests(lab: &Lab, line: &str) -> Result<Vec<Value>> {
         "weights": {}, "dead": [], "node": "none", "drain": false, "after": 0, "follow": false,
         "key": "Access/Authority", "recursive": true, "file": "relative", "foreign": false, "paths": true,
         "disk": "data", "changes": [], "without": [], "level": "debug", "bytes": 1, "keep": "a", "user": "u",
-        "right": "viewer", "port": 1, "request": "r", "more": 0,
+        "right": "viewer", "port": 1, "request": "r", "more": 0, "seconds": 1, "problem": "x", "number": 1,
     });
     let refusal = ask(lab, "a", &json!({ "verb": "none" }))?;
     let verbs: BTreeSet<&str> = refusal.split('`').skip(3).step_by(2).collect();

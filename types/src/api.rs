@@ -4,15 +4,17 @@
 //! [`crate::call::Call`], and receives one [`Reply`] line for each. For `events` with `follow`, it
 //! receives [`Reply::Event`] lines until it disconnects.
 
+mod refusal;
 mod status;
 
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+pub use self::refusal::{ErrorKind, ErrorReply, Reason, refused};
 pub use self::status::{
-    BudgetStatus, ClusterStatus, Exposure, GroupStatus, JoiningNode, LocalDisk, Misplaced,
-    NodeStatus, ObjectName, PathStatus, Protection, QuorumExplanation, QuorumStatus,
+    BudgetStatus, ClusterStatus, Exposure, GroupStatus, JobsStatus, JoiningNode, LocalDisk,
+    Misplaced, NodeStatus, ObjectName, PathStatus, Protection, QuorumExplanation, QuorumStatus,
     ResourceStatus, ServiceState, StuckNode, ViewStatus,
 };
 use crate::NodeId;
@@ -21,8 +23,8 @@ use crate::caller::{Caller, Right};
 use crate::copies::MirrorStatus;
 use crate::disk::Exclusion;
 use crate::disks::{Disk, DiskId, DiskSpec};
-use crate::event::EventQuery;
 pub use crate::event::StampedEvent;
+use crate::event::{EventQuery, Severity};
 use crate::forecast::{Forecast, Supposition};
 use crate::jobs::NewJob;
 use crate::log::LogLevel;
@@ -33,7 +35,7 @@ pub use crate::netstatus::{
     AddressStatus, DelayStatus, DriverStatus, GapStatus, InterfaceStatus, LatenessStatus,
     NetworkStatus, PathDetail, RefusedStatus, RoundTripStatus,
 };
-use crate::notify::Channel;
+use crate::notify::{Channel, Options};
 use crate::objects::Contact;
 use crate::remote::LoggedIn;
 use crate::schema::TypeSchema;
@@ -142,9 +144,12 @@ pub enum Request {
         #[serde(default)]
         input: Secret,
     },
-    /// What the program of a resource that is online on this node has written last: [`Reply::Controlled`].
+    /// What the program of a resource has written last, or before its failure: [`Reply::Controlled`].
     ResourceOutput {
         resource: String,
+        /// None: its owner.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        node: Option<String>,
     },
     /// To another group, with all that dependencies connect with it.
     ResourceMove {
@@ -416,6 +421,11 @@ pub enum Request {
     NotifyAdd {
         name: String,
         channel: Channel,
+        #[serde(default, skip_serializing_if = "Options::is_default")]
+        options: Options,
+        /// A receiver of this name gets these settings, and keeps the messages that wait for it.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        replace: bool,
     },
     NotifyRemove {
         name: String,
@@ -423,6 +433,25 @@ pub enum Request {
     /// Has every member send a test message. It is answered before they have.
     NotifyTest {
         name: String,
+    },
+    /// No message is sent for so long; 0 ends that. `problem` as in [`crate::silence::Silence`].
+    NotifyMute {
+        seconds: u64,
+        #[serde(default)]
+        problem: String,
+        #[serde(default)]
+        comment: String,
+    },
+    /// Somebody looks after the problem with this `id`, at this severity; none takes that back.
+    ProblemAcknowledge {
+        problem: String,
+        severity: Option<Severity>,
+        #[serde(default)]
+        comment: String,
+    },
+    /// A failed job is no longer a problem.
+    JobDismiss {
+        number: u64,
     },
     /// Orders a job, and is answered before it has begun. The `seq` of the answer is its number.
     JobStart(NewJob),
@@ -527,25 +556,4 @@ pub struct Mistake {
     pub index: usize,
     #[serde(flatten)]
     pub error: ErrorReply,
-}
-
-/// A refusal: what, and what to do.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, thiserror::Error)]
-#[error("{what}{}{advice}", if .advice.is_empty() { "" } else { "; " })]
-pub struct ErrorReply {
-    pub kind: ErrorKind,
-    pub what: String,
-    pub advice: String,
-}
-
-/// Kinds of failure; the command line gives each its exit code.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub enum ErrorKind {
-    Invalid,
-    Unknown,
-    Exists,
-    NoQuorum,
-    Busy,
-    Internal,
 }

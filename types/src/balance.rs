@@ -5,12 +5,14 @@ use std::fmt;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+/// Has a subkey for each load balancer.
+pub const KEY: &str = "ClusterBalancers";
 /// The value with the list of [`ServerStatus`].
 pub const SERVERS_VALUE: &str = "Servers";
 
 #[must_use]
 pub fn key(resource: impl fmt::Display) -> String {
-    format!("ClusterBalancers/{resource}")
+    format!("{KEY}/{resource}")
 }
 
 /// One server of a load balancer.

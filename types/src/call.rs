@@ -319,9 +319,7 @@ mod tests {
 
     #[test]
     fn a_refusal_names_request_user_and_reason_but_no_value() {
-        let error = |kind, what: &str| {
-            Reply::Error(ErrorReply { kind, what: what.into(), advice: String::new() })
-        };
+        let error = |kind, what: &str| Reply::Error(ErrorReply::new(kind, what, ""));
         let anna = Some(Caller::local("anna", Right::Viewer));
         let entry = Call { caller: anna, ..online().into() }.entry();
         let plain = "group-online group=web (user anna, local)";

@@ -135,6 +135,12 @@ pub enum EventKind {
         /// A failure has moved it from another node.
         #[serde(default)]
         failover: bool,
+        /// The group has had no owner before.
+        #[serde(default)]
+        first: bool,
+        /// A clause.
+        #[serde(default)]
+        because: String,
     },
     GroupMoving {
         group: GroupId,
@@ -150,6 +156,9 @@ pub enum EventKind {
         resource: ResourceId,
         name: String,
         state: ResourceState,
+        /// False: only a remark about a resource in this state. None in the log of an earlier release.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        entered: Option<bool>,
     },
     ResourceRestart {
         resource: ResourceId,

@@ -14,10 +14,6 @@ pub const RECORD_VALUE: &str = "Record";
 pub const PROGRESS_VALUE: &str = "Progress";
 /// What the running guest needs of another node. Only `wolfpack-guests` reads it.
 pub const NEEDS_VALUE: &str = "Needs";
-/// Under a node's [`crate::disks::readiness_key`]: not empty while `wolfpack-guests` does not run there.
-pub const SILENT_VALUE: &str = "GuestsSilent";
-/// In the run directory: the file that `wolfpack-guests` keeps locked.
-pub const ALIVE_FILE: &str = "guests/daemon.lock";
 
 #[must_use]
 pub fn key(resource: impl fmt::Display) -> String {

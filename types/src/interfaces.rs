@@ -5,6 +5,7 @@
 use std::fmt;
 use std::net::IpAddr;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::NetworkId;
@@ -16,7 +17,8 @@ pub const FAULTS_VALUE: &str = "NetworkFaults";
 pub const CUT_OFF: &str = "is cut off from its clients";
 
 /// Why a network does not work on a node.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "kebab-case")]
 pub enum NetworkFault {
     /// The interface has no carrier, is switched off, or is missing.
     NoCarrier,

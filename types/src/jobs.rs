@@ -17,10 +17,58 @@ pub const ORDER_VALUE: &str = "Order";
 /// The number of a job that is to stop.
 pub const CANCEL_VALUE: &str = "Cancel";
 pub const ORDER_BYTES_MAX: usize = 16 << 10;
+/// With a job's number: its [`Summary`], from its failure until somebody acts.
+pub const FAILED_PREFIX: &str = "Failed-";
+/// In a job's key: its steps. Only `wolfpack-jobs` reads them.
+pub const JOB_VALUE: &str = "Job";
+/// Beside it, once its plan is under way. Earlier releases write the steps without it.
+pub const SUMMARY_VALUE: &str = "Summary";
 
 #[must_use]
 pub fn key(number: u64) -> String {
     format!("{KEY}/{number}")
+}
+
+/// What every right may know of a job that changes something.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+#[schemars(rename = "JobSummary")]
+pub struct Summary {
+    pub number: u64,
+    pub title: String,
+    pub began_us: u64,
+    pub ended_us: Option<u64>,
+    /// The present step's number in the plan, of so many; both 0 if that is not known.
+    pub step: usize,
+    pub steps: usize,
+    pub doing: String,
+    /// The node that an update has drained last.
+    pub node: Option<String>,
+    pub phase: Phase,
+    /// The groups of its role.
+    pub groups: Vec<String>,
+    pub failure: Option<String>,
+}
+
+/// How far the update of one node is.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "kebab-case")]
+#[schemars(rename = "UpdatePhase")]
+pub enum Phase {
+    /// It must get no groups.
+    Drained,
+    /// The same, and it may be down.
+    Restarting,
+    #[default]
+    Resumed,
+}
+
+impl Summary {
+    /// The node that must stay paused, or that a failure has left so.
+    #[must_use]
+    pub fn drained(&self) -> Option<&String> {
+        self.node.as_ref().filter(|_| self.phase != Phase::Resumed)
+    }
 }
 
 /// A job that is asked for.

@@ -257,7 +257,7 @@ impl MirrorRecord {
     pub fn to_key(&self, key: &str) -> [TreeOp; 2] {
         let value = TreeValue::Qword(self.version);
         let version = TreeOp::SetValue { key: key.into(), name: "Version".into(), value };
-        [crate::notify::set(key.into(), STANDING_VALUE, self), version]
+        [crate::record::set(key.into(), STANDING_VALUE, self), version]
     }
 }
 

@@ -189,8 +189,7 @@ pub enum MonitorEvent {
         by: Obstacle,
         why: String,
     },
-    /// What is wrong with a resource that is starting or online, and has not failed. It holds until the
-    /// next one, or until the resource is in another state.
+    /// [`Self::Concerns`] of a monitor of 0.2.0, which runs until the guard is restarted.
     Concern {
         resource: ResourceId,
         what: Option<String>,
@@ -204,6 +203,12 @@ pub enum MonitorEvent {
     Stopped {
         resource: ResourceId,
         why: String,
+    },
+    /// What is wrong with a resource that is starting or online, and has not failed. It holds until the
+    /// next one, or until the resource is in another state.
+    Concerns {
+        resource: ResourceId,
+        all: Vec<crate::condition::Concern>,
     },
 }
 

@@ -1,26 +1,27 @@
 //! Notifications: their receivers, and how these are kept in the tree. `wolfpack-notify` composes and
 //! sends the messages.
 
+mod options;
+
 use schemars::JsonSchema;
-use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+pub use self::options::{Format, Options};
+use crate::event::Severity;
 use crate::health::{command, url_host};
+use crate::record::encode;
 use crate::secrets::Secret;
-use crate::tree::{TreeOp, TreeValue};
 
 /// Has a subkey for each receiver, with the following values.
 pub const KEY: &str = "Notifications";
 /// Its [`Channel`].
 pub const CHANNEL_VALUE: &str = "Channel";
+/// Its [`Options`], unless they are the default.
+pub const OPTIONS_VALUE: &str = "Options";
 /// Its [`Delivery`].
 pub const DELIVERY_VALUE: &str = "Delivery";
 /// The last [`Test`] that was asked for.
 pub const TEST_VALUE: &str = "Test";
-/// Under a node's [`crate::disks::readiness_key`]: not empty while its notifier does not run.
-pub const SILENT_VALUE: &str = "NotifierSilent";
-/// In the run directory: by when the notifier writes this file again, in nanoseconds since the boot.
-pub const BEAT_FILE: &str = "notify.beat";
 
 pub const RECEIVERS_MAX: usize = 32;
 const CHANNEL_BYTES_MAX: usize = 8192;
@@ -114,24 +115,6 @@ pub fn key(receiver: &str) -> String {
     format!("{KEY}/{receiver}")
 }
 
-/// The values are JSON, so that later releases can add fields.
-#[must_use]
-pub fn encode(content: &impl Serialize) -> String {
-    serde_json::to_string(content).unwrap_or_default()
-}
-
-#[must_use]
-pub fn set(key: String, name: &str, content: &impl Serialize) -> TreeOp {
-    TreeOp::SetValue { key, name: name.into(), value: TreeValue::Sz(encode(content)) }
-}
-
-/// None: the value is missing or damaged.
-#[must_use]
-pub fn decode<T: DeserializeOwned>(value: Option<&TreeValue>) -> Option<T> {
-    let TreeValue::Sz(text) = value? else { return None };
-    serde_json::from_str(text).ok()
-}
-
 /// Notifications as `status` has them.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize, JsonSchema)]
 pub struct NotifyStatus {
@@ -146,6 +129,11 @@ pub struct ReceiverStatus {
     pub name: String,
     /// For people, without secrets.
     pub channel: String,
+    /// Of a webhook: as chosen, or guessed from its URL.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub format: Option<Format>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub min_severity: Option<Severity>,
     /// Why the last attempt has failed.
     pub trouble: Option<String>,
 }

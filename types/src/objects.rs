@@ -148,6 +148,9 @@ pub struct Resource {
     pub state: ResourceState,
     pub state_by: Option<NodeInc>,
     pub state_why: String,
+    /// Volatile too. Rows have no place for it.
+    #[serde(skip)]
+    pub condition: crate::condition::Condition,
     /// Volatile: the load that it reports.
     pub reported: Option<u32>,
 }

@@ -149,6 +149,15 @@ pub enum PeerMessage {
     Key(Box<KeyMessage>),
     /// The connections of an address, between two services; no core sees it. From the third version on.
     Connections(Box<ConnectionList>),
+    /// A resource's recent output, between two services; no core sees it. From the fourth version on.
+    Output(OutputMessage),
+}
+
+/// `id` is the number of the asking service's request. Each of its instances counts from 1.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub enum OutputMessage {
+    Ask { id: u64, resource: String },
+    Answer { to: NodeInc, id: u64, outcome: Result<String, String> },
 }
 
 /// A database on its way to a node that is in no view. One message is under way: each is answered
@@ -210,9 +219,11 @@ impl PeerMessage {
         match self {
             // A copy is compared with nothing but itself, and with a log that only it moves. Events
             // carry their numbers, and those that are known are passed over.
-            Self::Copy(_) | Self::EventBatch(_) | Self::Proof(_) | Self::Connections(_) => {
-                Class::Bulk
-            }
+            Self::Copy(_)
+            | Self::EventBatch(_)
+            | Self::Proof(_)
+            | Self::Connections(_)
+            | Self::Output(_) => Class::Bulk,
             _ => Class::Control,
         }
     }

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::NodeId;
 use crate::mirror::{Choice, Good, MirrorRecord, PLAN_VALUE, STANDING_VALUE};
-use crate::notify::{decode, set};
+use crate::record::{Unreadable, decode, set};
 use crate::tree::{Precondition, Transaction, TreeValue};
 
 /// Has a subkey for each replicated resource, by the identity of its definition.
@@ -39,9 +39,17 @@ pub struct Copies {
 }
 
 impl Record {
-    /// None: there is none yet, or it is damaged.
-    pub fn read<'a>(value: impl Fn(&str) -> Option<&'a TreeValue>) -> Option<Self> {
-        Some(Self { standing: decode(value(STANDING_VALUE))?, copies: decode(value(PLAN_VALUE))? })
+    /// None: there is none yet.
+    ///
+    /// # Errors
+    /// One of its two values is damaged.
+    pub fn read<'a>(
+        key: &str,
+        value: impl Fn(&str) -> Option<&'a TreeValue>,
+    ) -> Result<Option<Self>, Unreadable> {
+        let standing = decode(key, STANDING_VALUE, value(STANDING_VALUE))?;
+        let copies = decode(key, PLAN_VALUE, value(PLAN_VALUE))?;
+        Ok(standing.zip(copies).map(|(standing, copies)| Self { standing, copies }))
     }
 
     /// The record by which the data on `node` replaces all other copies.

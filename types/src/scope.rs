@@ -62,14 +62,14 @@ impl Scope {
                 let filter = EventFilter { group, ..query.filter };
                 Ok(Request::Events(EventQuery { filter, ..query }))
             }
-            _ => Err(ErrorReply {
-                kind: ErrorKind::Invalid,
-                what: "a resource may not ask for this".into(),
-                advice: format!(
+            _ => Err(ErrorReply::new(
+                ErrorKind::Invalid,
+                "a resource may not ask for this",
+                format!(
                     "it has the key '{}', and the status and events of group '{}'",
                     self.key, self.group
                 ),
-            }),
+            )),
         }
     }
 }

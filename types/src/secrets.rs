@@ -83,7 +83,8 @@ pub fn is_secret_value(key: &str, name: &str) -> bool {
     is_private_key(key, name)
         || (key.starts_with(crate::replica::KEY) && name == crate::replica::PASSWORD_VALUE)
         || (key.starts_with(MIRRORS_KEY) && name == PLAN_VALUE)
-        || (key.starts_with(notify::KEY) && name == notify::CHANNEL_VALUE)
+        || (key.starts_with(notify::KEY)
+            && [notify::CHANNEL_VALUE, notify::OPTIONS_VALUE].contains(&name))
 }
 
 /// Takes out of the reply to a request what a caller with this right may not see. `key`: of the tree, if the request
@@ -160,6 +161,8 @@ mod tests {
             since_ms: None,
             restarts_in_ms: None,
             not_ended: false,
+            concerns: Vec::new(),
+            failures: None,
             reported_load: None,
             servers: Vec::new(),
             policy: BTreeMap::new(),

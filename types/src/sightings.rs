@@ -5,10 +5,6 @@ use serde::{Deserialize, Serialize};
 
 /// Under a node's [`crate::disks::readiness_key`]: a list of [`Sighting`]s, as JSON.
 pub const VALUE: &str = "Sightings";
-/// Beside it: not empty while the node's sentry completes no search.
-pub const SILENT_VALUE: &str = "SentrySilent";
-/// In the run directory: the boot time by which the sentry writes this file again.
-pub const BEAT_FILE: &str = "sentry.beat";
 /// In the run directory. The sentry closes a connection when its start guards match the database.
 pub const SOCKET: &str = "sentry.sock";
 /// In the run directory. The guard makes it; beside a guard of a former release no sentry runs.

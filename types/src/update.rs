@@ -8,6 +8,7 @@ use serde::de::Error;
 use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::cause::Cause;
+use crate::condition::Condition;
 use crate::membership::QuorumConfig;
 use crate::objects::{Cluster, Group, Node, Resource, ResourceState, Wanted};
 use crate::policy::Decision;
@@ -97,8 +98,8 @@ pub enum Update {
         group: GroupId,
         since: Seq,
     },
-    /// Volatile class: a resource's state as its owner sees it.
-    ResourceState {
+    /// [`Self::ResourceState`] between nodes below functional level 4. No core sees it ([`crate::legacy`]).
+    StateInWords {
         resource: ResourceId,
         by: NodeInc,
         state: ResourceState,
@@ -167,6 +168,14 @@ pub enum Update {
         group: GroupId,
         since: Seq,
     },
+    /// Volatile class: a resource's state as its owner sees it.
+    ResourceState {
+        resource: ResourceId,
+        by: NodeInc,
+        state: ResourceState,
+        why: String,
+        condition: Condition,
+    },
 }
 
 /// What has properties.
@@ -214,6 +223,7 @@ impl Update {
         matches!(
             self,
             Self::ResourceState { .. }
+                | Self::StateInWords { .. }
                 | Self::ResourceLoad { .. }
                 | Self::FailResource(_)
                 | Self::MoveQuorum { .. }
@@ -244,6 +254,9 @@ pub enum Refusal {
     /// A precondition of a transaction does not hold: what was expected, and what is.
     #[error("nothing was changed: {what} is {found}, and {wanted} was expected")]
     Precondition { what: String, wanted: String, found: String },
+    /// Something else must happen first. Below functional level 4 it travels as [`Self::Busy`].
+    #[error("{0}")]
+    State(String),
 }
 
 impl Refusal {

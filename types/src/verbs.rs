@@ -23,6 +23,8 @@ pub enum Server {
     Core,
     /// The core, which answers again and again until the client hangs up.
     Watch,
+    /// The service makes it a transaction on the records of one of its programs.
+    Records,
     /// What is around the core: disks, files, keys, the network driver. The core may be asked then.
     Service,
 }
@@ -56,7 +58,7 @@ impl Request {
     pub fn verb(&self) -> Verb {
         use Effect::{Act, Change, Question};
         use Right::{Administrator, Operator, Superuser, Viewer};
-        use Server::{Access, Core, Journal, Service, Watch};
+        use Server::{Access, Core, Journal, Records, Service, Watch};
         match self {
             Self::ClusterCreate { .. } => row(Administrator, Service, Change),
             Self::ClusterShutdown => row(Administrator, Core, Change),
@@ -124,10 +126,13 @@ impl Request {
             | Self::MirrorRemove { .. } => row(Administrator, Service, Change),
 
             Self::NotifyAdd { .. } | Self::NotifyRemove { .. } | Self::NotifyTest { .. } => {
-                row(Administrator, Core, Change)
+                row(Administrator, Records, Change)
+            }
+            Self::NotifyMute { .. } | Self::ProblemAcknowledge { .. } | Self::JobDismiss { .. } => {
+                row(Operator, Records, Change)
             }
 
-            Self::JobStart(_) | Self::JobCancel => row(Administrator, Core, Change),
+            Self::JobStart(_) | Self::JobCancel => row(Administrator, Records, Change),
 
             Self::Events(_) => row(Viewer, Journal, Question),
             Self::LogLevel { .. } => row(Administrator, Service, Act),

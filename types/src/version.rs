@@ -15,6 +15,9 @@ pub struct VersionRange {
 /// Where the functional level of the cluster is kept in its tree: every release can read it there.
 pub const LEVEL_KEY: &str = "Cluster";
 pub const LEVEL_VALUE: &str = "FunctionalLevel";
+/// Follows the name of what a lower level refuses.
+pub const UPGRADE_FIRST: &str = "needs a newer protocol version: install this release on all nodes, then run \
+                                 'wolfpack cluster upgrade'";
 
 impl VersionRange {
     /// What a cluster speaks whose functional level was never raised.
@@ -28,8 +31,11 @@ impl VersionRange {
     /// functional level on.
     pub const THIRD: u16 = 3;
 
+    /// Typed conditions and refusals between nodes, options of receivers, and silences.
+    pub const FOURTH: u16 = 4;
+
     /// What this release speaks.
-    pub const OWN: Self = Self { min: Self::FIRST, max: Self::THIRD };
+    pub const OWN: Self = Self { min: Self::FIRST, max: Self::FOURTH };
 
     /// The newest version that both speak; none if they have no version in common, or if one of
     /// the ranges is no range.

@@ -53,6 +53,11 @@ pub(crate) struct ChooseCopy {
     keep: String,
 }
 
+pub(crate) fn choose_replica(context: &Context, call: &Call) -> Answered {
+    let ChooseCopy { keep } = call.body()?;
+    context.change(call, &Request::GroupChoose { group: call.name(0), keep })
+}
+
 pub(crate) fn choose(context: &Context, call: &Call) -> Answered {
     let ChooseCopy { keep } = call.body()?;
     context.change(call, &Request::MirrorChoose { disk: call.name(0), keep })

@@ -101,7 +101,7 @@ fn apply(context: &Context, call: &Call, text: &str) -> Answered {
 /// What is wrong in a line of a text.
 fn wrong(line: usize, what: String) -> Mistake {
     let advice = String::new();
-    Mistake { index: line, error: ErrorReply { kind: ErrorKind::Invalid, what, advice } }
+    Mistake { index: line, error: ErrorReply::new(ErrorKind::Invalid, what, advice) }
 }
 
 fn stopped(why: Stopped) -> Problem {

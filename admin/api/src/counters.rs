@@ -2,8 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use wolfpack_types::event::{EventKind, Severity, StampedEvent};
-use wolfpack_types::objects::{OBJECTS_MAX, ResourceState};
+use wolfpack_insight::incident::is_failure;
+use wolfpack_types::event::{EventKind, StampedEvent};
+use wolfpack_types::objects::OBJECTS_MAX;
 
 /// Of one group.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -44,13 +45,7 @@ impl Counters {
                 counts.failovers += one;
                 counts.last_failover_ms = counts.last_failover_ms.max(Some(e.wall_us / 1000));
             }
-            // Remarks about it have the same state, and errors say what follows from the failure.
-            EventKind::ResourceState { state: ResourceState::Failed, ref name, .. }
-                if e.event.severity == Severity::Warning
-                    && e.event.text.starts_with(&format!("resource '{name}' is ")) =>
-            {
-                counts.failures += one;
-            }
+            _ if is_failure(e) => counts.failures += one,
             EventKind::ResourceRestart { .. } => counts.restarts += one,
             _ => {}
         }

@@ -8,6 +8,7 @@ use std::time::Duration;
 use serde_json::json;
 use wolfpack_insight::clock;
 use wolfpack_insight::incident::incidents;
+use wolfpack_insight::source;
 use wolfpack_os::lock;
 use wolfpack_types::api::{Reply, Request};
 
@@ -84,7 +85,7 @@ pub(crate) fn samples(context: &Context, _: &Call) -> Result<Answer, Problem> {
 
 /// When each failover and move of the last week began, and its length in microseconds.
 pub(crate) fn outages(context: &Context, _: &Call) -> Result<Answer, Problem> {
-    let (story, now_s) = (context.service.story()?, clock::now_us() / clock::SECOND);
+    let (story, now_s) = (source::story(&context.service)?, clock::now_us() / clock::SECOND);
     let all = incidents(&story);
     let points = all
         .iter()

@@ -50,6 +50,8 @@ mod tests;
 mod tls;
 mod tokens;
 mod visitors;
+#[cfg(test)]
+mod wordless_tests;
 
 use std::io;
 use std::net::IpAddr;

@@ -151,6 +151,20 @@ fn problems(page: &mut Page, s: &ClusterStatus) {
         let count = problems.iter().filter(|problem| problem.severity == severity).count();
         page.sample("problems", &[("severity", name)], count);
     }
+    page.gauge("problem", "An open problem; 0 while it is acknowledged or muted.");
+    let mut ids = std::collections::BTreeSet::new();
+    for p in problems.iter().filter(|p| ids.insert(&p.id)) {
+        let severity = format!("{:?}", p.severity).to_lowercase();
+        let mut labels = vec![("code", p.code.name()), ("id", &p.id), ("severity", &severity)];
+        // Prometheus has a label `job` of its own.
+        labels.extend(
+            p.about
+                .iter()
+                .map(|(kind, name)| (&**kind, &**name))
+                .filter(|(kind, _)| *kind != "job"),
+        );
+        page.sample("problem", &labels, u8::from(p.silence.is_none()));
+    }
 }
 
 fn nodes(page: &mut Page, s: &ClusterStatus) {

@@ -1,11 +1,11 @@
-//! Handlers for the receivers of notifications.
+//! Handlers for the receivers of notifications, acknowledgements and mutes.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
-use wolfpack_insight::receivers;
+use wolfpack_insight::{receivers, silences};
 use wolfpack_types::api::Request;
-use wolfpack_types::notify::Channel;
+use wolfpack_types::notify::{Channel, Options};
 
 use crate::answer::{Answer, Context};
 use crate::call::Call;
@@ -22,11 +22,16 @@ pub(crate) fn list(context: &Context, _: &Call) -> Answered {
 pub(crate) struct NewReceiver {
     name: String,
     channel: Channel,
+    #[serde(default)]
+    options: Options,
+    /// A receiver of this name gets these settings.
+    #[serde(default)]
+    replace: bool,
 }
 
 pub(crate) fn add(context: &Context, call: &Call) -> Answered {
-    let NewReceiver { name, channel } = call.body()?;
-    context.change(call, &Request::NotifyAdd { name, channel })
+    let NewReceiver { name, channel, options, replace } = call.body()?;
+    context.change(call, &Request::NotifyAdd { name, channel, options, replace })
 }
 
 pub(crate) fn remove(context: &Context, call: &Call) -> Answered {
@@ -54,4 +59,40 @@ pub(crate) fn tested(context: &Context, call: &Call) -> Answered {
         trouble: tested.and_then(|t| t.trouble),
     });
     Answer::json(&json!({ "results": all.collect::<Vec<_>>() }))
+}
+
+#[derive(Deserialize, JsonSchema, Debug)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Acknowledge {
+    id: String,
+    #[serde(default)]
+    comment: String,
+    /// Takes an acknowledgement back.
+    #[serde(default)]
+    undo: bool,
+}
+
+pub(crate) fn acknowledge(context: &Context, call: &Call) -> Answered {
+    let Acknowledge { id, comment, undo } = call.body()?;
+    let request = match undo {
+        true => Request::ProblemAcknowledge { problem: id, severity: None, comment },
+        false => silences::acknowledge(&context.service.summary()?, &id, comment)?,
+    };
+    context.change(call, &request)
+}
+
+#[derive(Deserialize, JsonSchema, Debug)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Mute {
+    /// 0 ends the mute.
+    seconds: u64,
+    /// A code, an id, or its first parts. None: all messages.
+    only: Option<String>,
+    #[serde(default)]
+    comment: String,
+}
+
+pub(crate) fn mute(context: &Context, call: &Call) -> Answered {
+    let Mute { seconds, only, comment } = call.body()?;
+    context.change(call, &silences::mute(seconds, only.as_deref(), comment)?)
 }

@@ -230,6 +230,8 @@ fn incidents(schemas: &mut Schemas) -> Value {
             "groups": list(&json!({ "type": "string" })),
             "from_us": whole,
             "took_ms": whole,
+            "lasts": { "type": "boolean" },
+            "failures": whole,
             "stages": list(&stage),
             "until_owner": { "anyOf": [stage, { "type": "null" }] },
             "events": list(&event(schemas)),

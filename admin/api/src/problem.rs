@@ -4,7 +4,7 @@
 use hyper::StatusCode;
 use serde::Serialize;
 use wolfpack_client::ClientError;
-use wolfpack_types::api::{ErrorKind, ErrorReply, Mistake};
+use wolfpack_types::api::{ErrorKind, ErrorReply, Mistake, Reason};
 
 /// A request that was not carried out.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize)]
@@ -138,11 +138,6 @@ impl Problem {
     }
 }
 
-/// The socket and the messages between nodes have one released kind, `busy`, for "later" and for "not in
-/// this state". A refusal of the second sort says what must happen before, by one of these.
-const LASTING: [&str; 5] =
-    [" first", "; fix that", "' is evicted", " only while ", "nothing was changed: "];
-
 impl From<ErrorReply> for Problem {
     fn from(refusal: ErrorReply) -> Self {
         let kind = match refusal.kind {
@@ -153,7 +148,7 @@ impl From<ErrorReply> for Problem {
             ErrorKind::Busy => Kind::Busy,
             ErrorKind::Internal => Kind::Internal,
         };
-        let lasts = kind == Kind::Busy && LASTING.iter().any(|words| refusal.what.contains(words));
+        let lasts = matches!(refusal.reason, Some(Reason::State | Reason::Changed));
         let problem = Self::new(kind, refusal.what, refusal.advice);
         if lasts {
             Self {
@@ -171,7 +166,9 @@ impl From<ClientError> for Problem {
     fn from(error: ClientError) -> Self {
         let kind = match error {
             ClientError::Refused(refusal) => return refusal.into(),
-            ClientError::Garbled { .. } | ClientError::Unexpected { .. } => Kind::Internal,
+            ClientError::Garbled { .. }
+            | ClientError::Unexpected { .. }
+            | ClientError::Unreadable(_) => Kind::Internal,
             _ => Kind::NotRunning,
         };
         Self::new(kind, error.to_string(), error.advice())

@@ -3,7 +3,7 @@
 use serde_json::json;
 use wolfpack_insight::incident::incidents;
 use wolfpack_insight::why::{self, Subject};
-use wolfpack_insight::{Service, clock, readiness};
+use wolfpack_insight::{Service, clock, readiness, source};
 use wolfpack_types::api::{GroupStatus, NodeStatus, Reply, Request, ResourceStatus};
 use wolfpack_types::disks::{DISKS_KEY, Disk};
 use wolfpack_types::event::{EventFilter, EventKind, Severity};
@@ -72,7 +72,7 @@ pub(crate) fn node_tag(node: &NodeStatus) -> String {
 }
 
 pub(crate) fn overview(context: &Context, _: &Call) -> Answered {
-    Answer::json(&context.service.overview()?)
+    Answer::json(&source::overview(&context.service)?)
 }
 
 /// The cluster without what has an address of its own.
@@ -133,7 +133,9 @@ pub(crate) fn resource(context: &Context, call: &Call) -> Answered {
 }
 
 pub(crate) fn output(context: &Context, call: &Call) -> Answered {
-    match context.ask(&Request::ResourceOutput { resource: call.name(0) })? {
+    match context
+        .ask(&Request::ResourceOutput { resource: call.name(0), node: call.text("node") })?
+    {
         Reply::Controlled { output } => {
             Answer::json(&json!({ "lines": output.lines().collect::<Vec<_>>() }))
         }
@@ -285,7 +287,7 @@ pub(crate) fn events(context: &Context, call: &Call) -> Answered {
 }
 
 pub(crate) fn failovers(context: &Context, call: &Call) -> Answered {
-    let story = context.service.story()?;
+    let story = source::story(&context.service)?;
     let budget = context.service.summary()?.budget;
     let all = incidents(&story);
     let count = call.number("limit", EVENTS_MAX)?.unwrap_or(10) as usize;

@@ -167,7 +167,7 @@ impl ProblemBody {
         } else {
             self.advice
         };
-        ErrorReply { kind, what: self.detail, advice }
+        ErrorReply::new(kind, self.detail, advice)
     }
 }
 
@@ -280,10 +280,7 @@ mod tests {
             ProblemBody { kind, detail: "x".into(), advice: "y".into() }.refusal()
         };
         assert_eq!(told("unknown").kind, ErrorKind::Unknown);
-        assert_eq!(
-            told("forbidden"),
-            ErrorReply { kind: ErrorKind::Invalid, what: "x".into(), advice: "y".into() }
-        );
+        assert_eq!(told("forbidden"), ErrorReply::new(ErrorKind::Invalid, "x", "y"));
         assert!(told("not-logged-in").advice.contains("wolfpack login"));
     }
 }

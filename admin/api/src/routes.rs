@@ -166,7 +166,10 @@ pub(crate) static ROUTES: &[Route] = &[
     begin("/v1/resources/{resource}/online", change::resource_online),
     begin("/v1/resources/{resource}/offline", change::resource_offline),
     post("/v1/resources/{resource}/fail", change::fail_resource),
-    private("/v1/resources/{resource}/output", read::output),
+    Route {
+        query: &[("node", "On this node, and not on its owner")],
+        ..private("/v1/resources/{resource}/output", read::output)
+    },
     get("/v1/resource-types", read::resource_types),
     post("/v1/resource-types", change::add_type),
     get("/v1/resource-types/{type}", read::resource_type),
@@ -223,6 +226,9 @@ pub(crate) static ROUTES: &[Route] = &[
     delete("/v1/receivers/{receiver}", notifications::remove),
     post("/v1/receivers/{receiver}/test", notifications::test),
     private("/v1/receivers/{receiver}/test", notifications::tested),
+    operate("/v1/problems/acknowledge", notifications::acknowledge),
+    operate("/v1/problems/mute", notifications::mute),
+    post("/v1/groups/{group}/choose", change_mirror::choose_replica),
     private("/v1/roles", jobs::roles),
     post("/v1/roles", jobs::create_role),
     post("/v1/roles/{group}/check", jobs::check_role),

@@ -23,7 +23,7 @@ use crate::fixtures;
 use lab::{Lab, TOKEN};
 
 fn refusal(kind: ErrorKind, what: &str, advice: &str) -> Reply {
-    Reply::Error(ErrorReply { kind, what: what.into(), advice: advice.into() })
+    Reply::Error(ErrorReply::new(kind, what, advice))
 }
 
 /// A service with one group that can be changed.

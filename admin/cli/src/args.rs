@@ -98,6 +98,9 @@ pub(crate) enum Command {
     /// Export and apply groups and resources as a file; check a node's file
     #[command(subcommand)]
     Config(Config),
+    /// List the open problems with their ids, and acknowledge one
+    #[command(subcommand)]
+    Problem(crate::problem::Problem),
     /// Send incidents and problems to a webhook, a mail address or a program
     #[command(subcommand)]
     Notify(crate::notify::Notify),
@@ -310,8 +313,13 @@ pub(crate) enum Resource {
         /// Its new name
         to: String,
     },
-    /// Show what an application or unit that is online on this node has written last
-    Output { name: String },
+    /// Show what an application or unit has written last, or before it failed
+    Output {
+        name: String,
+        /// Default: its owner
+        #[arg(long)]
+        node: Option<String>,
+    },
     /// Send a control code to a plug-in's resource that is online on this node, and print its answer
     Control {
         name: String,

@@ -6,7 +6,7 @@ use clap::Args;
 use serde_json::json;
 use wolfpack_client::ClientError;
 use wolfpack_insight::access;
-use wolfpack_types::api::{ErrorKind, Reply, Request};
+use wolfpack_types::api::{Reason, Reply, Request};
 use wolfpack_types::caller::Right;
 
 use crate::access::right;
@@ -68,9 +68,7 @@ fn in_link(host: &str) -> Result<String, String> {
 /// Who may not make links can log in all the same.
 fn explained(error: ClientError) -> Failure {
     match error {
-        ClientError::Refused(refusal)
-            if refusal.kind == ErrorKind::Invalid && refusal.what.contains("right") =>
-        {
+        ClientError::Refused(refusal) if refusal.reason == Some(Reason::Forbidden) => {
             let advice = "ask an administrator for a link ('wolfpack console --right operator'), or open \
                           the console of a node and log in with your password";
             Failure::new(Exit::Invalid, refusal.what, advice)

@@ -11,6 +11,7 @@ use serde_json::{Value, json};
 use wolfpack_types::api::Request;
 use wolfpack_types::caller::Right;
 use wolfpack_types::membership::{REMOTE_WITNESS, shown_place};
+use wolfpack_types::redaction::Secrets;
 use wolfpack_types::secrets;
 
 use crate::exit::{Exit, Failure};
@@ -122,8 +123,17 @@ fn collect(session: &Session, output: &mut Output, place: &Path) -> Result<(), F
         keep(file, &serde_json::to_string_pretty(&without_secrets(said)).unwrap_or_default())?;
     }
     output.progress("reading logs and states");
+    // The journal has what programs have printed, unchanged.
+    let mut given = Secrets::default();
+    for r in session.service().summary().map(|status| status.resources).unwrap_or_default() {
+        given.add_resource(&r.kind, &r.properties);
+    }
+    let is_file = |path: &&str| Path::new(path).is_file();
+    let given = given.with_files(|path| {
+        Some(wolfpack_os::read_config(Some(path).filter(is_file)?.as_ref()).ok()?.into())
+    });
     for (file, command) in TOOLS {
-        keep(file, &scrubbed(&said(command)))?;
+        keep(file, &scrubbed(&given.hide(&said(command))))?;
     }
     let places = Places::default();
     for name in ["events.jsonl.1", "events.jsonl", "events-others.jsonl"] {

@@ -9,6 +9,7 @@ use wolfpack_resource::equipment::lack;
 use wolfpack_types::config::{Config, Network, Role};
 use wolfpack_types::equipment::Equipment;
 use wolfpack_types::kinds::built_in;
+use wolfpack_types::lack::Lacking;
 
 use crate::session::{CONFIG, Session};
 use crate::table::clean;
@@ -32,9 +33,9 @@ pub(crate) fn warn(name: &str, kind: &str, properties: &BTreeMap<String, String>
 /// What the service has against the address of a resource that was just created.
 pub(crate) fn misplaced(session: &Session, name: &str, kind: &str) -> Option<String> {
     built_in(kind)?.traits.address.as_ref()?;
-    let about = format!(" of resource '{name}' is on network ");
-    let unready = session.service().summary().ok()?.unready;
-    unready.iter().find(|said| said.contains(&about)).map(|said| clean(said))
+    let is_its = |of: &Lacking| matches!(of, Lacking::Subnet { resource, .. } if resource == name);
+    let lacks = session.service().summary().ok()?.lacks;
+    lacks.iter().find(|lack| is_its(&lack.of)).map(|lack| clean(&lack.to_string()))
 }
 
 fn of_network(networks: &[Network], name: &str) -> Option<String> {

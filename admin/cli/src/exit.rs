@@ -3,7 +3,7 @@
 use std::process::ExitCode;
 
 use wolfpack_client::ClientError;
-use wolfpack_types::api::ErrorKind;
+use wolfpack_types::api::{ErrorKind, Reason};
 
 /// Exit codes. Stable: scripts test for them.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -51,11 +51,12 @@ pub(crate) struct Failure {
     pub(crate) what: String,
     /// What to do about it; may be empty.
     pub(crate) advice: String,
+    pub(crate) reason: Option<Reason>,
 }
 
 impl Failure {
     pub(crate) fn new(exit: Exit, what: impl Into<String>, advice: impl Into<String>) -> Self {
-        Self { exit, what: what.into(), advice: advice.into() }
+        Self { exit, what: what.into(), advice: advice.into(), reason: None }
     }
 }
 
@@ -68,7 +69,9 @@ impl From<ClientError> for Failure {
             | ClientError::Closed { .. }
             | ClientError::Io { .. }
             | ClientError::Unreachable { .. } => Exit::NotRunning,
-            ClientError::Garbled { .. } | ClientError::Unexpected { .. } => Exit::Internal,
+            ClientError::Garbled { .. }
+            | ClientError::Unexpected { .. }
+            | ClientError::Unreadable(_) => Exit::Internal,
             ClientError::Refused(refusal) => match refusal.kind {
                 ErrorKind::Invalid | ErrorKind::Exists => Exit::Invalid,
                 ErrorKind::Unknown => Exit::Unknown,
@@ -81,6 +84,7 @@ impl From<ClientError> for Failure {
         if let ClientError::Io { source, .. } = &error {
             what = format!("{what}: {source}");
         }
-        Self { exit, what, advice: error.advice().to_owned() }
+        let reason = if let ClientError::Refused(refusal) = &error { refusal.reason } else { None };
+        Self { exit, what, advice: error.advice().to_owned(), reason }
     }
 }

@@ -4,6 +4,7 @@
 use std::fmt::Write as _;
 
 use clap::Args as ClapArgs;
+use wolfpack_insight::source;
 use wolfpack_types::api::BudgetStatus;
 use wolfpack_types::event::{EventFilter, EventId, EventQuery, Severity, StampedEvent};
 
@@ -96,7 +97,7 @@ pub(crate) fn log(session: &Session, output: &mut Output, wanted: &Log) -> Resul
         return follow(session, output, wanted);
     }
     if wanted.incidents || wanted.incident.is_some() {
-        let story = session.service().story()?;
+        let story = source::story(&session.service())?;
         let budget = session.service().status()?.budget;
         let all = incidents(&story);
         return match &wanted.incident {

@@ -44,6 +44,7 @@ mod overview;
 #[cfg(test)]
 mod pages;
 mod policy;
+mod problem;
 mod reach;
 mod remote;
 mod render;

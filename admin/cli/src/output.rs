@@ -109,6 +109,7 @@ impl Output {
                 "exit": failure.exit as u8,
                 "what": failure.what,
                 "advice": failure.advice,
+                "reason": failure.reason,
             });
             // There is no further place to complain to.
             let _ = self.line(&value.to_string());

@@ -6,13 +6,14 @@
 use std::collections::BTreeMap;
 
 use wolfpack_insight::overview::{GroupLine, NodeLine, Overview, QuorumLine};
+use wolfpack_insight::silences;
 use wolfpack_types::api::NodeState;
 use wolfpack_types::copies::{Health, MirrorStatus};
 use wolfpack_types::event::Severity;
 use wolfpack_types::objects::{GroupState, Wanted};
 
 use crate::clock;
-use crate::problems::Problem;
+use crate::problems::{Code, Problem};
 use crate::render::UNKNOWN;
 use crate::screen::{Screen, Tint};
 use crate::table::{Table, clean};
@@ -76,6 +77,9 @@ fn headline(seen: &Overview, now_us: u64, screen: Screen) -> String {
     let state: Vec<String> =
         [many(errors, "error"), many(warnings, "warning")].into_iter().flatten().collect();
     let (state, tint) = match (errors, warnings) {
+        (0, 0) if seen.problems.iter().any(|p| p.code == Code::JobRunning) => {
+            ("planned work is under way".to_owned(), Tint::Plain)
+        }
         (0, 0) => ("all is well".to_owned(), Tint::Good),
         (0, _) => (state.join(", "), Tint::Warn),
         _ => (state.join(", "), Tint::Bad),
@@ -95,10 +99,12 @@ fn told(problems: &[Problem], now_us: u64, screen: Screen, rows: Option<usize>) 
     for (i, p) in problems.iter().enumerate() {
         let (label, tint) = match p.severity {
             Severity::Error => ("ERROR", Tint::Bad),
-            _ => ("WARNING", Tint::Warn),
+            Severity::Warning => ("WARNING", Tint::Warn),
+            Severity::Info => ("NOTE", Tint::Plain),
         };
         let what = wrapped(&since_when(p, now_us), screen);
-        let advice = wrapped(&p.advice, screen);
+        let mut advice = wrapped(&p.advice, screen);
+        advice.extend(p.silence.iter().flat_map(|s| wrapped(&silences::in_words(s), screen)));
         if rows.is_some_and(|rows| i > 0 && lines + what.len() + advice.len() > rows) {
             let more = format!("and {} more: enlarge the window", problems.len() - i);
             out.push_str(&format!("{:LABEL$}{}\n", "", screen.paint(Tint::Faint, &more)));

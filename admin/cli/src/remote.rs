@@ -193,7 +193,7 @@ impl Door for Far {
                 Exit::Unknown => ErrorKind::Unknown,
                 _ => ErrorKind::Internal,
             };
-            ClientError::Refused(ErrorReply { kind, what: failure.what, advice: failure.advice })
+            ClientError::Refused(ErrorReply::new(kind, failure.what, failure.advice))
         })?;
         known.reach(First::Nothing, self.patience)
     }

@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 
 use clap::{ArgGroup, Args, Subcommand, ValueEnum};
 use serde_json::json;
+use wolfpack_client::ClientError;
 use wolfpack_jobs::role::file;
 use wolfpack_jobs::stored;
 use wolfpack_types::domain::Domain;
@@ -154,7 +155,10 @@ impl Create {
 fn list(session: &Session, output: &mut Output) -> Result<(), Failure> {
     // The files can be listed without a cluster, and by every user.
     let service = session.service();
-    let known = stored::roles(&service).and_then(|roles| Ok((roles, service.summary()?))).ok();
+    let known = match stored::roles(&service).and_then(|roles| Ok((roles, service.summary()?))) {
+        Err(e @ ClientError::Unreadable(_)) => return Err(e.into()),
+        read => read.ok(),
+    };
     let (mut table, mut all) = (Table::new(&["ROLE", "GROUPS", "ABOUT"]), Vec::new());
     for (name, path) in file::all() {
         let groups: Option<Vec<&str>> = known.as_ref().map(|(roles, s)| {
@@ -172,7 +176,10 @@ fn list(session: &Session, output: &mut Output) -> Result<(), Failure> {
     }
     let text =
         if all.is_empty() { "this machine has no role files".into() } else { table.render(0) };
-    output.local(&json!({ "reply": "roles", "roles": all }), &text)
+    let made = known.iter().flat_map(|(roles, s)| roles.iter().map(|role| {
+        json!({ "group": role.group(s).map_or(&role.name, |g| &g.name), "nodes": role.nodes, "values": role.values })
+    }));
+    output.local(&json!({ "reply": "roles", "roles": all, "made": Vec::from_iter(made) }), &text)
 }
 
 fn show(output: &mut Output, role: &str) -> Result<(), Failure> {

@@ -146,6 +146,7 @@ fn carry_out(session: &Session, output: &mut Output, command: &Command) -> Resul
         }
         Command::Role(command) => crate::role::run(session, output, command),
         Command::Job(command) => crate::job::run(session, output, command),
+        Command::Problem(command) => crate::problem::run(session, output, command),
         Command::Notify(command) => crate::notify::run(session, output, command),
         Command::Api(command) => crate::api::run(session, output, command),
         Command::Access(command) => crate::access::run(session, output, command),
@@ -278,9 +279,11 @@ fn resource(session: &Session, output: &mut Output, command: &Resource) -> Resul
             let request = Request::ResourceRename { resource: name.clone(), to: to.clone() };
             session.change(output, &request, &format!("resource '{name}' is now '{to}'"))
         }
-        Resource::Output { name } => {
-            show(session, output, &Request::ResourceOutput { resource: name.clone() })
-        }
+        Resource::Output { name, node } => show(
+            session,
+            output,
+            &Request::ResourceOutput { resource: name.clone(), node: node.clone() },
+        ),
         Resource::Control { name, code, input } => {
             let (resource, input) = (name.clone(), input.clone());
             show(

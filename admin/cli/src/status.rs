@@ -5,6 +5,7 @@ use std::io::{self, Write};
 use std::time::Duration;
 
 use serde_json::{Value, json};
+use wolfpack_insight::source;
 use wolfpack_types::api::{ClusterStatus, Reply};
 use wolfpack_types::event::{EventQuery, StampedEvent};
 
@@ -39,7 +40,7 @@ pub(crate) fn status(session: &Session, output: &mut Output) -> Result<(), Failu
     if session.json {
         return output.local(&with_problems(&service.status()?)?, "");
     }
-    output.text(&overview(&service.overview()?, clock::now_us(), Screen::here()))
+    output.text(&overview(&source::overview(&service)?, clock::now_us(), Screen::here()))
 }
 
 /// Shows the cluster until a key is pressed. Where there is no terminal: one status after the other.
@@ -73,7 +74,7 @@ pub(crate) fn watch(session: &Session, output: &mut Output) -> Result<(), Failur
 fn page(session: &Session, screen: Screen) -> String {
     let (rows, columns) = screen.size.unwrap_or((24, 80));
     let now = clock::now_us();
-    let mut lines: Vec<String> = match session.service().overview().map_err(Failure::from) {
+    let mut lines: Vec<String> = match source::overview(&session.service()).map_err(Failure::from) {
         Ok(seen) => overview(&seen, now, screen).lines().map(str::to_owned).collect(),
         Err(failure) => {
             let what = screen.paint(Tint::Bad, &clean(&failure.what));

@@ -182,6 +182,7 @@ mod tests {
                 instances: Vec::new(),
                 needs: Vec::new(),
                 guest: None,
+                awaits: None,
                 failover: None,
                 protection: Protection::Lease,
                 decision: Default::default(),

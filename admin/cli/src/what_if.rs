@@ -6,6 +6,7 @@ use std::fmt::Write as _;
 use clap::Subcommand;
 use serde_json::json;
 use wolfpack_insight::forecast::{last_start, without_network};
+use wolfpack_insight::source;
 use wolfpack_types::api::{Reply, Request};
 use wolfpack_types::forecast::{Forecast, Supposition};
 
@@ -48,7 +49,7 @@ pub(crate) fn what_if(
     let Reply::Forecast(forecast) = &reply else {
         return Err(Failure::new(Exit::Internal, "the service returned no forecast", ""));
     };
-    let story = if session.json { Story::default() } else { session.service().story()? };
+    let story = if session.json { Story::default() } else { source::story(&session.service())? };
     output.reply(&reply, || told(forecast, what, &story))
 }
 
@@ -146,6 +147,7 @@ fn network_fails(session: &Session, output: &mut Output, network: &str) -> Resul
     let question = Request::NetworkStatus { network: Some(network.into()), paths: false };
     session.ask(&question)?;
     let lines = without_network(&session.service().status()?, network);
+    let lines = Vec::from_iter(lines.into_iter().map(|(_, line)| line));
     output.local(&json!({ "reply": "forecast-network", "lines": lines }), &lines.join("\n"))
 }
 

@@ -57,7 +57,7 @@ fn every_kind_of_refusal_has_its_exit_code_and_its_advice() {
     for (kind, code) in cases {
         let dir = tempfile::tempdir().unwrap();
         let socket = dir.path().join("s");
-        let refusal = ErrorReply { kind, what: "it is not so".into(), advice: "make it so".into() };
+        let refusal = ErrorReply::new(kind, "it is not so", "make it so");
         let served = service(&socket, vec![vec![Reply::Error(refusal)]]);
         let output = wolfpack(&socket, &["group", "online", "web"]);
         assert_eq!(output.status.code(), Some(code), "{kind:?}");
@@ -135,6 +135,7 @@ fn group(state: GroupState) -> Reply {
         instances: Vec::new(),
         needs: Vec::new(),
         guest: None,
+        awaits: None,
         failover: None,
         protection: Protection::Lease,
         decision: Default::default(),

@@ -7,7 +7,7 @@ use wolfpack_types::access::{
 use wolfpack_types::api::{ErrorKind, Reply, Request};
 use wolfpack_types::tree::TreeKey;
 
-use crate::problems::Problem;
+use crate::problems::{Code, Problem};
 use crate::{Service, clock};
 
 /// Reads them; what was never set is as it is by default.
@@ -75,36 +75,37 @@ pub(crate) fn problems(api: &ApiStatus, now_s: u64) -> Vec<Problem> {
     let mut out = Vec::new();
     for (node, why) in api.nodes.iter().filter(|(_, why)| !why.is_empty()) {
         let what = format!("the Cluster API cannot listen on node '{node}': {why}");
-        out.push(Problem::warning(what, "'wolfpack api enable' takes another --port or --listen"));
+        out.push(Code::ApiDown.warning(
+            &[node],
+            what,
+            "'wolfpack api enable' takes another --port or --listen",
+        ));
     }
     if let Some(end) = api.certificate_ends_s.filter(|&end| end <= now_s + NOTICE_S) {
         let advice = "run 'wolfpack api enable' with a new --certificate, or --cluster-certificate";
         let what = format!("the certificate of the Cluster API {}", ends(end));
-        out.push(Problem::warning(what, advice).about("certificate"));
+        out.push(Code::CertificateExpires.warning(&[], what, advice));
     }
     // One that has long expired is missed by no program.
     let mut due: Vec<_> =
         api.tokens_end_s.iter().filter(|(_, end)| end.abs_diff(now_s) <= NOTICE_S).collect();
     due.retain(|(name, _)| !api.short_lived.contains(name));
     due.sort_by_key(|(_, end)| **end);
-    if let [(name, end), others @ ..] = &due[..] {
-        let more = match others.len() {
-            0 => String::new(),
-            more => format!("; {more} more are in 'wolfpack access list'"),
-        };
+    for (name, end) in due {
         let advice = format!(
             "give its program a new one ('wolfpack access create'), then run 'wolfpack access revoke {name}'"
         );
-        out.push(
-            Problem::warning(format!("token '{name}' {}{more}", ends(**end)), advice)
-                .about(format!("token {name}")),
-        );
+        out.push(Code::TokenExpires.warning(
+            &[name],
+            format!("token '{name}' {}", ends(*end)),
+            advice,
+        ));
     }
     if !api.uncovered.is_empty() {
         let what = format!("the API's certificates lack the names {}", api.uncovered.join(", "));
         let advice = "run 'wolfpack api enable' on a node; clients that use these names then need the \
                       new 'wolfpack api certificate'";
-        out.push(Problem::warning(what, advice));
+        out.push(Code::CertificateNames.warning(&[], what, advice));
     }
     out
 }
@@ -132,7 +133,7 @@ mod tests {
             "{soon:?}"
         );
         assert!(
-            soon[1].starts_with("token 'wall' expires") && soon[1].contains("1 more"),
+            soon[1].starts_with("token 'wall' expires") && soon[2].contains("'ci'"),
             "{soon:?}"
         );
         let late = said(END + 2 * NOTICE_S);

@@ -53,6 +53,7 @@ pub(crate) fn group(state: GroupState) -> GroupStatus {
         instances: Vec::new(),
         needs: Vec::new(),
         guest: None,
+        awaits: None,
         failover: None,
         protection: Protection::Reserved,
         decision: Default::default(),
@@ -76,6 +77,8 @@ pub(crate) fn resource(state: ResourceState, why: &str) -> ResourceStatus {
         since_ms: None,
         restarts_in_ms: None,
         not_ended: false,
+        concerns: Vec::new(),
+        failures: None,
         reported_load: None,
         servers: Vec::new(),
         properties: BTreeMap::from([("address".into(), "10.0.0.5/24".into())]),
@@ -157,30 +160,11 @@ pub(crate) fn status() -> ClusterStatus {
         lease_ms: Some(1900),
         commit_seq: 7,
         protocol: 1,
-        next_protocol: None,
-        stuck: Vec::new(),
-        joining: Vec::new(),
-        refused: BTreeMap::new(),
-        watchdog: None,
-        held_ms: None,
-        budget: None,
-        policy: BTreeMap::new(),
-        unready: Vec::new(),
-        exposed: Vec::new(),
-        nearly_full: Vec::new(),
-        sightings: Vec::new(),
-        unsearched: Vec::new(),
-        twins: [].into(),
-        misplaced: Vec::new(),
-        notifications: None,
-        log_level: None,
-        mirrors: Vec::new(),
-        damaged_mirrors: Vec::new(),
-        api: None,
         nodes: vec![node(1, "a", NodeState::Up), node(2, "b", NodeState::Up)],
         groups: vec![group(GroupState::Online)],
         resources: vec![resource(ResourceState::Online, "")],
         quorum: quorum(true),
+        ..ClusterStatus::default()
     }
 }
 
@@ -235,6 +219,8 @@ pub(crate) fn power_cut() -> Vec<StampedEvent> {
         name: "web".into(),
         owner,
         failover: true,
+        first: false,
+        because: "a was lost".into(),
     };
     let down = EventKind::NodeState { node: node_id(1), state: NodeState::Down, was: None };
     let stage = EventKind::RegroupStage { stage: Stage::Activate, ballot: ballot() };

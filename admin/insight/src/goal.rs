@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use wolfpack_types::api::{GroupStatus, Reply, Request, ResourceStatus};
-use wolfpack_types::copies::STAYS;
 use wolfpack_types::objects::{GroupState, ResourceState, Wanted};
 
 use crate::guests;
@@ -158,8 +157,8 @@ fn drain_progress(node: &str, groups: &[GroupStatus]) -> Progress {
     for group in left(node, groups) {
         state.extend(guests::progress(group).map(|copied| format!("; '{}': {copied}", group.name)));
         state.extend(guests::stuck(group).map(|why| format!("; {why}")));
-        if let Some((_, why)) = group.because.split_once(STAYS) {
-            state += &format!("; '{}' waits for node{why}", group.name);
+        if let Some((next, why)) = &group.awaits {
+            state += &format!("; '{}' waits for node '{next}': {why}", group.name);
         }
     }
     // It is to go, and cannot be ended.

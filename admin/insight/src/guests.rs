@@ -3,7 +3,7 @@
 use wolfpack_types::api::GroupStatus;
 use wolfpack_types::guest::Way;
 
-use crate::problems::Problem;
+use crate::problems::{Code, Problem};
 
 /// None: it is not migrating.
 #[must_use]
@@ -23,11 +23,20 @@ pub(crate) fn problems(g: &GroupStatus) -> impl Iterator<Item = Problem> {
         let Way::Impossible(why) = way else { return None };
         let what = format!("node {node} cannot take the guest of group '{}': {why}", g.name);
         Some(
-            Problem::warning(what, "correct it there; that is noticed within a minute")
-                .about(format!("guest {} {node}", g.name)),
+            Code::GuestUnfit
+                .warning(
+                    &[&g.name, node],
+                    what,
+                    "correct it there; that is noticed within a minute",
+                )
+                .explained_by(node),
         )
     });
     unfit.chain(stuck(g).map(|what| {
-        Problem::warning(what, "the guest keeps running, and it is tried again every minute")
+        Code::GuestStuck.warning(
+            &[&g.name],
+            what,
+            "the guest keeps running, and it is tried again every minute",
+        )
     }))
 }

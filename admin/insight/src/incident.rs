@@ -1,6 +1,8 @@
 //! Incidents: extracts from the event timeline whatever moved or stopped a group, and compares each
 //! stage with the configured time budget. Pure.
 
+mod attempts;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Serialize, Serializer};
@@ -26,6 +28,8 @@ pub struct Incident<'a> {
     pub groups: BTreeSet<&'a str>,
     /// What led to its first event is not known here (not yet, or no longer).
     pub torn: bool,
+    /// A resource has failed, and its group is still down.
+    pub lasts: bool,
 }
 
 /// A part of the time that it took.
@@ -53,7 +57,10 @@ pub struct Report<'a> {
     /// Its beginning, in UTC.
     pub from: String,
     pub from_us: u64,
+    /// Of one that lasts: until its last failure.
     pub took_ms: u64,
+    pub lasts: bool,
+    pub failures: usize,
     pub stages: Vec<Stage>,
     pub until_owner: Option<Stage>,
     pub events: &'a [&'a StampedEvent],
@@ -83,7 +90,8 @@ pub fn incidents(story: &Story) -> Vec<Incident<'_>> {
         }
     }
     let trees = ended.into_iter().chain(trees.into_values());
-    let mut all: Vec<Incident<'_>> = trees.filter_map(|events| incident(events, &roots)).collect();
+    let mut all =
+        attempts::joined(story, trees.filter_map(|events| incident(events, &roots)).collect());
     let epochs = epochs(story);
     let epoch = |i: &Incident<'_>| i.events.iter().filter_map(|e| epochs.get(&e.id)).max().copied();
     all.sort_by_key(|i| std::cmp::Reverse((epoch(i), i.began_us())));
@@ -133,7 +141,7 @@ fn incident<'a>(
     let groups: BTreeSet<&str> = hits.filter_map(|e| e.about.group.as_deref()).collect();
     let torn =
         events.first().and_then(|e| e.cause).is_some_and(|cause| !roots.contains_key(&cause));
-    (!groups.is_empty()).then_some(Incident { events, groups, torn })
+    (!groups.is_empty()).then_some(Incident { events, groups, torn, lasts: false })
 }
 
 /// Whether a group changed hands, or something of it failed. Its first owner is no change, nor is
@@ -141,9 +149,8 @@ fn incident<'a>(
 #[must_use]
 pub fn hits(e: &StampedEvent) -> bool {
     match &e.event.kind {
-        EventKind::GroupOwner { name, .. } => {
-            !wolfpack_types::instances::is_instance(name)
-                && !e.event.text.ends_with("it was created there")
+        EventKind::GroupOwner { name, first, .. } => {
+            !first && !wolfpack_types::instances::is_instance(name)
         }
         EventKind::GroupMoving { .. } => true,
         _ => fails(e),
@@ -159,7 +166,26 @@ fn fails(e: &StampedEvent) -> bool {
     }
 }
 
+/// Whether a resource has just failed. Further events of that state are remarks, or say what follows.
+#[must_use]
+pub fn is_failure(e: &StampedEvent) -> bool {
+    matches!(
+        e.event.kind,
+        EventKind::ResourceState { state: ResourceState::Failed, entered: Some(true), .. }
+    ) && e.event.severity == Severity::Warning
+}
+
 impl Incident<'_> {
+    pub fn failures(&self) -> impl Iterator<Item = &StampedEvent> {
+        self.events.iter().copied().filter(|e| is_failure(e))
+    }
+
+    /// Whether a resource has begun it by failing, and not a lost node or a move.
+    #[must_use]
+    pub fn is_of_resource(&self) -> bool {
+        self.events.iter().find(|e| hits(e)).is_some_and(|e| fails(e))
+    }
+
     /// The last sign of life where a silence began it, else its first event.
     #[must_use]
     pub fn began_us(&self) -> u64 {
@@ -185,10 +211,10 @@ impl Incident<'_> {
             let Some(group) = e.about.group.as_deref() else { continue };
             let online =
                 matches!(&e.event.kind, EventKind::GroupState { state, .. } if state == "online");
-            if ends
-                .get(group)
-                .map_or_else(|| hits(e), |&(_, over): &(u64, bool)| !over && (online || hits(e)))
-            {
+            if ends.get(group).map_or_else(
+                || hits(e),
+                |&(_, over): &(u64, bool)| fails(e) || !over && (online || hits(e)),
+            ) {
                 ends.insert(group, (e.wall_us, online));
             }
         }
@@ -295,7 +321,10 @@ impl Incident<'_> {
         let failure = self.events.iter().copied().find(|e| asked && fails(e));
         let began = failure.or_else(|| self.root()).map_or("", |e| e.event.text.as_str());
         let many = if groups.len() == 1 { "group" } else { "groups" };
-        format!("{many} {}: {began}", groups.join(", "))
+        let count = self.failures().count();
+        let often = if count > 1 { format!(", {count} failures") } else { String::new() };
+        let still = if self.lasts { ", still down" } else { "" };
+        format!("{many} {}{often}{still}: {began}", groups.join(", "))
     }
 
     /// As data. `number`: its place among all.
@@ -308,6 +337,8 @@ impl Incident<'_> {
             from: clock::utc(self.began_us()),
             from_us: self.began_us(),
             took_ms: self.ended_us().saturating_sub(self.began_us()) / 1000,
+            lasts: self.lasts,
+            failures: self.failures().count(),
             stages: self.stages(budget),
             until_owner: self.until_owner(budget),
             events: &self.events,
@@ -393,7 +424,7 @@ mod tests {
         let incident = &incidents(&story)[0];
         assert_eq!(
             (incident.planned(), &*incident.title()),
-            (Some(false), "group 'web': it has failed")
+            (Some(false), "group 'web', still down: it has failed")
         );
     }
 

@@ -6,7 +6,7 @@ use wolfpack_types::instances::{InstanceStatus, ReplicaStatus};
 use wolfpack_types::objects::{GroupState, Wanted};
 use wolfpack_types::replica::Role;
 
-use crate::problems::Problem;
+use crate::problems::{Code, Problem};
 
 /// A promotion has to apply the lag first, which takes seconds from about here on.
 const LAG_BYTES: u64 = 256 << 20;
@@ -70,8 +70,9 @@ pub(crate) fn outage(g: &GroupStatus) -> Option<Problem> {
     let is_starting = |i: &InstanceStatus| i.state == GroupState::Pending && i.why.is_empty();
     let why = format!("'wolfpack why group {name}' has the details");
     Some(match good(g).next() {
-        _ if g.instances.iter().any(is_starting) => Problem::warning(what, why),
-        Some(i) => Problem::error(
+        _ if g.instances.iter().any(is_starting) => Code::GroupDown.warning(&[name], what, why),
+        Some(i) => Code::GroupDown.error(
+            &[name],
             what,
             format!(
                 "start or repair node {}, which has a good copy. If it is lost, {choose}",
@@ -83,9 +84,9 @@ pub(crate) fn outage(g: &GroupStatus) -> Option<Problem> {
             .iter()
             .any(|i| i.replica.is_some() && i.state == GroupState::Pending) =>
         {
-            Problem::error(what, format!("no copy is known to be good: {choose}"))
+            Code::GroupDown.error(&[name], what, format!("no copy is known to be good: {choose}"))
         }
-        None => Problem::error(what, why),
+        None => Code::GroupDown.error(&[name], what, why),
     })
 }
 
@@ -99,15 +100,24 @@ pub(crate) fn problems(g: &GroupStatus) -> Vec<Problem> {
     for i in g.instances.iter().filter(|i| i.expected) {
         let (colon, lag) =
             (if i.why.is_empty() { "" } else { ": " }, i.replica.map_or(0, |r| r.lag_bytes));
-        let what = match i.state {
+        let (code, what) = match i.state {
             GroupState::Online if lag < LAG_BYTES => continue,
-            GroupState::Online => format!("lags by {}, which delays a failover", size(lag)),
-            state => format!("is {state}{colon}{}", i.why),
+            GroupState::Online => {
+                (Code::StandbyLags, format!("lags by {}, which delays a failover", size(lag)))
+            }
+            state => (Code::InstanceDown, format!("is {state}{colon}{}", i.why)),
         };
-        let problem = Problem::warning(format!("group '{name}' on {} {what}", i.node), advice());
-        all.push(problem.about(format!("instance {name} {}", i.node)));
+        let what = format!("group '{name}' on {} {what}", i.node);
+        all.push(code.warning(&[name, &i.node], what, advice()).explained_by(&i.node));
     }
     let remedy = || format!("it cannot fail over until a standby has caught up; {}", advice());
-    all.extend(single_copy(g).map(|what| Problem::warning(what, remedy())));
+    // A standby that should work is not excused by another one's absence.
+    let standbys =
+        g.instances.iter().filter(|i| i.replica.is_some_and(|r| r.role != Role::Primary));
+    let standby = standbys.max_by_key(|i| i.expected).map(|i| &i.node);
+    all.extend(
+        single_copy(g)
+            .map(|what| Code::SingleCopy.warning(&[name], what, remedy()).explained_by(standby)),
+    );
     all
 }

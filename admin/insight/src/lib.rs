@@ -22,19 +22,21 @@ pub mod lines;
 pub mod mirrors;
 pub mod moment;
 pub mod overview;
+pub mod planned;
 pub mod problems;
 pub mod readiness;
 pub mod receivers;
 pub mod servers;
 mod sightings;
-mod source;
+pub mod silences;
+pub mod source;
 pub mod story;
 pub mod tokens;
 pub mod why;
 
 pub use wolfpack_types::text;
 
-pub use source::{Door, Service};
+pub use wolfpack_client::{Door, Service};
 
 /// Text that may come from elsewhere, on one line and without control characters.
 #[must_use]

@@ -6,7 +6,7 @@ use wolfpack_types::copies::{CopyStatus, Health, MirrorStatus, size};
 use wolfpack_types::mirror::CopyState;
 
 use crate::clock::{self, SECOND};
-use crate::problems::Problem;
+use crate::problems::{Code, Problem};
 
 fn at(seconds: u64, now_us: u64) -> String {
     clock::at(seconds.saturating_mul(SECOND), now_us)
@@ -15,9 +15,10 @@ fn at(seconds: u64, now_us: u64) -> String {
 /// Of all mirrors of a cluster.
 #[must_use]
 pub fn problems(s: &ClusterStatus, now_us: u64) -> Vec<Problem> {
-    let damaged = s.damaged_mirrors.iter().map(|why| {
+    let damaged = s.damaged_mirrors.iter().enumerate().map(|(index, why)| {
+        let name = s.damaged_disks.get(index).map_or("", String::as_str);
         let advice = "correct it with 'wolfpack database set', or 'wolfpack disk remove' the disk";
-        Problem::error(format!("a mirrored disk cannot be used: {why}"), advice)
+        Code::MirrorDamaged.error(&[name], format!("a mirrored disk cannot be used: {why}"), advice)
     });
     damaged.chain(s.mirrors.iter().flat_map(|m| problems_of(m, now_us))).collect()
 }
@@ -33,16 +34,20 @@ pub fn problems_of(m: &MirrorStatus, now_us: u64) -> Vec<Problem> {
                 "mirrored disk '{name}' is being set up: {}",
                 each(m, |c| c.doing().into())
             );
-            Some(Problem::warning(
+            Some(Code::MirrorDegraded.warning(
+                &[name],
                 what,
                 m.copies.iter().find_map(|c| remedy(m, c)).unwrap_or_else(|| line(m)),
             ))
         }
         Health::Differing => {
             let what = format!("mirrored disk '{name}': {}", m.summary);
-            Some(Problem::error(what, for_differences(name)))
+            Some(Code::MirrorDiverged.error(&[name], what, for_differences(name)))
         }
-        Health::Syncing | Health::Degraded => Some(degraded(m, now_us)),
+        Health::Syncing | Health::Degraded => {
+            let behind = m.copies.iter().find(|c| !c.serves()).map(|c| &c.node);
+            Some(degraded(m, now_us).explained_by(behind))
+        }
         Health::Diverged => {
             let what = format!(
                 "the copies of mirrored disk '{name}' have diverged, and stay apart: {}",
@@ -51,23 +56,31 @@ pub fn problems_of(m: &MirrorStatus, now_us: u64) -> Vec<Problem> {
             let advice = format!(
                 "'wolfpack disk choose {name} --keep NODE' shows what each choice would lose"
             );
-            Some(Problem::error(what, advice))
+            Some(Code::MirrorDiverged.error(&[name], what, advice))
         }
         Health::Unavailable => Some(unavailable(m, now_us)),
     };
     let of_copies = m.copies.iter().filter(|c| c.up).flat_map(|c| problems_of_copy(name, c));
-    main.map(|p| p.about(format!("mirror {name}"))).into_iter().chain(of_copies).collect()
+    main.into_iter().chain(of_copies).collect()
 }
 
 fn problems_of_copy(name: &str, c: &CopyStatus) -> Vec<Problem> {
     let about = |what: &str| format!("mirrored disk '{name}' on node '{}': {what}", c.node);
     let said = c.trouble.iter().chain(&c.warnings);
     let mut all: Vec<Problem> = said
-        .map(|what| Problem::warning(about(what), "see 'journalctl -u wolfpack-mirror' there"))
+        .map(|what| {
+            Code::MirrorCopy
+                .warning(&[name, &c.node], about(what), "see 'journalctl -u wolfpack-mirror' there")
+                .explained_by(&c.node)
+        })
         .collect();
     if c.silent && c.primary {
         let what = "without wolfpack-mirror, writes stop if the other node or the link to it fails";
-        all.push(Problem::error(about(what), "run 'systemctl restart wolfpack-mirror' there"));
+        all.push(Code::MirrorCopy.error(
+            &[name, &c.node],
+            about(what),
+            "run 'systemctl restart wolfpack-mirror' there",
+        ));
     }
     all
 }
@@ -119,7 +132,11 @@ fn degraded(m: &MirrorStatus, now_us: u64) -> Problem {
         advice = format!("wait; 'wolfpack disk set {name} --rate RATE' changes the speed");
     }
     let Some(last) = m.last_copy() else {
-        return Problem::warning(format!("mirrored disk '{name}': {}", m.summary), advice);
+        return Code::MirrorDegraded.warning(
+            &[name],
+            format!("mirrored disk '{name}': {}", m.summary),
+            advice,
+        );
     };
     let node = &last.node;
     let state = match m.copies.iter().all(|c| c.good) {
@@ -134,7 +151,7 @@ fn degraded(m: &MirrorStatus, now_us: u64) -> Problem {
         "only one copy of mirrored disk '{name}' {state}, on '{node}': if that node or its volume \
          fails, {hurts}. The other copy: {other}"
     );
-    Problem::warning(what, advice)
+    Code::MirrorDegraded.warning(&[name], what, advice)
 }
 
 /// M5.
@@ -170,7 +187,11 @@ fn unavailable(m: &MirrorStatus, now_us: u64) -> Problem {
         )
     });
     let advice = first + &last.unwrap_or_default();
-    if m.group.is_some() { Problem::error(what, advice) } else { Problem::warning(what, advice) }
+    if m.group.is_some() {
+        Code::MirrorUnavailable.error(&[name], what, advice)
+    } else {
+        Code::MirrorUnavailable.warning(&[name], what, advice)
+    }
 }
 
 /// A copy with its time and amount.

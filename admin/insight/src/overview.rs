@@ -14,7 +14,7 @@ use wolfpack_types::forecast::FailoverTime;
 use wolfpack_types::membership::QuorumType;
 use wolfpack_types::objects::{GroupState, ResourceState, Wanted};
 
-use crate::problems::Problem;
+use crate::problems::{Code, Problem, folded};
 use crate::readiness::problems;
 
 /// What a person wants to see first.
@@ -90,11 +90,12 @@ pub struct QuorumLine {
 }
 
 impl Overview {
-    /// `since`: when each node became what it is, as far as that is known ([`crate::Service::status_since`]).
+    /// `since`: when each node became what it is, as far as that is known ([`crate::source::status_since`]).
     #[must_use]
     pub fn of(s: &ClusterStatus, since: &BTreeMap<String, u64>) -> Self {
-        let problems = problems(s).into_iter().map(|p| {
-            let since_us = p.missing.as_ref().and_then(|node| since.get(node)).copied();
+        let problems = folded(problems(s)).into_iter().map(|p| {
+            let lost = p.node().filter(|_| p.code == Code::NodeDown);
+            let since_us = lost.and_then(|node| since.get(node)).copied().or(p.since_us);
             Problem { since_us, ..p }
         });
         let mut members: BTreeMap<&str, Vec<&ResourceStatus>> = BTreeMap::new();

@@ -1,20 +1,24 @@
 //! Lists the cluster's problems, most severe first, each with its remedy. Pure except for reading
 //! today's date.
 
+mod code;
+mod problem;
+
 use std::collections::BTreeMap;
 
-use schemars::JsonSchema;
-use serde::{Deserialize, Serialize};
 use wolfpack_types::api::{
     ClusterStatus, GroupStatus, JoiningNode, NodeState, NodeStatus, ResourceStatus, ServiceState,
     WaitingFor,
 };
-use wolfpack_types::event::Severity;
+use wolfpack_types::condition::{Concern, ConcernKind};
 use wolfpack_types::heartbeat::Reach;
 use wolfpack_types::monitor::WatchdogState;
-use wolfpack_types::objects::{GroupState, ResourceState, UNTIL_RESTART, Wanted};
+use wolfpack_types::objects::{GroupState, ResourceState, Wanted};
+use wolfpack_types::{legacy, millis};
 
-use crate::{clean, clock, guests, instances, mirrors, servers, sightings};
+pub use self::code::Code;
+pub use self::problem::{About, Problem, folded};
+use crate::{clock, guests, instances, mirrors, servers, sightings};
 
 /// Failed resources named with their group.
 const REASONS_MAX: usize = 3;
@@ -24,52 +28,8 @@ const SOON_MS: u64 = 300_000;
 const PENDING_MS: u64 = 60_000;
 /// A node that has been joining for longer is stuck: joining usually takes less than a second.
 const JOINING_MS: u64 = 10_000;
-
-/// Something that an administrator should look at.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
-pub struct Problem {
-    /// An error keeps something from being served; a warning may at the next failure.
-    pub severity: Severity,
-    pub what: String,
-    /// What to do, in words that can be typed where a command helps.
-    pub advice: String,
-    /// The node whose absence it is.
-    #[serde(skip)]
-    pub missing: Option<String>,
-    /// Stays the same while the problem lasts, although times and details in `what` change.
-    #[serde(skip)]
-    pub subject: String,
-    /// From when on, in microseconds since 1970, where that is known ([`crate::overview::Overview`]).
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub since_us: Option<u64>,
-}
-
-impl Problem {
-    pub fn error(what: impl AsRef<str>, advice: impl AsRef<str>) -> Self {
-        Self { severity: Severity::Error, ..Self::warning(what, advice) }
-    }
-
-    /// Its subject is the first clause of `what`.
-    pub fn warning(what: impl AsRef<str>, advice: impl AsRef<str>) -> Self {
-        let clause = [": ", ", "]
-            .iter()
-            .fold(what.as_ref(), |text, end| text.split(end).next().unwrap_or(text));
-        Self {
-            subject: clean(clause),
-            severity: Severity::Warning,
-            what: clean(what.as_ref()),
-            advice: clean(advice.as_ref()),
-            missing: None,
-            since_us: None,
-        }
-    }
-
-    /// With another subject, where the first clause changes.
-    #[must_use]
-    pub fn about(self, subject: impl Into<String>) -> Self {
-        Self { subject: subject.into(), ..self }
-    }
-}
+/// Fewer failures may be bad luck.
+const UNSTABLE: usize = 3;
 
 /// What is wrong now, errors before warnings. ([`crate::readiness::problems`] has what the next failure would show, too.)
 #[must_use]
@@ -86,7 +46,8 @@ pub fn present(s: &ClusterStatus) -> Vec<Problem> {
         out.extend(s.resources.iter().flat_map(servers::problems));
         out.extend(s.groups.iter().filter_map(unproven));
         out.extend(s.resources.iter().filter_map(|r| resource(r, &s.groups)));
-        out.extend(s.resources.iter().filter_map(concern));
+        out.extend(s.resources.iter().flat_map(concerns));
+        out.extend(s.resources.iter().filter_map(unstable));
         out.extend(nodes(s));
         out.extend(s.joining.iter().filter(|j| j.since_ms >= JOINING_MS).map(joining));
         out.extend(witness(s));
@@ -96,7 +57,11 @@ pub fn present(s: &ClusterStatus) -> Vec<Problem> {
     out.extend(updates(s));
     if let Some(WatchdogState::Failed { device, why }) = &s.watchdog {
         let what = format!("the watchdog timer {device} of node '{}' does not work: {why}", s.node);
-        out.push(Problem::warning(what, "see 'journalctl -u wolfpack-guard' there"));
+        out.push(Code::WatchdogFailed.warning(
+            &[&s.node],
+            what,
+            "see 'journalctl -u wolfpack-guard' there",
+        ));
     }
     if let Some(next) = s.next_protocol {
         let what = format!(
@@ -105,7 +70,7 @@ pub fn present(s: &ClusterStatus) -> Vec<Problem> {
         );
         let advice = "'wolfpack cluster upgrade' completes the upgrade; afterwards no node can return to \
              the former release";
-        out.push(Problem::warning(what, advice));
+        out.push(Code::UpgradePending.warning(&[], what, advice));
     }
     out.sort_by_key(|p| std::cmp::Reverse(p.severity));
     // Before all others: it explains why nothing is done about them.
@@ -115,31 +80,36 @@ pub fn present(s: &ClusterStatus) -> Vec<Problem> {
 /// The groups that are known not to serve as they should.
 pub fn of_groups(s: &ClusterStatus) -> impl Iterator<Item = Problem> {
     let known = s.groups.iter().filter(|g| g.unknown.is_none());
-    known.filter_map(|g| Some(group(g, &s.resources)?.about(format!("group {}", g.name))))
+    known.filter_map(|g| group(g, &s.resources))
 }
 
 /// Where Wolfpack only looks on.
-fn maintenance(s: &ClusterStatus) -> Option<Problem> {
+fn maintenance(s: &ClusterStatus) -> Vec<Problem> {
     let set = |policy: &BTreeMap<String, String>| {
         policy.get("maintenance").is_some_and(|value| value == "yes")
     };
     let then = "failures are reported, but only commands start, stop or move anything";
-    if set(&s.policy) {
+    let whole = set(&s.policy).then(|| {
         let what = format!("the whole cluster is in maintenance: {then}");
-        return Some(Problem::warning(what, "'wolfpack cluster set --maintenance no' ends it"));
-    }
-    let nodes = s.nodes.iter().filter(|n| set(&n.policy)).map(|n| ("node", &n.name));
-    let groups = s.groups.iter().filter(|g| set(&g.policy)).map(|g| ("group", &g.name));
-    let resources = s.resources.iter().filter(|r| set(&r.policy)).map(|r| ("resource", &r.name));
-    let all: Vec<(&str, &String)> = nodes.chain(groups).chain(resources).collect();
-    let (kind, name) = all.first()?;
-    let shown: Vec<String> =
-        all.iter().take(REASONS_MAX).map(|(kind, name)| format!("{kind} '{name}'")).collect();
-    let more = all.len().saturating_sub(REASONS_MAX);
-    let more = if more > 0 { format!(" and {more} more") } else { String::new() };
-    let what = format!("in maintenance: {}{more}; {then}", shown.join(", "));
-    let advice = format!("'wolfpack {kind} set {name} --maintenance no' ends it");
-    Some(Problem::warning(what, advice))
+        Code::ClusterMaintenance.warning(
+            &[],
+            what,
+            "'wolfpack cluster set --maintenance no' ends it",
+        )
+    });
+    let one = |code: Code, kind: &str, names: &[&str]| {
+        let name = names.last().unwrap_or(&"");
+        let advice = format!("'wolfpack {kind} set {name} --maintenance no' ends it");
+        code.warning(names, format!("in maintenance: {kind} '{name}'; {then}"), advice)
+    };
+    let nodes = s.nodes.iter().filter(|n| set(&n.policy));
+    let groups = s.groups.iter().filter(|g| set(&g.policy));
+    let resources = s.resources.iter().filter(|r| set(&r.policy));
+    let mut all = Vec::from_iter(whole);
+    all.extend(nodes.map(|n| one(Code::NodeMaintenance, "node", &[&n.name])));
+    all.extend(groups.map(|g| one(Code::GroupMaintenance, "group", &[&g.name])));
+    all.extend(resources.map(|r| one(Code::ResourceMaintenance, "resource", &[&r.group, &r.name])));
+    all
 }
 
 fn service(s: &ClusterStatus) -> Option<Problem> {
@@ -149,7 +119,7 @@ fn service(s: &ClusterStatus) -> Option<Problem> {
             let what = format!("node '{}' does not belong to a cluster yet", s.node);
             let help = "run 'wolfpack cluster create NAME' on one of its nodes";
             let advice = waiting.map_or_else(|| help.into(), |w| format!("it is waiting for {w}"));
-            Some(Problem::error(what, advice))
+            Some(Code::NoCluster.error(&[&s.node], what, advice))
         }
         _ if !s.quorum.has_quorum => {
             let missing = waiting.unwrap_or(&s.quorum.explanation);
@@ -158,12 +128,9 @@ fn service(s: &ClusterStatus) -> Option<Problem> {
             let usual = "repair the missing nodes or the witness; 'wolfpack quorum explain' shows which \
                  are enough, and the last resort";
             // A witness machine that refuses names its own remedy, which is safer than a forced quorum.
-            let refusal = missing.split_once("; the last attempt failed: ");
-            let (missing, advice) = refusal
-                .filter(|(_, why)| why.contains("run 'wolfpack-witness "))
-                .unwrap_or((missing, usual));
+            let (missing, advice) = legacy::witness_remedy(missing).unwrap_or((missing, usual));
             let what = format!("no quorum: node '{}' {does}; it is waiting for {missing}", s.node);
-            Some(Problem::error(what, advice))
+            Some(Code::NoQuorum.error(&[&s.node], what, advice))
         }
         ServiceState::Waiting | ServiceState::Regrouping | ServiceState::Leaving => {
             let doing = match s.state {
@@ -174,7 +141,7 @@ fn service(s: &ClusterStatus) -> Option<Problem> {
             let stage = s.stage.map_or_else(String::new, |stage| format!(", stage {stage}"));
             let waiting = waiting.map_or_else(String::new, |w| format!(", for {w}"));
             let what = format!("node '{}' {doing}{stage}{waiting}", s.node);
-            Some(Problem::warning(what, "this takes seconds: check again"))
+            Some(Code::Regrouping.warning(&[&s.node], what, "this takes seconds: check again"))
         }
         ServiceState::Member => None,
     }
@@ -191,22 +158,25 @@ pub fn reasons(group: &str, resources: &[ResourceStatus]) -> String {
     failed.iter().take(REASONS_MAX).cloned().collect::<Vec<_>>().join("; ") + &more
 }
 
-/// What to do about the failed resources of a group; none where they are restarted by themselves.
-fn remedy(g: &GroupStatus, resources: &[ResourceStatus]) -> Option<String> {
+/// A group with failed resources. It needs no remedy if they are restarted by themselves.
+fn failure(g: &GroupStatus, resources: &[ResourceStatus], what: &str, why: &str) -> Problem {
     let failed = |r: &&ResourceStatus| r.group == g.name && r.state == ResourceState::Failed;
     let all: Vec<&ResourceStatus> = resources.iter().filter(failed).collect();
+    let down = |remedy: &str| Code::GroupDown.error(&[&g.name], what, format!("{remedy}{why}"));
     if let Some(stuck) = all.iter().find(|r| r.not_ended) {
         let node = stuck.node.as_deref().unwrap_or("its node");
-        return Some(format!(
+        return down(&format!(
             "correct what keeps '{}' from stopping, or stop the service of {node} ('systemctl stop \
-             wolfpackd' there): its groups then start elsewhere",
+             wolfpackd' there): its groups then start elsewhere; ",
             stuck.name
         ));
     }
-    let alone = g.failed.is_none()
-        && !all.is_empty()
-        && all.iter().all(|r| r.restarts_in_ms.is_some_and(|ms| ms < SOON_MS));
-    (!alone).then(|| format!("correct the cause, then run 'wolfpack group online {}'", g.name))
+    let is_soon = |r: &&ResourceStatus| r.restarts_in_ms.is_some_and(|ms| ms < SOON_MS);
+    if g.failed.is_none() && !all.is_empty() && all.iter().all(is_soon) {
+        return down("");
+    }
+    down(&format!("correct the cause, then run 'wolfpack group online {}'; ", g.name))
+        .offering(&["group", "online", &g.name])
 }
 
 /// When a group that stays failed is tried again.
@@ -228,10 +198,6 @@ fn group(g: &GroupStatus, resources: &[ResourceStatus]) -> Option<Problem> {
         said if said.is_empty() => said,
         said => format!(": {said}"),
     };
-    let advice = || match remedy(g, resources) {
-        Some(remedy) => format!("{remedy}; {why}"),
-        None => why.clone(),
-    };
     match g.state {
         _ if !g.instances.is_empty() => instances::outage(g),
         GroupState::Failed => {
@@ -242,7 +208,7 @@ fn group(g: &GroupStatus, resources: &[ResourceStatus]) -> Option<Problem> {
                 (None, said) if said.is_empty() => format!(": {}", g.because),
                 (None, said) => said,
             };
-            Some(Problem::error(format!("group '{name}' has failed{known}"), advice()))
+            Some(failure(g, resources, &format!("group '{name}' has failed{known}"), &why))
         }
         GroupState::Pending => {
             let on = g.owner.as_deref().unwrap_or("no node");
@@ -252,12 +218,18 @@ fn group(g: &GroupStatus, resources: &[ResourceStatus]) -> Option<Problem> {
                     format!("group '{name}' on {on} is pending, and does not serve meanwhile")
                 })
             };
-            pending(g, resources).or_else(usual).map(|what| Problem::warning(what, why))
+            pending(g, resources)
+                .or_else(usual)
+                .map(|what| Code::GroupDown.warning(&[name], what, why))
         }
         _ if g.wanted == Wanted::Offline || g.as_wanted => None,
         _ if g.owner.is_none() => {
             let what = format!("group '{name}' has no node to run on: {}", g.because);
-            Some(Problem::error(what, format!("start or resume one of its nodes; {why}")))
+            Some(Code::GroupDown.error(
+                &[name],
+                what,
+                format!("start or resume one of its nodes; {why}"),
+            ))
         }
         GroupState::Offline | GroupState::PartialOnline => {
             let on = g.owner.as_deref().unwrap_or("no node");
@@ -272,8 +244,10 @@ fn group(g: &GroupStatus, resources: &[ResourceStatus]) -> Option<Problem> {
             };
             let what =
                 format!("group '{name}' on {on} should be online, but is {}{reasons}", g.state);
-            let advice = if failed().is_empty() { why } else { advice() };
-            Some(Problem::error(what, advice))
+            Some(match failed().is_empty() {
+                true => Code::GroupDown.error(&[name], what, why),
+                false => failure(g, resources, &what, &why),
+            })
         }
         GroupState::Online => None,
     }
@@ -317,7 +291,7 @@ fn unproven(g: &GroupStatus) -> Option<Problem> {
          application that uses a daemon, a watchdog is not enough. The roles 'container' and \
          'compose' need neither"
     );
-    Some(Problem::warning(what, advice).about(format!("proof {}", g.name)))
+    Some(Code::NeedsProof.warning(&[&g.name], what, advice))
 }
 
 fn said(r: &ResourceStatus) -> String {
@@ -336,24 +310,47 @@ fn resource(r: &ResourceStatus, groups: &[GroupStatus]) -> Option<Problem> {
     let told = || groups.iter().any(|g| g.name == r.group && g.state != GroupState::Pending);
     (r.state == ResourceState::Failed && !told()).then(|| {
         let advice = format!("'wolfpack why resource {}' has the details", r.name);
-        Problem::error(said(r), advice)
+        Code::ResourceFailed.error(&[&r.group, &r.name], said(r), advice)
     })
 }
 
 /// What is wrong with a resource that is online.
-fn concern(r: &ResourceStatus) -> Option<Problem> {
-    let on = r.node.as_deref().filter(|_| r.state == ResourceState::Online && !r.why.is_empty())?;
-    let name = &r.name;
-    let advice = match r.why.contains(UNTIL_RESTART) {
-        true => format!(
-            "run 'wolfpack resource restart {name}'; otherwise the next failover applies it untried"
-        ),
-        false => format!("correct it on {on}, before group '{}' fails", r.group),
+fn concerns(r: &ResourceStatus) -> Vec<Problem> {
+    let (name, Some(on), ResourceState::Online) = (&r.name, &r.node, r.state) else {
+        return Vec::new();
     };
-    Some(
-        Problem::warning(format!("resource '{name}' on {on}: {}", r.why), advice)
-            .about(format!("resource {name}")),
-    )
+    let one = |concern: &Concern| {
+        let code = match concern.kind {
+            ConcernKind::Properties => Code::ChangePending,
+            ConcernKind::Program => Code::ProgramReplaced,
+            ConcernKind::Check => Code::CheckFailing,
+            ConcernKind::Space => Code::FileSystemFull,
+            ConcernKind::Other => Code::ResourceImpaired,
+        };
+        let advice = match code {
+            Code::ChangePending | Code::ProgramReplaced => format!(
+                "run 'wolfpack resource restart {name}'; otherwise the next failover applies it untried"
+            ),
+            _ => format!("correct it on {on}, before group '{}' fails", r.group),
+        };
+        code.warning(
+            &[&r.group, name],
+            format!("resource '{name}' on {on}: {}", concern.what),
+            advice,
+        )
+    };
+    r.concerns.iter().map(one).collect()
+}
+
+fn unstable(r: &ResourceStatus) -> Option<Problem> {
+    let failures =
+        r.failures.filter(|f| f.count >= UNSTABLE && r.state == ResourceState::Online)?;
+    r.since_ms.filter(|&ms| ms < millis(failures.probation()))?;
+    let (name, span) = (&r.name, clock::span(failures.within_ms.saturating_mul(1000)));
+    let what = format!("resource '{name}' keeps failing: {} times within {span}", failures.count);
+    let advice =
+        format!("see 'wolfpack why group {}' and 'wolfpack resource output {name}'", r.group);
+    Some(Code::ResourceUnstable.warning(&[&r.group, name], what, advice))
 }
 
 /// Whether a member has fallen silent. Until the others have a view without it, its groups still count as online.
@@ -369,19 +366,23 @@ fn witness(s: &ClusterStatus) -> Option<Problem> {
         let what = "the disk of the witness machine is full: the next failover may fail";
         let advice =
             format!("free some space for {place}; 'wolfpack-witness status' there says how much");
-        return Some(Problem::warning(what, advice));
+        return Some(Code::WitnessFull.warning(&[], what, advice));
     }
     if s.quorum.witness_fails {
         let advice = "check the connection to the disk or share; 'wolfpack quorum explain' shows what may still \
              fail";
-        return Some(Problem::warning(format!("the witness {place} does not answer"), advice));
+        return Some(Code::WitnessDown.warning(
+            &[],
+            format!("the witness {place} does not answer"),
+            advice,
+        ));
     }
     s.quorum.witness_slow.then(|| {
         let what = format!(
             "the witness {place} answers too late: if a node fails, the groups of the others are \
              held or restarted"
         );
-        Problem::warning(what, "'wolfpack quorum explain' shows the times")
+        Code::WitnessSlow.warning(&[], what, "'wolfpack quorum explain' shows the times")
     })
 }
 
@@ -395,13 +396,16 @@ fn nodes(s: &ClusterStatus) -> Vec<Problem> {
                     "check its console and, if it is running, 'systemctl status wolfpackd \
                      wolfpack-guard' there; see also 'wolfpack why node {name}'"
                 );
-                let down = Problem::warning(format!("node '{name}' is down"), advice);
-                out.push(Problem { missing: Some(name.clone()), ..down });
+                out.push(Code::NodeDown.warning(&[name], format!("node '{name}' is down"), advice));
                 continue;
             }
             NodeState::Paused => {
                 let what = format!("node '{name}' is paused: it gets no groups");
-                out.push(Problem::warning(what, format!("'wolfpack node resume {name}' ends it")));
+                out.push(Code::NodePaused.warning(
+                    &[name],
+                    what,
+                    format!("'wolfpack node resume {name}' ends it"),
+                ));
             }
             // A loss during a join takes longer than `what-if` says (P10.35).
             NodeState::Joining
@@ -409,8 +413,9 @@ fn nodes(s: &ClusterStatus) -> Vec<Problem> {
             {
                 let what = format!("node '{name}' is joining, and cannot take over yet");
                 out.push(
-                    Problem::warning(what, "this takes seconds: check again")
-                        .about(format!("joining '{name}'")),
+                    Code::NodeJoining
+                        .warning(&[name], what, "this takes seconds: check again")
+                        .explained_by(name),
                 );
             }
             NodeState::Evicted => continue,
@@ -419,7 +424,8 @@ fn nodes(s: &ClusterStatus) -> Vec<Problem> {
         out.extend(avoided(n));
         if is_silent(n) {
             let what = format!("node '{name}' does not answer: its groups may not be served");
-            out.push(Problem::warning(
+            out.push(Code::NodeSilent.warning(
+                &[name],
                 what,
                 "they move within seconds unless it returns: check again",
             ));
@@ -433,8 +439,9 @@ fn nodes(s: &ClusterStatus) -> Vec<Problem> {
             // The same for the node at the other end.
             let (one, other) = (name.min(&s.node), name.max(&s.node));
             out.push(
-                Problem::warning(what, advice)
-                    .about(format!("path {} '{one}' '{other}'", path.network)),
+                Code::PathBroken
+                    .warning(&[&path.network, one, other], what, advice)
+                    .explained_by(name),
             );
         }
     }
@@ -448,7 +455,8 @@ pub(crate) fn avoided(n: &NodeStatus) -> Option<Problem> {
         "node '{name}' was lost 3 times within an hour, and is avoided for another {left}: no \
          group fails back to it, and a failover prefers other nodes"
     );
-    Some(Problem::warning(
+    Some(Code::NodeAvoided.warning(
+        &[name],
         what,
         format!("if the cause is fixed, 'wolfpack node resume {name}' ends it"),
     ))
@@ -463,7 +471,7 @@ fn joining(j: &JoiningNode) -> Problem {
     let advice = format!(
         "'wolfpack validate' finds networks that drop long packets; see also 'wolfpack status' on {name}"
     );
-    Problem::warning(what, advice).about(format!("joining '{name}'"))
+    Code::NodeJoining.warning(&[name], what, advice).explained_by(name)
 }
 
 fn updates(s: &ClusterStatus) -> Vec<Problem> {
@@ -479,11 +487,11 @@ fn updates(s: &ClusterStatus) -> Vec<Problem> {
             }
             WaitingFor::Witness => (format!("the witness {node}"), "check its storage"),
         };
-        Problem::warning(
+        Code::UpdateStuck.warning(
+            &[node],
             format!("update {seq} has been waiting for {whom} for {seconds} s"),
             advice,
         )
-        .about(format!("update {node}"))
     });
     waits.collect()
 }

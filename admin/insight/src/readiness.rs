@@ -1,15 +1,15 @@
 //! Finds latent problems that only the next failure would expose: nodes that could not continue
 //! alone. Pure.
 
-use std::collections::BTreeMap;
-
-use wolfpack_types::api::{ClusterStatus, Misplaced, NodeState};
+use wolfpack_types::api::{ClusterStatus, Exposure, Misplaced, NodeState};
 use wolfpack_types::event::Severity;
-use wolfpack_types::interfaces::CUT_OFF;
+use wolfpack_types::lack::{Lack, Lacking};
 use wolfpack_types::membership::QuorumType;
-use wolfpack_types::policy::UNTRIED;
+use wolfpack_types::programs::{JOBS, NOTIFIER};
+use wolfpack_types::record::Unreadable;
 
-use crate::problems::{Problem, present};
+use crate::problems::{Code, Problem, present};
+use crate::{planned, silences};
 
 /// What is wrong now, the gravest first, and then what is not ready.
 #[must_use]
@@ -21,7 +21,10 @@ pub fn problems(s: &ClusterStatus) -> Vec<Problem> {
     if s.quorum.has_quorum {
         all.extend(owners(s).chain(crate::sightings::of_nodes(s)));
         all.extend(exposed(s).into_iter().chain(indispensable(s)).chain(upkeep(s)));
+        all.splice(..0, s.unreadable.iter().map(unreadable));
+        planned::apply(s, &mut all);
     }
+    silences::apply(s, &mut all);
     all
 }
 
@@ -30,11 +33,13 @@ pub fn owners(s: &ClusterStatus) -> impl Iterator<Item = Problem> {
     s.misplaced.iter().map(|Misplaced { group, has_possible_owner, barred }| {
         let why = Vec::from_iter(barred.iter().map(|(node, why)| format!("{node}: {why}"))).join("; ");
         match has_possible_owner {
-            true => Problem::warning(
+            true => Code::GroupMisplaced.warning(
+                &[group],
                 format!("group '{group}' is on a node that is not a possible owner ({why})"),
                 format!("run 'wolfpack group move {group}'; otherwise it moves at its next start"),
             ),
-            false => Problem::warning(
+            false => Code::NoPossibleOwner.warning(
+                &[group],
                 format!("group '{group}' has no possible owner ({why})"),
                 "what runs goes on, but the group cannot start or move; give its resources a common \
                  node with 'wolfpack resource set NAME --possible-owners NODES'",
@@ -43,20 +48,24 @@ pub fn owners(s: &ClusterStatus) -> impl Iterator<Item = Problem> {
     })
 }
 
-/// Groups that would not survive the loss of a node: one problem for each node.
+#[must_use]
+pub fn unreadable(record: &Unreadable) -> Problem {
+    Code::RecordUnreadable.error(
+        &[&record.key, &record.name],
+        record.to_string(),
+        Unreadable::ADVICE,
+    )
+}
+
+/// Groups that would not survive the loss of a node.
 #[must_use]
 pub fn exposed(s: &ClusterStatus) -> Vec<Problem> {
-    let mut by_node = BTreeMap::new();
-    for exposure in &s.exposed {
-        by_node.entry(&exposure.node).and_modify(|(_, more)| *more += 1).or_insert((exposure, 0));
-    }
-    let problems = by_node.into_iter().map(|(node, (first, more))| {
-        let more = if more > 0 { format!(" and {more} more") } else { String::new() };
-        let what = format!("if node '{node}' fails, group '{}'{more} would stop: {}", first.group, first.why);
+    let problems = s.exposed.iter().map(|Exposure { group, node, why }| {
+        let what = format!("if node '{node}' fails, group '{group}' would stop: {why}");
         let advice = format!(
             "'wolfpack what-if node-fails {node}' has the details; give priority 0 to a group that need not fail over"
         );
-        Problem::warning(what, advice)
+        Code::CannotFailOver.warning(&[group, node], what, advice)
     });
     problems.collect()
 }
@@ -72,23 +81,26 @@ fn indispensable(s: &ClusterStatus) -> Option<Problem> {
         || pair(s).is_some();
     let what = format!("the loss of node '{node}' alone would end the quorum");
     let advice = "after a node has joined, this passes within seconds; 'wolfpack quorum explain' shows the votes";
-    (!explained).then(|| Problem::warning(what, advice))
+    (!explained).then(|| Code::QuorumFragile.warning(&[node], what, advice))
 }
 
-/// Full disks of nodes, and notifications that would not arrive.
+/// Full disks of nodes, silent programs, and notifications that would not arrive.
 fn upkeep(s: &ClusterStatus) -> Vec<Problem> {
     let full = s.nearly_full.iter().map(|node| {
         let what = format!("the disk with the database of node '{node}' is nearly full");
-        Problem::warning(what, "free some space under its state directory: a node that cannot write leaves the cluster")
+        Code::NodeFull.warning(&[node], what, "free some space under its state directory: a node that cannot write leaves the cluster")
     });
     let silent = s.notifications.iter().flat_map(|n| &n.silent).map(|node| {
         let what =
             format!("wolfpack-notify does not run on node '{node}': alone, it would notify no one");
-        Problem::warning(what, "run 'systemctl restart wolfpack-notify' there")
+        Code::ProgramSilent
+            .warning(&[node, NOTIFIER.name], what, "run 'systemctl restart wolfpack-notify' there")
+            .explained_by(node)
     });
     let failing = s.notifications.iter().flat_map(|n| &n.receivers).filter_map(|r| {
         let what = format!("notifications do not reach '{}': {}", r.name, r.trouble.as_ref()?);
-        Some(Problem::warning(
+        Some(Code::ReceiverFailing.warning(
+            &[&r.name],
             what,
             format!(
                 "correct the cause, then run 'wolfpack notify test {}'; messages that reached no one are kept",
@@ -96,7 +108,14 @@ fn upkeep(s: &ClusterStatus) -> Vec<Problem> {
             ),
         ))
     });
-    full.chain(silent).chain(failing).collect()
+    let idle = s.jobs.silent.iter().map(|node| {
+        let what =
+            format!("wolfpack-jobs does not work on node '{node}': roles and updates would fail");
+        let advice =
+            "read 'journalctl -u wolfpack-jobs' there, then run 'systemctl restart wolfpack-jobs'";
+        Code::ProgramSilent.warning(&[node, JOBS.name], what, advice).explained_by(node)
+    });
+    full.chain(silent).chain(idle).chain(failing).collect()
 }
 
 /// Two nodes without a witness, which are permitted on the way to three.
@@ -104,7 +123,8 @@ fn upkeep(s: &ClusterStatus) -> Vec<Problem> {
 pub fn pair(s: &ClusterStatus) -> Option<Problem> {
     let nodes = s.nodes.iter().filter(|n| n.state != NodeState::Evicted).count();
     (s.quorum.has_quorum && s.quorum.kind == Some(QuorumType::Majority) && nodes == 2).then(|| {
-        Problem::warning(
+        Code::NoWitness.warning(
+            &[],
             "two nodes without a witness: the loss of one can stop all groups",
             "add a third node ('wolfpack node token'), or a witness ('wolfpack quorum set --type \
              node-and-disk --witness PLACE')",
@@ -115,52 +135,44 @@ pub fn pair(s: &ClusterStatus) -> Option<Problem> {
 /// Nodes that could not do what the next failure would ask of them.
 #[must_use]
 pub fn unready(s: &ClusterStatus) -> Vec<Problem> {
-    // One problem for each cause, however many groups it hits.
-    let mut causes: BTreeMap<&str, Vec<&String>> = BTreeMap::new();
-    for said in s.unready.iter().filter(|_| s.quorum.has_quorum) {
-        let cause = said.rsplit_once(": group ").map_or(said.as_str(), |(cause, _)| cause);
-        causes.entry(cause).or_default().push(said);
-    }
-    let missing = causes.into_iter().map(|(cause, mut all)| {
-        all.sort_by_key(|said| !said.ends_with(CUT_OFF));
-        let advice = if is_about_disk(cause) {
-            "check the connection to the disk there; 'wolfpack disk list --local' lists the disks of that machine"
-        } else if all[0].ends_with(UNTRIED) {
-            "'wolfpack log' has the reason; correct it, then move the group there once to try it"
-        } else if cause.starts_with("address ") {
-            "correct its address or network with 'wolfpack resource set'; if both are right, give the \
-             interface a route to that subnet, or the network the role 'both'"
-        } else if cause.contains(" on network '") {
-            "check cable, switch port and gateway; a group keeps running meanwhile, and moves when \
-             the network works on another possible owner ('wolfpack network status')"
-        } else {
-            "add or repair it there, correct the resource, or leave that node out of its possible owners"
-        };
-        let what = match all.len() {
-            1 => all[0].clone(),
-            count => format!("{}, and {} more", all[0], count - 1),
-        };
-        match all[0].ends_with(CUT_OFF) {
-            true => Problem::error(what, advice),
-            false => Problem::warning(what, advice),
-        }
-    });
-    witness(s).into_iter().chain(missing).collect()
+    let all = s.lacks.iter().map(lack);
+    if s.quorum.has_quorum { witness(s).into_iter().chain(all).collect() } else { Vec::new() }
 }
 
-/// Whether a line of [`ClusterStatus::unready`] names a disk.
-#[must_use]
-pub fn is_about_disk(said: &str) -> bool {
-    said.contains(" does not have disk '")
+fn lack(lack: &Lack) -> Problem {
+    let (Lack { node, group, of }, what) = (lack, lack.to_string());
+    match of {
+        Lacking::Disk { disk } => {
+            let advice = "check the connection to the disk there; 'wolfpack disk list --local' lists the disks of that machine";
+            Code::LacksDisk.warning(&[group, node, disk], what, advice).explained_by(node)
+        }
+        Lacking::Equipment { thing } => {
+            let advice = "add or repair it there, correct the resource, or leave that node out of its possible owners";
+            Code::LacksEquipment.warning(&[group, node, thing], what, advice).explained_by(node)
+        }
+        Lacking::Start { .. } => {
+            let advice = "'wolfpack log' has the reason; correct it, then move the group there once to try it";
+            Code::StartFailed.warning(&[group, node], what, advice)
+        }
+        Lacking::Subnet { resource, .. } => {
+            let advice = "correct its address or network with 'wolfpack resource set'; if both are right, give the \
+                          interface a route to that subnet, or the network the role 'both'";
+            Code::WrongSubnet.warning(&[group, resource], what, advice)
+        }
+        Lacking::Network { network, fault, runs } => {
+            let advice = "check cable, switch port and gateway; a group keeps running meanwhile, and moves when \
+                          the network works on another possible owner ('wolfpack network status')";
+            match *runs && fault.is_certain() {
+                true => Code::LacksNetwork.error(&[group, node, network], what, advice),
+                false => Code::LacksNetwork.warning(&[group, node, network], what, advice),
+            }
+        }
+    }
 }
 
 /// Members that do not reach the witness. (That nobody does is a problem of its own.)
-fn witness(s: &ClusterStatus) -> Option<Problem> {
+fn witness(s: &ClusterStatus) -> Vec<Problem> {
     let q = &s.quorum;
-    let (first, more) = q.without_witness.split_first()?;
-    if !q.has_quorum || q.witness_fails {
-        return None;
-    }
     let needed: Vec<String> = q
         .critical
         .iter()
@@ -171,15 +183,14 @@ fn witness(s: &ClusterStatus) -> Option<Problem> {
         true => String::new(),
         false => format!(": if {} fails, everything stops", needed.join(" or ")),
     };
-    let what = match more {
-        [] => format!("node '{first}' cannot reach the witness{then}"),
-        _ => format!("nodes '{}' cannot reach the witness{then}", q.without_witness.join("', '")),
+    let one = |node: &String| {
+        let what = format!("node '{node}' cannot reach the witness{then}");
+        let advice = format!(
+            "check the connection to the disk or share there; 'wolfpack events --node {node}' shows the errors"
+        );
+        Code::WitnessUnreachable.warning(&[node], what, advice).explained_by(node)
     };
-    let advice = format!(
-        "check the connection to the disk or share there; 'wolfpack events --node {first}' shows \
-         the errors"
-    );
-    Some(Problem::warning(what, advice))
+    q.without_witness.iter().filter(|_| !q.witness_fails).map(one).collect()
 }
 
 #[cfg(test)]
@@ -204,55 +215,45 @@ mod tests {
     #[test]
     fn who_does_not_reach_the_witness_is_named_with_what_follows() {
         let mut s = status();
-        assert_eq!(witness(&s), None);
+        assert_eq!(witness(&s), []);
         s.quorum.without_witness = vec!["b".into()];
         s.quorum.critical = vec!["a".into()];
         let all = problems(&s);
         let said = "node 'b' cannot reach the witness: if 'a' fails, everything stops";
         assert_eq!(all.last().map(|p| p.what.as_str()), Some(said));
         s.quorum.critical = Vec::new();
-        assert!(witness(&s).is_some_and(|p| p.what.ends_with("cannot reach the witness")));
+        assert!(witness(&s)[0].what.ends_with("cannot reach the witness"));
         s.quorum.witness_fails = true;
-        assert_eq!(witness(&s), None);
-        s.unready = vec!["node 'b' does not have disk 'data'".into()];
-        assert_eq!(unready(&s)[0].what, s.unready[0]);
-        let lacks =
-            |group| format!("node 'b' does not have program 'x': group '{group}' cannot run there");
-        s.unready = ["web", "db", "files"].map(lacks).into();
-        let [one] = &unready(&s)[..] else { panic!("not one problem for one cause") };
-        assert_eq!(one.what, format!("{}, and 2 more", s.unready[0]));
+        assert_eq!(witness(&s), []);
     }
 
     #[test]
     fn a_group_that_is_cut_off_is_an_error_and_comes_first() {
         let mut s = status();
-        let lacks = "does not have a carrier on network 'public': group";
-        s.unready = vec![
-            format!("node 'a' {lacks} 'db' would be cut off from its clients there"),
-            format!("node 'a' {lacks} 'web' {CUT_OFF}"),
-            format!("node 'b' {lacks} 'web' would be cut off from its clients there"),
-        ];
-        let all = problems(&s);
-        assert_eq!(all[0].what, format!("{}, and 1 more", s.unready[1]));
-        let severities: Vec<_> = all.iter().map(|p| p.severity).collect();
-        assert_eq!(severities, [Severity::Error, Severity::Warning]);
+        let lack = |n| {
+            let fault = wolfpack_types::interfaces::NetworkFault::NoCarrier;
+            let of = Lacking::Network { network: "public".into(), fault, runs: n == 7 };
+            Lack { node: "a".into(), group: format!("g{n}"), of }
+        };
+        s.lacks = (0..1000).map(lack).collect();
+        let all = crate::problems::folded(problems(&s));
+        assert_eq!((&*all[0].id, all[0].severity), ("lacks-network/g7/a/public", Severity::Error));
+        assert!(all.len() == 4 && all[3].what.contains("and 996 more"), "{all:?}");
         assert!(all[1].advice.starts_with("check cable"), "{all:?}");
     }
 
     #[test]
     fn what_only_the_next_failure_would_show_is_a_warning() {
         let mut s = status();
-        let exposure = |group: &str| wolfpack_types::api::Exposure {
-            group: group.into(),
-            node: "a".into(),
-            why: "so".into(),
-        };
+        let exposure =
+            |group: &str| Exposure { group: group.into(), node: "a".into(), why: "so".into() };
         s.exposed = vec![exposure("web"), exposure("db")];
         s.quorum.critical = vec!["(witness)".into(), "a".into()];
         s.nearly_full = vec!["b".into()];
         let said: Vec<String> = problems(&s).into_iter().map(|p| p.what).collect();
         let expected = [
-            "if node 'a' fails, group 'web' and 1 more would stop: so",
+            "if node 'a' fails, group 'web' would stop: so",
+            "if node 'a' fails, group 'db' would stop: so",
             "the loss of node 'a' alone would end the quorum",
             "the disk with the database of node 'b' is nearly full",
         ];

@@ -1,10 +1,14 @@
-//! Reads how the last test of a receiver of notifications has gone.
+//! Reads the settings of a receiver of notifications, and how its last test has gone.
 
 use std::collections::BTreeMap;
 
 use wolfpack_client::ClientError;
-use wolfpack_types::api::{ErrorKind, Reply, Request};
-use wolfpack_types::notify::{self, TEST_VALUE, Test, Tested};
+use wolfpack_types::api::ErrorKind;
+use wolfpack_types::notify::{
+    self, CHANNEL_VALUE, Channel, OPTIONS_VALUE, Options, TEST_VALUE, Test, Tested,
+};
+use wolfpack_types::record::Unreadable;
+use wolfpack_types::tree::TreeKey;
 
 use crate::Service;
 use crate::source::refusal;
@@ -24,14 +28,20 @@ pub fn tested(
             "",
         )
     };
-    let Reply::TreeKey(key) =
-        service.ask(&Request::TreeGet { key: notify::key(name), name: None })?
-    else {
-        return Err(gone());
+    let key = service.key(&notify::key(name))?.ok_or_else(gone)?;
+    let Test { id, nodes } = key.record(TEST_VALUE)?.ok_or_else(gone)?;
+    let result = |node: String| {
+        let tested = key.record::<Tested>(&notify::tested_value(&node))?;
+        Ok((node, tested.filter(|tested| tested.id == id)))
     };
-    let Test { id, nodes } = notify::decode(key.value(TEST_VALUE)).ok_or_else(gone)?;
-    let result = |node: &str| {
-        notify::decode(key.value(&notify::tested_value(node))).filter(|t: &Tested| t.id == id)
-    };
-    Ok(nodes.iter().map(|node| (node.clone(), result(node))).collect())
+    nodes.into_iter().map(result).collect()
+}
+
+/// None: the key is no receiver's.
+///
+/// # Errors
+/// One of the two cannot be read.
+pub fn settings(key: &TreeKey) -> Result<Option<(Channel, Options)>, Unreadable> {
+    let options = key.record(OPTIONS_VALUE)?.unwrap_or_default();
+    Ok(key.record(CHANNEL_VALUE)?.map(|channel| (channel, options)))
 }

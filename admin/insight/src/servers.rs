@@ -3,7 +3,7 @@
 use wolfpack_types::api::ResourceStatus;
 use wolfpack_types::balance::ServerState;
 
-use crate::problems::Problem;
+use crate::problems::{Code, Problem};
 
 /// Whether it is online, but has no server for new clients.
 #[must_use]
@@ -16,7 +16,7 @@ pub(crate) fn problems(r: &ResourceStatus) -> Vec<Problem> {
     let down = with(ServerState::Down).map(|s| {
         let what = format!("server {} of '{name}' is down: {}", s.address, s.why);
         let advice = format!("repair it, or add it to the property 'drain' of '{name}'");
-        Problem::warning(what, advice).about(format!("server {name} {}", s.address))
+        Code::ServerDown.warning(&[&r.group, name, &s.address.to_string()], what, advice)
     });
     let none = serves_none(r).then(|| {
         let clients = if with(ServerState::Fallback).next().is_some() {
@@ -24,7 +24,8 @@ pub(crate) fn problems(r: &ResourceStatus) -> Vec<Problem> {
         } else {
             "are refused"
         };
-        Problem::error(
+        Code::NoServer.error(
+            &[&r.group, name],
             format!("no server of '{name}' is up: new clients {clients}"),
             format!("'wolfpack resource status {name}' lists them"),
         )

@@ -1,14 +1,16 @@
 //! Strays, and what else would let a resource run twice.
 
 use wolfpack_types::api::ClusterStatus;
+use wolfpack_types::programs::SENTRY;
 use wolfpack_types::sightings::{Sighting, SightingKind};
 
-use crate::problems::Problem;
+use crate::problems::{Code, Problem};
 
 pub(crate) fn problem(sighting: &Sighting) -> Problem {
     let Sighting { kind, node, resource, object } = sighting;
     let stray = |noun: &str, command: String| {
-        Problem::error(
+        Code::Stray.error(
+            &[resource, node, object],
             format!(
                 "{noun} {object} of resource '{resource}' runs on node '{node}' outside the cluster"
             ),
@@ -23,14 +25,16 @@ pub(crate) fn problem(sighting: &Sighting) -> Problem {
             stray("container", format!("{no_restart}; docker stop {object}"))
         }
         SightingKind::StrayGuest => stray("guest", format!("virsh destroy {object}")),
-        SightingKind::RestartPolicy => Problem::warning(
+        SightingKind::RestartPolicy => Code::StartsAtBoot.warning(
+            &[resource, node, object],
             format!(
                 "Docker would start container {object} of resource '{resource}' when node '{node}' \
                  boots, wherever its group runs then"
             ),
             format!("run '{no_restart}' there, and remove the restart policy from its definition"),
         ),
-        SightingKind::NoProcess => Problem::warning(
+        SightingKind::NoProcess => Code::WorkUnknown.warning(
+            &[resource, node, object],
             format!(
                 "unit {object} of resource '{resource}' is active without a process, so the \
                  cluster cannot tell where its work is"
@@ -40,14 +44,16 @@ pub(crate) fn problem(sighting: &Sighting) -> Problem {
                  runs_outside=true'; otherwise set it to false"
             ),
         ),
-        SightingKind::NoAnswer => Problem::warning(
+        SightingKind::NoAnswer => Code::Unguarded.warning(
+            &[resource, node, object],
             format!(
                 "{object} does not answer on node '{node}', so a stray of resource '{resource}' would \
                  go unnoticed"
             ),
             "'journalctl -u wolfpack-sentry' there has the error",
         ),
-        SightingKind::Unguarded => Problem::warning(
+        SightingKind::Unguarded => Code::Unguarded.warning(
+            &[resource, node, object],
             format!(
                 "node '{node}' cannot keep {object} of resource '{resource}' from running twice"
             ),
@@ -59,7 +65,8 @@ pub(crate) fn problem(sighting: &Sighting) -> Problem {
 /// Copied machines, and nodes that would not report a stray.
 pub(crate) fn of_nodes(s: &ClusterStatus) -> impl Iterator<Item = Problem> {
     let twins = s.twins.iter().map(|(node, mac)| {
-        Problem::warning(
+        Code::NodeCopied.warning(
+            &[node],
             format!(
                 "node '{node}' runs on two machines: one is probably a copy, and the one outside the \
                  cluster has the MAC address {mac}"
@@ -68,9 +75,10 @@ pub(crate) fn of_nodes(s: &ClusterStatus) -> impl Iterator<Item = Problem> {
         )
     });
     twins.chain(s.unsearched.iter().map(|node| {
-        Problem::warning(
+        Code::ProgramSilent.warning(
+            &[node, SENTRY.name],
             format!("node '{node}' has no current report on strays: one would go unnoticed there"),
             "read 'journalctl -u wolfpack-sentry' there, then run 'systemctl restart wolfpack-sentry'",
-        )
+        ).explained_by(node)
     }))
 }

@@ -46,6 +46,10 @@ impl Story {
         self.places.get(&id).and_then(|&place| self.events.get(place))
     }
 
+    pub(crate) fn place(&self, id: EventId) -> Option<usize> {
+        self.places.get(&id).copied()
+    }
+
     /// The newest event of which this is true.
     #[must_use]
     pub fn last(&self, wanted: impl Fn(&StampedEvent) -> bool) -> Option<&StampedEvent> {

@@ -11,7 +11,7 @@ use wolfpack_types::api::{
 use wolfpack_types::event::{EventId, EventKind, Severity, StampedEvent};
 use wolfpack_types::objects::{GroupState, Policy, ResourceState, Wanted};
 
-use crate::source::refusal;
+use crate::source::{self, refusal};
 use crate::story::{Story, matters};
 use crate::{Service, clean, clock};
 
@@ -66,7 +66,7 @@ pub fn why(
     now_us: u64,
 ) -> Result<Answer, ClientError> {
     let status = service.status()?;
-    let story = service.story()?;
+    let story = source::story(service)?;
     let (story, known) = match at_us {
         Some(at) => (story.until(at), None),
         None => (story, Some(&status)),
@@ -210,13 +210,11 @@ impl<'a> Scene<'a> {
 
     fn resource(&self, name: &str) -> Answer {
         let about = |e: &StampedEvent| e.about.resource.as_deref() == Some(name);
-        let state = self
-            .story
-            .last(|e| about(e) && matches!(e.event.kind, EventKind::ResourceState { .. }));
-        let resource = self.status.and_then(|s| s.resources.iter().find(|r| r.name == name));
-        let state = state.filter(|e| {
-            resource.is_none_or(|r| said_state(e).split(':').next() == Some(&r.state.to_string()))
+        let state = self.story.last(|e| {
+            about(e) && matches!(e.event.kind, EventKind::ResourceState { entered: Some(true), .. })
         });
+        let resource = self.status.and_then(|s| s.resources.iter().find(|r| r.name == name));
+        let state = state.filter(|e| resource.is_none_or(|r| said_state(e) == r.state.to_string()));
         let is = match resource {
             Some(r) => {
                 let on = r.node.as_ref().map(|node| format!(" on node {node}"));
@@ -355,10 +353,13 @@ impl<'a> Scene<'a> {
     }
 }
 
-/// The state in an event's sentence: what follows " is ".
 fn said_state(e: &StampedEvent) -> String {
-    let text = e.event.text.split_once(" is ").map_or(e.event.text.as_str(), |(_, state)| state);
-    clean(text)
+    match &e.event.kind {
+        EventKind::GroupState { state, .. } => clean(state),
+        EventKind::ResourceState { state, .. } => state.to_string(),
+        EventKind::NodeState { state, .. } => format!("{state:?}").to_lowercase(),
+        _ => String::new(),
+    }
 }
 
 fn times(count: usize) -> String {
@@ -406,9 +407,8 @@ fn group_notes(g: &GroupStatus, s: &ClusterStatus, now_us: u64) -> Vec<String> {
             notes.extend([format!("  {}.", problem.what), format!("  Next: {}.", problem.advice)]);
         }
     }
-    let about = format!(": group '{}' ", g.name);
-    let unready = s.unready.iter().filter(|said| s.quorum.has_quorum && said.contains(&about));
-    notes.extend(unready.map(|said| format!("At present {said}.")));
+    let lacks = s.lacks.iter().filter(|lack| s.quorum.has_quorum && lack.group == g.name);
+    notes.extend(lacks.map(|lack| format!("At present {lack}.")));
     notes.extend(moves(g, s, now_us));
     if !g.preferred.is_empty() {
         notes.push(format!("Its preferred owners are, best first: {}.", g.preferred.join(", ")));

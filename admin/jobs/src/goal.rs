@@ -171,3 +171,11 @@ fn redundant(s: &ClusterStatus) -> Result<(), Delay> {
     let problems = readiness::exposed(s).into_iter().chain(readiness::unready(s)).map(|p| p.what);
     quorum.into_iter().chain(problems).next().map_or(Ok(()), |why| Err(Delay::Waiting(why)))
 }
+
+/// Whether a drained node may go down now.
+pub(crate) fn can_spare(s: &ClusterStatus, node: &String) -> Result<(), Delay> {
+    if s.quorum.critical.contains(node) {
+        return Err(Delay::Waiting(format!("the quorum cannot do without node '{node}'")));
+    }
+    Goal::Drained(node.clone()).check(s)
+}

@@ -7,12 +7,13 @@ use std::collections::{BTreeMap, VecDeque};
 use serde::{Deserialize, Serialize};
 use wolfpack_insight::clean;
 use wolfpack_types::api::Request;
-use wolfpack_types::jobs::NewJob;
+use wolfpack_types::jobs::{NewJob, Summary};
 
 use crate::goal::Goal;
 use crate::machine::Script;
 use crate::role::Instance;
 use crate::role::detect::Detection;
+use crate::summary;
 
 /// Bounds what a script or a large cluster adds to the record.
 const LINE_CHARS_MAX: usize = 1000;
@@ -30,6 +31,9 @@ pub struct Job {
     pub lines: Vec<String>,
     /// Why it has failed. Its remaining steps then undo the former ones.
     pub failure: Option<String>,
+    /// A step of that has failed too.
+    #[serde(default)]
+    pub(crate) left_behind: bool,
     /// The first one is under way.
     pub(crate) steps: VecDeque<Step>,
     /// How many have ended.
@@ -43,6 +47,9 @@ pub struct Job {
     pub(crate) role: Option<Instance>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) detection: Option<Detection>,
+    /// From when its plan is under way.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) summary: Option<Summary>,
     /// By node.
     pub(crate) facts: BTreeMap<String, Facts>,
 }
@@ -110,7 +117,7 @@ impl Step {
         Self { undo: Some(Box::new(undo)), ..self }
     }
 
-    fn title(&self) -> Option<String> {
+    pub(crate) fn title(&self) -> Option<String> {
         let place = self.node.as_ref().map(|node| format!("on {node}: ")).unwrap_or_default();
         (!self.says.is_empty()).then(|| place + &self.says)
     }
@@ -124,12 +131,14 @@ impl Job {
             began_us,
             lines: Vec::new(),
             failure: None,
+            left_behind: false,
             ended: 0,
             begun: None,
             undo: Vec::new(),
             forced,
             role: None,
             detection: None,
+            summary: None,
             facts: BTreeMap::new(),
         }
     }
@@ -161,7 +170,10 @@ impl Job {
         }
         match self.asked.plan_only {
             true => self.say("Nothing was changed."),
-            false => self.steps.extend(steps),
+            false => {
+                self.summary = Some(summary::of_plan(self, &steps));
+                self.steps.extend(steps);
+            }
         }
     }
 
@@ -169,6 +181,7 @@ impl Job {
         let Some(step) = self.steps.front_mut() else { return };
         self.undo.extend(step.undo.take().map(|undo| *undo));
         self.begun = Some(boot);
+        self.summary.iter_mut().for_each(|s| summary::begin(s, step, self.failure.is_some()));
         if let Some(title) = step.title() {
             let mark = if self.failure.is_some() { "undo:" } else { "->" };
             self.say(&format!("{mark} {title}"));
@@ -192,6 +205,7 @@ impl Job {
             self.steps = self.undo.drain(..).rev().collect();
             return;
         };
+        self.left_behind = true;
         *failure += &format!("\nThis could not be undone: {what}");
         match step.node {
             // The other nodes are still restored, and the role stays known for 'role remove'.

@@ -20,5 +20,6 @@ mod process;
 pub mod role;
 mod step;
 pub mod stored;
+mod summary;
 mod update;
 pub mod worker;

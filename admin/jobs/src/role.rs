@@ -34,8 +34,8 @@ pub struct Instance {
     pub name: String,
     pub(crate) group_id: Option<String>,
     /// The possible owners. The first one has the data.
-    pub(crate) nodes: Vec<String>,
-    pub(crate) values: BTreeMap<String, String>,
+    pub nodes: Vec<String>,
+    pub values: BTreeMap<String, String>,
     pub(crate) packages: Vec<String>,
     pub(crate) users: Vec<String>,
     /// All that must not start by themselves.

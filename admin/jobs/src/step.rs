@@ -7,7 +7,8 @@ use std::time::Instant;
 
 use wolfpack_client::ClientError;
 use wolfpack_insight::Service;
-use wolfpack_types::api::{ClusterStatus, ErrorKind, Reply, Request};
+use wolfpack_insight::source;
+use wolfpack_types::api::{ClusterStatus, ErrorKind, NodeState, Reason, Reply, Request};
 use wolfpack_types::jobs::Order;
 
 use crate::goal::{self, Delay, Goal, PATIENCE};
@@ -34,9 +35,12 @@ impl From<String> for Trouble {
 impl From<ClientError> for Trouble {
     fn from(error: ClientError) -> Self {
         match error {
-            ClientError::Refused(e) if !matches!(e.kind, ErrorKind::Busy | ErrorKind::NoQuorum) => {
+            ClientError::Refused(e)
+                if !matches!(e.reason, Some(Reason::Later | Reason::Changed)) =>
+            {
                 Self::Failed(e.to_string())
             }
+            ClientError::Unreadable(e) => Self::Failed(e.to_string()),
             passing => Self::NotYet(passing.to_string()),
         }
     }
@@ -75,7 +79,7 @@ impl Attempt {
             Action::Decide => role::decide(s, job)?,
             Action::Change(requests, goal) => self.change(service, s, requests, goal.as_ref())?,
             Action::Run(script) => self.run(service, s, job, *script)?,
-            Action::Restart => self.restart(job)?,
+            Action::Restart => self.restart(s, job)?,
             Action::Remember => {
                 let mut role = role_of(job)?.clone();
                 role.group_id = role.group(s).map(|group| group.id.clone());
@@ -84,7 +88,7 @@ impl Attempt {
             Action::Forget => stored::forget(service, role_of(job)?)?,
             Action::DeleteGroup => self.delete_group(service, s, role_of(job)?)?,
             Action::Return(homes) => self.move_groups(service, s, homes)?,
-            Action::Outages => update::report_outages(&service.story()?, job),
+            Action::Outages => update::report_outages(&source::story(service)?, job),
             Action::Say(line) => job.say(line),
             Action::Commit => {}
         }
@@ -101,7 +105,6 @@ impl Attempt {
         let status_is_older = self.asked < requests.len();
         for request in requests.iter().skip(self.asked) {
             match ask(service, request) {
-                // Some refusals that ask for another attempt last.
                 Err(Trouble::NotYet(why)) => self.wait(Err(Delay::Waiting(why)))?,
                 answer => answer?,
             }
@@ -155,13 +158,22 @@ impl Attempt {
     }
 
     /// Both kinds of restart end this program, which afterwards finds nothing to do.
-    fn restart(&mut self, job: &mut Job) -> Result<(), Trouble> {
+    fn restart(&mut self, s: &ClusterStatus, job: &mut Job) -> Result<(), Trouble> {
         if machine::has_rebooted(job) {
             job.say("   the machine has rebooted");
             return Ok(());
         }
         let Some(command) = machine::restart_command(job) else { return Ok(()) };
         if !self.process.has_begun() {
+            // Much may have happened during the installation.
+            if s.nodes.iter().any(|n| n.name == s.node && n.state == NodeState::Up) {
+                return Err(format!(
+                    "node '{}' was resumed meanwhile, so it is not restarted",
+                    s.node
+                )
+                .into());
+            }
+            self.wait(goal::can_spare(s, &s.node))?;
             self.process.start(command, &BTreeMap::new())?;
         }
         self.process.outcome(false)?;
@@ -216,7 +228,7 @@ impl Attempt {
 fn open(service: &Service, s: &ClusterStatus, job: &mut Job) -> Result<(), Trouble> {
     match job.asked.order.clone() {
         Order::NodeUpdate(order) => {
-            update::open(&service.status()?, &service.story()?, &order, job)?
+            update::open(&service.status()?, &source::story(service)?, &order, job)?
         }
         Order::RoleCreate(new) => {
             let file = role::file::find(&new.role)?;

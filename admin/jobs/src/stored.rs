@@ -4,17 +4,18 @@
 use schemars::JsonSchema;
 use serde::Serialize;
 use wolfpack_client::ClientError;
-use wolfpack_insight::Service;
+use wolfpack_insight::{Service, clock, planned};
 use wolfpack_types::Seq;
-use wolfpack_types::api::{ErrorKind, Reply, Request};
-use wolfpack_types::jobs::{self, CANCEL_VALUE, KEY, NewJob, ORDER_VALUE};
-use wolfpack_types::notify::{decode, set};
-use wolfpack_types::tree::{Precondition, Transaction, TreeKey, TreeOp};
+use wolfpack_types::jobs::{
+    self, CANCEL_VALUE, FAILED_PREFIX, JOB_VALUE, KEY, NewJob, ORDER_VALUE, SUMMARY_VALUE, Summary,
+};
+use wolfpack_types::record::{if_readable, set};
+use wolfpack_types::tree::{Precondition, TreeOp};
 
 use crate::job::Job;
 use crate::role::Instance;
+use crate::summary;
 
-const JOB_VALUE: &str = "Job";
 const PROGRESS_VALUE: &str = "Progress";
 const JOBS_KEPT: usize = 10;
 /// Has a subkey for each group that was made from a role, by its first name.
@@ -29,6 +30,7 @@ pub struct Jobs {
     /// Those that have begun, the newest last.
     pub numbers: Vec<u64>,
     pub(crate) cancelled: Option<u64>,
+    failed: Vec<Summary>,
     changed: u64,
 }
 
@@ -64,39 +66,48 @@ impl JobStatus {
     }
 }
 
-fn get(service: &Service, key: &str) -> Result<Option<TreeKey>, ClientError> {
-    match service.ask(&Request::TreeGet { key: key.into(), name: None }) {
-        Ok(Reply::TreeKey(key)) => Ok(Some(key)),
-        Ok(_) => Err(ClientError::Unexpected { got: "no key".into() }),
-        Err(ClientError::Refused(e)) if e.kind == ErrorKind::Unknown => Ok(None),
-        Err(e) => Err(e),
-    }
-}
-
 fn apply(
     service: &Service,
     unchanged: Option<(String, u64)>,
     ops: Vec<TreeOp>,
 ) -> Result<(), ClientError> {
     let same = |(key, since)| Precondition::Unchanged { key, since: Seq(since) };
-    let preconditions = unchanged.into_iter().map(same).collect();
-    service.ask(&Request::TreeApply { transaction: Transaction { preconditions, ops } }).map(drop)
+    service.apply(unchanged.into_iter().map(same).collect(), ops)
+}
+
+fn dismiss(job: &Summary) -> TreeOp {
+    TreeOp::DeleteValue { key: KEY.into(), name: format!("{FAILED_PREFIX}{}", job.number) }
 }
 
 impl Jobs {
     /// # Errors
     /// The service does not answer, or the user is no administrator.
     pub fn read(service: &Service) -> Result<Self, ClientError> {
-        let Some(top) = get(service, KEY)? else { return Ok(Self::default()) };
+        let Some(top) = service.key(KEY)? else { return Ok(Self::default()) };
         let order = top.values.iter().find(|value| value.name == ORDER_VALUE);
         let mut numbers: Vec<u64> = top.subkeys.iter().filter_map(|n| n.parse().ok()).collect();
         numbers.sort_unstable();
+        let failed = top.values.iter().filter(|value| value.name.starts_with(FAILED_PREFIX));
         Ok(Self {
-            current: order.and_then(|order| Some((order.changed, decode(Some(&order.value))?))),
+            current: order.map(|order| order.changed).zip(top.record(ORDER_VALUE)?),
             numbers,
-            cancelled: decode(top.value(CANCEL_VALUE)),
+            cancelled: top.record(CANCEL_VALUE)?,
+            failed: failed.filter_map(|entry| if_readable(Some(&entry.value))).collect(),
             changed: top.changed,
         })
+    }
+
+    /// Otherwise a failure would be an error again at the next pause of its node.
+    pub(crate) fn forget_settled(&self, service: &Service) -> Result<(), ClientError> {
+        if self.failed.iter().all(|job| job.drained().is_none()) {
+            return Ok(());
+        }
+        let status = service.summary()?;
+        let settled = self
+            .failed
+            .iter()
+            .find(|job| status.quorum.has_quorum && planned::is_settled(&status, job));
+        settled.map_or(Ok(()), |job| apply(service, None, vec![dismiss(job)]))
     }
 
     /// Stores a new job, and drops the oldest ones.
@@ -127,17 +138,33 @@ impl Record {
     /// # Errors
     /// As [`Jobs::read`]; it cannot be decoded.
     pub fn read(service: &Service, number: u64) -> Result<Option<Self>, ClientError> {
-        let Some(key) = get(service, &jobs::key(number))? else { return Ok(None) };
-        let unknown = || ClientError::Unexpected { got: "a job of another release".into() };
-        let job = decode(key.value(JOB_VALUE)).ok_or_else(unknown)?;
-        let progress = decode(key.value(PROGRESS_VALUE)).unwrap_or_default();
+        let Some(key) = service.key(&jobs::key(number))? else { return Ok(None) };
+        let Some(job) = key.record(JOB_VALUE)? else { return Ok(None) };
+        let progress = if_readable(key.value(PROGRESS_VALUE)).unwrap_or_default();
         Ok(Some(Self { number, job, progress, changed: key.changed }))
     }
 
     /// Stores the job. One that is over makes room for the next.
-    pub(crate) fn write(mut self, service: &Service) -> Result<(), ClientError> {
+    pub(crate) fn write(mut self, service: &Service, jobs: &Jobs) -> Result<(), ClientError> {
         let key = jobs::key(self.number);
         let mut ops = vec![set(key.clone(), PROGRESS_VALUE, &"")];
+        let summary = summary::public(&self.job, self.number, clock::now_us());
+        ops.extend(summary.iter().map(|summary| set(key.clone(), SUMMARY_VALUE, summary)));
+        if let Some(summary) = summary.filter(|_| self.job.is_over()) {
+            let is_withdrawn = jobs.cancelled == Some(self.number)
+                && summary.drained().is_none()
+                && !self.job.left_behind;
+            // The outcome of a repeated command takes the place of the former one.
+            ops.extend(
+                jobs.failed
+                    .iter()
+                    .filter(|job| job.title == summary.title && !is_withdrawn)
+                    .map(dismiss),
+            );
+            if summary.failure.is_some() && !is_withdrawn {
+                ops.push(set(KEY.into(), &format!("{FAILED_PREFIX}{}", self.number), &summary));
+            }
+        }
         if self.job.is_over() {
             (self.job.role, self.job.detection, self.job.facts) = Default::default();
             ops.push(TreeOp::DeleteValue { key: KEY.into(), name: ORDER_VALUE.into() });
@@ -160,9 +187,8 @@ impl Record {
 /// As [`Jobs::read`].
 pub fn roles(service: &Service) -> Result<Vec<Instance>, ClientError> {
     let mut all = Vec::new();
-    for name in get(service, ROLES_KEY)?.into_iter().flat_map(|top| top.subkeys) {
-        let key = get(service, &format!("{ROLES_KEY}/{name}"))?;
-        all.extend(key.and_then(|key| decode::<Instance>(key.value(ROLE_VALUE))));
+    for name in service.key(ROLES_KEY)?.into_iter().flat_map(|top| top.subkeys) {
+        all.extend(service.read::<Instance>(&format!("{ROLES_KEY}/{name}"), ROLE_VALUE)?);
     }
     Ok(all)
 }

@@ -2,14 +2,15 @@
 //! otherwise watches that the other node is alive. Without a job it sleeps until one is ordered.
 
 use std::path::{Path, PathBuf};
-use std::sync::mpsc::{SyncSender, sync_channel};
-use std::thread;
+use std::sync::mpsc::sync_channel;
 use std::time::{Duration, Instant};
 
 use wolfpack_client::ClientError;
 use wolfpack_insight::{Service, clock};
+use wolfpack_os::beat;
 use wolfpack_types::api::{Request, ViewStatus};
 use wolfpack_types::jobs::KEY;
+use wolfpack_types::programs::JOBS;
 
 use crate::job::{Action, Job, Step};
 use crate::machine;
@@ -21,10 +22,8 @@ use crate::update::reboot_timeout;
 const PATIENCE: Duration = Duration::from_secs(30);
 /// Between two looks at an own step: a quarter of its time so far, within these bounds.
 const PACE: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(2));
-/// Between two looks at another node's step, and two attempts to reach the service.
+/// Between two looks at another node's step or for a job, and two attempts to reach the service.
 const LOOK: Duration = Duration::from_secs(5);
-/// Without a job. This catches an order that came just before the watch began.
-const IDLE: Duration = Duration::from_secs(30);
 /// Between two reports of a step's progress.
 const REPORT: Duration = Duration::from_secs(5);
 /// A member that has not reported for so long has no `wolfpack-jobs`.
@@ -43,31 +42,23 @@ struct Worker {
 /// Runs until the process is killed.
 pub fn run(socket: &Path) -> ! {
     let (service, (wake, woken)) = (Service::new(socket, PATIENCE), sync_channel(1));
-    let watched = service.clone();
-    thread::spawn(move || watch(&watched, &wake));
+    let watch = Request::TreeWatch { key: KEY.into(), recursive: true };
+    // A full channel wakes the worker already.
+    service.follow(watch, LOOK, move || wake.try_send(()).unwrap_or(()));
     let directory = socket.with_file_name("jobs");
     let (mut worker, mut said) = (Worker { service, directory, attempt: None, quiet: None }, None);
     loop {
-        let round = worker.round().map_err(|e| e.to_string());
+        let round = worker.round();
+        if !matches!(round, Err(ClientError::Unreadable(_))) {
+            beat::promise(&socket.with_file_name(JOBS.beat_file), SILENCE);
+        }
+        let round = round.map_err(|e| e.to_string());
         if let Some(why) = round.as_ref().err().filter(|why| said.as_ref() != Some(*why)) {
             eprintln!("{why}; it is tried again");
         }
         // A change of the job and the end of the pause both lead to the next round.
         let _ = woken.recv_timeout(*round.as_ref().unwrap_or(&LOOK));
         said = round.err();
-    }
-}
-
-fn watch(service: &Service, wake: &SyncSender<()>) -> ! {
-    let request = Request::TreeWatch { key: KEY.into(), recursive: true };
-    loop {
-        let changes = service.connect().and_then(|client| client.watch(&request));
-        // A full channel wakes the worker already.
-        let _ = wake.try_send(());
-        for _ in changes.into_iter().flatten() {
-            let _ = wake.try_send(());
-        }
-        thread::sleep(LOOK);
     }
 }
 
@@ -89,7 +80,7 @@ impl Worker {
         let jobs = Jobs::read(&self.service)?;
         let Some((number, asked)) = jobs.current.clone() else {
             self.attempt = None;
-            return Ok(IDLE);
+            return jobs.forget_settled(&self.service).map(|()| LOOK);
         };
         // The status is read last, so that it has the effects of all former steps.
         let (record, status) = (Record::read(&self.service, number)?, self.service.summary()?);
@@ -145,7 +136,7 @@ impl Worker {
                 }
             }
         }
-        record.write(&self.service).map(|()| Duration::ZERO)
+        record.write(&self.service, &jobs).map(|()| Duration::ZERO)
     }
 }
 

@@ -7,21 +7,22 @@ mod line;
 
 use std::collections::BTreeMap;
 use std::path::Path;
+use std::thread;
 use std::time::Duration;
-use std::{fs, thread};
 
 use wolfpack_client::ClientError;
-use wolfpack_insight::problems::Problem;
-use wolfpack_insight::{Service, clock, readiness};
-use wolfpack_os::boottime;
+use wolfpack_insight::problems::Code;
+use wolfpack_insight::{Service, clock, readiness, source};
+use wolfpack_os::{beat, boottime};
 use wolfpack_types::Instant;
-use wolfpack_types::api::{ClusterStatus, NodeState};
+use wolfpack_types::api::ClusterStatus;
 use wolfpack_types::event::{EventFilter, EventId, EventQuery};
-use wolfpack_types::notify::BEAT_FILE;
+use wolfpack_types::programs::NOTIFIER;
 
 use self::line::Line;
-use crate::incidents;
-use crate::ledger::{Debounce, Ledger};
+use crate::composer::{Composer, incidents};
+use crate::ledger::Ledger;
+use crate::own_file;
 use crate::stored::Stored;
 
 const LOOK: Duration = Duration::from_secs(1);
@@ -31,10 +32,6 @@ const IDLE: Duration = Duration::from_secs(3);
 const PATIENCE: Duration = Duration::from_secs(12);
 /// Without a round for so long, this notifier counts as silent.
 const SILENCE: Duration = Duration::from_secs(20);
-/// A problem, or its end, is reported when it has lasted so long: a failover has many that pass.
-const LASTS: Duration = Duration::from_secs(5);
-/// The same for a node without quorum, which every start of its service is for a while.
-const LASTS_ALONE: Duration = Duration::from_secs(10);
 
 /// This node among the others.
 #[derive(Debug, Default)]
@@ -72,44 +69,56 @@ impl Place {
 #[derive(Debug)]
 struct Agent {
     service: Service,
-    /// Both as they were read last, because the service may be what fails.
+    /// All three as they were read last, because the service may be what fails.
     stored: Stored,
     place: Place,
-    problems: Debounce,
+    status: ClusterStatus,
+    problems: Composer,
     /// The newest event when incidents were last looked for, and since when some wait to be reported.
     looked: Option<EventId>,
     waiting: Option<Instant>,
     /// What this node reports for itself, which no database can keep.
     own: Ledger,
-    own_problems: Debounce,
+    own_problems: Composer,
     lines: BTreeMap<String, Line>,
 }
 
-pub(crate) fn run(socket: &Path) -> ! {
+pub(crate) fn run(socket: &Path, state: Option<&Path>) -> ! {
     let mut agent = Agent {
         service: Service::new(socket, PATIENCE),
         stored: Stored::default(),
         place: Place::default(),
-        problems: Debounce::new(LASTS),
+        status: ClusterStatus::default(),
+        problems: Composer::default(),
         looked: None,
         waiting: None,
-        own: Ledger::default(),
-        own_problems: Debounce::new(LASTS_ALONE),
+        own: state.map(own_file::read).unwrap_or_default(),
+        own_problems: Composer::default(),
         lines: BTreeMap::new(),
     };
-    let (beat, mut said) = (socket.with_file_name(BEAT_FILE), None);
+    let (mut said, mut kept) = (None, agent.own.last);
     loop {
-        let (began, new) = (boottime(), beat.with_extension("new"));
-        // If this fails, `status` says that the notifier does not run.
-        let _ =
-            fs::write(&new, (began + SILENCE).0.to_string()).and_then(|()| fs::rename(&new, &beat));
+        let began = boottime();
+        if agent.stored.unreadable.is_none() {
+            beat::promise(&socket.with_file_name(NOTIFIER.beat_file), SILENCE);
+        }
+        let newest = agent.own.last;
         let trouble = agent.round().err().map(|e| e.to_string());
         if let Some(why) = trouble.as_ref().filter(|_| trouble != said) {
             eprintln!("{why}; it is tried again");
         }
         said = trouble;
+        // One round late, when the message is under way: the disk may hang.
+        if let Some(file) = state.filter(|_| kept != newest) {
+            own_file::write(file, &agent.own);
+            kept = newest;
+        }
         // A large cluster is asked less often.
-        let pause = (boottime().since(began) * 20).clamp(LOOK, IDLE);
+        let mut pause = (boottime().since(began) * 20).clamp(LOOK, IDLE);
+        // A pager gets each message by itself, in two rounds.
+        if agent.lines.values().any(Line::is_sending) {
+            pause /= 5;
+        }
         thread::sleep(if agent.stored.receivers.is_empty() { IDLE } else { pause });
     }
 }
@@ -118,12 +127,12 @@ impl Agent {
     fn round(&mut self) -> Result<(), ClientError> {
         let read = Stored::read(&self.service).map(|stored| self.stored = stored);
         self.lines.retain(|name, _| self.stored.receivers.iter().any(|r| r.name == *name));
-        if self.stored.receivers.is_empty() {
+        if self.stored.is_idle() {
             return read;
         }
-        let status = read.and_then(|()| self.service.summary());
-        match &status {
-            Ok(status) => self.place = Place::of(status),
+        let read = read.and_then(|()| self.service.summary()).map(|status| self.status = status);
+        match read {
+            Ok(()) => self.place = Place::of(&self.status),
             Err(_) => self.place.able.clear(),
         }
         let mut outcome = Ok(());
@@ -138,35 +147,45 @@ impl Agent {
                 outcome = outcome.and(tested).and(delivered);
             }
         }
-        self.compose_own(status.as_ref().ok());
-        self.compose(&status?).and(outcome)
+        self.compose_own(read.is_ok());
+        read.and_then(|()| self.compose()).and(outcome)
     }
 
-    fn compose_own(&mut self, status: Option<&ClusterStatus>) {
-        let problem = match status {
-            Some(s) if s.quorum.has_quorum => None,
-            Some(s) => readiness::problems(s).into_iter().rev().max_by_key(|p| p.severity),
-            None => Some(Problem::warning(
-                format!("the cluster service of node '{}' does not answer", self.place.node),
+    fn compose_own(&mut self, answers: bool) {
+        let s = &self.status;
+        let problem = match answers {
+            true if s.quorum.has_quorum => {
+                self.stored.unreadable.as_ref().map(readiness::unreadable)
+            }
+            true => readiness::problems(s).into_iter().rev().max_by_key(|p| p.severity),
+            false => Some(Code::NoService.warning(
+                &[&s.node],
+                format!("the cluster service of node '{}' does not answer", s.node),
                 "see 'systemctl status wolfpackd' there, and 'wolfpack status' on another node",
             )),
         };
-        let problem = problem.map(|problem| problem.about("this node"));
-        self.own_problems.look(
+        self.own_problems.look_alone(
             (boottime(), clock::now_us()),
             &mut self.own,
-            problem.as_slice(),
-            &[],
+            s,
+            problem.as_ref(),
         );
         self.own.prune(0);
     }
 
-    fn compose(&mut self, status: &ClusterStatus) -> Result<(), ClientError> {
+    fn compose(&mut self) -> Result<(), ClientError> {
+        self.stored.unreadable.clone().map_or(Ok(()), Err)?;
+        let (status, now) = (&self.status, (boottime(), clock::now_us()));
         let mut ledger = self.stored.ledger.clone().unwrap_or_default();
         if !self.place.has_job(&ledger.composer) {
-            self.problems.reset();
+            self.problems = Composer::default();
             (self.looked, self.waiting) = (None, None);
             return Ok(());
+        }
+        let problems = readiness::problems(status);
+        if self.stored.receivers.is_empty() {
+            let ended = self.problems.look(now, &mut Ledger::default(), status, &problems);
+            return self.stored.end_acknowledgements(&self.service, &ended);
         }
         let deliveries = self.stored.receivers.iter().filter_map(|r| r.delivery.as_ref());
         let delivered =
@@ -174,21 +193,25 @@ impl Agent {
         if delivered.is_none() {
             // The first receiver gets the problems that are open, and no old incidents.
             ledger = Ledger { last: ledger.last, ..Ledger::default() };
-            incidents::skip(&mut ledger, &self.service.story()?);
+            incidents::skip(&mut ledger, &source::story(&self.service)?);
         }
         ledger.composer.clone_from(&self.place.node);
-        let (now, newest) = ((boottime(), clock::now_us()), self.newest_event()?);
+        let newest = self.newest_event()?;
         let mut waiting = self.waiting;
         if waiting.is_some() || newest != self.looked {
-            waiting = incidents::report(now, waiting, &mut ledger, &self.service.story()?, status);
+            waiting = incidents::report(
+                now,
+                waiting,
+                &mut ledger,
+                &source::story(&self.service)?,
+                status,
+            );
         }
-        let down = status.nodes.iter().filter(|n| n.state == NodeState::Down);
-        let down: Vec<&str> = down.map(|n| n.name.as_str()).collect();
-        self.problems.look(now, &mut ledger, &readiness::problems(status), &down);
+        let ended = self.problems.look(now, &mut ledger, status, &problems);
         ledger.prune(delivered.unwrap_or(0));
         self.stored.write(&self.service, &ledger)?;
         (self.looked, self.waiting) = (newest, waiting);
-        Ok(())
+        self.stored.end_acknowledgements(&self.service, &ended)
     }
 
     /// The whole story is read only when this has changed.

@@ -8,17 +8,31 @@ use std::time::Duration;
 
 use nix::sys::signal::{Signal, killpg};
 use nix::unistd::Pid;
+use serde::{Deserialize, Serialize};
 use wolfpack_insight::clock;
 use wolfpack_os::{boottime, json_line};
-use wolfpack_types::notify::Channel;
+use wolfpack_types::notify::{Channel, Options};
 use wolfpack_types::{Instant, health};
 
 use crate::message::Notification;
 
 const PATIENCE: Duration = Duration::from_secs(30);
 
-/// Why nothing was delivered; or whom a delivery has left out, if anyone.
-pub(crate) type Outcome = Result<Option<String>, String>;
+/// Why nothing was delivered; or what a delivery has left out for good, if anything.
+pub(crate) type Outcome = Result<Option<String>, Failure>;
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct Failure {
+    pub(crate) why: String,
+    /// The receiver has asked for this pause.
+    pub(crate) retry_after: Option<Duration>,
+}
+
+impl From<String> for Failure {
+    fn from(why: String) -> Self {
+        Self { why, retry_after: None }
+    }
+}
 
 #[derive(Debug)]
 pub(crate) enum Attempt {
@@ -31,10 +45,10 @@ pub(crate) enum Attempt {
 pub(crate) struct Process(Child);
 
 impl Attempt {
-    pub(crate) fn begin(channel: &Channel, notification: &Notification) -> Self {
-        match start(channel, notification) {
+    pub(crate) fn begin(channel: &Channel, options: &Options, notification: &Notification) -> Self {
+        match start(channel, options, notification) {
             Ok(child) => Self::Running { child: Process(child), until: boottime() + PATIENCE },
-            Err(e) => Self::Ended(Err(format!("its program cannot be started: {e}"))),
+            Err(e) => Self::Ended(Err(format!("its program cannot be started: {e}").into())),
         }
     }
 
@@ -44,18 +58,19 @@ impl Attempt {
             Self::Ended(outcome) => return Some(outcome.clone()),
             Self::Running { child: Process(child), until } => match child.try_wait() {
                 Ok(None) if boottime() < *until => return None,
-                Ok(None) => Err(format!("no answer within {} s", PATIENCE.as_secs())),
+                Ok(None) => Err(format!("no answer within {} s", PATIENCE.as_secs()).into()),
                 Ok(Some(status)) => {
                     let said = child.stdout.as_mut().and_then(|out| io::read_to_string(out).ok());
-                    match said.filter(|said| !said.is_empty()) {
-                        said if status.success() => Ok(said),
-                        Some(said) => Err(said),
+                    match said.and_then(|said| serde_json::from_str(&said).ok()) {
+                        Some(outcome) => outcome,
+                        None if status.success() => Ok(None),
                         None => Err(format!(
                             "{status}; its output is in 'journalctl -u wolfpack-notify'"
-                        )),
+                        )
+                        .into()),
                     }
                 }
-                Err(e) => Err(e.to_string()),
+                Err(e) => Err(e.to_string().into()),
             },
         };
         *self = Self::Ended(outcome.clone());
@@ -73,7 +88,7 @@ impl Drop for Process {
     }
 }
 
-fn start(channel: &Channel, notification: &Notification) -> io::Result<Child> {
+fn start(channel: &Channel, options: &Options, notification: &Notification) -> io::Result<Child> {
     let (mut command, input) = match channel {
         Channel::Run { command } => {
             (program(command.expose(), notification)?, json_line(&notification.json())?)
@@ -81,13 +96,12 @@ fn start(channel: &Channel, notification: &Notification) -> io::Result<Child> {
         Channel::Webhook { .. } | Channel::Mail { .. } => {
             let mut own = Command::new("/proc/self/exe");
             own.arg("--send").stdout(Stdio::piped());
-            (own, json_line(&(channel, notification))?)
+            (own, json_line(&(channel, options, notification))?)
         }
     };
-    // It fits the pipe's buffer, so the program need not read it.
+    // The program need not read it, and a summary may not fit the pipe's buffer.
     let (theirs, mut ours) = io::pipe()?;
-    ours.write_all(&input)?;
-    drop(ours);
+    std::thread::Builder::new().spawn(move || ours.write_all(&input))?;
     command.stdin(theirs).process_group(0).spawn()
 }
 
@@ -97,7 +111,9 @@ fn program(line: &str, notification: &Notification) -> io::Result<Command> {
         return Err(io::Error::other("it is world-writable (chmod o-w)"));
     }
     let (mut command, json) = (Command::new(program), notification.json());
-    for field in ["id", "cluster", "node", "kind", "severity", "title", "what", "advice"] {
+    for field in
+        ["id", "cluster", "node", "kind", "severity", "title", "what", "advice", "code", "problem"]
+    {
         command.env(
             format!("WOLFPACK_NOTIFY_{}", field.to_uppercase()),
             json[field].as_str().unwrap_or_default(),

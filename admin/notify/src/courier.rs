@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use wolfpack_types::Instant;
+use wolfpack_types::event::Severity;
 use wolfpack_types::notify::Delivery;
 
 use crate::ledger::Ledger;
@@ -14,6 +15,24 @@ const SINGLY_MAX: u64 = 5;
 /// A receiver gets so many messages at once, and then one in each interval.
 const BURST: u32 = 10;
 const INTERVAL: Duration = Duration::from_mins(1);
+/// A receiver that asks for a longer pause is tried all the same.
+const DEFERRAL_MAX: Duration = Duration::from_mins(5);
+
+/// What a receiver asks for.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Wishes {
+    pub(crate) min_severity: Option<Severity>,
+    /// A pager matches each end with its beginning, and groups alerts by itself.
+    pub(crate) singly: bool,
+}
+
+impl Wishes {
+    pub(crate) fn waiting(self, ledger: &Ledger, delivery: &Delivery) -> Vec<Message> {
+        let is_wanted =
+            |m: &&Message| m.number > delivery.delivered && Some(m.rank()) >= self.min_severity;
+        ledger.messages.iter().filter(is_wanted).cloned().collect()
+    }
+}
 
 #[derive(Debug, Default)]
 pub(crate) struct Courier {
@@ -29,10 +48,12 @@ impl Courier {
         now: Instant,
         ledger: &Ledger,
         delivery: &Delivery,
+        wishes: Wishes,
     ) -> Option<Message> {
-        let kept =
-            &ledger.messages[ledger.messages.partition_point(|m| m.number <= delivery.delivered)..];
-        let (first, count) = (kept.first()?, ledger.last.saturating_sub(delivery.delivered));
+        let kept = wishes.waiting(ledger, delivery);
+        let stored = ledger.messages.iter().filter(|m| m.number > delivery.delivered).count();
+        let pruned = ledger.last.saturating_sub(delivery.delivered + stored as u64);
+        let (first, count) = (kept.first()?, kept.len() as u64 + pruned);
         if delivery.failures > 0 {
             let pause = Duration::from_secs(1 << delivery.failures.min(6)).min(INTERVAL);
             self.pause = self.pause.filter(|(after, _)| *after == delivery.failures);
@@ -44,21 +65,25 @@ impl Courier {
         let allowed = (INTERVAL * BURST).saturating_sub(self.rested.since(now)).as_secs()
             / INTERVAL.as_secs();
         match count {
+            _ if wishes.singly => Some(first.clone()),
             _ if allowed == 0 => None,
-            _ if count > allowed.min(SINGLY_MAX) => Message::fold(kept, count),
+            _ if count > allowed.min(SINGLY_MAX) => Message::fold(&kept, count),
             _ => Some(first.clone()),
         }
     }
 
+    /// The receiver has asked for this pause, in place of the usual one.
+    pub(crate) fn defer(&mut self, now: Instant, failures: u32, pause: Duration) {
+        self.pause = Some((failures, now + pause.min(DEFERRAL_MAX)));
+    }
+
     pub(crate) fn delivered(&mut self, now: Instant) {
-        self.rested = self.rested.max(now) + INTERVAL;
+        self.rested = (self.rested.max(now) + INTERVAL).min(now + INTERVAL * BURST);
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use wolfpack_types::event::Severity;
-
     use super::*;
     use crate::message::Kind;
 
@@ -78,7 +103,7 @@ mod tests {
             if second < 600 {
                 ledger.add(news());
             }
-            if let Some(message) = courier.next(at(second), &ledger, &delivery) {
+            if let Some(message) = courier.next(at(second), &ledger, &delivery, Wishes::default()) {
                 courier.delivered(at(second));
                 delivery.delivered = message.number;
                 kinds.push(message.kind);
@@ -95,7 +120,9 @@ mod tests {
         let pauses = [0, 1, 3, 99].map(|failures| {
             let (mut courier, delivery) =
                 (Courier::default(), Delivery { failures, ..Delivery::default() });
-            (0..).find(|&second| courier.next(at(second), &ledger, &delivery).is_some())
+            (0..).find(|&second| {
+                courier.next(at(second), &ledger, &delivery, Wishes::default()).is_some()
+            })
         });
         assert_eq!(pauses, [0, 2, 8, 60].map(Some));
     }

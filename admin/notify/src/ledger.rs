@@ -2,12 +2,12 @@
 //! has not accepted yet. Pure.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use wolfpack_insight::problems::Problem;
+use wolfpack_insight::problems::{About, Code, Problem};
+use wolfpack_insight::silences;
 use wolfpack_types::event::Severity;
-use wolfpack_types::{Instant, notify};
+use wolfpack_types::record::encode;
 
 use crate::message::{Kind, Message, line};
 
@@ -24,10 +24,42 @@ pub(crate) struct Ledger {
     /// The number of the newest message.
     pub(crate) last: u64,
     pub(crate) messages: Vec<Message>,
-    /// By subject.
+    /// By id. None after a composer of 0.2.0, which knows only `open`.
+    pub(crate) problems: Option<BTreeMap<String, Open>>,
+    /// See [`crate::legacy`].
     pub(crate) open: BTreeMap<String, (Severity, String)>,
     /// By the number of each node, its last event that was looked at for incidents.
     pub(crate) events: BTreeMap<u8, u64>,
+    /// By group.
+    #[serde(default)]
+    pub(crate) troubles: BTreeMap<String, Trouble>,
+}
+
+/// A problem that receivers know of.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub(crate) struct Open {
+    /// The gravest that was reported.
+    pub(crate) severity: Severity,
+    pub(crate) what: String,
+    pub(crate) about: About,
+    pub(crate) acknowledged: bool,
+}
+
+/// A group whose resources have failed lately.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub(crate) struct Trouble {
+    pub(crate) failed_us: u64,
+    pub(crate) told: Told,
+}
+
+/// How much receivers know of a trouble. Only more than this is news.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) enum Told {
+    Failure,
+    SecondFailure,
+    /// By a problem, or a failover. Now only an error is news.
+    Lasting,
 }
 
 impl Ledger {
@@ -36,129 +68,71 @@ impl Ledger {
         self.messages.push(Message { number: self.last, ..message });
     }
 
-    /// Forgets the messages up to this number, and those that do not fit.
+    /// Forgets the messages up to this number, and those that do not fit: errors last.
     pub(crate) fn prune(&mut self, delivered: u64) {
         self.messages.retain(|m| m.number > delivered);
-        self.messages.drain(..self.messages.len().saturating_sub(MESSAGES_MAX));
-        while self.messages.len() > 1 && notify::encode(self).len() > BYTES_MAX {
-            self.messages.remove(0);
-        }
-    }
-
-    fn open(&mut self, subject: String, problem: &Problem, wall_us: u64) {
-        let Problem { severity, what, advice, .. } = problem;
-        if self.open.values().filter(|(of, _)| of == severity).count() < OPEN_MAX {
-            self.open.insert(subject, (*severity, line(what)));
-            self.add(Message::new(Kind::Opened, *severity, wall_us, what, advice));
-        }
-    }
-
-    fn close(&mut self, subject: &str, wall_us: u64) {
-        if let Some((_, what)) = self.open.remove(subject) {
-            self.add(Message::new(Kind::Closed, Severity::Info, wall_us, &what, ""));
-        }
-    }
-}
-
-/// Enters a problem into a ledger, or its end, once that has lasted.
-#[derive(Debug)]
-pub(crate) struct Debounce {
-    lasts: Duration,
-    /// By subject and presence: since when it differs from the ledger.
-    differing: BTreeMap<(String, bool), Instant>,
-}
-
-impl Debounce {
-    pub(crate) const fn new(lasts: Duration) -> Self {
-        Self { lasts, differing: BTreeMap::new() }
-    }
-
-    pub(crate) fn reset(&mut self) {
-        self.differing.clear();
-    }
-
-    /// `down`: nodes whose other problems are out of sight, but not over.
-    pub(crate) fn look(
-        &mut self,
-        (now, wall_us): (Instant, u64),
-        ledger: &mut Ledger,
-        problems: &[Problem],
-        down: &[&str],
-    ) {
-        // Of several with one subject, the first is the gravest.
-        let present: BTreeMap<String, &Problem> =
-            problems.iter().rev().map(|p| (line(&p.subject), p)).collect();
-        let is_news = |subject: &String, p: &Problem| {
-            ledger.open.get(subject).is_none_or(|(known, _)| *known < p.severity)
-        };
-        let opened = present.iter().filter(|(s, p)| is_news(s, p)).map(|(s, _)| (s.clone(), true));
-        let hidden = |subject: &str| down.iter().any(|node| subject.contains(&format!("'{node}'")));
-        let closed = ledger
-            .open
-            .keys()
-            .filter(|s| !present.contains_key(*s) && !hidden(s))
-            .map(|s| (s.clone(), false));
-        let since = |change: &(String, bool)| self.differing.get(change).copied().unwrap_or(now);
-        self.differing =
-            opened.chain(closed).map(|change| (change.clone(), since(&change))).collect();
-        for ((subject, _), _) in
-            self.differing.iter().filter(|(_, since)| now.since(**since) >= self.lasts)
+        while self.messages.len() > MESSAGES_MAX
+            || self.messages.len() > 1 && encode(self).len() > BYTES_MAX
         {
-            match present.get(subject) {
-                Some(problem) => ledger.open(subject.clone(), problem, wall_us),
-                None => ledger.close(subject, wall_us),
-            }
+            let least = self.messages.iter().position(|m| m.rank() < Severity::Error);
+            self.messages.remove(least.unwrap_or(0));
         }
     }
-}
 
-#[cfg(test)]
-mod tests {
-    use super::*;
+    pub(crate) fn known(&self, id: &str) -> Option<&Open> {
+        self.problems.as_ref()?.get(id)
+    }
 
-    /// Each state lasts for so many seconds, with a look in each.
-    fn played(states: &[(u64, &[Problem], &[&str])]) -> Ledger {
-        let (mut ledger, mut now) = (Ledger::default(), Instant::ZERO);
-        let mut debounce = Debounce::new(Duration::from_secs(5));
-        for (seconds, problems, down) in states {
-            for _ in 0..*seconds {
-                now += Duration::from_secs(1);
-                debounce.look((now, 0), &mut ledger, problems, down);
-            }
+    pub(crate) fn open(&mut self, problem: &Problem, wall_us: u64) {
+        let (Problem { id, severity, what, advice, about, .. }, all) =
+            (problem, self.problems.get_or_insert_default());
+        if all.values().filter(|open| open.severity == *severity).count() < OPEN_MAX {
+            let open = Open {
+                severity: *severity,
+                what: line(what),
+                about: about.clone(),
+                acknowledged: false,
+            };
+            all.insert(id.clone(), open.clone());
+            self.add(Message::new(Kind::Opened, *severity, wall_us, what, advice).of(id, &open));
         }
-        ledger
     }
 
-    #[test]
-    fn a_problem_is_reported_when_it_lasts_worsens_and_ends() {
-        let (slow, down) =
-            ([Problem::warning("disk of 'b': 1 s", "")], [Problem::error("disk of 'b': gone", "")]);
-        assert_eq!(played(&[(4, &slow, &[]), (1, &[], &[]), (4, &slow, &[])]).last, 0);
-        assert_eq!(
-            played(&[(9, &slow, &[]), (4, &[], &[]), (9, &slow, &[]), (60, &[], &["b"])]).last,
-            1
-        );
-        let ledger = played(&[(9, &slow, &[]), (9, &down, &[]), (9, &slow, &[]), (9, &[], &[])]);
-        let told: Vec<_> = ledger.messages.iter().map(|m| (m.kind, m.severity)).collect();
-        assert_eq!(
-            told,
-            [
-                (Kind::Opened, Severity::Warning),
-                (Kind::Opened, Severity::Error),
-                (Kind::Closed, Severity::Info)
-            ]
-        );
+    /// Tells once that somebody looks after an open problem.
+    pub(crate) fn acknowledge(&mut self, problem: &Problem, wall_us: u64) {
+        let Some(open) = self.problems.get_or_insert_default().get_mut(&problem.id) else { return };
+        let silence = problem.silence.as_ref().filter(|silence| silence.until_s.is_none());
+        if let Some(silence) = silence.filter(|_| !open.acknowledged) {
+            open.acknowledged = true;
+            let what = format!("{} ({})", open.what, silences::in_words(silence));
+            let message = Message::new(Kind::Acknowledged, Severity::Info, wall_us, &what, "")
+                .of(&problem.id, open);
+            self.add(message);
+        }
     }
 
-    #[test]
-    fn a_thousand_warnings_fit_a_value_and_hide_no_error() {
-        let long = "\"".repeat(2000);
-        let mut all: Vec<Problem> =
-            (0..1000).map(|n| Problem::warning(format!("{n}{long}"), &long)).collect();
-        all.push(Problem::error("the database is down", ""));
-        let mut ledger = played(&[(6, &all, &[])]);
-        ledger.prune(0);
-        assert!(notify::encode(&ledger).len() <= BYTES_MAX);
-        assert!(ledger.messages.iter().any(|m| m.severity == Severity::Error));
+    /// Reports a problem again whose acknowledgement was taken back.
+    pub(crate) fn unacknowledge(&mut self, problem: &Problem, wall_us: u64) {
+        let open = self.problems.get_or_insert_default().get_mut(&problem.id);
+        let Some(open) = open.filter(|open| open.acknowledged) else { return };
+        open.acknowledged = false;
+        let message =
+            Message::new(Kind::Opened, open.severity, wall_us, &problem.what, &problem.advice)
+                .of(&problem.id, open);
+        self.add(message);
+    }
+
+    /// `words`: in place of those with which it was opened.
+    pub(crate) fn close(&mut self, id: &str, words: Option<&str>, wall_us: u64) {
+        let Some(open) = self.problems.get_or_insert_default().remove(id) else { return };
+        if let Some(group) =
+            open.about.get("group").filter(|_| Code::of_id(id) == Some(Code::GroupDown))
+        {
+            self.troubles.remove(group);
+        }
+        self.add(
+            Message::new(Kind::Closed, Severity::Info, wall_us, words.unwrap_or(&open.what), "")
+                .of(id, &open),
+        );
     }
 }

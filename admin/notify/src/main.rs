@@ -8,15 +8,20 @@
 
 mod agent;
 mod attempt;
+mod composer;
 mod courier;
-mod incidents;
+#[cfg(test)]
+#[path = "../../insight/src/fixtures.rs"]
+mod fixtures;
+mod formats;
 mod ledger;
+mod legacy;
 mod message;
+mod own_file;
 mod stored;
 mod transport;
 
 use std::path::PathBuf;
-use std::process::ExitCode;
 
 use clap::Parser;
 
@@ -27,19 +32,22 @@ struct Args {
     /// Socket of the service on this node
     #[arg(long, value_name = "PATH", env = "WOLFPACK_SOCKET", default_value = wolfpack_client::DEFAULT_SOCKET)]
     socket: PathBuf,
+    /// File that keeps this node's own open problems over a restart
+    #[arg(long, value_name = "PATH")]
+    state: Option<PathBuf>,
     /// Send the one notification on standard input, without root
     #[arg(long, hide = true)]
     send: bool,
 }
 
-fn main() -> ExitCode {
+fn main() {
     let args = Args::parse();
     if !args.send {
-        agent::run(&args.socket);
+        agent::run(&args.socket, args.state.as_deref());
     }
-    let outcome = transport::send_input();
-    if let Ok(Some(why)) | Err(why) = &outcome {
-        print!("{:.300}", wolfpack_insight::clean(why));
+    let mut outcome = transport::send_input();
+    if let Ok(Some(why)) | Err(attempt::Failure { why, .. }) = &mut outcome {
+        *why = format!("{:.300}", wolfpack_insight::clean(why));
     }
-    if outcome.is_ok() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+    print!("{}", wolfpack_types::record::encode(&outcome));
 }

@@ -2,21 +2,24 @@
 
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
+use wolfpack_insight::problems::{About, Code};
 use wolfpack_insight::{clean, clock};
 use wolfpack_types::event::Severity;
+
+use crate::ledger::Open;
 
 /// These keep a notification below the 4,096 bytes that ntfy shows.
 const TEXT_BYTES_MAX: usize = 1000;
 const LINE_BYTES_MAX: usize = 200;
 const FOLDED_MAX: usize = 12;
-/// ntfy refuses a longer request.
-const NTFY_BYTES_MAX: usize = 8192;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum Kind {
     Incident,
     Opened,
+    /// From functional level 4 on.
+    Acknowledged,
     Closed,
     Summary,
     Test,
@@ -31,6 +34,15 @@ pub(crate) struct Message {
     pub(crate) wall_us: u64,
     pub(crate) what: String,
     pub(crate) advice: String,
+    /// Of a problem; or `failover`, `move` or `failure`.
+    pub(crate) code: Option<String>,
+    /// The id of its problem, and the severity at which that was opened.
+    pub(crate) problem: Option<(String, Severity)>,
+    #[serde(default)]
+    pub(crate) about: About,
+    /// Of a summary.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) items: Vec<Self>,
 }
 
 /// The beginning of a text, on one line.
@@ -52,7 +64,26 @@ impl Message {
         advice: &str,
     ) -> Self {
         let [what, advice] = [what, advice].map(|text| cut(text, TEXT_BYTES_MAX));
-        Self { number: 0, kind, severity, wall_us, what, advice }
+        let (code, problem, about, items) = Default::default();
+        Self { number: 0, kind, severity, wall_us, what, advice, code, problem, about, items }
+    }
+
+    pub(crate) fn of(self, id: &str, open: &Open) -> Self {
+        let code = Code::of_id(id).map(|code| code.name().into());
+        Self { code, problem: Some((id.into(), open.severity)), about: open.about.clone(), ..self }
+    }
+
+    /// The severity by which receivers choose. Who gets a problem also gets its end.
+    pub(crate) fn rank(&self) -> Severity {
+        self.problem.as_ref().map_or(self.severity, |(_, opened)| *opened)
+    }
+
+    fn fields(&self) -> Value {
+        let Self { kind, severity, wall_us, what, advice, code, about, .. } = self;
+        json!({
+            "kind": kind, "severity": severity, "wall_us": wall_us, "what": what, "advice": advice,
+            "code": code, "about": about, "problem": self.problem.as_ref().map(|(id, _)| id),
+        })
     }
 
     /// One message in place of `count`, of which these are still kept. It lists the newest errors first of all.
@@ -66,20 +97,31 @@ impl Message {
             format!("\n{} {}: {}", clock::at(m.wall_us, last.wall_us), m.label(), line(&m.what))
         });
         let among = if listed.len() as u64 == count { "" } else { ", among them" };
+        let advice = "'wolfpack status' shows what is wrong now, and 'wolfpack log' what happened";
         Some(Self {
-            kind: Kind::Summary,
-            severity: kept.iter().map(|m| m.severity).max()?,
+            number: last.number,
             what: format!("{count} notifications{among}:{}", lines.collect::<String>()),
-            advice: "'wolfpack status' shows what is wrong now, and 'wolfpack log' what happened"
-                .into(),
-            ..*last
+            items: kept
+                .iter()
+                .map(|m| Self { what: line(&m.what), advice: line(&m.advice), ..m.clone() })
+                .collect(),
+            ..Self::new(
+                Kind::Summary,
+                kept.iter().map(|m| m.severity).max()?,
+                last.wall_us,
+                "",
+                advice,
+            )
         })
     }
 
-    const fn label(&self) -> &'static str {
+    pub(crate) fn label(&self) -> &'static str {
         match (self.kind, self.severity) {
             (Kind::Test, _) => "TEST",
-            (Kind::Closed, _) => "RESOLVED",
+            (Kind::Closed, _) if self.code.as_deref() != Some(Code::JobRunning.name()) => {
+                "RESOLVED"
+            }
+            (Kind::Acknowledged, _) => "ACKNOWLEDGED",
             (_, Severity::Info) => "INFO",
             (_, Severity::Warning) => "WARNING",
             (_, Severity::Error) => "ERROR",
@@ -111,46 +153,43 @@ impl Notification {
         format!("{what}\n{advice}({}, sent by node {})", clock::utc(*wall_us), self.node)
     }
 
-    /// For a receiver that has refused the whole text. Of a summary, the newest item stays.
+    /// For a receiver that refuses the whole text. Of a summary, the newest of the gravest items stays.
     pub(crate) fn short(&self) -> Self {
-        let what = line(self.message.what.lines().next_back().unwrap_or_default());
+        let gravest = self.message.items.iter().max_by_key(|item| item.severity);
+        let what = line(&gravest.map_or_else(
+            || self.message.what.clone(),
+            |item| format!("{}: {}", item.label(), item.what),
+        ));
         let advice = "this message is shortened; see 'wolfpack status' and 'wolfpack log'".into();
-        Self { message: Message { what, advice, ..self.message }, ..self.clone() }
-    }
-
-    /// A topic means that the receiver is ntfy.
-    pub(crate) fn for_webhook(&self, topic: Option<&str>) -> String {
-        let mut json = self.json();
-        if let Some(topic) = topic {
-            json["topic"] = topic.into();
-            // Only for ntfy: Mattermost expects an object under this name.
-            json["priority"] = if self.message.severity == Severity::Error { 5 } else { 3 }.into();
-            if json.to_string().len() >= NTFY_BYTES_MAX {
-                let short = self.short().json();
-                for unread in ["text", "what"] {
-                    json[unread] = short[unread].clone();
-                }
-            }
+        Self {
+            message: Message { what, advice, items: Vec::new(), ..self.message.clone() },
+            ..self.clone()
         }
-        json.to_string()
     }
 
-    /// Slack and Mattermost show `text`; ntfy shows `title` and `message`.
+    /// In a block of code, what an application has written is no markup, link or mention.
+    pub(crate) fn markdown(&self) -> String {
+        format!(
+            "{} in cluster `{}`\n```\n{}\n```",
+            self.message.label(),
+            self.cluster,
+            self.body().replace('`', "'")
+        )
+    }
+
+    /// Slack finds mentions in a block of code too.
+    pub(crate) fn escaped(&self) -> String {
+        self.markdown().replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;")
+    }
+
     pub(crate) fn json(&self) -> Value {
-        let Message { kind, severity, wall_us, what, advice, .. } = &self.message;
-        // In a block of code, what an application has written is no markup, link or mention.
-        let quoted = self
-            .body()
-            .replace('`', "'")
-            .replace('&', "&amp;")
-            .replace('<', "&lt;")
-            .replace('>', "&gt;");
-        json!({
-            "text": format!("{} in cluster `{}`\n```\n{quoted}\n```", self.message.label(), self.cluster),
-            "title": self.title(), "message": self.body(),
-            "id": self.id(), "cluster": self.cluster, "node": self.node,
-            "kind": kind, "severity": severity, "wall_us": wall_us, "what": what, "advice": advice,
-        })
+        let mut json = self.message.fields();
+        let texts = [("text", self.escaped()), ("title", self.title()), ("message", self.body())];
+        let sender =
+            [("id", self.id()), ("cluster", self.cluster.clone()), ("node", self.node.clone())];
+        texts.into_iter().chain(sender).for_each(|(name, text)| json[name] = text.into());
+        json["items"] = self.message.items.iter().map(Message::fields).collect();
+        json
     }
 }
 
@@ -181,10 +220,8 @@ mod tests {
             (1..=100).map(|number| Message { number, ..long.clone() }).collect();
         (all[3].severity, all[3].what) = (Severity::Error, "the database is down".into());
         let message = Message::fold(&all, 1000).unwrap();
-        let request = Notification { cluster: "shop".into(), node: "a".into(), message }
-            .for_webhook(Some("shop"));
-        assert!(request.len() < NTFY_BYTES_MAX, "{}", request.len());
-        let json: Value = serde_json::from_str(&request).unwrap();
+        let json = sent(message);
+        assert_eq!(json["items"][3]["severity"], "error");
         let body = json["message"].as_str().unwrap();
         assert!(
             body.len() < 4096 && body.starts_with("1000 ") && body.contains("database is down"),

@@ -3,13 +3,14 @@
 
 use serde::Serialize;
 use wolfpack_client::ClientError;
-use wolfpack_insight::Service;
+use wolfpack_insight::{Service, receivers};
 use wolfpack_types::Seq;
-use wolfpack_types::api::{ErrorKind, Reply, Request};
 use wolfpack_types::notify::{
-    self, CHANNEL_VALUE, Channel, DELIVERY_VALUE, Delivery, KEY, TEST_VALUE, Test, Tested,
+    self, Channel, DELIVERY_VALUE, Delivery, KEY, Options, TEST_VALUE, Test, Tested,
 };
-use wolfpack_types::tree::{Precondition, Transaction, TreeKey, TreeOp};
+use wolfpack_types::record::{Unreadable, if_readable, set};
+use wolfpack_types::silence::{self, Silence};
+use wolfpack_types::tree::{Precondition, TreeKey, TreeOp};
 
 use crate::ledger::Ledger;
 
@@ -20,6 +21,9 @@ pub(crate) struct Stored {
     /// None before the first one is written.
     pub(crate) ledger: Option<Ledger>,
     pub(crate) receivers: Vec<Receiver>,
+    /// The ledger cannot be read. A new one would open every problem again, and close none.
+    pub(crate) unreadable: Option<Unreadable>,
+    silences: Option<TreeKey>,
     changed: u64,
 }
 
@@ -27,6 +31,7 @@ pub(crate) struct Stored {
 pub(crate) struct Receiver {
     pub(crate) name: String,
     pub(crate) channel: Channel,
+    pub(crate) options: Options,
     /// None until the composer has seen the receiver.
     pub(crate) delivery: Option<Delivery>,
     key: TreeKey,
@@ -34,28 +39,49 @@ pub(crate) struct Receiver {
 
 impl Stored {
     pub(crate) fn read(service: &Service) -> Result<Self, ClientError> {
-        let mut client = service.connect()?;
-        let mut get = |key: String| match client.request(&Request::TreeGet { key, name: None }) {
-            Ok(Reply::TreeKey(key)) => Ok(Some(key)),
-            Ok(_) => Err(ClientError::Unexpected { got: "no key".into() }),
-            Err(ClientError::Refused(e)) if e.kind == ErrorKind::Unknown => Ok(None),
-            Err(e) => Err(e),
-        };
-        let Some(top) = get(KEY.into())? else { return Ok(Self::default()) };
-        let (ledger, mut receivers) = (notify::decode(top.value(LEDGER_VALUE)), Vec::new());
+        let mut stored = Self { silences: service.key(silence::KEY)?, ..Self::default() };
+        let Some(top) = service.key(KEY)? else { return Ok(stored) };
+        match top.record(LEDGER_VALUE) {
+            Ok(ledger) => stored.ledger = ledger,
+            Err(e) => stored.unreadable = Some(e),
+        }
         for name in top.subkeys {
-            if let Some(key) = get(notify::key(&name))?
-                && let Some(channel) = notify::decode(key.value(CHANNEL_VALUE))
+            // An unreadable receiver is a problem in the status, which the others then get.
+            if let Some(key) = service.key(&notify::key(&name))?
+                && let Ok(Some((channel, options))) = receivers::settings(&key)
+                && let Ok(delivery) = key.record(DELIVERY_VALUE)
             {
-                receivers.push(Receiver {
-                    name,
-                    channel,
-                    delivery: notify::decode(key.value(DELIVERY_VALUE)),
-                    key,
-                });
+                stored.receivers.push(Receiver { name, channel, options, delivery, key });
             }
         }
-        Ok(Self { ledger, receivers, changed: top.changed })
+        Ok(Self { changed: top.changed, ..stored })
+    }
+
+    pub(crate) fn is_idle(&self) -> bool {
+        self.receivers.is_empty() && self.acknowledgements().next().is_none()
+    }
+
+    /// The names of their values, and their problems.
+    fn acknowledgements(&self) -> impl Iterator<Item = (&String, String)> {
+        self.silences.iter().flat_map(|key| &key.values).filter_map(|entry| {
+            let silence: Silence = if_readable(Some(&entry.value))?;
+            silence.until_s.is_none().then_some((&entry.name, silence.problem))
+        })
+    }
+
+    pub(crate) fn end_acknowledgements(
+        &self,
+        service: &Service,
+        problems: &[String],
+    ) -> Result<(), ClientError> {
+        let ended = self.acknowledgements().filter(|(_, problem)| problems.contains(problem));
+        let ops =
+            Vec::from_iter(ended.map(|(name, _)| TreeOp::DeleteValue {
+                key: silence::KEY.into(),
+                name: name.clone(),
+            }));
+        let key = self.silences.as_ref().filter(|_| !ops.is_empty());
+        key.map_or(Ok(()), |key| apply(service, &key.key, key.changed, ops))
     }
 
     /// Writes the ledger if it has changed. New receivers begin with its new messages.
@@ -64,11 +90,11 @@ impl Stored {
         let first = Delivery { delivered, sender: ledger.composer.clone(), ..Delivery::default() };
         let new = self.receivers.iter().filter(|r| r.delivery.is_none() || self.ledger.is_none());
         let mut ops: Vec<TreeOp> =
-            new.map(|r| notify::set(r.key.key.clone(), DELIVERY_VALUE, &first)).collect();
+            new.map(|r| set(r.key.key.clone(), DELIVERY_VALUE, &first)).collect();
         if ops.is_empty() && self.ledger.as_ref() == Some(ledger) {
             return Ok(());
         }
-        ops.push(notify::set(KEY.into(), LEDGER_VALUE, ledger));
+        ops.push(set(KEY.into(), LEDGER_VALUE, ledger));
         apply(service, KEY, self.changed, ops)
     }
 }
@@ -76,8 +102,8 @@ impl Stored {
 impl Receiver {
     /// The test that this node has still to answer.
     pub(crate) fn test_for(&self, node: &String) -> Option<String> {
-        let test: Test = notify::decode(self.key.value(TEST_VALUE))?;
-        let answer: Option<Tested> = notify::decode(self.key.value(&notify::tested_value(node)));
+        let test: Test = if_readable(self.key.value(TEST_VALUE))?;
+        let answer: Option<Tested> = if_readable(self.key.value(&notify::tested_value(node)));
         (test.nodes.contains(node) && answer.is_none_or(|a| a.id != test.id)).then_some(test.id)
     }
 
@@ -91,7 +117,7 @@ impl Receiver {
             service,
             &self.key.key,
             self.key.changed,
-            vec![notify::set(self.key.key.clone(), name, content)],
+            vec![set(self.key.key.clone(), name, content)],
         )
     }
 }
@@ -101,5 +127,5 @@ fn apply(service: &Service, key: &str, changed: u64, ops: Vec<TreeOp>) -> Result
         Precondition::KeyExists { key: key.into() },
         Precondition::Unchanged { key: key.into(), since: Seq(changed) },
     ];
-    service.ask(&Request::TreeApply { transaction: Transaction { preconditions, ops } }).map(drop)
+    service.apply(preconditions, ops)
 }

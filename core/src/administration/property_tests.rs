@@ -170,6 +170,7 @@ fn dependencies_change_without_cycles_and_without_stopping_what_runs() {
         by: instance(1, 1),
         state: ResourceState::Online,
         why: String::new(),
+        condition: Default::default(),
     };
     db.apply_volatile(&online(rid(9)));
     let refused = refusal(&mut db, &of("sql", "lake"));
@@ -200,7 +201,13 @@ fn groups_and_resources_get_other_names() {
     assert!(refusal(&mut db, &group("www", "a b")).contains("'a b' cannot name"));
     // A disk that is in use is known to the machine by its names.
     let (state, why) = (ResourceState::Online, String::new());
-    db.apply_volatile(&Update::ResourceState { resource: rid(1), by: instance(1, 1), state, why });
+    db.apply_volatile(&Update::ResourceState {
+        resource: rid(1),
+        by: instance(1, 1),
+        state,
+        why,
+        condition: Default::default(),
+    });
     assert!(refusal(&mut db, &resource("disk", "data")).contains("take it offline first"));
     assert!(refusal(&mut db, &group("www", "web")).contains("take it offline first"));
     assert!(db.check(&update(&db.clone(), &resource("site", "app"))).is_ok());
@@ -245,7 +252,13 @@ fn resources_change_their_group_together_offline_and_on_one_node() {
     apply(&mut db, offline);
     for state in [ResourceState::Online, ResourceState::Failed, ResourceState::Offline] {
         let (by, why) = (instance(1, 1), String::new());
-        db.apply_volatile(&Update::ResourceState { resource: rid(3), by, state, why });
+        db.apply_volatile(&Update::ResourceState {
+            resource: rid(3),
+            by,
+            state,
+            why,
+            condition: Default::default(),
+        });
         let asked = update(&db, &to("db"));
         assert_eq!(db.check(&asked).is_ok(), state == ResourceState::Offline, "{state}");
     }

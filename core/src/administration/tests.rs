@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use wolfpack_types::NodeId;
 use wolfpack_types::api::{ErrorKind, Request};
+use wolfpack_types::condition::Condition;
 use wolfpack_types::event::Cause;
 use wolfpack_types::objects::{ResourceState, ResourceType, Wanted};
 use wolfpack_types::update::{Refusal, Update};
@@ -113,14 +114,20 @@ fn deletions_name_what_goes() {
 fn what_has_failed_is_deleted_by_one_command() {
     let mut db = web(2);
     assign(&mut db, 1, instance(1, 1), Cause::Created);
-    let mut fails = |why: &str| {
+    let mut fails = |why: &str, not_ended| {
         let (resource, by, why) = (rid(3), instance(1, 1), why.to_owned());
         let state = ResourceState::Failed;
-        db.apply_volatile(&Update::ResourceState { resource, by, state, why });
+        db.apply_volatile(&Update::ResourceState {
+            resource,
+            by,
+            state,
+            why,
+            condition: Condition { not_ended, ..Condition::default() },
+        });
         db.clone()
     };
     let delete = |force| Request::ResourceDelete { resource: "app".into(), force };
-    let mut failed = fails("no such program");
+    let mut failed = fails("no such program", false);
     let why = "resource 'app' failed (no such program), and the group stays".to_owned();
     failed.groups.get_mut(&gid(1)).unwrap().failed = Some(why);
     let wanted = update(&failed, &delete(false));
@@ -129,7 +136,7 @@ fn what_has_failed_is_deleted_by_one_command() {
     assert!(!failed.resources.contains_key(&rid(3)));
     assert_eq!(failed.groups[&gid(1)].failed, None, "the group goes on without it");
     // Something of it may still run.
-    let mut left = fails("it cannot be ended: the disk is full");
+    let mut left = fails("it cannot be ended: the disk is full", true);
     let (kind, text) = error(&left, &delete(false));
     assert_eq!(kind, ErrorKind::Busy);
     assert!(text.contains("the disk is full") && text.contains("--force"), "{text}");

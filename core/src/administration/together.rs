@@ -73,7 +73,7 @@ fn one(
     let update = if fits { translate(trial, up, request, entropy)? } else { None };
     let Some(update) = update else {
         let what = format!("'{}' cannot be combined with other changes", request.in_words());
-        return Err(ErrorReply { kind: ErrorKind::Invalid, what, advice: String::new() });
+        return Err(ErrorReply::new(ErrorKind::Invalid, what, ""));
     };
     let mut parts = match update {
         Update::Batch(parts) => parts,

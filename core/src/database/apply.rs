@@ -279,7 +279,7 @@ impl Database {
                     g.failed = None;
                     g.decision.forgive();
                     touched.group(*group);
-                    touched.changes.extend(self.index.members(*group).map(Change::Retry));
+                    touched.changes.extend(self.index.members(*group).map(Change::NextAttempt));
                 }
             }
             Update::PreemptGroup { group, by, .. } => {
@@ -316,6 +316,7 @@ impl Database {
             // Not let pass: volatile ones have their own door, batches are not nested.
             // A transaction on the tree is carried out operation by operation.
             Update::ResourceState { .. }
+            | Update::StateInWords { .. }
             | Update::ResourceLoad { .. }
             | Update::FailResource(_)
             | Update::MoveQuorum { .. }
@@ -383,6 +384,7 @@ impl Database {
                 keys.extend([Key::Cluster, Key::Node(*node)]);
             }
             Update::ResourceState { .. }
+            | Update::StateInWords { .. }
             | Update::ResourceLoad { .. }
             | Update::FailResource(_)
             | Update::MoveQuorum { .. }
@@ -516,7 +518,7 @@ impl Database {
             return Vec::new();
         }
         match update {
-            Update::ResourceState { resource, by, state, why } => {
+            Update::ResourceState { resource, by, state, why, condition } => {
                 let Some(r) = self.resources.get_mut(resource) else { return Vec::new() };
                 // One that is restarted at once is never said to be offline in between.
                 let anew = *state == ResourceState::OnlinePending
@@ -524,6 +526,7 @@ impl Database {
                 r.state = *state;
                 r.state_by = Some(*by);
                 r.state_why.clone_from(why);
+                r.condition.clone_from(condition);
                 r.reported = r.reported.filter(|_| *state == ResourceState::Online);
                 if anew || is_down(*state) {
                     self.not_used(*resource);

@@ -3,9 +3,9 @@
 use wolfpack_types::ResourceId;
 use wolfpack_types::balance::{self, SERVERS_VALUE, ServerStatus};
 use wolfpack_types::kinds::load_balancer::{self, BalancerProperties};
-use wolfpack_types::notify::decode;
 use wolfpack_types::objects::Resource;
 use wolfpack_types::properties::resolved;
+use wolfpack_types::record::if_readable;
 
 use super::Database;
 
@@ -26,7 +26,7 @@ impl Database {
     }
 
     pub(crate) fn servers_of(&self, resource: &Resource) -> Vec<ServerStatus> {
-        let stored = || decode(self.content(&balance::key(resource.id), SERVERS_VALUE));
+        let stored = || if_readable(self.content(&balance::key(resource.id), SERVERS_VALUE));
         self.balances(resource).then(stored).flatten().unwrap_or_default()
     }
 

@@ -21,6 +21,7 @@ use wolfpack_types::tree::{
     Transaction, TreeOp, check_key, check_name as check_name_of_value, check_value,
 };
 use wolfpack_types::update::{LogEntry, Refusal, Update};
+use wolfpack_types::version::UPGRADE_FIRST;
 use wolfpack_types::{GroupId, NodeId, NodeInc, ResourceId, Rule, Rules, VersionRange};
 
 use super::properties::Changed;
@@ -31,10 +32,6 @@ use super::{Database, STRING_BYTES_MAX};
 const BATCH_MAX: usize = 2 * OBJECTS_MAX;
 /// Dependencies, and properties, of one resource.
 const ENTRIES_MAX: usize = 64;
-
-/// Said of what nodes of the first release would not understand.
-pub(super) const UPGRADE_FIRST: &str = "needs a newer protocol version: install this release on all nodes, then run \
-                                        'wolfpack cluster upgrade'";
 
 pub(super) fn invalid(why: impl Into<String>) -> Refusal {
     Refusal::Invalid(why.into())
@@ -244,7 +241,7 @@ impl Database {
         let group = self.group(resource.group)?;
         let wanted = group.wanted == Wanted::Online && resource.wanted == Wanted::Online;
         if wanted || !matches!(resource.state, ResourceState::Offline | ResourceState::Failed) {
-            return Err(Refusal::Busy(format!(
+            return Err(Refusal::State(format!(
                 "resource '{}' is {}; take it offline first",
                 resource.name,
                 if resource.state == ResourceState::Offline {
@@ -295,7 +292,7 @@ impl Database {
                 let group = self.group(*id)?;
                 match self.resources_in(*id).next() {
                     None => Ok(()),
-                    Some(r) => Err(Refusal::Busy(format!(
+                    Some(r) => Err(Refusal::State(format!(
                         "group '{}' is not empty; delete resource '{}' first",
                         group.name, r.name
                     ))),
@@ -306,7 +303,7 @@ impl Database {
                 let resource = self.resource(*id)?;
                 match self.index.dependents(*id).next().and_then(|id| self.resources.get(&id)) {
                     None => Ok(()),
-                    Some(r) => Err(Refusal::Busy(format!(
+                    Some(r) => Err(Refusal::State(format!(
                         "resource '{}' depends on '{}'; delete '{}' first",
                         r.name, resource.name, r.name
                     ))),
@@ -332,6 +329,7 @@ impl Database {
             | Update::AdmitNode(_)
             | Update::AddNode { .. } => self.possible_quorum(update),
             Update::ResourceState { .. }
+            | Update::StateInWords { .. }
             | Update::ResourceLoad { .. }
             | Update::FailResource(_)
             | Update::MoveQuorum { .. }

@@ -4,8 +4,9 @@ use wolfpack_types::event::Cause;
 use wolfpack_types::guest::{
     self, GuestStatus, NEEDS_VALUE, PROGRESS_VALUE, RECORD_VALUE, Record, Stage, Way,
 };
-use wolfpack_types::notify::decode;
 use wolfpack_types::objects::{Group, Resource, ResourceState};
+use wolfpack_types::programs::GUESTS;
+use wolfpack_types::record::if_readable;
 use wolfpack_types::update::{Refusal, Update};
 use wolfpack_types::{GroupId, NodeId};
 
@@ -22,7 +23,7 @@ impl Database {
     }
 
     fn stage_of(&self, resource: &Resource) -> Stage {
-        decode::<Record>(self.content(&guest::key(resource.id), RECORD_VALUE))
+        if_readable::<Record>(self.content(&guest::key(resource.id), RECORD_VALUE))
             .unwrap_or_default()
             .stage
     }
@@ -46,8 +47,8 @@ impl Database {
         self.content(&key, NEEDS_VALUE)?;
         let silent = || Way::Impossible("wolfpack-guests has not answered there".into());
         Some(
-            decode(self.content(&key, &guest::way_value(&self.node_name(node))))
-                .filter(|_| self.reporting([&node], guest::SILENT_VALUE).is_empty())
+            if_readable(self.content(&key, &guest::way_value(&self.node_name(node))))
+                .filter(|_| self.reporting([&node], GUESTS.silent_value).is_empty())
                 .unwrap_or_else(silent),
         )
     }
@@ -60,7 +61,7 @@ impl Database {
         let resource = self.guest_of(group.id)?;
         let (progress, failure) = match self.stage_of(resource) {
             Stage::Sends { .. } if group.moving.is_some() => {
-                (decode(self.content(&guest::key(resource.id), PROGRESS_VALUE)), None)
+                (if_readable(self.content(&guest::key(resource.id), PROGRESS_VALUE)), None)
             }
             Stage::Stays { to, why } => {
                 (None, Some(format!("its migration to node {to} has failed: {why}")))

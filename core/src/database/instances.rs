@@ -12,10 +12,11 @@ use wolfpack_types::properties::checkpoints;
 use wolfpack_types::sole::Sole;
 use wolfpack_types::tree::TreeValue;
 use wolfpack_types::update::{Object, Refusal, Update};
+use wolfpack_types::version::UPGRADE_FIRST;
 use wolfpack_types::{GroupId, Guid, NodeId, ResourceId, VersionRange};
 
 use super::Database;
-use super::check::{UPGRADE_FIRST, invalid};
+use super::check::invalid;
 
 /// What the tree has of this.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -23,7 +23,7 @@ impl Database {
 
     /// # Errors
     /// [`Refusal::Unknown`], with the name that may have been meant.
-    pub(crate) fn resource_by_name(&self, name: &str) -> Result<&Resource, Refusal> {
+    pub fn resource_by_name(&self, name: &str) -> Result<&Resource, Refusal> {
         let all = || self.resources.values();
         self.index
             .resource(name)
@@ -42,7 +42,7 @@ impl Database {
     }
 
     /// The content of a value of the tree.
-    pub(crate) fn content(&self, key: &str, name: &str) -> Option<&TreeValue> {
+    pub fn content(&self, key: &str, name: &str) -> Option<&TreeValue> {
         self.tree.value(key, name).map(|v| &v.value)
     }
 
@@ -55,7 +55,7 @@ impl Database {
 
     /// # Errors
     /// [`Refusal::Unknown`], with the name that may have been meant.
-    pub(crate) fn node_by_name(&self, name: &str) -> Result<&Node, Refusal> {
+    pub fn node_by_name(&self, name: &str) -> Result<&Node, Refusal> {
         let all = || self.nodes.values();
         all()
             .find(|n| n.name == name)

@@ -16,9 +16,10 @@ use wolfpack_types::policy::{
 };
 use wolfpack_types::tree::TreeValue;
 use wolfpack_types::update::{Object, PropertyChange, Refusal};
+use wolfpack_types::version::UPGRADE_FIRST;
 use wolfpack_types::{GroupId, NodeId, VersionRange, millis};
 
-use super::check::{UPGRADE_FIRST, invalid};
+use super::check::invalid;
 use super::{Database, STRING_BYTES_MAX, circle};
 
 /// Classes of anti-affinity of one group.

@@ -110,7 +110,8 @@ fn ownership() -> impl Strategy<Value = Update> {
             resource: rid(r),
             by,
             state: ResourceState::Online,
-            why: String::new()
+            why: String::new(),
+            condition: Default::default()
         }),
         (0..6_u128).prop_map(|r| Update::FailResource(rid(r))),
     ]
@@ -169,7 +170,7 @@ proptest! {
                 let state = ResourceState::Failed;
                 for by in [instance(1, 1), instance(2, 1)] {
                     let why = String::new();
-                    b.apply_volatile(&Update::ResourceState { resource: rid(id), by, state, why });
+                    b.apply_volatile(&Update::ResourceState { resource: rid(id), by, state, why, condition: Default::default() });
                 }
             }
             prop_assert_eq!(&b.apply(&entry).outcome, &applied.outcome);

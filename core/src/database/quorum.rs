@@ -5,9 +5,10 @@ use wolfpack_types::membership::{QuorumConfig, QuorumType, WITNESS_NODES_MAX};
 use wolfpack_types::objects::{Contact, Group, Node};
 use wolfpack_types::policy::Losses;
 use wolfpack_types::update::{Refusal, Update};
+use wolfpack_types::version::UPGRADE_FIRST;
 use wolfpack_types::{NodeId, VersionRange, VoteTable};
 
-use super::check::{UPGRADE_FIRST, invalid};
+use super::check::invalid;
 use super::{Change, Database, Key};
 
 /// Votes of one node at most: what differs more is a mistake.
@@ -38,7 +39,7 @@ fn room_at_witness<'a>(
 
 impl Database {
     /// Nodes that are not evicted.
-    pub(crate) fn active_nodes(&self) -> impl Iterator<Item = &Node> + '_ {
+    pub fn active_nodes(&self) -> impl Iterator<Item = &Node> + '_ {
         self.nodes.values().filter(|n| !n.evicted)
     }
 
@@ -75,7 +76,7 @@ impl Database {
     fn active(&self, node: NodeId) -> Result<&Node, Refusal> {
         match self.nodes.get(&node) {
             Some(n) if !n.evicted => Ok(n),
-            Some(n) => Err(Refusal::Busy(format!("node '{}' is evicted", n.name))),
+            Some(n) => Err(Refusal::State(format!("node '{}' is evicted", n.name))),
             None => Err(invalid(format!("there is no node {node}"))),
         }
     }

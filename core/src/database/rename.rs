@@ -47,7 +47,7 @@ impl Database {
         };
         match user {
             None => Ok(()),
-            Some(r) => Err(Refusal::Busy(format!(
+            Some(r) => Err(Refusal::State(format!(
                 "resource '{}' is {} under its current name; take it offline first",
                 r.name, r.state
             ))),
@@ -157,7 +157,7 @@ impl Database {
         if same || !runs || changed.is_supported(online) {
             return Ok(());
         }
-        Err(Refusal::Busy(format!(
+        Err(Refusal::State(format!(
             "resource '{}' is {} and would have to stop: first bring its new dependencies online, \
              or take it offline",
             now.name, now.state

@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 
 use wolfpack_types::instances::is_instance;
 use wolfpack_types::mirror::report_value;
-use wolfpack_types::notify::decode;
 use wolfpack_types::objects::{Group, Resource};
+use wolfpack_types::record::if_readable;
 use wolfpack_types::replica::{self, PROMOTED, Record, Report, Role};
 use wolfpack_types::schema::{Origin, TypeSchema};
 use wolfpack_types::update::{Refusal, Update};
@@ -45,15 +45,17 @@ impl Database {
         self.resources_in(definition).find(|r| self.can_be_promoted(r))
     }
 
-    fn record_of(&self, resource: &Resource) -> Option<Record> {
+    pub(crate) fn record_of(&self, resource: &Resource) -> Option<Record> {
         let key = replica::key(resource.id);
-        Record::read(|name| self.content(&key, name))
+        // Without a readable record no copy is good.
+        Record::read(&key, |name| self.content(&key, name)).ok()?
     }
 
     /// A server whose instance is down has stopped, whatever its keeper said last.
     pub(crate) fn report_of(&self, resource: &Resource, node: NodeId) -> Report {
-        let report: Report = decode(self.content(&replica::key(resource.id), &report_value(node)))
-            .unwrap_or_default();
+        let report: Report =
+            if_readable(self.content(&replica::key(resource.id), &report_value(node)))
+                .unwrap_or_default();
         let runs = self.resource_instance(resource.id, node).is_some_and(|r| !is_down(r.state));
         if runs { report } else { Report { role: Role::Stopped, ..report } }
     }

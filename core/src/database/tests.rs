@@ -164,7 +164,13 @@ pub(crate) fn web(nodes: u8) -> Database {
 
 fn state(db: &mut Database, id: u128, by: NodeInc, state: ResourceState) -> Vec<Change> {
     let why = String::new();
-    db.apply_volatile(&Update::ResourceState { resource: rid(id), by, state, why })
+    db.apply_volatile(&Update::ResourceState {
+        resource: rid(id),
+        by,
+        state,
+        why,
+        condition: Default::default(),
+    })
 }
 
 #[test]

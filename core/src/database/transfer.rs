@@ -8,11 +8,12 @@ use std::collections::BTreeSet;
 
 use wolfpack_types::objects::{ResourceState, Wanted};
 use wolfpack_types::update::{Refusal, Update};
+use wolfpack_types::version::UPGRADE_FIRST;
 use wolfpack_types::{GroupId, ResourceId, VersionRange};
 
 use super::Database;
 use super::apply::Touched;
-use super::check::{UPGRADE_FIRST, invalid};
+use super::check::invalid;
 
 impl Database {
     /// The update that brings a resource to a group.
@@ -57,7 +58,7 @@ impl Database {
             )));
         }
         if from.owner != to.owner {
-            return Err(Refusal::Busy(format!(
+            return Err(Refusal::State(format!(
                 "groups '{}' and '{}' are not on the same node; move one of them first",
                 from.name, to.name
             )));
@@ -72,7 +73,7 @@ impl Database {
             let resource = self.resource(id)?;
             let name = &resource.name;
             if resource.state != ResourceState::Offline {
-                return Err(Refusal::Busy(format!(
+                return Err(Refusal::State(format!(
                     "resource '{name}' has failed; take it offline first"
                 )));
             }
@@ -81,7 +82,7 @@ impl Database {
         let stray = group.into_iter().flat_map(|g| self.strays(g)).find(|id| ids.contains(id));
         match stray.and_then(|id| self.resources.get(&id)) {
             None => Ok(()),
-            Some(resource) => Err(Refusal::Busy(format!(
+            Some(resource) => Err(Refusal::State(format!(
                 "work of resource '{}' may have outlived a restart of its node's cluster service; \
                  move its group to another node first",
                 resource.name

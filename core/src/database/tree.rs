@@ -202,7 +202,7 @@ impl Tree {
                     return Err(no_key(key));
                 }
                 if !subkeys && let Some((below, _)) = self.below(key).next() {
-                    return Err(Refusal::Busy(format!(
+                    return Err(Refusal::State(format!(
                         "key '{key}' is not empty (it contains '{below}'); delete its subkeys \
                          first, or together with it"
                     )));

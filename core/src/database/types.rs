@@ -83,7 +83,7 @@ impl Database {
     }
 
     /// The names of those nodes that have recorded something in this value of their readiness.
-    pub(crate) fn reporting<'a>(
+    pub fn reporting<'a>(
         &self,
         nodes: impl IntoIterator<Item = &'a NodeId>,
         value: &str,

@@ -18,7 +18,7 @@ impl Database {
     ///
     /// # Errors
     /// There is no such key.
-    pub(crate) fn tree_key(&self, key: &str) -> Result<TreeKey, Refusal> {
+    pub fn tree_key(&self, key: &str) -> Result<TreeKey, Refusal> {
         self.merged(key).ok_or_else(|| {
             let above = key.rsplit_once('/').map_or("", |(above, _)| above);
             let siblings: Vec<String> = self
@@ -30,6 +30,27 @@ impl Database {
                 .collect();
             unknown("key", key, siblings.iter().map(String::as_str))
         })
+    }
+
+    /// The paths of all keys below a key that belongs to no object.
+    pub fn paths_below(&self, key: &str) -> impl Iterator<Item = &String> {
+        self.tree.paths_below(key)
+    }
+
+    /// Of such a key.
+    pub fn value_names(&self, key: &str) -> impl Iterator<Item = &String> {
+        self.tree.get(key).into_iter().flat_map(|key| key.values.keys())
+    }
+
+    /// The update that has set a value last.
+    #[must_use]
+    pub fn set_by(&self, key: &str, name: &str) -> Option<u64> {
+        self.tree.value(key, name).map(|value| value.changed.0)
+    }
+
+    #[must_use]
+    pub fn owner_of(&self, resource: &Resource) -> Option<wolfpack_types::NodeId> {
+        Some(self.groups.get(&resource.group)?.owner?.node)
     }
 
     /// One value.

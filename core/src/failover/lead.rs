@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use wolfpack_types::event::{EventKind, Proof, Severity};
+use wolfpack_types::event::{Cause, EventKind, Proof, Severity};
 use wolfpack_types::fence::FenceReport;
 use wolfpack_types::heartbeat::Reach;
 use wolfpack_types::update::Update;
@@ -179,7 +179,14 @@ pub(crate) fn tell_ownership(cx: &mut Context<'_>, change: &Change) {
             let text =
                 format!("group '{name}' is owned by node {} because {because}", cx.name(to.node));
             let failover = g.because.is_failover() && from.is_some_and(|from| from.node != to.node);
-            let kind = EventKind::GroupOwner { group: *group, name, owner: *to, failover };
+            // Messages quote this, and their readers know no views.
+            let because = match g.because {
+                Cause::OwnerLost { node, .. } => format!("node {} was lost", of(node)),
+                _ => because,
+            };
+            let first = g.because == Cause::Created;
+            let kind =
+                EventKind::GroupOwner { group: *group, name, owner: *to, failover, first, because };
             cx.event(Severity::Info, kind, text);
         }
         Change::MoveStarted { group, to } => {

@@ -144,7 +144,7 @@ impl Core {
             return Ok(());
         }
         let node = self.name(owner.node);
-        Err(Refusal::Busy(format!(
+        Err(Refusal::State(format!(
             "node '{node}' is lost, and resource '{}' may still run there under another daemon; wait \
              until the node returns, or, if you have checked that the machine is off, run 'wolfpack \
              node evict {node}' first",

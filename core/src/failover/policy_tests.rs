@@ -502,7 +502,13 @@ impl World {
                 let members: Vec<_> = self.db.resources_in(group.id).map(|r| r.id).collect();
                 for resource in members {
                     let why = String::new();
-                    self.db.apply_volatile(&Update::ResourceState { resource, by, state, why });
+                    self.db.apply_volatile(&Update::ResourceState {
+                        resource,
+                        by,
+                        state,
+                        why,
+                        condition: Default::default(),
+                    });
                 }
             }
         }

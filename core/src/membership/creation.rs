@@ -29,7 +29,7 @@ impl Core {
         }
         let refuse = |kind, what: &str, advice: &str| Output::Reply {
             id,
-            reply: Reply::Error(ErrorReply { kind, what: what.into(), advice: advice.into() }),
+            reply: Reply::Error(ErrorReply::new(kind, what, advice)),
         };
         if self.membership.record.accepted.is_some() {
             let what = "this node already belongs to a cluster";
@@ -75,13 +75,11 @@ impl Core {
     }
 
     fn creation_failed(&mut self, id: u64, why: &str) {
-        let reply = Reply::Error(ErrorReply {
-            kind: ErrorKind::Internal,
-            what: format!("the cluster was not created: {why}"),
-            advice:
-                "see 'wolfpack events'; if the creation was interrupted, repeat it with --overwrite"
-                    .into(),
-        });
+        let reply = Reply::Error(ErrorReply::new(
+            ErrorKind::Internal,
+            format!("the cluster was not created: {why}"),
+            "see 'wolfpack events'; if the creation was interrupted, repeat it with --overwrite",
+        ));
         self.output(Output::Reply { id, reply });
     }
 

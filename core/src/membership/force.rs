@@ -77,7 +77,7 @@ impl Membership {
 }
 
 fn error(kind: ErrorKind, what: String, advice: &str) -> ErrorReply {
-    ErrorReply { kind, what, advice: advice.into() }
+    ErrorReply::new(kind, what, advice)
 }
 
 impl Core {

@@ -10,6 +10,7 @@ use std::net::IpAddr;
 use wolfpack_types::api::Request;
 use wolfpack_types::interfaces::{InterfaceReport, Subnet};
 use wolfpack_types::kinds;
+use wolfpack_types::lack::{Lack, Lacking};
 use wolfpack_types::objects::Resource;
 
 use super::Interfaces;
@@ -95,18 +96,15 @@ impl Interfaces {
     }
 
     /// A line of `status` for each doubtful address that this node may have to run.
-    pub(crate) fn misplaced(&self, config: &CoreConfig, database: &Database) -> Vec<String> {
+    pub(crate) fn misplaced(&self, config: &CoreConfig, database: &Database) -> Vec<Lack> {
         let (machine, me) = (self.machine(config, database), config.me.node);
         let line = |r: &Resource| {
             let (address, network) = (address(database, r)?, database.network_of(r)?);
-            let doubt = machine.doubt(address, &network)?;
-            database.may_own(r.group, me).then(|| {
-                format!(
-                    "address {address} of resource '{}' is on network '{network}', but on node '{}' {doubt}",
-                    r.name,
-                    config.node_name(me)
-                )
-            })
+            let why = machine.doubt(address, &network)?;
+            let (resource, address) = (r.name.clone(), address.to_string());
+            let of = Lacking::Subnet { resource, address, network, why };
+            let (node, group) = (config.node_name(me).into(), database.group_name(r.group));
+            database.may_own(r.group, me).then_some(Lack { node, group, of })
         };
         database.resources.values().filter_map(line).collect()
     }

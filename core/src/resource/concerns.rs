@@ -1,8 +1,9 @@
 //! What is wrong with a resource that runs: changed properties that are not in force, and what its
-//! monitor reports. Both travel in the reason of its state. No decision depends on them.
+//! monitor reports. No decision depends on them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use wolfpack_types::condition::Concern;
 use wolfpack_types::properties::{outside, resolved};
 use wolfpack_types::{ResourceId, hold};
 
@@ -10,11 +11,11 @@ use super::local::Phase;
 use super::{Here, ResourceManager};
 
 impl ResourceManager {
-    pub(super) fn on_concern(&mut self, id: ResourceId, what: Option<&str>) {
+    pub(super) fn on_concerns(&mut self, id: ResourceId, all: &[Concern]) {
         if let Some(local) = self.locals.get_mut(&id)
             && matches!(local.phase, Phase::Starting { .. } | Phase::Online)
         {
-            local.concern = what.map(Into::into);
+            local.concerns = all.to_vec();
         }
     }
 

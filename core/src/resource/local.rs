@@ -1,18 +1,17 @@
 //! The local state of one resource.
 
-use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use wolfpack_types::condition::{Concern, ConcernKind, Condition, Failures, shorten};
 use wolfpack_types::monitor::{DEFAULT_MONITOR, ResourceSpec};
-use wolfpack_types::objects::{Resource, ResourceState, ResourceType};
+use wolfpack_types::objects::{Resource, ResourceState, ResourceType, UNTIL_RESTART};
 use wolfpack_types::policy::RestartAction;
-use wolfpack_types::{GroupId, Instant};
+use wolfpack_types::{GroupId, Instant, millis};
 
 use super::load::Load;
 use super::maintenance::Ignored;
 use super::retry::Blocked;
-use super::words;
 use crate::failover::Trouble;
 
 /// Where a resource stands here. `by`: when the manager stops to wait for the monitor.
@@ -81,7 +80,7 @@ impl Phase {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct ReportedState {
     pub(super) state: ResourceState,
-    pub(super) why: String,
+    pub(super) why: (String, Condition),
     pub(super) at: Instant,
 }
 
@@ -166,7 +165,7 @@ pub(super) struct Local {
     /// The names of those that have been changed since.
     pub(super) outdated: Vec<String>,
     /// What its monitor finds wrong with it in this phase.
-    pub(super) concern: Option<String>,
+    pub(super) concerns: Vec<Concern>,
     /// A failure during maintenance, of which nothing has followed yet.
     pub(super) ignored: Option<Ignored>,
     /// As it was set.
@@ -219,7 +218,7 @@ impl Local {
             given: BTreeMap::new(),
             in_force: None,
             outdated: Vec::new(),
-            concern: None,
+            concerns: Vec::new(),
             ignored: None,
             weight: 0,
             load: None,
@@ -268,17 +267,20 @@ impl Local {
     }
 
     /// The reason of its state, with the whole pause before its next start.
-    pub(super) fn says(&self) -> Cow<'_, str> {
+    pub(super) fn says(&self) -> (String, Condition) {
         self.says_with(self.pause())
     }
 
     /// The same as the others are told it: with what is left of the pause.
-    pub(super) fn says_at(&self, now: Instant) -> Cow<'_, str> {
+    pub(super) fn says_at(&self, now: Instant) -> (String, Condition) {
         let end = match self.phase {
             Phase::Failed { restart_at: Some(at) } => Some(at),
             _ => self.attempt.filter(|_| self.blocked.is_none()).map(|(_, end)| end),
         };
-        self.says_with(self.pause().map(|whole| end.map_or(whole, |end| end.since(now))))
+        let (why, mut condition) =
+            self.says_with(self.pause().map(|whole| end.map_or(whole, |end| end.since(now))));
+        condition.failures.take_if(|f| self.failures.iter().all(|&at| now - at >= f.probation()));
+        (why, condition)
     }
 
     fn pause(&self) -> Option<Duration> {
@@ -293,17 +295,20 @@ impl Local {
         }
     }
 
-    fn says_with(&self, pause: Option<Duration>) -> Cow<'_, str> {
-        match (&self.stuck, pause) {
-            (Some(stuck), _) => Cow::Owned(words::not_ended(&stuck.why)),
-            (None, Some(pause)) => Cow::Owned(words::restarted(&self.why, pause)),
-            (None, None) if self.concern.is_none() && self.outdated.is_empty() => {
-                words::shorten(&self.why)
-            }
-            (None, None) => {
-                Cow::Owned(words::concerned(&self.why, &self.outdated, self.concern.as_deref()))
-            }
-        }
+    fn says_with(&self, pause: Option<Duration>) -> (String, Condition) {
+        let outdated = (!self.outdated.is_empty())
+            .then(|| format!("the change of '{}' is {UNTIL_RESTART}", self.outdated.join("', '")));
+        let span = self.failures.first().zip(self.failures.last());
+        let count = self.failures.len();
+        let condition = Condition {
+            not_ended: self.stuck.is_some(),
+            ignored: self.ignored.is_some() && self.phase == Phase::Online,
+            restart_ms: pause.filter(|_| self.stuck.is_none()).map(millis),
+            concerns: [ConcernKind::Properties.of(outdated), self.concerns.clone()].concat(),
+            failures: span
+                .map(|(&first, &last)| Failures { count, within_ms: millis(last - first) }),
+        };
+        (shorten(self.stuck.as_ref().map_or(&self.why, |stuck| &stuck.why)), condition)
     }
 
     /// Counts a failure. True: it was one too many ("2 in the period": the third is).

@@ -9,7 +9,7 @@ use wolfpack_types::monitor::MonitorCommand;
 use wolfpack_types::{Instant, ResourceId};
 
 use super::local::Phase;
-use super::{Here, ResourceManager, words};
+use super::{Here, ResourceManager};
 
 /// Between two checks of a resource that has failed.
 const CHECK_AGAIN: Duration = Duration::from_secs(5);
@@ -50,7 +50,7 @@ impl ResourceManager {
     /// During maintenance failures are said, and nothing follows until it ends.
     pub(super) fn ignore(&mut self, now: Instant, id: ResourceId, why: &str) {
         let Some(local) = self.locals.get_mut(&id) else { return };
-        local.why = words::ignored(why);
+        local.why = why.into();
         if local.ignored.is_some() {
             return;
         }
@@ -110,7 +110,7 @@ impl ResourceManager {
             }
             Err(why) if decides => self.fail(now, here, id, why.clone()),
             Err(why) => {
-                local.why = words::ignored(why);
+                local.why = why.into();
                 local.ignored = Some(Ignored::Waits { until: now + CHECK_AGAIN });
             }
         }

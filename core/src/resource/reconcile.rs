@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use wolfpack_types::condition::shorten;
 use wolfpack_types::event::{Cause, EventKind, Severity};
 use wolfpack_types::monitor::{MonitorCommand, OnlineMode};
 use wolfpack_types::objects::{Group, GroupState, ResourceState, Wanted};
@@ -11,7 +12,6 @@ use wolfpack_types::{Instant, ResourceId};
 
 use super::desired::Desired;
 use super::local::{Local, Phase, ReportedState};
-use super::words::shorten;
 use super::{BACKSTOP, Here, NO_CALL, Offer, REPEAT, ResourceManager, ResourceOutput, spec};
 use crate::database::state_of;
 use crate::failover::{AfterFailure, random_for};
@@ -354,8 +354,7 @@ impl ResourceManager {
                     why: shorten(&format!(
                         "resource '{}' failed ({}), and the group stays: {reason}",
                         local.name, local.why
-                    ))
-                    .into_owned(),
+                    )),
                 },
             };
             self.output.push_back(ResourceOutput::Propose(update));
@@ -437,14 +436,15 @@ impl ResourceManager {
             if !due {
                 continue;
             }
-            let told = ReportedState { state, why: why.into_owned(), at: now };
-            let why = local.says_at(now).into_owned();
+            let told = ReportedState { state, why, at: now };
+            let (why, condition) = local.says_at(now);
             local.told = Some(told);
             self.output.push_back(ResourceOutput::Propose(Update::ResourceState {
                 resource: id,
                 by: self.me,
                 state,
                 why,
+                condition,
             }));
         }
     }

@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::mem::{Discriminant, discriminant};
 use std::time::Duration;
 
+use wolfpack_types::condition::STAYS_UP;
 use wolfpack_types::event::Cause;
 use wolfpack_types::monitor::Obstacle;
 use wolfpack_types::objects::{Group, Wanted};
@@ -17,15 +18,13 @@ use wolfpack_types::update::Update;
 use wolfpack_types::{GroupId, Instant, NodeId, ResourceId, Rule};
 
 use super::local::{Local, Phase};
-use super::{Here, REPEAT, ResourceManager, ResourceOutput, look_after, runs, words};
+use super::{Here, REPEAT, ResourceManager, ResourceOutput, look_after, runs};
 use crate::failover::{AfterFailure, Nodes, after_failure, random_for, to_returned, unable_then};
 
 /// The first pause after a failure of the application.
 const FIRST: Duration = Duration::from_secs(5);
 /// Between two starts of a blocked resource, and the first pause of its group.
 const BLOCKED: Duration = Duration::from_secs(1);
-/// What has run for so long begins with the first pause again: two thorough checks, by default.
-const STABLE: Duration = Duration::from_mins(2);
 
 /// The last start of a resource has failed because of its surroundings.
 #[derive(Clone, Copy, Debug)]
@@ -101,7 +100,7 @@ impl Retries {
 
     /// Notes whether the group runs. True: it has done so for long enough to forget its failures.
     fn is_over(&mut self, now: Instant, runs: bool) -> bool {
-        let stable = self.runs_since.is_some_and(|since| now - since >= STABLE);
+        let stable = self.runs_since.is_some_and(|since| now - since >= STAYS_UP);
         self.runs_since = runs.then(|| self.runs_since.unwrap_or(now));
         if runs {
             self.waits = 0;
@@ -119,7 +118,7 @@ impl Local {
         if self.restart_action == RestartAction::None || !here.rules.holds(Rule::Reconsider) {
             return Some(limit);
         }
-        if self.online_at.take().is_some_and(|at| now - at >= STABLE) {
+        if self.online_at.take().is_some_and(|at| now - at >= STAYS_UP) {
             self.rests = 0;
         }
         let pause = doubled(FIRST, self.rests, limit);
@@ -135,7 +134,11 @@ impl Local {
     /// The reason that stays with it during its next start: that of a start that has failed.
     pub(super) fn why_again(&self) -> String {
         let failed = matches!(self.phase, Phase::Failed { .. }) && self.start_failed;
-        if failed { words::again(&self.why) } else { String::new() }
+        if failed {
+            format!("the start before this one failed: {}", self.why)
+        } else {
+            String::new()
+        }
     }
 
     /// An administrator has given it other properties than those with which it failed.

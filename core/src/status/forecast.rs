@@ -16,9 +16,6 @@ use crate::database::Database;
 use crate::database::instances::node_of_instance;
 use crate::failover::{LocalTime, Need, Nodes, Silences, Situation, plan};
 
-/// Later than any loss: nothing is said of quarantines, which may be over by then.
-const NO_CLOCK: u64 = u64::MAX;
-
 /// What would follow.
 ///
 /// # Errors
@@ -41,12 +38,12 @@ pub(crate) fn forecast(
             group_moves(facts, database, group, to.as_deref())?
         }
     };
-    for missing in super::unready::missing(facts, database) {
-        let (group, to) = (database.group_name(missing.group), facts.name(missing.node));
+    for lack in super::unready::lacks(facts, database) {
+        let (group, to) = (lack.group.clone(), lack.node.clone());
         if forecast.quorum_holds && forecast.moves.iter().any(|m| m.group == group && m.to == to) {
-            forecast.unready.push(missing.words(facts, database));
+            forecast.unready.push(lack.to_string());
             // The planner sends a group to such a node only if there is no better one.
-            if let (Supposition::NodeFails { .. }, Some(why)) = (what, missing.bar()) {
+            if let (Supposition::NodeFails { .. }, Some(why)) = (what, lack.bar()) {
                 forecast.stranded.entry(group).or_default().insert(to, why);
             }
         }
@@ -82,7 +79,7 @@ pub(super) fn node_fails(facts: &Facts<'_>, database: &Database, node: NodeId) -
         leaving: &BTreeSet::new(),
         returned: &none,
         expected: &BTreeMap::new(),
-        local: LocalTime { wall_ms: NO_CLOCK, ahead_s: 0 },
+        local: LocalTime { wall_ms: facts.wall_ms, ahead_s: 0 },
         random: 0,
         rules: &Rules::ALL,
     };
@@ -113,7 +110,7 @@ pub(super) fn node_fails(facts: &Facts<'_>, database: &Database, node: NodeId) -
     }
     let members: BTreeSet<NodeId> = view.members.keys().copied().collect();
     let leaving = BTreeSet::new();
-    let nodes = Nodes::new(database, &members, &leaving, NO_CLOCK);
+    let nodes = Nodes::new(database, &members, &leaving, facts.wall_ms);
     for group in left.into_values() {
         if node_of_instance(group).is_some() {
             lose_instance(facts, database, database.definition(group), &members, &mut forecast);

@@ -9,7 +9,6 @@ use wolfpack_types::replica::Role;
 use super::Facts;
 use crate::database::{Database, derive_state, is_down};
 use crate::failover::Nodes;
-use crate::resource::words;
 
 /// The instance of a resource on a member. What a lost node has reported is no longer true.
 fn present<'a>(
@@ -25,18 +24,21 @@ fn present<'a>(
 fn one(facts: &Facts<'_>, database: &Database, group: &Group, node: NodeId) -> InstanceStatus {
     let is_member = facts.view.is_some_and(|view| view.has_node(node));
     let all = database.resources_in(group.id).map(|of| (of, present(facts, database, of, node)));
-    let state = |r: Option<&Resource>| r.map_or(ResourceState::Offline, words::shown);
+    let state = |r: Option<&Resource>| r.map_or(ResourceState::Offline, Resource::shown_state);
     let matter: Vec<_> = all
         .filter(|(of, r)| of.wanted == Wanted::Online || state(*r) != ResourceState::Offline)
         .collect();
     let trouble = matter.iter().find_map(|(of, r)| {
         let r =
-            r.filter(|r| words::shown(r) != ResourceState::Online && !r.state_why.is_empty())?;
-        Some(format!("resource '{}': {}", of.name, words::split(&r.state_why).0))
+            r.filter(|r| r.shown_state() != ResourceState::Online && !r.shown_reason().is_empty())?;
+        Some(format!("resource '{}': {}", of.name, r.shown_reason()))
     });
     let replica = database.replicated(group.id).map(|resource| {
         let report = database.report_of(resource, node);
         let role = present(facts, database, resource, node).map_or(Role::Stopped, |_| report.role);
+        // The report of a former primary is a moment behind the record.
+        let is_replaced = database.record_of(resource).is_some_and(|r| r.primary() != Some(node));
+        let role = if role == Role::Primary && is_replaced { Role::Stopped } else { role };
         let lag_bytes = if role == Role::Standby { report.lag_bytes } else { 0 };
         ReplicaStatus {
             role,
@@ -122,26 +124,24 @@ pub(super) fn resource(
     let counts = |node| {
         present(facts, database, of, node).filter(|r| !is_down(r.state) || !database.drains(node))
     };
-    let rank = |r: &&Resource| match words::shown(r) {
+    let rank = |r: &&Resource| match r.shown_state() {
         ResourceState::Failed => 5,
         ResourceState::OnlinePending | ResourceState::OfflinePending => 4,
         ResourceState::Offline if wanted => 3,
-        ResourceState::Online => 1 + u8::from(!r.state_why.is_empty()),
+        ResourceState::Online => 1 + u8::from(!r.shown_reason().is_empty()),
         ResourceState::Offline => 0,
     };
-    let worst = database.instance_nodes(of.group).into_iter().filter_map(counts).max_by_key(rank);
+    let worst = database
+        .instance_nodes(of.group)
+        .into_iter()
+        .filter_map(counts)
+        .max_by_key(|r| (rank(r), r.condition.failures.map(|f| f.count)));
     let Some(worst) = worst else { return ResourceStatus { why: String::new(), ..status } };
-    let ResourceStatus { state, node, why, since_ms, restarts_in_ms, not_ended, .. } =
-        super::resource(facts, database, worst);
-    ResourceStatus {
-        state,
-        node: node.filter(|_| rank(&worst) > 1),
-        why,
-        since_ms,
-        restarts_in_ms,
-        not_ended,
-        ..status
-    }
+    let shown = super::resource(facts, database, worst);
+    let node = shown.node.clone().filter(|_| rank(&worst) > 1);
+    let ResourceStatus { name, id, group, depends_on, properties, policy, reported_load, .. } =
+        status;
+    ResourceStatus { name, id, group, node, depends_on, properties, policy, reported_load, ..shown }
 }
 
 /// Why a group that does not run can start on no member, if it needs instances.

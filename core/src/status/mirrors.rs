@@ -1,7 +1,7 @@
 //! Mirrored disks in `status`, and the reasons why a group is waiting for one.
 
 use wolfpack_types::NodeId;
-use wolfpack_types::copies::{MirrorStatus, STAYS};
+use wolfpack_types::copies::MirrorStatus;
 use wolfpack_types::mirror::{Good, Mirror};
 use wolfpack_types::objects::{Group, Wanted};
 use wolfpack_types::policy::Rejection;
@@ -50,8 +50,13 @@ pub(super) fn waits(facts: &Facts<'_>, database: &Database, group: &Group) -> Op
     Some(format!("it waits: no node has good copies of all its disks, {}", disks.join(" and ")))
 }
 
-/// Why a group stays on a node that is drained, if its mirrors or instances are the reason: a further clause.
-pub(super) fn stays(facts: &Facts<'_>, database: &Database, group: &Group) -> Option<String> {
+/// Why a group stays on a node that is drained, if its mirrors or instances are the reason, with the node
+/// that cannot take it.
+pub(super) fn stays(
+    facts: &Facts<'_>,
+    database: &Database,
+    group: &Group,
+) -> Option<(String, String)> {
     let owner = group.owner.filter(|o| group.moving.is_none() && database.drains(o.node))?;
     let others = facts.members().into_iter().filter(|&node| node != owner.node);
     let bars: Option<Vec<_>> = others
@@ -62,7 +67,7 @@ pub(super) fn stays(facts: &Facts<'_>, database: &Database, group: &Group) -> Op
     let (node, why) = bars?
         .into_iter()
         .find(|(_, why)| matches!(why, Rejection::BadCopy { .. } | Rejection::Lacks { .. }))?;
-    Some(format!("; {STAYS} '{}': {}", facts.name(node), why.in_words()))
+    Some((facts.name(node), why.in_words()))
 }
 
 /// The groups whose owner could not go on without the copy on this node, each with that owner.

@@ -1,13 +1,12 @@
-//! The time at which each resource entered its current state, and at which a failed one is started
-//! again, as observed by this node. No decision depends on it.
+//! When each resource entered its current state, when a failed one is started again, and how often
+//! it has crashed, as observed by this node. No decision depends on it.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use wolfpack_types::condition::{Failures, PROBATION_MAX};
 use wolfpack_types::objects::{Resource, ResourceState};
-use wolfpack_types::{Instant, ResourceId};
-
-use crate::resource::words;
+use wolfpack_types::{Instant, ResourceId, millis};
 
 #[derive(Debug, Default)]
 pub(crate) struct Since(BTreeMap<ResourceId, Seen>);
@@ -18,6 +17,15 @@ struct Seen {
     since: Instant,
     /// The time until its next start as its owner told it last, and when that arrived.
     restart: Option<(Duration, Instant)>,
+    crashes: Option<Crashes>,
+}
+
+/// On all nodes. An owner begins its own count again after each failover or pause.
+#[derive(Clone, Copy, Debug)]
+struct Crashes {
+    count: usize,
+    first: Instant,
+    last: Instant,
 }
 
 impl Since {
@@ -27,14 +35,35 @@ impl Since {
             self.0.remove(&id);
             return;
         };
-        let state = words::shown(resource);
+        let state = resource.shown_state();
         let known = self.0.get(&id).filter(|known| known.state == state);
-        let restart = words::split(&resource.state_why).1.map(|after| {
+        let restart = resource.condition.restart_ms.map(Duration::from_millis).map(|after| {
             let told = known.and_then(|known| known.restart);
             told.filter(|(before, _)| *before == after).unwrap_or((after, now))
         });
         let since = known.map_or(now, |known| known.since);
-        self.0.insert(id, Seen { state, since, restart });
+        let former = self.0.get(&id);
+        let mut crashes = former.and_then(|seen| seen.crashes);
+        if let Some(run) =
+            former.filter(|seen| seen.state == ResourceState::Online && known.is_none())
+        {
+            crashes.take_if(|_| now - run.since >= PROBATION_MAX);
+            if state == ResourceState::Failed {
+                let (count, first) = crashes.map_or((1, now), |c| (c.count + 1, c.first));
+                crashes = Some(Crashes { count, first, last: now });
+            }
+        }
+        self.0.insert(id, Seen { state, since, restart, crashes });
+    }
+
+    pub(crate) fn forgive(&mut self, id: ResourceId) {
+        self.0.entry(id).and_modify(|seen| seen.crashes = None);
+    }
+
+    pub(super) fn crashes(&self, now: Instant, id: ResourceId) -> Option<Failures> {
+        let Crashes { count, first, last } = self.0.get(&id)?.crashes?;
+        Some(Failures { count, within_ms: millis(last - first) })
+            .filter(|f| now - last < f.probation())
     }
 
     pub(super) fn of(&self, id: ResourceId, state: ResourceState) -> Option<Instant> {
@@ -43,7 +72,7 @@ impl Since {
 
     /// How long it is until a failed resource is started again; none: it is not, by itself.
     pub(super) fn restarts_in(&self, now: Instant, resource: &Resource) -> Option<Duration> {
-        let after = words::split(&resource.state_why).1?;
+        let after = resource.condition.restart_ms.map(Duration::from_millis)?;
         let told = self.0.get(&resource.id).and_then(|known| known.restart);
         let left = after.saturating_sub(told.map_or(Duration::ZERO, |(_, at)| now - at));
         (resource.state == ResourceState::Failed).then_some(left)

@@ -127,6 +127,7 @@ fn running(owner: u8) -> Database {
             by: instance(owner, 1),
             state: ResourceState::Online,
             why: String::new(),
+            condition: Default::default(),
         });
     }
     db
@@ -347,18 +348,6 @@ fn a_member_without_the_witness_cannot_go_on_alone() {
 }
 
 #[test]
-fn an_unreadable_report_on_strays_is_not_an_empty_one() {
-    use wolfpack_types::tree::Transaction;
-    use wolfpack_types::{disks, notify, sightings};
-    let (mut db, scene) = (running(1), Scene::new(2, &[1, 2], 1, false));
-    for (report, unsearched) in [(vec!["of a later release"], vec!["n2"]), (vec![], vec![])] {
-        let ops = vec![notify::set(disks::readiness_key(node(2)), sightings::VALUE, &report)];
-        apply(&mut db, Update::Tree(Transaction { preconditions: Vec::new(), ops }));
-        assert_eq!(cluster(&scene.facts(), &db).unsearched, unsearched);
-    }
-}
-
-#[test]
 fn a_member_without_the_disk_of_a_group_is_named() {
     use wolfpack_types::disks::{MISSING_VALUE, readiness_key};
     use wolfpack_types::tree::{Transaction, TreeOp, TreeValue};
@@ -460,9 +449,16 @@ fn the_next_attempt_counts_down_from_when_the_owner_told_it() {
     apply(&mut db, failed);
     let mut scene = Scene::new(2, &[1, 2], 0, false);
     // The resource failed long before its group was known to stay.
-    for (ago, why) in [(9, "broke"), (3, "broke; it is restarted after 20 s")] {
+    for (ago, restart_ms) in [(9, None), (3, Some(20_000))] {
+        let condition = wolfpack_types::condition::Condition { restart_ms, ..Default::default() };
         let (state, by) = (ResourceState::Failed, instance(2, 1));
-        db.apply_volatile(&Update::ResourceState { resource: rid(3), by, state, why: why.into() });
+        db.apply_volatile(&Update::ResourceState {
+            resource: rid(3),
+            by,
+            state,
+            why: "broke".into(),
+            condition,
+        });
         scene.since.note(NOW.before(Duration::from_secs(ago)), rid(3), db.resources.get(&rid(3)));
     }
     let status = cluster(&scene.facts(), &db);

@@ -1,79 +1,49 @@
-//! Disks, equipment and working networks that a member lacks, and the groups that therefore could not run there. Each
-//! node checks its own, whether in use or not, and records what is missing in the tree.
+//! Collects from the tree what the members lack for the groups that they are meant to take.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use wolfpack_types::disks::{MISSING_VALUE, readiness_key};
-use wolfpack_types::interfaces::CUT_OFF;
+use wolfpack_types::lack::{Lack, Lacking};
 use wolfpack_types::objects::Wanted;
-use wolfpack_types::policy::{Rejection, UNTRIED};
+use wolfpack_types::policy::Rejection;
 use wolfpack_types::tree::TreeValue;
 use wolfpack_types::{GroupId, NodeId};
 
 use super::Facts;
 use crate::database::Database;
 
-const CANNOT_RUN: &str = "cannot run there";
-
-/// A group that a member could not take.
-pub(super) struct Missing {
-    pub(super) node: NodeId,
-    pub(super) group: GroupId,
-    /// What is wrong with the node, as a predicate.
-    what: String,
-    /// What follows for the group.
-    then: &'static str,
-}
-
-impl Missing {
-    /// Why the group would not start there; none if it would.
-    pub(super) fn bar(&self) -> Option<String> {
-        [CANNOT_RUN, UNTRIED].contains(&self.then).then(|| format!("it {}", self.what))
-    }
-
-    pub(super) fn words(&self, facts: &Facts<'_>, database: &Database) -> String {
-        format!(
-            "node '{}' {}: group '{}' {}",
-            facts.name(self.node),
-            self.what,
-            database.group_name(self.group),
-            self.then
-        )
-    }
-}
-
-/// All of them, of nodes that are meant to take the group.
-pub(super) fn missing(facts: &Facts<'_>, database: &Database) -> Vec<Missing> {
+pub(super) fn lacks(facts: &Facts<'_>, database: &Database) -> Vec<Lack> {
     let (mut all, mut refused) = (Vec::new(), refused(database));
     for node in facts.members() {
-        let mut by_group: BTreeMap<GroupId, BTreeSet<String>> = BTreeMap::new();
-        if let Some(TreeValue::MultiSz(names)) =
-            database.content(&readiness_key(node), MISSING_VALUE)
-        {
-            for resource in database.resources.values() {
-                if let Some(disk) = database.disk_of(resource).filter(|d| names.contains(d)) {
-                    by_group.entry(resource.group).or_default().insert(format!("disk '{disk}'"));
-                }
+        let absent = absent(database, node);
+        let explained: BTreeSet<GroupId> = absent.iter().map(|(group, _)| *group).collect();
+        let refusals = refused.extract_if(.., |(on, _)| *on == node).map(|(_, refusal)| refusal);
+        let refusals = refusals.filter(|(group, _)| !explained.contains(group));
+        for (group, of) in refusals.chain(absent).chain(disconnected(database, node)) {
+            if database.may_own(group, node) {
+                all.push(Lack { node: facts.name(node), group: database.group_name(group), of });
             }
         }
-        for (group, what) in database.lacking(node) {
-            by_group.entry(group).or_default().insert(what.to_owned());
-        }
-        let refusals = refused.extract_if(.., |refusal| refusal.node == node);
-        all.extend(refusals.filter(|refusal| !by_group.contains_key(&refusal.group)));
-        for (group, things) in by_group {
-            let lacks = things.into_iter().map(|thing| format!("does not have {thing}"));
-            all.extend(lacks.map(|what| Missing { node, group, what, then: CANNOT_RUN }));
-        }
-        all.extend(disconnected(database, node));
     }
-    all.retain(|missing| database.may_own(missing.group, missing.node));
+    all
+}
+
+fn absent(database: &Database, node: NodeId) -> Vec<(GroupId, Lacking)> {
+    let mut all = Vec::new();
+    if let Some(TreeValue::MultiSz(names)) = database.content(&readiness_key(node), MISSING_VALUE) {
+        for resource in database.resources.values() {
+            let disk = database.disk_of(resource).filter(|disk| names.contains(disk));
+            all.extend(disk.map(|disk| (resource.group, Lacking::Disk { disk: disk.clone() })));
+        }
+    }
+    let things = BTreeSet::from_iter(database.lacking(node)).into_iter();
+    all.extend(things.map(|(group, thing)| (group, Lacking::Equipment { thing: thing.into() })));
     all
 }
 
 /// The nodes that groups have left because they could not start there. Disks and addresses are left
 /// out: their nodes keep checking what these need.
-fn refused(database: &Database) -> Vec<Missing> {
+fn refused(database: &Database) -> Vec<(NodeId, (GroupId, Lacking))> {
     let mut all = Vec::new();
     for group in
         database.groups.values().filter(|g| g.wanted == Wanted::Online && g.failed.is_none())
@@ -84,8 +54,7 @@ fn refused(database: &Database) -> Vec<Missing> {
                 && !database.has_disk(found)
                 && !database.has_address(found)
             {
-                let what = format!("could not start resource '{resource}' at its last attempt");
-                all.push(Missing { node: *node, group: group.id, what, then: UNTRIED });
+                all.push((*node, (group.id, Lacking::Start { resource: resource.clone() })));
             }
         }
     }
@@ -93,7 +62,7 @@ fn refused(database: &Database) -> Vec<Missing> {
 }
 
 /// The groups with an address on a network that does not work on the node.
-fn disconnected(database: &Database, node: NodeId) -> Vec<Missing> {
+fn disconnected(database: &Database, node: NodeId) -> Vec<(GroupId, Lacking)> {
     let mut all = Vec::new();
     if database.network_faults(node).is_empty() {
         return all;
@@ -101,14 +70,7 @@ fn disconnected(database: &Database, node: NodeId) -> Vec<Missing> {
     for group in database.groups.values() {
         let runs = group.wanted == Wanted::Online && group.owner.is_some_and(|o| o.node == node);
         for (network, fault) in database.faults_for(group.id, node) {
-            let then = match (runs, fault.is_certain()) {
-                (true, true) => CUT_OFF,
-                (true, false) => "may be cut off from its clients",
-                (false, true) => "would be cut off from its clients there",
-                (false, false) => "might be cut off from its clients there",
-            };
-            let what = format!("does not have {}", fault.lacks(network));
-            all.push(Missing { node, group: group.id, what, then });
+            all.push((group.id, Lacking::Network { network: network.to_owned(), fault, runs }));
         }
     }
     all

@@ -14,20 +14,23 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::mpsc::{SyncSender, sync_channel};
+use std::thread;
 use std::time::Duration;
-use std::{fs, thread};
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Result, bail};
 use clap::Parser;
 use wolfpack_guests::files::{DAEMON, Files};
 use wolfpack_guests::stored::{Stored, ask};
 use wolfpack_types::api::{GroupStatus, Reply, Request};
-use wolfpack_types::config::{Config, joined_path};
+use wolfpack_types::config::Config;
 use wolfpack_types::guest::KEY;
+use wolfpack_types::programs::GUESTS;
 
 /// Between two looks at the groups, and in a cluster without guests.
 const LOOK: Duration = Duration::from_millis(500);
 const IDLE: Duration = Duration::from_secs(2);
+/// Without a look for so long, this program counts as hung.
+const SILENCE: Duration = Duration::from_mins(1);
 
 /// Migrates the virtual machines of a Wolfpack cluster. systemd starts it where libvirt is installed.
 #[derive(Parser, Debug)]
@@ -69,11 +72,7 @@ fn look(config: &Arc<Config>, workers: &mut Workers) -> Result<()> {
 }
 
 fn main() -> Result<()> {
-    let path = Args::parse().config;
-    let text = wolfpack_os::read_config(&path).with_context(|| path.display().to_string())?;
-    let config =
-        Config::parse_with(&text, &fs::read_to_string(joined_path(&path)).unwrap_or_default());
-    let config = Arc::new(config.with_context(|| path.display().to_string())?);
+    let config = Arc::new(wolfpack_os::load_config(&Args::parse().config)?);
     // A monitor takes the lock for a moment to see whether this runs.
     let files = Files::new(&config.run_dir, DAEMON);
     let _alive = loop {
@@ -84,6 +83,7 @@ fn main() -> Result<()> {
     };
     let mut workers = Workers::new();
     loop {
+        wolfpack_os::beat::promise(&config.run_dir.join(GUESTS.beat_file), SILENCE);
         thread::sleep(if look(&config, &mut workers).is_ok() { LOOK } else { IDLE });
     }
 }

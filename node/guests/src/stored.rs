@@ -1,28 +1,25 @@
 //! Reads and writes a guest's key in the cluster database.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Mutex;
-use std::time::Duration;
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use wolfpack_client::{Client, ClientError};
+use wolfpack_client::{ClientError, Service};
 use wolfpack_os::lock;
-use wolfpack_types::api::{ErrorKind, Reply, Request};
+use wolfpack_types::api::{Reply, Request};
 use wolfpack_types::guest::{self, RECORD_VALUE, Record, Stage};
-use wolfpack_types::notify::{decode, set};
-use wolfpack_types::tree::{Precondition, Transaction, TreeValue};
+use wolfpack_types::record::{decode, if_readable, set};
+use wolfpack_types::tree::{Precondition, TreeValue};
 
-/// The service answers a change within 10 s.
-const TIMEOUT: Duration = Duration::from_secs(15);
-/// It has few connections.
+/// The service has few connections.
 static TURN: Mutex<()> = Mutex::new(());
 
 /// # Errors
 /// The service refuses or does not answer.
 pub fn ask(run_dir: &Path, request: &Request) -> Result<Reply, ClientError> {
     let _turn = lock(&TURN);
-    Client::connect(&run_dir.join("api.sock"), TIMEOUT)?.request(request)
+    Service::of_node(run_dir).ask(request)
 }
 
 /// A record with a number of its own.
@@ -35,31 +32,25 @@ pub fn new_record(stage: Stage) -> std::io::Result<Record> {
 
 #[derive(Debug)]
 pub struct Stored {
-    run_dir: PathBuf,
+    service: Service,
     key: String,
 }
 
 impl Stored {
     #[must_use]
     pub fn new(run_dir: &Path, id: &str) -> Self {
-        Self { run_dir: run_dir.into(), key: guest::key(id) }
+        Self { service: Service::of_node(run_dir), key: guest::key(id) }
     }
 
     fn value(&self, name: &str) -> Result<Option<TreeValue>, ClientError> {
-        match ask(
-            &self.run_dir,
-            &Request::TreeGet { key: self.key.clone(), name: Some(name.into()) },
-        ) {
-            Ok(Reply::TreeValue(entry)) => Ok(Some(entry.value)),
-            Err(ClientError::Refused(e)) if e.kind == ErrorKind::Unknown => Ok(None),
-            other => other.map(|_| None),
-        }
+        let _turn = lock(&TURN);
+        self.service.value(&self.key, name)
     }
 
     /// # Errors
     /// As [`ask`].
     pub fn get<T: DeserializeOwned>(&self, name: &str) -> Result<Option<T>, ClientError> {
-        Ok(decode(self.value(name)?.as_ref()))
+        Ok(decode(&self.key, name, self.value(name)?.as_ref())?)
     }
 
     /// # Errors
@@ -74,11 +65,8 @@ impl Stored {
         name: &str,
         content: &impl Serialize,
     ) -> Result<(), ClientError> {
-        let transaction = Transaction {
-            preconditions: vec![condition],
-            ops: vec![set(self.key.clone(), name, content)],
-        };
-        ask(&self.run_dir, &Request::TreeApply { transaction }).map(drop)
+        let _turn = lock(&TURN);
+        self.service.apply(vec![condition], vec![set(self.key.clone(), name, content)])
     }
 
     /// Writes a value unless it is so already.
@@ -90,7 +78,7 @@ impl Stored {
         name: &str,
         content: &T,
     ) -> Result<(), ClientError> {
-        if self.get(name)?.as_ref() == Some(content) {
+        if if_readable(self.value(name)?.as_ref()).as_ref() == Some(content) {
             return Ok(());
         }
         self.write(Precondition::KeyExists { key: self.key.clone() }, name, content)
@@ -102,7 +90,7 @@ impl Stored {
     /// The outcome is not known, and the call may be repeated.
     pub fn replace(&self, former: &Record, new: &Record) -> Result<bool, ClientError> {
         let (value, key, name) = (self.value(RECORD_VALUE)?, self.key.clone(), RECORD_VALUE.into());
-        let present: Record = decode(value.as_ref()).unwrap_or_default();
+        let present: Record = decode(&key, RECORD_VALUE, value.as_ref())?.unwrap_or_default();
         if present != *former {
             return Ok(present == *new);
         }

@@ -1,13 +1,11 @@
 //! `wolfpack-mirror`: the agent for a node's mirrored disks, and the helper that the kernel's DRBD
 //! starts.
 
+use std::io;
 use std::path::Path;
 use std::process::ExitCode;
-use std::{fs, io};
 
 use wolfpack_mirror::{agent, helper};
-use wolfpack_types::config::Config;
-use wolfpack_types::config::joined_path;
 
 const HELP: &str = "\
 wolfpack-mirror - keeps this node's copies of the mirrored disks of a Wolfpack cluster
@@ -46,19 +44,8 @@ fn main() -> ExitCode {
     ExitCode::SUCCESS
 }
 
-fn configure(file: &Path) -> Result<Config, String> {
-    let failed = |file: &Path, e: &dyn std::error::Error| format!("{}: {e}", file.display());
-    let text = wolfpack_os::read_config(file).map_err(|e| failed(file, &e))?;
-    let beside = joined_path(file);
-    let joined = match fs::read_to_string(&beside) {
-        Err(e) if e.kind() == io::ErrorKind::NotFound => String::new(),
-        read => read.map_err(|e| failed(&beside, &e))?,
-    };
-    Config::parse_with(&text, &joined).map_err(|e| failed(file, &e))
-}
-
 fn serve(file: &Path) -> ExitCode {
-    let config = match configure(file) {
+    let config = match wolfpack_os::load_config(file).map_err(|e| e.to_string()) {
         Ok(config) => config,
         Err(why) => {
             eprintln!("wolfpack-mirror: {why}");
@@ -73,7 +60,7 @@ fn serve(file: &Path) -> ExitCode {
         usual(panic);
         std::process::exit(1);
     }));
-    match agent::run(config, &|| configure(file)) {
+    match agent::run(config, &|| wolfpack_os::load_config(file).map_err(|e| e.to_string())) {
         Ok(()) => ExitCode::SUCCESS,
         Err(e) => {
             eprintln!("wolfpack-mirror: {e}");

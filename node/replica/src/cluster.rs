@@ -2,17 +2,16 @@
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
-use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
 use serde::{Deserialize, Serialize};
-use wolfpack_client::{Client, ClientError};
+use wolfpack_client::{Client, ClientError, Service};
 use wolfpack_replica::control::Setup;
 use wolfpack_types::api::{ErrorKind, NodeState, NodeStatus, Reply, Request};
 use wolfpack_types::mirror::report_value;
-use wolfpack_types::notify::{decode, set};
 use wolfpack_types::objects::ResourceState;
+use wolfpack_types::record::{if_readable, set};
 use wolfpack_types::replica::{self, Record};
 use wolfpack_types::tree::{Transaction, TreeKey, TreeOp, TreeValue};
 use wolfpack_types::{NodeId, instances};
@@ -20,8 +19,6 @@ use wolfpack_types::{NodeId, instances};
 use crate::agent::notice::Notice;
 use crate::inbox::Inbox;
 
-/// The service answers a change within 10 s.
-const TIMEOUT: Duration = Duration::from_secs(15);
 /// An event can come a little before the change that it is about.
 const AFTER_NEWS: Duration = Duration::from_millis(500);
 const REFRESH: Duration = Duration::from_secs(2);
@@ -60,6 +57,7 @@ pub(crate) struct Peer {
 pub(crate) struct View {
     pub(crate) nodes: Vec<NodeStatus>,
     pub(crate) peers: Vec<Peer>,
+    pub(crate) record: Option<Record>,
     key: Option<TreeKey>,
 }
 
@@ -68,12 +66,8 @@ impl View {
         self.key.as_ref()?.value(name)
     }
 
-    pub(crate) fn record(&self) -> Option<Record> {
-        Record::read(|name| self.value(name))
-    }
-
     pub(crate) fn report(&self, node: NodeId) -> Option<Report> {
-        decode(self.value(&report_value(node)))
+        if_readable(self.value(&report_value(node)))
     }
 
     pub(crate) fn peer(&self, node: NodeId) -> Option<&Peer> {
@@ -97,10 +91,6 @@ pub(crate) struct Cluster<'a> {
     read_at: Option<Instant>,
 }
 
-fn connect(setup: &Setup) -> Result<Client, ClientError> {
-    Client::connect(&setup.run_dir.join("api.sock"), TIMEOUT)
-}
-
 impl<'a> Cluster<'a> {
     pub(crate) fn new(setup: &'a Setup) -> Self {
         Self {
@@ -120,21 +110,19 @@ impl<'a> Cluster<'a> {
             Request::TreeWatch { key: cluster.key.clone(), recursive: false },
             Request::Events(events),
         ] {
-            let (setup, inbox) = (setup.clone(), inbox.clone());
-            thread::spawn(move || {
-                loop {
-                    let replies = connect(&setup).and_then(|client| client.watch(&request));
-                    replies.into_iter().flatten().for_each(|_| inbox.wake(|_| ()));
-                    thread::sleep(AFTER_NEWS);
-                }
-            });
+            let inbox = inbox.clone();
+            Service::of_node(&setup.run_dir)
+                .follow(request, AFTER_NEWS, move || inbox.wake(|_| ()));
         }
         cluster
     }
 
     /// None: there is no such thing.
     fn ask(&mut self, request: &Request) -> Result<Option<Reply>> {
-        let mut client = self.client.take().map_or_else(|| connect(self.setup), Ok)?;
+        let mut client = self
+            .client
+            .take()
+            .map_or_else(|| Service::of_node(&self.setup.run_dir).connect(), Ok)?;
         let reply = match client.request(request) {
             Err(ClientError::Refused(e)) if e.kind == ErrorKind::Unknown => None,
             reply => Some(reply?),
@@ -143,7 +131,7 @@ impl<'a> Cluster<'a> {
         Ok(reply)
     }
 
-    /// Reads the view if it may have changed. Without a service the last one stays.
+    /// Reads the view if it may have changed. Without a service or a readable record, the last one stays.
     pub(crate) fn refresh(&mut self, inbox: &Inbox) {
         let news = inbox.state().news;
         if self.read_at.is_none_or(|at| {
@@ -162,6 +150,7 @@ impl<'a> Cluster<'a> {
         if let Some(Reply::TreeKey(key)) =
             self.ask(&Request::TreeGet { key: self.key.clone(), name: None })?
         {
+            view.record = Record::read(&key.key, |name| key.value(name))?;
             view.key = Some(key);
         }
         for node in &view.nodes {

@@ -12,7 +12,7 @@ use nix::unistd::User;
 use wolfpack_replica::control::Setup;
 use wolfpack_replica::keeper::{Data, Keeper, Server, Sight, Step};
 use wolfpack_types::kinds::replica::ReplicaProperties;
-use wolfpack_types::notify::{decode, set};
+use wolfpack_types::record::{decode, set};
 use wolfpack_types::replica::{PASSWORD_VALUE, Record, Role};
 use wolfpack_types::tree::{Precondition, Transaction};
 use wolfpack_types::{NodeId, Rules};
@@ -97,7 +97,9 @@ fn random() -> Result<u64> {
 fn password(cluster: &mut Cluster<'_>, inbox: &Inbox) -> Result<String> {
     loop {
         cluster.refresh(inbox);
-        if let Some(password) = decode(cluster.view.value(PASSWORD_VALUE)) {
+        if let Some(password) =
+            decode(&cluster.key, PASSWORD_VALUE, cluster.view.value(PASSWORD_VALUE))?
+        {
             return Ok(password);
         }
         let (key, new) = (cluster.key.clone(), format!("{:016x}{:016x}", random()?, random()?));
@@ -118,7 +120,7 @@ impl Driver<'_> {
     /// Returns whether another turn is due at once.
     fn turn(&mut self) -> Result<bool> {
         self.cluster.refresh(self.site.inbox);
-        let Some(record) = self.cluster.view.record() else { return self.begin() };
+        let Some(record) = self.cluster.view.record else { return self.begin() };
         self.watch(&record)?;
         let (me, view) = (self.site.setup.node, &self.cluster.view);
         let follows = |node: &NodeId| {

@@ -20,9 +20,9 @@ use wolfpack_os::boottime;
 pub(crate) use wolfpack_resource::equipment::PATH;
 use wolfpack_resource::kind::Fault;
 use wolfpack_types::properties::ProcessProperties;
+use wolfpack_types::redaction::Secrets;
 
 use crate::cgroup::Cgroup;
-use crate::secrets::Secrets;
 use crate::{launch, output, secret_files, sys, tree};
 
 /// How often it is asked whether somebody still wants it.
@@ -75,7 +75,7 @@ impl Outcome {
 
     /// The output as people may see it.
     pub(crate) fn text(&self) -> String {
-        self.secrets.hide(&String::from_utf8_lossy(&self.words))
+        secret_files::hide(&self.secrets, &String::from_utf8_lossy(&self.words))
     }
 
     /// The last lines of what it said, on one line.

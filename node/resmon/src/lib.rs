@@ -35,7 +35,6 @@ mod own;
 pub mod plugin;
 mod processes;
 mod secret_files;
-mod secrets;
 pub mod sentry;
 mod share;
 mod storage;

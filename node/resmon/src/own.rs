@@ -1,19 +1,15 @@
 //! Sends requests to the cluster service on behalf of one resource, within its [`Scope`]. The calls
 //! wait for the service, so they are made on threads that may block.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Mutex;
-use std::time::Duration;
 
-use wolfpack_client::{Client, ClientError};
+use wolfpack_client::{ClientError, Service};
 use wolfpack_os::lock;
 use wolfpack_types::api::{ErrorKind, ErrorReply, Reply, Request, ResourceStatus};
 use wolfpack_types::monitor::ResourceSpec;
 use wolfpack_types::scope::{OWN_BYTES_MAX, Scope, growth};
 use wolfpack_types::tree::{Transaction, TreeEntry, TreeKey, TreeOp, TreeValue};
-
-/// The service answers a change within 10 s, or says that it cannot make it.
-const TIMEOUT: Duration = Duration::from_secs(15);
 
 /// The resources of a monitor take turns: the service has few connections, and room is counted before it is used.
 static TURN: Mutex<()> = Mutex::new(());
@@ -22,17 +18,16 @@ static TURN: Mutex<()> = Mutex::new(());
 #[derive(Clone, Debug)]
 pub(crate) struct Own {
     pub(crate) scope: Scope,
-    /// Of the service.
-    pub(crate) socket: PathBuf,
+    pub(crate) service: Service,
 }
 
 pub(crate) fn refusal(kind: ErrorKind, what: impl Into<String>) -> ErrorReply {
-    ErrorReply { kind, what: what.into(), advice: String::new() }
+    ErrorReply::new(kind, what, "")
 }
 
 impl Own {
     pub(crate) fn new(spec: &ResourceSpec, run_dir: &Path) -> Self {
-        Self { scope: Scope::new(&spec.name, &spec.group), socket: run_dir.join("api.sock") }
+        Self { scope: Scope::new(&spec.name, &spec.group), service: Service::of_node(run_dir) }
     }
 
     /// A request that has one reply.
@@ -129,8 +124,7 @@ impl Own {
     }
 
     fn request(&self, request: &Request) -> Result<Reply, ErrorReply> {
-        let reply = Client::connect(&self.socket, TIMEOUT).and_then(|mut c| c.request(request));
-        reply.map_err(|e| match e {
+        self.service.ask(request).map_err(|e| match e {
             ClientError::Refused(refusal) => refusal,
             other => refusal(ErrorKind::Busy, other.to_string()),
         })

@@ -10,6 +10,7 @@ use std::sync::Mutex;
 use nix::fcntl::OFlag;
 use wolfpack_os::lock;
 use wolfpack_resource::kind::Fault;
+use wolfpack_types::redaction::Secrets;
 use wolfpack_types::secrets::{FILE_PREFIX, Secret};
 
 const BYTES_MAX: u64 = 64 << 10;
@@ -36,6 +37,13 @@ pub(crate) fn resolve(value: &str) -> Result<Secret, Fault> {
             Ok(last)
         }
     }
+}
+
+/// Cleans a text that leaves a resource, also of what its programs have got from secret files.
+pub(crate) fn hide(secrets: &Secrets, text: &str) -> String {
+    let given = |path: &str| lock(&LAST_READ).get(path).cloned();
+    // A former monitor may have started the program.
+    secrets.with_files(|path| given(path).or_else(|| read(path).ok())).hide(text)
 }
 
 /// All of the file but a byte order mark and one line end, which editors add.

@@ -125,6 +125,21 @@ fn parameters_are_judged_before_there_is_a_resource() {
     }
 }
 
+/// `symlink` quotes the link that it refuses to replace.
+#[test]
+fn what_an_agent_prints_is_shown_without_its_secret() {
+    let Some((lab, _service, monitor)) = setup() else { return };
+    let (link, file) = (lab.path("MARKER"), lab.path("password"));
+    fs::write(&link, "").unwrap();
+    fs::write(&file, link.to_str().unwrap()).unwrap();
+    let secret = format!("secret-file:{}", file.display());
+    let spec = agent(1, "symlink", &[("link", &secret), ("target", "/tmp")]);
+    let call = monitor.begin_online(&spec, OnlineMode::Start { probe: false });
+    for said in [format!("{:?}", monitor.event()), monitor.outcome(call).unwrap_err()] {
+        assert!(said.contains("(hidden) exists") && !said.contains("MARKER"), "{said}");
+    }
+}
+
 /// What an agent writes while it looks at parameters is in a directory of its own, and gone afterwards.
 #[test]
 fn parameters_are_judged_in_a_private_directory() {

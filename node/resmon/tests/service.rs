@@ -372,8 +372,7 @@ fn the_jobs_of_the_machines_own_tools_are_no_failures() {
     // The first event that is no concern, or the concern with these words.
     let next = |words: &str| loop {
         match monitor.event() {
-            MonitorEvent::Concern { what, .. }
-                if what.as_ref().is_none_or(|what| !what.contains(words)) => {}
+            MonitorEvent::Concerns { all, .. } if all.iter().all(|c| !c.what.contains(words)) => {}
             event => break event,
         }
     };
@@ -391,13 +390,13 @@ fn the_jobs_of_the_machines_own_tools_are_no_failures() {
     let exe = format!("/proc/{}/exe", lab.pid_in("pid"));
     eventually("the program runs", || fs::read_link(&exe).unwrap().ends_with("sleep"));
     fs::remove_file(&program).unwrap();
-    assert!(matches!(next("replaced or deleted"), MonitorEvent::Concern { .. }));
+    assert!(matches!(next("replaced or deleted"), MonitorEvent::Concerns { .. }));
 
     let dpkg = fs::File::create(lab.path("lock-frontend")).unwrap();
     let lock = libc::flock { l_type: 1, l_whence: 0, l_start: 0, l_len: 0, l_pid: 0 };
     nix::fcntl::fcntl(&dpkg, nix::fcntl::FcntlArg::F_SETLK(&lock)).unwrap();
     job("StopUnit");
-    assert!(matches!(next("while packages are installed"), MonitorEvent::Concern { .. }));
+    assert!(matches!(next("while packages are installed"), MonitorEvent::Concerns { .. }));
     drop(dpkg);
     assert!(matches!(monitor.event(), MonitorEvent::Stopped { .. }));
 }

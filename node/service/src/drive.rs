@@ -221,6 +221,7 @@ fn start(
         reload: requests.reload,
     };
     let parts = Parts {
+        me,
         config,
         cluster,
         driver,

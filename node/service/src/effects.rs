@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::sync::Weak;
 use std::time::{Duration, Instant as StdInstant};
 
-use wolfpack_core::{ExitReason, Input, Output};
+use wolfpack_core::{Core, ExitReason, Input, Output};
 use wolfpack_netdrv::{Driver, SendError};
 use wolfpack_store::StoreThread;
 use wolfpack_types::api::{ErrorKind, ErrorReply, Reply, Request};
@@ -15,7 +15,7 @@ use wolfpack_types::monitor::{DEFAULT_MONITOR, MonitorCommand};
 use wolfpack_types::peer::PeerMessage;
 use wolfpack_types::store::Persist;
 use wolfpack_types::verbs::Server;
-use wolfpack_types::{ClusterId, NodeId, VersionRange, codec};
+use wolfpack_types::{ClusterId, NodeId, NodeInc, VersionRange, codec, legacy};
 
 use crate::api::ApiCall;
 use crate::connections::Connections;
@@ -30,6 +30,7 @@ use crate::monitor::Monitor;
 use crate::node_addresses;
 use crate::post::Post;
 use crate::proving::Proofs;
+use crate::records::Records;
 use crate::witness::OpenWitness;
 
 /// A request that the core has not answered for this long has been given up by its connection.
@@ -53,6 +54,7 @@ struct PendingReply {
 #[derive(Debug)]
 pub(crate) struct Effects {
     pub(crate) config: Config,
+    pub(crate) me: NodeInc,
     pub(crate) cluster: ClusterId,
     pub(crate) driver: Driver,
     pub(crate) store: StoreThread,
@@ -75,6 +77,8 @@ pub(crate) struct Effects {
     pub(crate) backlog: VecDeque<Input>,
     last_request: u64,
     pending: BTreeMap<u64, PendingReply>,
+    /// Other nodes that wait for output, with their own number of the request.
+    pub(crate) output_askers: BTreeMap<u64, (NodeInc, u64)>,
     /// A request that waits for its witness.
     pub(crate) preparing: Option<Preparing>,
     /// Places at which threads prepare a witness, or hang, by its register.
@@ -104,6 +108,7 @@ pub(crate) struct Effects {
 #[derive(Debug)]
 pub(crate) struct Parts {
     pub(crate) config: Config,
+    pub(crate) me: NodeInc,
     pub(crate) cluster: ClusterId,
     pub(crate) driver: Driver,
     pub(crate) store: StoreThread,
@@ -120,7 +125,7 @@ pub(crate) struct Parts {
 }
 
 pub(crate) fn refusal(kind: ErrorKind, what: impl Into<String>, advice: &str) -> ErrorReply {
-    ErrorReply { kind, what: what.into(), advice: advice.into() }
+    ErrorReply::new(kind, what, advice)
 }
 
 pub(crate) fn entropy() -> u128 {
@@ -129,10 +134,16 @@ pub(crate) fn entropy() -> u128 {
     u128::from_le_bytes(bytes)
 }
 
+fn records(core: &Core) -> Records<'_> {
+    let wall_s = std::time::UNIX_EPOCH.elapsed().map_or(0, |since| since.as_secs());
+    Records::new(core.database(), core.members_that_stay(), wall_s)
+}
+
 impl Effects {
     pub(crate) fn new(parts: Parts) -> Self {
         Self {
             config: parts.config,
+            me: parts.me,
             cluster: parts.cluster,
             driver: parts.driver,
             store: parts.store,
@@ -149,6 +160,7 @@ impl Effects {
             backlog: VecDeque::new(),
             last_request: 0,
             pending: BTreeMap::new(),
+            output_askers: BTreeMap::new(),
             preparing: None,
             witness_threads: BTreeMap::new(),
             backups: BTreeMap::new(),
@@ -166,9 +178,14 @@ impl Effects {
     }
 
     /// Carries out one output; says so if it ends this instance.
-    pub(crate) fn carry_out(&mut self, output: Output) -> Option<ExitReason> {
+    pub(crate) fn carry_out(&mut self, core: &Core, output: Output) -> Option<ExitReason> {
         match output {
-            Output::Send { to, message } => self.send(to, &message),
+            Output::Send { to, mut message } => {
+                if self.level < VersionRange::FOURTH {
+                    legacy::lower(&mut message);
+                }
+                self.send(to, &message);
+            }
             Output::Heartbeat(command) => self.driver.command(command),
             Output::Persist { id, step } => self.persist(id, step),
             Output::Register(command) => self.witness.command(command),
@@ -176,6 +193,9 @@ impl Effects {
             Output::Monitor { monitor, command } => self.command_monitor(monitor, command),
             Output::Reply { id, mut reply } => {
                 self.witness.complete(&mut reply);
+                if let Reply::Cluster(status) = &mut reply {
+                    records(core).complete(status);
+                }
                 self.reply(id, reply);
             }
             Output::Event(event) => self.journal.record(*event),
@@ -246,6 +266,9 @@ impl Effects {
     }
 
     pub(crate) fn reply(&mut self, id: u64, reply: Reply) {
+        if let Some(asker) = self.output_askers.remove(&id) {
+            return self.send_output(asker, reply);
+        }
         if matches!(reply, Reply::Error(_)) {
             // A backup that the core refused is not written.
             self.backups.remove(&id);
@@ -278,7 +301,7 @@ impl Effects {
     }
 
     /// A message of a peer's core as an input; one that makes no sense is counted and dropped.
-    pub(crate) fn decode(&mut self, from: wolfpack_types::NodeInc, bytes: &[u8]) -> Option<Input> {
+    pub(crate) fn decode(&mut self, from: NodeInc, bytes: &[u8]) -> Option<Input> {
         match codec::decode("message", bytes) {
             Ok(PeerMessage::Proof(message)) => {
                 self.on_proof(from, *message);
@@ -292,7 +315,11 @@ impl Effects {
                 self.connections.lists.heard(wolfpack_os::boottime(), from.node, *list);
                 None
             }
-            Ok(message) => Some(Input::Peer { from, message }),
+            Ok(PeerMessage::Output(message)) => self.on_output(from, message),
+            Ok(mut message) => {
+                legacy::raise(&mut message, self.level < VersionRange::FOURTH);
+                Some(Input::Peer { from, message })
+            }
             Err(e) => {
                 self.undecodable += 1;
                 // Authenticated, so no stranger can flood the log; still only powers of two.
@@ -318,25 +345,46 @@ impl Effects {
         }
     }
 
-    /// Takes a request of the local API.
-    pub(crate) fn request(&mut self, ApiCall { call, reply, watch }: ApiCall) -> Option<Input> {
+    pub(crate) const fn next_request(&mut self) -> u64 {
         self.last_request += 1;
-        let id = self.last_request;
+        self.last_request
+    }
+
+    /// Takes a request of the local API.
+    pub(crate) fn request(
+        &mut self,
+        core: &Core,
+        ApiCall { call, reply, watch }: ApiCall,
+    ) -> Option<Input> {
+        let id = self.next_request();
         let now = StdInstant::now();
         self.pending.retain(|_, pending| pending.watch.is_some() || now - pending.since < FORGET);
         let entry = call.is_logged().then(|| call.entry());
         self.pending.insert(id, PendingReply { since: now, entry, reply, watch });
-        if call.request.verb().server != Server::Service {
-            if let Some(refusal) = node_addresses::refusal(&self.config, &call.request) {
-                self.reply(id, refusal);
-                return None;
-            }
-            return Some(Input::Request { id, entropy: entropy(), call });
+        if let Some(refusal) = node_addresses::refusal(&self.config, &call.request) {
+            self.reply(id, refusal);
+            return None;
         }
-        self.serve(id, call).unwrap_or_else(|e| {
+        self.route(core, id, call).unwrap_or_else(|e| {
             self.reply(id, Reply::Error(e));
             None
         })
+    }
+
+    fn route(&mut self, core: &Core, id: u64, mut call: Call) -> Result<Option<Input>, ErrorReply> {
+        if call.request.verb().server == Server::Service {
+            return self.serve(id, call);
+        }
+        if let Request::ResourceOutput { resource, node } = &call.request {
+            return self.ask_for_output(core, id, resource, node.as_deref());
+        }
+        let entropy = entropy();
+        if let Some(change) = records(core).change(&call, entropy) {
+            // The event log gets the request itself, and not its transaction.
+            self.backlog.extend(call.event().map(Input::Report));
+            call.request = Request::TreeApply { transaction: change? };
+        }
+        Ok(Some(Input::Request { id, entropy, call }))
     }
 
     /// What needs more than the core: carried out here, or prepared for it.

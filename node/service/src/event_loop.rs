@@ -222,11 +222,12 @@ impl Service {
 
     fn drain(&mut self) -> Option<ExitReason> {
         let mut end = None;
+        self.effects.level = self.core.functional_level();
         self.effects.driver.cork();
         while let Some(output) = self.core.poll_output() {
             self.recorder.output(&output);
             // An end may have words after it; all are carried out.
-            end = self.effects.carry_out(output).or(end);
+            end = self.effects.carry_out(&self.core, output).or(end);
         }
         self.effects.driver.uncork();
         self.effects.note_regroup(self.core.is_regrouping());
@@ -281,13 +282,12 @@ impl Service {
             Got::Call(call) => {
                 self.effects.other_members = self.core.other_members();
                 self.effects.witness_bytes = self.core.witness_bytes_needed();
-                self.effects.level = self.core.functional_level();
                 if let Some(name) = self.core.cluster_name()
                     && self.effects.cluster_name != name
                 {
                     self.effects.cluster_name = name.to_owned();
                 }
-                self.effects.request(call)
+                self.effects.request(&self.core, call)
             }
             Got::Job(done) => self.effects.job_done(done),
             Got::Leave => {

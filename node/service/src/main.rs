@@ -54,6 +54,8 @@ mod pace;
 mod post;
 mod proving;
 mod recorder;
+mod records;
+mod remote_output;
 mod setup;
 mod signals;
 mod sink;

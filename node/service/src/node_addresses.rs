@@ -58,11 +58,11 @@ fn given<'a>(request: &Request, own: &dyn Fn(IpAddr) -> Option<&'a str>) -> Opti
     // Only with its prefix length is it an address that a node would get.
     let ip: IpAddr = address.split_once('/')?.0.trim().parse().ok()?;
     let node = own(ip)?;
-    Some(ErrorReply {
-        kind: ErrorKind::Invalid,
-        what: format!("resource '{resource}': address {ip} belongs to node '{node}' itself"),
-        advice: "choose an address that no machine uses".into(),
-    })
+    Some(ErrorReply::new(
+        ErrorKind::Invalid,
+        format!("resource '{resource}': address {ip} belongs to node '{node}' itself"),
+        "choose an address that no machine uses",
+    ))
 }
 
 #[cfg(test)]

@@ -354,15 +354,15 @@ fn answers_in_time(job: &Job, naming: &Naming) -> Result<(), ErrorReply> {
         return Ok(());
     }
     let (took, most) = (took.as_millis(), job.answer.as_millis());
-    Err(ErrorReply {
-        kind: ErrorKind::Invalid,
-        what: format!(
+    Err(ErrorReply::new(
+        ErrorKind::Invalid,
+        format!(
             "the witness {} answers after {took} ms, and the times of this cluster leave it {most} ms: a node that \
              takes over would hold or stop its own groups first",
             shown_place(&job.place)
         ),
-        advice: "choose a nearer machine, or a slower profile ('standard' or 'wan'); nothing was changed".into(),
-    })
+        "choose a nearer machine, or a slower profile ('standard' or 'wan'); nothing was changed",
+    ))
 }
 
 fn run(job: &Job) -> Result<Found, ErrorReply> {
@@ -408,11 +408,11 @@ fn unreachable_disk(e: &OpenError) -> ErrorReply {
         | OpenError::Files { .. } => ErrorKind::Invalid,
         _ => ErrorKind::Internal,
     };
-    ErrorReply {
+    ErrorReply::new(
         kind,
-        what: format!("the witness cannot be used: {e}"),
-        advice: "check its path; nothing was changed".into(),
-    }
+        format!("the witness cannot be used: {e}"),
+        "check its path; nothing was changed",
+    )
 }
 
 fn no_exclusion(e: &ExclusionError) -> ErrorReply {
@@ -420,11 +420,11 @@ fn no_exclusion(e: &ExclusionError) -> ErrorReply {
         ExclusionError::Io { .. } => ErrorKind::Internal,
         _ => ErrorKind::Invalid,
     };
-    ErrorReply {
+    ErrorReply::new(
         kind,
-        what: format!("the witness cannot be used with exclusion 'reserve': {e}"),
-        advice: "nothing was changed, neither in the cluster nor on the disk".into(),
-    }
+        format!("the witness cannot be used with exclusion 'reserve': {e}"),
+        "nothing was changed, neither in the cluster nor on the disk",
+    )
 }
 
 fn unusable_disk(e: &PrepareError) -> ErrorReply {
@@ -433,9 +433,9 @@ fn unusable_disk(e: &PrepareError) -> ErrorReply {
         PrepareError::Io { .. } => ErrorKind::Internal,
         _ => ErrorKind::Invalid,
     };
-    ErrorReply {
+    ErrorReply::new(
         kind,
-        what: format!("the witness cannot be used: {e}"),
-        advice: "nothing was changed, neither in the cluster nor on the witness".into(),
-    }
+        format!("the witness cannot be used: {e}"),
+        "nothing was changed, neither in the cluster nor on the witness",
+    )
 }

@@ -110,7 +110,7 @@ fn from_the_first_release() {
     replace(&mut stage, "a", &today);
     stage.lab.wolfpack("a", &["cluster", "upgrade"]).unwrap();
     stage.lab.wait_members(&NODES).unwrap();
-    assert_eq!(versions(&stage.lab, "a"), (3, None));
+    assert_eq!(versions(&stage.lab, "a"), (4, None));
     assert_eq!(move_witness(&stage.lab, Lun::Quorum), Some(true));
     stage.lab.wolfpack("a", &["group", "move", GROUP, "--to", "a", "--wait"]).unwrap();
     let at = stage.lab.power_cut("a").unwrap();
@@ -168,10 +168,8 @@ fn with_witness_machine(release: &str, level: u16) {
     far.wait_status("nodes 1, 2 are connected").unwrap();
     fail_over_from(&mut stage, "b");
     replace(&mut stage, "a", &today);
-    if level < 3 {
-        stage.lab.wolfpack("a", &["cluster", "upgrade"]).unwrap();
-    }
-    assert_eq!(versions(&stage.lab, "a"), (3, None));
+    stage.lab.wolfpack("a", &["cluster", "upgrade"]).unwrap();
+    assert_eq!(versions(&stage.lab, "a"), (4, None));
     fail_over_from(&mut stage, "a");
     stage.lab.check_watchers().unwrap();
 }

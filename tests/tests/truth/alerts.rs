@@ -110,7 +110,7 @@ fn each_kind_of_fault_fires_its_alerts_and_no_others() -> Result<()> {
     on_stage(LabOptions::default(), &["/usr/bin/promtool", "/usr/bin/curl"], |stage| {
         stage.make_cluster_without_disk()?;
         let lab = &mut stage.lab;
-        let _api = [Api::start(lab, "a")?, Api::start(lab, "b")?];
+        let _first = Api::start(lab, "a")?;
         run(lab, "api enable", &[])?;
         let made: Value =
             serde_json::from_str(&run(lab, "--json access create metrics --right viewer", &[])?)?;
@@ -118,6 +118,9 @@ fn each_kind_of_fault_fires_its_alerts_and_no_others() -> Result<()> {
             token: made["token"].as_str().context("a token")?.into(),
             before: Samples::new(),
         };
+        prometheus.fires(lab, "NodeNotScraped")?;
+        let _second = Api::start(lab, "b")?;
+        prometheus.before.clear();
         prometheus.fires(lab, "")?;
 
         lab.node("a").kill(lab.node("a").find(&["wolfpack-demo-app"])?[0])?;

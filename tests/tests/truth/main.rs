@@ -5,6 +5,7 @@ mod alerts;
 mod checks;
 mod copies;
 mod notifications;
+mod output;
 mod status;
 mod update;
 

@@ -41,6 +41,8 @@ impl Receivers {
         command
             .env_clear()
             .env("SSL_CERT_FILE", self.file("cert.pem"))
+            .arg("--state")
+            .arg(self.file(&format!("{node}.json")))
             .arg("--socket")
             .arg(lab.node(node).socket());
         Background::start(&mut command, &self.file("notify.log"))
@@ -154,16 +156,21 @@ fn each_message_arrives_once_although_receiver_and_sender_fail() -> Result<()> {
 }
 
 #[test]
-fn a_node_without_quorum_speaks_for_itself() -> Result<()> {
+fn a_node_without_quorum_speaks_for_itself_also_after_a_restart() -> Result<()> {
     on_stage(LabOptions::default(), NEEDS, |stage| {
         stage.make_empty_cluster()?;
         let (lab, servers) = (&stage.lab, Receivers::start(&stage.lab)?);
-        let _notifier = servers.notifier(lab, "b")?;
+        let notifier = servers.notifier(lab, "b")?;
         add(lab, "chat --webhook http://HOST/")?;
         servers.wait("WARNING: wolfpack-notify does not run on node 'a'")?;
         isolate(lab)?;
         ensure!(servers.wait("ERROR: no quorum")?["node"] == "b");
+        wait_for("its file", PATIENCE, || {
+            fs::metadata(servers.file("b.json")).map_err(|e| e.to_string())
+        })?;
+        drop(notifier);
         reconnect(lab)?;
+        let _restarted = servers.notifier(lab, "b")?;
         servers.wait("RESOLVED: no quorum").map(drop)
     })
 }
@@ -182,5 +189,63 @@ fn an_unknown_mailbox_holds_up_no_other_and_is_reported_until_it_is_back() -> Re
         fs::remove_file(servers.file("away"))?;
         run(lab, "notify test team", &[])?;
         servers.wait("RESOLVED: notifications do not reach 'team'").map(drop)
+    })
+}
+
+#[test]
+fn a_receiver_gets_its_severity_but_nothing_that_is_muted() -> Result<()> {
+    on_stage(LabOptions::default(), NEEDS, |stage| {
+        stage.make_empty_cluster()?;
+        let (lab, servers) = (&stage.lab, Receivers::start(&stage.lab)?);
+        let _notifiers = [servers.notifier(lab, "a")?, servers.notifier(lab, "b")?];
+        add(lab, "chat --webhook http://HOST/chat")?;
+        let phone = "phone --webhook http://HOST/phone --min-severity error --header X-Key:MARKER --replace --json";
+        ensure!(
+            add(lab, phone)?.contains(r#""changed":true"#)
+                && add(lab, phone)?.contains(r#""changed":false"#)
+        );
+        run(lab, "notify mute 1h --only group-maintenance/lab --comment later", &[])?;
+        for group in ["lab", "shop"] {
+            run(lab, "group create", &[group])?;
+            run(lab, "group set --maintenance yes", &[group])?;
+        }
+        ensure!(servers.wait("WARNING: in maintenance")?["problem"] == "group-maintenance/shop");
+        says(lab, "b", "status", "muted by root until")?;
+        run(lab, "problem ack group-maintenance/shop --comment mine", &[])?;
+        servers.wait("(acknowledged by root: mine)")?;
+        ensure!(servers.titled("'lab'").is_empty());
+        run(lab, "notify unmute --only group-maintenance/lab", &[])?;
+        // As a later release might write it.
+        run(lab, "database set Notifications/new Channel", &[r#"{"fax":{}}"#])?;
+        servers.wait("WARNING: in maintenance: group 'lab'")?;
+        let to_phone = |words| {
+            wait_for(words, PATIENCE, || {
+                servers
+                    .titled(words)
+                    .into_iter()
+                    .find(|m| m["to"] == "/phone")
+                    .ok_or_else(String::new)
+            })
+        };
+        let error = to_phone("ERROR")?;
+        ensure!(error["code"] == "record-unreadable" && error["key"] == "MARKER", "{error}");
+        run(lab, "notify remove new", &[])?;
+        to_phone("RESOLVED")?;
+        ensure!(servers.titled("maintenance").iter().all(|message| message["to"] == "/chat"));
+        Ok(())
+    })
+}
+
+#[test]
+fn a_receiver_gets_the_pause_that_it_asks_for() -> Result<()> {
+    on_stage(LabOptions::default(), NEEDS, |stage| {
+        stage.make_empty_cluster()?;
+        let (lab, servers) = (&stage.lab, Receivers::start(&stage.lab)?);
+        let _notifiers = [servers.notifier(lab, "a")?, servers.notifier(lab, "b")?];
+        add(lab, "chat --webhook http://HOST/limited")?;
+        run(lab, "node pause a", &[])?;
+        servers.wait("WARNING: node 'a' is paused")?;
+        ensure!(servers.titled("too early").len() == 1);
+        Ok(())
     })
 }

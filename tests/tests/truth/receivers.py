@@ -1,7 +1,8 @@
 """Receives notifications by HTTP, HTTPS and SMTP, and appends each to DIRECTORY/received as a line of JSON.
 
 Usage: receivers.py DIRECTORY. While DIRECTORY/away exists, webhooks get status 503, and the
-mailbox left@ is unknown. The webhook /gone always refuses; /small takes only a shortened message.
+mailbox left@ is unknown. The webhook /gone always refuses; /small takes only a shortened message;
+/limited asks for a pause after its first request.
 """
 
 import email
@@ -11,11 +12,15 @@ import os
 import ssl
 import sys
 import threading
+import time
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from typing import Any
 
 from aiosmtpd.controller import Controller
 from aiosmtpd.smtp import AuthResult
+
+PAUSE_S = 8
+first_requests: dict[str, float] = {}
 
 
 def record(to: str, fields: dict[str, Any]) -> None:
@@ -30,12 +35,17 @@ class Webhook(BaseHTTPRequestHandler):
             status = 410
         elif self.path == "/small" and "shortened" not in body["advice"]:
             status = 413
+        elif self.path == "/limited" and time.time() < first_requests.setdefault(self.path, time.time()) + PAUSE_S:
+            status = 429
+            record(self.path, {"title": "too early"})
         elif os.path.exists("away"):
             status = 503
         else:
             status = 204
-            record(self.path, body)
+            record(self.path, {**body, "key": self.headers["X-Key"]})
         self.send_response(status)
+        if status == 429:
+            self.send_header("Retry-After", str(PAUSE_S))
         self.end_headers()
         if status == 410:
             self.wfile.write(f"channel_is_archived: {self.path.replace('/', '%2F')}\n".encode())

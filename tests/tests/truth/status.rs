@@ -154,3 +154,27 @@ fn a_group_without_a_possible_owner_says_so_and_starts_only_when_it_has_one() ->
         Ok(())
     })
 }
+
+#[test]
+fn a_program_that_keeps_crashing_is_not_well_after_its_failover() -> Result<()> {
+    on_stage(LabOptions::default(), &[], |stage| {
+        stage.make_empty_cluster()?;
+        let lab = &stage.lab;
+        run(lab, "group create job --preferred a", &[])?;
+        run(
+            lab,
+            "resource create app --group job --type generic-application --set",
+            &["command=sleep 999"],
+        )?;
+        run(lab, "group online job --wait", &[])?;
+        for count in 1..=4 {
+            run(lab, "resource fail app", &[])?;
+            says(lab, "a", "--json resource status app", &format!(r#""count":{count}"#))?;
+            lab.wait_online("a", "job")?;
+        }
+        ensure!(lab.wait_online("a", "job")? == "b");
+        says(lab, "b", "problem list", "resource-unstable/job/app")?;
+        run(lab, "group online job", &[])?;
+        says(lab, "b", "status", WELL).map(drop)
+    })
+}

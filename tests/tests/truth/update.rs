@@ -41,6 +41,9 @@ fn an_update_takes_one_drained_node_at_a_time_and_stops_at_a_failure() -> Result
         says(lab, "b", "job show", "on b: run the command: no room (exit status 3")?;
         ensure!(updated().lines().count() == 3, "it went on: {}", updated());
         says(lab, "a", &format!("{UPDATE} true"), "node 'b' is paused")?;
+        let shown =
+            says(lab, "a", "status", "(node update) has failed: on b: run the command: no room")?;
+        ensure!(shown.contains("1 error") && !shown.contains("warning"), "{shown}");
         run(lab, "node resume b", &[])?;
         says(lab, "a", "status", WELL)?;
 
@@ -55,10 +58,19 @@ fn an_update_takes_one_drained_node_at_a_time_and_stops_at_a_failure() -> Result
         drop((terminal, b));
         let _b = worker("b")?;
         says(lab, "b", &format!("{UPDATE} true"), "another job is under way")?;
+        let shown = says(lab, "a", "status", "node 'b' is being updated by job")?;
+        ensure!(shown.contains("step 3 of 14") && !shown.contains("WARNING"), "{shown}");
+        says(lab, "a", "node resume b", "'wolfpack job cancel' stops it")?;
+        says(lab, "b", "--json node pause a", r#""reason":"state""#)?;
         run(lab, "job cancel", &[])?;
         fs::write(files.path().join("go"), "")?;
         says(lab, "a", "job show", "the job was cancelled")?;
         ensure!(updated().lines().count() == 5, "{}", updated());
-        Ok(())
+        let listed = says(lab, "a", "problem list", "job-failed/")?;
+        let ids = Vec::from_iter(
+            listed.split_whitespace().filter(|word| word.starts_with("job-failed/")),
+        );
+        run(lab, "problem ack", &ids)?;
+        says(lab, "a", "problem list", "node-paused/b").map(drop)
     })
 }

@@ -6,11 +6,13 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::access::ApiStatus;
+use crate::condition::{Concern, Failures};
 use crate::copies::MirrorStatus;
 use crate::disks::DiskId;
 use crate::forecast::DecisionStatus;
 use crate::heartbeat::Reach;
 use crate::instances::InstanceStatus;
+use crate::jobs::Summary;
 use crate::membership::{Illegal, NodeState, QuorumType, Stage};
 use crate::notify::NotifyStatus;
 use crate::objects::{GroupState, ResourceState, Wanted};
@@ -18,7 +20,7 @@ use crate::update::WaitingFor;
 use crate::{Guid, millis};
 
 /// The cluster at a glance.
-#[derive(Clone, PartialEq, Debug, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize, JsonSchema)]
 pub struct ClusterStatus {
     pub name: Option<String>,
     pub cluster: String,
@@ -63,27 +65,15 @@ pub struct ClusterStatus {
     /// What only a failover would show, one clause each: a member that could not take a group.
     #[serde(default)]
     pub unready: Vec<String>,
+    /// The same as values.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub lacks: Vec<crate::lack::Lack>,
     /// Groups that would not survive the loss of a node, for a reason that no other field shows.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub exposed: Vec<Exposure>,
-    /// Members that have little room left for their database.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub nearly_full: Vec<String>,
-    /// Strays on the members, and what else would let a resource run twice.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub sightings: Vec<crate::sightings::Sighting>,
-    /// Members whose search for strays has stopped, or whose report cannot be read.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub unsearched: Vec<String>,
-    /// For each member that hears a second machine with its identity, that machine's MAC address.
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub twins: BTreeMap<String, String>,
     /// Groups that no node may run, or that are on a node which may not.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub misplaced: Vec<Misplaced>,
-    /// Who is notified of incidents and problems, if anybody is.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub notifications: Option<NotifyStatus>,
     /// How much the node that answers logs: `info` or `debug`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub log_level: Option<String>,
@@ -93,6 +83,30 @@ pub struct ClusterStatus {
     /// Why others cannot be read from the database.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub damaged_mirrors: Vec<String>,
+    /// Their names, in the same order.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub damaged_disks: Vec<String>,
+    /// Members that have little room left for their database.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub nearly_full: Vec<String>,
+    /// Strays on the members, and what else would let a resource run twice.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub sightings: Vec<crate::sightings::Sighting>,
+    /// Members whose search for strays has stopped.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub unsearched: Vec<String>,
+    /// For each member that hears a second machine with its identity, that machine's MAC address.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub twins: BTreeMap<String, String>,
+    /// Who is notified of incidents and problems, if anybody is.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub notifications: Option<NotifyStatus>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub silences: Vec<crate::silence::Silence>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub unreadable: Vec<crate::record::Unreadable>,
+    #[serde(default)]
+    pub jobs: JobsStatus,
     /// The Cluster API, if it is enabled.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub api: Option<ApiStatus>,
@@ -100,6 +114,24 @@ pub struct ClusterStatus {
     pub groups: Vec<GroupStatus>,
     pub resources: Vec<ResourceStatus>,
     pub quorum: QuorumStatus,
+}
+
+/// Planned work.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize, JsonSchema)]
+pub struct JobsStatus {
+    /// The newest job that has changed something, or is at it.
+    pub last: Option<Summary>,
+    /// Those after whose failure nobody has acted.
+    pub failed: Vec<Summary>,
+    /// Members on which `wolfpack-jobs` does not work.
+    pub silent: Vec<String>,
+}
+
+impl JobsStatus {
+    #[must_use]
+    pub fn running(&self) -> Option<&Summary> {
+        self.last.as_ref().filter(|job| job.ended_us.is_none())
+    }
 }
 
 /// A group that would not survive the loss of a node.
@@ -171,10 +203,11 @@ pub struct ObjectName {
 }
 
 /// What this node's service is.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum ServiceState {
     /// No cluster was created or joined yet.
+    #[default]
     Empty,
     /// Looks for the others, or for quorum.
     Waiting,
@@ -237,6 +270,9 @@ pub struct GroupStatus {
     pub preferred: Vec<String>,
     /// Why the owner is the owner, or why it failed.
     pub because: String,
+    /// Its node is drained: the node that cannot take it yet, and why.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub awaits: Option<(String, String)>,
     /// How the owner was chosen among the nodes.
     #[serde(default)]
     pub decision: DecisionStatus,
@@ -311,6 +347,11 @@ pub struct ResourceStatus {
     /// It has failed and could not be ended: something of it may still run there.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub not_ended: bool,
+    /// What is wrong with it although it has not failed. `why` has them too.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub concerns: Vec<Concern>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub failures: Option<Failures>,
     /// The load that it reports.
     #[serde(default)]
     pub reported_load: Option<u32>,
@@ -323,7 +364,7 @@ pub struct ResourceStatus {
 }
 
 /// Who counts, who is there, and what it takes.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize, JsonSchema)]
 pub struct QuorumStatus {
     pub kind: Option<QuorumType>,
     pub witness: Option<String>,

@@ -49,6 +49,8 @@ const FILES: &[(&str, &str, &[u8])] = files![
     "plot.js" SCRIPT,
     "quorum.js" SCRIPT,
     "roles.js" SCRIPT,
+    "copies.js" SCRIPT,
+    "silences.js" SCRIPT,
     "settings.js" SCRIPT,
     "stages.js" SCRIPT,
     "storage.js" SCRIPT,

@@ -105,14 +105,13 @@ fn without_witness(s: &ClusterStatus) -> Option<Loss> {
 }
 
 fn network(s: &ClusterStatus, n: &NetworkStatus) -> Loss {
-    let lines = without_network(s, &n.name);
-    // The first line says whether the nodes would still reach each other.
-    let (severity, what) = match lines.as_slice() {
-        [] | [_] => (Severity::Info, NOTHING.to_owned()),
-        [_, rest @ ..] if rest.iter().all(|line| line.starts_with("Clients ")) => {
-            (Severity::Warning, rest.join(" "))
-        }
-        all => (Severity::Warning, all.join(" ")),
+    let lines = without_network(s, &n.name).into_iter();
+    let harm = Vec::from_iter(
+        lines.filter(|(severity, _)| *severity > Severity::Info).map(|(_, line)| line),
+    );
+    let (severity, what) = match harm.is_empty() {
+        true => (Severity::Info, NOTHING.to_owned()),
+        false => (Severity::Warning, harm.join(" ")),
     };
     Loss { kind: "network", name: n.name.clone(), severity, what }
 }

@@ -5,16 +5,18 @@ use std::collections::BTreeMap;
 
 use serde::Serialize;
 use serde_json::json;
+use wolfpack_insight::incident::incidents;
 use wolfpack_insight::overview::{GroupLine, NodeLine, Overview, QuorumLine};
-use wolfpack_insight::problems::{Problem as Trouble, is_silent};
+use wolfpack_insight::problems::{Code, Problem as Trouble, is_silent};
 use wolfpack_insight::story::Story;
-use wolfpack_insight::{clock, forecast};
+use wolfpack_insight::{clock, forecast, source};
 use wolfpack_types::api::NetworkStatus;
 use wolfpack_types::api::{ClusterStatus, GroupStatus, Reply, Request};
 use wolfpack_types::caller::Right;
 use wolfpack_types::copies::MirrorStatus;
 use wolfpack_types::event::{EventFilter, Severity};
 use wolfpack_types::kinds;
+use wolfpack_types::lack::Lacking;
 use wolfpack_types::networks::NetworkState;
 use wolfpack_types::objects::{GroupState, Wanted};
 
@@ -100,13 +102,21 @@ struct Disks {
 }
 
 pub(super) fn screen(context: &Context, _: &Call) -> Result<Answer, Problem> {
-    let (status, nodes) = context.service.status_since()?;
+    let (status, nodes) = source::status_since(&context.service)?;
     let networks = match context.ask(&Request::NetworkStatus { network: None, paths: false })? {
         Reply::Networks { networks, .. } => networks,
         other => return Err(unexpected(&other)),
     };
+    let mut groups = groups_since(&context.feed);
+    if status.groups.iter().any(is_missing) {
+        // Each attempt changes the state, but the outage began with the first failure.
+        let story = source::story(&context.service)?;
+        for incident in incidents(&story).iter().filter(|incident| incident.lasts) {
+            groups.extend(incident.groups.iter().map(|&group| (group.into(), incident.began_us())));
+        }
+    }
     let seen = Seen {
-        groups: groups_since(&context.feed),
+        groups,
         nodes,
         quorum_lost: quorum_lost(&context.feed, &status.node),
         now_us: clock::now_us(),
@@ -166,11 +176,10 @@ impl Screen {
         let Overview { cluster, seen_by, mut problems, nodes, groups, mirrors, quorum } =
             Overview::of(s, &seen.nodes);
         for problem in problems.iter_mut().filter(|p| p.since_us.is_none()) {
-            // Names have no quotes in them.
-            let group = problem.what.strip_prefix("group '").and_then(|rest| rest.split_once('\''));
-            problem.since_us = match group {
-                Some((name, _)) => seen.groups.get(name).copied(),
-                None => seen.quorum_lost.filter(|_| problem.what.starts_with("no quorum")),
+            problem.since_us = match problem.code {
+                Code::GroupDown => problem.group().and_then(|name| seen.groups.get(name)).copied(),
+                Code::NoQuorum => seen.quorum_lost,
+                _ => None,
             };
         }
         let lines = groups.into_iter().zip(&s.groups).map(|(line, g)| Group {
@@ -202,8 +211,8 @@ fn disks(s: &ClusterStatus) -> Option<Disks> {
     let is_disk = |kind: &str| kinds::built_in(kind).is_some_and(|t| t.traits.disk.is_some());
     let mirrored = |name: &String| s.mirrors.iter().any(|m| m.resource.as_ref() == Some(name));
     let count = s.resources.iter().filter(|r| is_disk(&r.kind) && !mirrored(&r.name)).count();
-    let missing = s.unready.iter().filter(|said| wolfpack_insight::readiness::is_about_disk(said));
-    (count > 0).then(|| Disks { count, missing: missing.cloned().collect() })
+    let missing = s.lacks.iter().filter(|lack| matches!(lack.of, Lacking::Disk { .. }));
+    (count > 0).then(|| Disks { count, missing: missing.map(ToString::to_string).collect() })
 }
 
 fn because(g: &GroupStatus) -> String {
@@ -279,7 +288,11 @@ impl Verdict {
             );
         }
         let since_us = times(&wanted).into_iter().max();
-        let (severity, text) = match problems {
+        let open = Vec::from_iter(problems.iter().filter(|p| p.severity > Severity::Info));
+        let (severity, text) = match &open[..] {
+            [] if s.jobs.running().is_some() => {
+                (Tone::Busy, "Planned work is under way".to_owned())
+            }
             [] if s.groups.is_empty() => {
                 (Tone::Info, "The cluster is ready for its first group".to_owned())
             }

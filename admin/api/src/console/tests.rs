@@ -82,8 +82,7 @@ impl World {
                     if !properties["address"].contains('/') =>
                 {
                     let what = "property 'address' lacks its prefix".to_owned();
-                    let error =
-                        ErrorReply { kind: ErrorKind::Invalid, what, advice: String::new() };
+                    let error = ErrorReply::new(ErrorKind::Invalid, what, "");
                     Reply::Mistakes { mistakes: vec![Mistake { index: 1, error }] }
                 }
                 _ => Reply::Done { seq: 9 },

@@ -304,6 +304,24 @@ pub(super) static ENDPOINTS: &[(&str, &str, Shape, Shape)] = &[
         Nothing,
         Many("roles", of::<jobs::RoleStatus>),
     ),
+    (
+        "POST /v1/problems/acknowledge",
+        "Say that somebody looks after a problem; a failed job is dismissed",
+        One(of::<notifications::Acknowledge>),
+        Done,
+    ),
+    (
+        "POST /v1/problems/mute",
+        "Send no new messages for a time",
+        One(of::<notifications::Mute>),
+        Done,
+    ),
+    (
+        "POST /v1/groups/{group}/choose",
+        "Continue with one copy of a replicated database, and give up what only the others have",
+        One(of::<change_mirror::ChooseCopy>),
+        Done,
+    ),
     ("POST /v1/roles", "Make a group from a role", One(of::<NewRole>), Job),
     (
         "POST /v1/roles/{group}/check",

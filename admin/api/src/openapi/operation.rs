@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use crate::routes::{Act, Route};
 
 /// Those that the rule of [`name`] does not give.
-const NAMES: [(&str, &str); 13] = [
+const NAMES: [(&str, &str); 14] = [
     ("GET /openapi.json", "get_description"),
     ("GET /v1/why", "explain"),
     ("GET /v1/what-if", "forecast"),
@@ -18,6 +18,7 @@ const NAMES: [(&str, &str); 13] = [
     ("POST /v1/updates", "update_nodes"),
     ("DELETE /v1/sessions/{user}", "end_sessions"),
     ("POST /v1/mirrors/{disk}/choose", "choose_copy"),
+    ("POST /v1/groups/{group}/choose", "choose_replica"),
     ("GET /metrics", "get_metrics"),
 ];
 

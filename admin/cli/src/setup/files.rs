@@ -11,8 +11,8 @@ use wolfpack_os::replace_file;
 use crate::exit::{Exit, Failure};
 
 /// What the state directory may have without being a node's: the machine's own key, whole or half made,
-/// and what belongs to a file system that is mounted there.
-const OF_THE_MACHINE: [&str; 3] = ["node.key", "node.key.new", "lost+found"];
+/// the notifier's open alerts, and what belongs to a file system that is mounted there.
+const OF_THE_MACHINE: [&str; 4] = ["node.key", "node.key.new", "lost+found", "notify.json"];
 
 /// More than the files of a large cluster have.
 const TRIAL_BYTES: usize = 64 << 10;

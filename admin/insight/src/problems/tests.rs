@@ -169,8 +169,8 @@ fn a_silent_member_is_one_problem_and_not_one_for_each_network() {
 }
 
 #[test]
-fn a_subject_stays_while_times_and_details_change() {
-    let subjects = |ms, state| {
+fn an_id_stays_while_times_and_details_change() {
+    let ids = |ms, state| {
         let mut s = status();
         s.groups[0].state = state;
         s.nodes[1].avoided_ms = Some(ms);
@@ -182,10 +182,10 @@ fn a_subject_stays_while_times_and_details_change() {
             since_ms: ms,
             seq: ms,
         }];
-        present(&s).into_iter().map(|p| p.subject).collect::<Vec<_>>()
+        present(&s).into_iter().map(|p| p.id).collect::<Vec<_>>()
     };
-    assert_eq!(subjects(20_000, GroupState::Pending).len(), 4);
-    assert_eq!(subjects(20_000, GroupState::Pending), subjects(900_000, GroupState::Failed));
+    assert_eq!(ids(20_000, GroupState::Pending).len(), 4);
+    assert_eq!(ids(20_000, GroupState::Pending), ids(900_000, GroupState::Failed));
 }
 
 #[test]

@@ -7,11 +7,11 @@ use wolfpack_client::ClientError;
 use wolfpack_insight::{Service, clock};
 use wolfpack_os::boottime;
 use wolfpack_types::event::Severity;
-use wolfpack_types::notify::{self, DELIVERY_VALUE, Delivery, Tested};
+use wolfpack_types::notify::{self, DELIVERY_VALUE, Delivery, Format, Tested};
 
 use super::Place;
-use crate::attempt::Attempt;
-use crate::courier::Courier;
+use crate::attempt::{Attempt, Failure};
+use crate::courier::{Courier, Wishes};
 use crate::ledger::Ledger;
 use crate::message::{Kind, Message, Notification};
 use crate::stored::Receiver;
@@ -40,6 +40,10 @@ impl Line {
             own_delivery: Delivery { delivered: own_last, ..Delivery::default() },
             ..Self::default()
         }
+    }
+
+    pub(super) const fn is_sending(&self) -> bool {
+        self.shared.attempt.is_some()
     }
 
     pub(super) fn deliver_own(&mut self, place: &Place, receiver: &Receiver, ledger: &Ledger) {
@@ -89,8 +93,8 @@ impl Line {
             )
         });
         let Some(outcome) = attempt.outcome() else { return Ok(()) };
-        let trouble = outcome.unwrap_or_else(Some);
-        // No message waits for an address that was left out, so no delivery would end that warning.
+        let trouble = outcome.unwrap_or_else(|failure| Some(failure.why));
+        // No message waits for what was left out, so no delivery would end that warning.
         let is_mended = |d: &&Delivery| {
             trouble.is_none() && d.trouble.is_some() && d.failures == 0 && d.sender == place.node
         };
@@ -118,7 +122,12 @@ impl Lane {
             self.courier.delivered(boottime());
         }
         if self.attempt.is_none() {
-            let message = self.courier.next(boottime(), ledger, delivery)?;
+            let singly = receiver.options.format_for(&receiver.channel) == Some(Format::Pagerduty);
+            let wishes = Wishes { min_severity: receiver.options.min_severity, singly };
+            if ledger.last > delivery.delivered && wishes.waiting(ledger, delivery).is_empty() {
+                return Some(Delivery { delivered: ledger.last, failures: 0, ..delivery.clone() });
+            }
+            let message = self.courier.next(boottime(), ledger, delivery, wishes)?;
             self.attempt =
                 Some((delivery.clone(), message.number, begin(place, receiver, message)));
         }
@@ -127,13 +136,21 @@ impl Lane {
             Ok(trouble) => {
                 Delivery { delivered: *number, sender: place.node.clone(), failures: 0, trouble }
             }
-            Err(why) => {
+            Err(Failure { why, retry_after }) => {
                 eprintln!("receiver '{}' has not accepted message {number}: {why}", receiver.name);
+                let failures = delivery.failures.saturating_add(1);
+                let sender = match retry_after {
+                    Some(pause) => {
+                        self.courier.defer(boottime(), failures, pause);
+                        &place.node
+                    }
+                    // Another node may have a way to the receiver.
+                    None => place.successor(),
+                };
                 Delivery {
                     delivered: delivery.delivered,
-                    // Another node may have a way to the receiver.
-                    sender: place.successor().clone(),
-                    failures: delivery.failures.saturating_add(1),
+                    sender: sender.clone(),
+                    failures,
                     trouble: Some(format!("{why} (from node {})", place.node)),
                 }
             }
@@ -144,5 +161,5 @@ impl Lane {
 fn begin(place: &Place, receiver: &Receiver, message: Message) -> Attempt {
     let notification =
         Notification { cluster: place.cluster.clone(), node: place.node.clone(), message };
-    Attempt::begin(&receiver.channel, &notification)
+    Attempt::begin(&receiver.channel, &receiver.options, &notification)
 }

@@ -158,8 +158,8 @@ fn calls_that_end_badly_or_late_are_terminated() {
     rig.done(1, Ok(()));
     rig.apply_proposals();
     assert_eq!(rig.done(2, Err("still there")), ["tell ip failed"]);
-    let says = rig.manager.locals[&rid(2)].says().into_owned();
-    assert_eq!(says, "it cannot be ended: still there");
+    let (why, condition) = rig.manager.locals[&rid(2)].says();
+    assert_eq!(condition.in_words(&why), "it cannot be ended: still there");
     assert!(rig.errors[0].contains("'ip' could not be stopped: still there"));
     // Between two attempts no answer is awaited, whatever its number.
     let odd = MonitorEvent::Done { call: 0, resource: rid(2), outcome: Ok(()) };

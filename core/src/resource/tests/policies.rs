@@ -10,7 +10,7 @@ use wolfpack_types::update::Update;
 use super::{Rig, me, want};
 use crate::database::Change;
 use crate::database::tests::{apply, assign, gid, group, node, resource, rid, web};
-use crate::resource::{ResourceInput, words};
+use crate::resource::ResourceInput;
 
 impl Rig {
     /// Another policy for a resource while it runs.
@@ -69,7 +69,7 @@ fn during_maintenance_nothing_follows_from_a_failure() {
     assert_eq!(rig.failed(3), ["tell app online"], "the reason is new");
     assert_eq!(rig.failed(3), [""; 0]);
     rig.apply_proposals();
-    assert_eq!(words::shown(&rig.db.resources[&rid(3)]), ResourceState::Failed);
+    assert_eq!(rig.db.resources[&rid(3)].shown_state(), ResourceState::Failed);
     assert_eq!(rig.pass(5_000), ["check app"]);
     assert_eq!(rig.pass(3_600_000), [""; 0]);
     let early = rig.calls[&rid(3)];
@@ -97,7 +97,7 @@ fn what_was_repaired_during_maintenance_goes_on() {
         assert_eq!(rig.done(1, Ok(())), ["tell disk online"]);
         rig.apply_proposals();
         assert_eq!(rig.policy(1, |r| r.placing.maintenance = false), [""; 0]);
-        assert_eq!(words::shown(&rig.db.resources[&rid(1)]), ResourceState::Online);
+        assert_eq!(rig.db.resources[&rid(1)].shown_state(), ResourceState::Online);
         assert_eq!(rig.manager.next_deadline(), None);
     }
 }

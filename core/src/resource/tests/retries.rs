@@ -12,7 +12,7 @@ use wolfpack_types::update::Update;
 
 use super::{Rig, want};
 use crate::database::tests::{gid, node, rid};
-use crate::resource::{ResourceInput, words};
+use crate::resource::ResourceInput;
 
 impl Rig {
     /// `web` is online at the second level, and its resources have no restarts.
@@ -47,7 +47,8 @@ impl Rig {
 
     /// The attempt comes after exactly this pause, which the others were told, and the start succeeds.
     fn is_retried_after(&mut self, ms: u64) {
-        let told = words::split(&self.db.resources[&rid(3)].state_why).1;
+        let told =
+            self.db.resources[&rid(3)].condition.restart_ms.map(std::time::Duration::from_millis);
         assert_eq!(told.map(wolfpack_types::millis), Some(ms));
         assert_eq!(self.pass(ms - 1), [""; 0]);
         assert_eq!(self.pass(1), ["retry web"]);

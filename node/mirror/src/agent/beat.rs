@@ -1,13 +1,11 @@
 //! Shows the cluster service that the worker of a copy still takes steps. Otherwise its absence would be noticed only
 //! at the next failure.
 
-use std::fs::{self, OpenOptions};
-use std::io;
-use std::os::unix::fs::FileExt;
+use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use wolfpack_os::boottime;
+use wolfpack_os::{beat, boottime};
 use wolfpack_types::Instant;
 use wolfpack_types::mirror::BEATS_DIRECTORY;
 
@@ -31,13 +29,13 @@ impl Beat {
         let now = boottime();
         if now >= self.due {
             self.due = now + RENEW;
-            self.promise(now + PROMISE);
+            self.promise(PROMISE);
         }
     }
 
     /// The agent stops, and the copy stays.
     pub(super) fn stop(&self) {
-        self.promise(boottime() + AFTER_STOP);
+        self.promise(AFTER_STOP);
     }
 
     /// The copy is no longer this node's.
@@ -46,16 +44,10 @@ impl Beat {
         let _ = fs::remove_file(&self.file);
     }
 
-    fn promise(&self, next: Instant) {
-        let write = || -> io::Result<()> {
-            self.file.parent().map_or(Ok(()), fs::create_dir_all)?;
-            // In place, which works in a full file system too.
-            let file =
-                OpenOptions::new().write(true).create(true).truncate(false).open(&self.file)?;
-            file.write_all_at(format!("{:020}", next.0).as_bytes(), 0)
-        };
-        if let Err(e) = write() {
-            tracing::debug!("cannot write {}: {e}", self.file.display());
+    fn promise(&self, within: Duration) {
+        match self.file.parent().map_or(Ok(()), fs::create_dir_all) {
+            Ok(()) => beat::promise(&self.file, within),
+            Err(e) => tracing::debug!("cannot write {}: {e}", self.file.display()),
         }
     }
 }

@@ -1,19 +1,16 @@
 //! Accesses mirrors in the cluster database through the service's socket. Each request uses a new
 //! connection, because the socket allows only a few and administrators need them.
 
-use std::path::PathBuf;
 use std::sync::mpsc::{self, Sender};
 use std::thread;
 use std::time::Duration;
 
-use wolfpack_client::{Client, ClientError, Replies};
+use wolfpack_client::{ClientError, Replies, Service};
 use wolfpack_types::NodeId;
-use wolfpack_types::api::{ErrorKind, Reply, Request};
+use wolfpack_types::api::{Reply, Request};
 use wolfpack_types::mirror::{self, BLANK_VALUE, MIRRORS_KEY, Mirror, MirrorRecord, Report};
-use wolfpack_types::tree::{Precondition, Transaction, TreeKey, TreeOp};
+use wolfpack_types::tree::{Precondition, TreeKey, TreeOp};
 
-/// The service answers a change within 10 s, or says that it cannot make it.
-const TIMEOUT: Duration = Duration::from_secs(15);
 const AGAIN: Duration = Duration::from_secs(1);
 
 /// What is under a key of [`MIRRORS_KEY`]: its name, and the mirror or why it is none.
@@ -21,17 +18,12 @@ pub(super) type Entry = (String, Result<Mirror, String>);
 
 #[derive(Clone, Debug)]
 pub(super) struct Database {
-    pub(super) socket: PathBuf,
+    pub(super) service: Service,
 }
 
 impl Database {
-    fn ask(&self, request: &Request) -> Result<Reply, ClientError> {
-        Client::connect(&self.socket, TIMEOUT)?.request(request)
-    }
-
     fn apply(&self, condition: Precondition, ops: Vec<TreeOp>) -> Result<(), String> {
-        let transaction = Transaction { preconditions: vec![condition], ops };
-        self.ask(&Request::TreeApply { transaction }).map(drop).map_err(|e| e.to_string())
+        self.service.apply(vec![condition], ops).map_err(|e| e.to_string())
     }
 
     /// All mirrors; none: this node cannot say now.
@@ -39,8 +31,12 @@ impl Database {
         let (mut all, mut after) = (Vec::new(), None);
         loop {
             let key = MIRRORS_KEY.into();
-            match self.ask(&Request::TreeList { key, recursive: false, after: after.take() }) {
-                Ok(Reply::TreeKeys { keys, more }) => {
+            match self.service.find(&Request::TreeList {
+                key,
+                recursive: false,
+                after: after.take(),
+            }) {
+                Ok(Some(Reply::TreeKeys { keys, more })) => {
                     all.extend(keys.iter().filter_map(entry));
                     after = keys.last().map(|key| key.key.clone());
                     if !more || after.is_none() {
@@ -48,7 +44,7 @@ impl Database {
                     }
                 }
                 // There never was a mirror, or this node has no database: either way it keeps no copy.
-                Err(ClientError::Refused(e)) if e.kind == ErrorKind::Unknown => return Some(all),
+                Ok(None) => return Some(all),
                 _ => return None,
             }
         }
@@ -56,15 +52,12 @@ impl Database {
 
     /// One mirror, if it can be had.
     pub(super) fn one(&self, name: &str) -> Option<Mirror> {
-        match self.ask(&Request::TreeGet { key: Mirror::key(name), name: None }).ok()? {
-            Reply::TreeKey(key) => entry(&key)?.1.ok(),
-            _ => None,
-        }
+        entry(&self.service.key(&Mirror::key(name)).ok()??)?.1.ok()
     }
 
     pub(super) fn changes(&self) -> Result<Replies, ClientError> {
         let request = Request::TreeWatch { key: MIRRORS_KEY.into(), recursive: true };
-        Client::connect(&self.socket, TIMEOUT)?.watch(&request)
+        self.service.connect()?.watch(&request)
     }
 
     /// Replaces a record. After an error it may be in the database or not, or arrive later.

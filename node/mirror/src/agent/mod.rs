@@ -110,7 +110,7 @@ pub fn run(config: Config, configure: &dyn Fn() -> Result<Config, String>) -> io
         .map_err(|_| io::Error::other("wolfpack-mirror is running already"))?;
     marks::remove(&hold::socket())?;
     let listener = UnixListener::bind(hold::socket())?;
-    let database = Database { socket: config.run_dir.join("api.sock") };
+    let database = Database { service: wolfpack_client::Service::of_node(&config.run_dir) };
     let (events, inbox) = mpsc::channel();
     let (to_stop, to_serve, to_watch) = (events.clone(), events.clone(), events);
     spawn("signals", move || drop((stops.wait(), to_stop.send(Event::Stop))))?;

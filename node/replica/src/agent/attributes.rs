@@ -1,7 +1,7 @@
 //! Pacemaker's attributes of nodes and of the cluster, as values in the resource's key.
 
 use anyhow::Result;
-use wolfpack_types::notify::{decode, set};
+use wolfpack_types::record::{if_readable, set};
 use wolfpack_types::tree::TreeOp;
 
 use crate::cluster::{Cluster, View};
@@ -26,7 +26,7 @@ impl Attribute<'_> {
     }
 
     pub(super) fn get(&self, view: &View) -> Option<String> {
-        let (text, set_in): (String, Option<u64>) = decode(view.value(&self.value_name()))?;
+        let (text, set_in): (String, Option<u64>) = if_readable(view.value(&self.value_name()))?;
         (!self.is_transient || set_in == view.incarnation(self.node)).then_some(text)
     }
 

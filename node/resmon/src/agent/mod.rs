@@ -335,7 +335,7 @@ mod tests {
                 status,
                 words: words.into(),
                 cut: false,
-                secrets: crate::secrets::Secrets::default(),
+                secrets: wolfpack_types::redaction::Secrets::default(),
             },
         )
     }

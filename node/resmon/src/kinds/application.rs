@@ -18,6 +18,7 @@ use nix::sys::signal::Signal;
 use wolfpack_os::boottime;
 use wolfpack_resource::kind::{Authority, Fault, ResourceType, Terminator};
 use wolfpack_types::ResourceId;
+use wolfpack_types::condition::{Concern, ConcernKind};
 use wolfpack_types::kinds::generic_application::{self, ApplicationProperties};
 use wolfpack_types::monitor::{OnlineMode, ResourceSpec};
 
@@ -30,7 +31,6 @@ use crate::launch::{self, Started};
 use crate::ledger::{self, Held};
 use crate::output::Output;
 use crate::processes::Processes;
-use crate::secrets::Secrets;
 use crate::sys;
 use crate::tree::{self, ProcessId};
 
@@ -303,8 +303,8 @@ impl ResourceType for GenericApplication {
         self.unfit
     }
 
-    fn concern(&self) -> Option<String> {
-        tree::outdated(self.running.as_ref()?.pid)
+    fn concerns(&self) -> Vec<Concern> {
+        ConcernKind::Program.of(self.running.as_ref().and_then(|r| tree::outdated(r.pid)))
     }
 
     fn doubt(&self) -> Option<String> {
@@ -346,10 +346,7 @@ impl ResourceType for GenericApplication {
     }
 
     fn last_output(&self) -> Option<String> {
-        let (p, mut secrets) = (&self.properties, Secrets::default());
-        p.environment.iter().for_each(|(name, value)| secrets.add_variable(name, value));
-        secrets.add_arguments(&p.arguments);
-        Some(secrets.hide(&self.output.as_ref()?.tail()))
+        Some(self.output.as_ref()?.tail())
     }
 
     fn close(&mut self) {

@@ -13,11 +13,12 @@ use wolfpack_resource::equipment::lack;
 use wolfpack_resource::kind::{Authority, Fault, ResourceType, Terminator};
 use wolfpack_types::api::{ErrorKind, Reply, Request};
 use wolfpack_types::balance::{self, SERVERS_VALUE, ServerStatus};
+use wolfpack_types::condition::{Concern, ConcernKind};
 use wolfpack_types::equipment::Equipment;
 use wolfpack_types::instances::InstanceStatus;
 use wolfpack_types::kinds::load_balancer::{self, BalancerProperties, Mode, family};
 use wolfpack_types::monitor::{OnlineMode, ResourceSpec};
-use wolfpack_types::notify::{decode, set};
+use wolfpack_types::record::{if_readable, set};
 use wolfpack_types::tree::Transaction;
 
 use self::health::Failures;
@@ -108,7 +109,7 @@ impl Shared {
         let request =
             Request::TreeGet { key: balance::key(self.spec.id), name: Some(SERVERS_VALUE.into()) };
         let Ok(Reply::TreeValue(entry)) = self.ask(&request) else { return None };
-        decode(Some(&entry.value))
+        if_readable(Some(&entry.value))
     }
 
     /// Without a quorum the last ones stay.
@@ -272,7 +273,7 @@ impl ResourceType for LoadBalancer {
         state.announced.iter().filter(|server| !known.contains(server)).map(line).collect()
     }
 
-    fn concern(&self) -> Option<String> {
+    fn concerns(&self) -> Vec<Concern> {
         let state = lock(&self.shared.state);
         let lacks = tracks_datagrams(&state.properties)
             && lack(&Equipment::Program("conntrack".into()), None).is_some();
@@ -283,7 +284,7 @@ impl ResourceType for LoadBalancer {
             .servers(&state)
             .is_empty()
             .then(|| "its group of instances gives it no server".into());
-        state.trouble.clone().or(empty).or(stuck)
+        ConcernKind::Other.of(state.trouble.clone().or(empty).or(stuck))
     }
 
     fn looks_alive(&mut self) -> Result<(), Fault> {

@@ -12,6 +12,7 @@ use std::time::Duration;
 use wolfpack_os::boottime;
 use wolfpack_resource::kind::{Authority, Fault, Progress, ResourceType, Terminator};
 use wolfpack_types::Instant;
+use wolfpack_types::condition::{Concern, ConcernKind};
 use wolfpack_types::health::{Check, Probe};
 use wolfpack_types::monitor::{OnlineMode, ResourceSpec};
 use wolfpack_types::properties::ProcessProperties;
@@ -183,8 +184,8 @@ impl ResourceType for Checked {
         self.verdict.take().map_or_else(|| self.inner.is_alive(), Err)
     }
 
-    fn concern(&self) -> Option<String> {
-        self.concern.clone().or_else(|| self.inner.concern())
+    fn concerns(&self) -> Vec<Concern> {
+        [ConcernKind::Check.of(self.concern.clone()), self.inner.concerns()].concat()
     }
 
     fn is_interrupted(&self) -> bool {

@@ -14,6 +14,7 @@ use wolfpack_guests::stored::{Stored, new_record};
 use wolfpack_guests::{VIRSH_OPTIONS, storage};
 use wolfpack_os::boottime;
 use wolfpack_resource::kind::{Authority, Fault, Progress, ResourceType, Terminator};
+use wolfpack_types::condition::{Concern, ConcernKind};
 use wolfpack_types::guest::Stage;
 use wolfpack_types::kinds::virtual_machine::{self, GuestProperties};
 use wolfpack_types::monitor::{Obstacle, OnlineMode, ResourceSpec};
@@ -299,11 +300,11 @@ impl ResourceType for VirtualMachine {
         Vec::from_iter(self.failure.clone().filter(|_| self.failure != known))
     }
 
-    fn concern(&self) -> Option<String> {
+    fn concerns(&self) -> Vec<Concern> {
         let is_alone = !Files::new(&self.context.setup.config.run_dir, DAEMON).is_locked();
-        self.state.clone().or_else(|| self.failure.clone()).or_else(|| {
+        ConcernKind::Other.of(self.state.clone().or_else(|| self.failure.clone()).or_else(|| {
             is_alone.then(|| "wolfpack-guests does not run, so a planned move would wait".into())
-        })
+        }))
     }
 
     fn terminator(&self) -> Arc<dyn Terminator> {

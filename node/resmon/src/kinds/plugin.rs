@@ -10,11 +10,11 @@ use wolfpack_plugin::abi;
 use wolfpack_resource::kind::{Authority, Fault, Progress, ResourceType, Terminator};
 use wolfpack_types::monitor::{CONTROL_BYTES_MAX, OnlineMode, ResourceSpec};
 use wolfpack_types::properties::resolved;
+use wolfpack_types::redaction::Secrets;
 
 use super::{Context, lock};
 use crate::ledger::Held;
 use crate::plugin::{Functions, Handle, Host, HostSpec, Library};
-use crate::secrets::Secrets;
 
 /// What is pending is asked for its status when it says something; this is for those that forget to.
 const ASK_AGAIN: Duration = Duration::from_secs(5);

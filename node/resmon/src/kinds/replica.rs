@@ -11,12 +11,13 @@ use wolfpack_os::boottime;
 use wolfpack_replica::control::{self, Ask, Health, Kept, SETUP_VARIABLE, Setup};
 use wolfpack_resource::kind::{Authority, Fault, Progress, ResourceType, Terminator};
 use wolfpack_types::Instant;
+use wolfpack_types::condition::{Concern, ConcernKind};
 use wolfpack_types::config::Role;
 use wolfpack_types::kinds::generic_application::ApplicationProperties;
 use wolfpack_types::kinds::{primary, replica};
 use wolfpack_types::monitor::{OnlineMode, ResourceSpec};
-use wolfpack_types::notify::encode;
 use wolfpack_types::properties::{ProcessProperties, resolved};
+use wolfpack_types::record::encode;
 
 use super::Context;
 use super::application::GenericApplication;
@@ -185,8 +186,8 @@ impl ResourceType for Replicated {
         self.looks_alive()
     }
 
-    fn concern(&self) -> Option<String> {
-        self.concern.clone()
+    fn concerns(&self) -> Vec<Concern> {
+        ConcernKind::Other.of(self.concern.clone())
     }
 
     fn last_output(&self) -> Option<String> {

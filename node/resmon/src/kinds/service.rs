@@ -15,6 +15,7 @@ use nix::sys::signal::Signal;
 use wolfpack_os::{boottime, lock};
 use wolfpack_resource::kind::{Authority, Fault, ResourceType, Terminator};
 use wolfpack_types::api::{ErrorKind, Reply, Request};
+use wolfpack_types::condition::{Concern, ConcernKind};
 use wolfpack_types::kinds::generic_service::{self, ServiceProperties};
 use wolfpack_types::monitor::{OnlineMode, ResourceSpec};
 use wolfpack_types::properties::outside;
@@ -376,9 +377,10 @@ impl ResourceType for GenericService {
         self.interruption.is_some()
     }
 
-    fn concern(&self) -> Option<String> {
+    fn concerns(&self) -> Vec<Concern> {
         let interrupted = self.interruption.map(|interruption| interruption.concern.to_owned());
-        interrupted.or_else(|| tree::outdated(self.main.as_ref()?.0))
+        let outdated = self.main.as_ref().and_then(|main| tree::outdated(main.0));
+        [ConcernKind::Other.of(interrupted), ConcernKind::Program.of(outdated)].concat()
     }
 
     fn is_alive(&mut self) -> Result<(), Fault> {

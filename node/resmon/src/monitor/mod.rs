@@ -20,6 +20,7 @@ mod extend;
 mod pool;
 mod reactor;
 mod resource_socket;
+mod texts;
 mod worker;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -36,7 +37,8 @@ use wolfpack_resource::kind::Fault;
 use wolfpack_resource::rpc::{Channel, RpcError};
 use wolfpack_resource::section::{CallReader, CallRecorder, InProgress, LeaseReader, SectionError};
 use wolfpack_types::monitor::{
-    Blame, EntryPoint, MONITOR_PROTOCOL, MonitorCommand, MonitorEvent, Obstacle, ResourceSpec,
+    Blame, CONTROL_OUTPUT, EntryPoint, MONITOR_PROTOCOL, MonitorCommand, MonitorEvent, Obstacle,
+    ResourceSpec,
 };
 use wolfpack_types::properties::CommonProperties;
 use wolfpack_types::{Instant, ResourceId, millis};
@@ -400,10 +402,15 @@ impl Supervisor {
                 }
             }
             MonitorCommand::Announce { resource } => self.pass(resource, Job::Announce),
-            MonitorCommand::Control { request, resource, .. }
+            MonitorCommand::Control { request, resource, code, .. }
                 if !self.workers.contains_key(&resource) =>
             {
-                let outcome = Err("the resource is not online".into());
+                let outcome = match code {
+                    CONTROL_OUTPUT => {
+                        texts::kept(&self.shared.context.setup.config.run_dir, resource)
+                    }
+                    _ => Err("the resource is not online".into()),
+                };
                 self.tell(&MonitorEvent::Controlled { request, outcome });
             }
             MonitorCommand::Control { request, resource, code, input } => {

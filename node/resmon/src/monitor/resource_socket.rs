@@ -224,7 +224,7 @@ impl Inside {
 
     /// Passes replies on until the last one, or until either end hangs up.
     fn follow(&self, request: &Request, mut client: &UnixStream) -> io::Result<()> {
-        let service = UnixStream::connect(&self.own.socket)?;
+        let service = UnixStream::connect(self.own.service.socket())?;
         write_json_line(&service, request)?;
         let (mut replies, mut line) = (BufReader::new(&service), Vec::new());
         loop {

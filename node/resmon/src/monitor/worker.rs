@@ -22,6 +22,7 @@ use std::time::Duration;
 use wolfpack_os::{boottime, lock};
 use wolfpack_resource::kind::{Authority, Fault, Progress, ResourceType};
 use wolfpack_types::Instant;
+use wolfpack_types::condition::Concern;
 use wolfpack_types::monitor::{CONTROL_OUTPUT, EntryPoint, MonitorEvent, OnlineMode, ResourceSpec};
 use wolfpack_types::properties::MEASURE_LOAD;
 
@@ -30,6 +31,7 @@ use super::authority::CallAuthority;
 use super::pool::CallSite;
 use super::reactor::TICK;
 use super::resource_socket::ResourceSocket;
+use super::texts::{self, clean};
 use super::{Note, Shared};
 use crate::cgroup::meter::Meter;
 use crate::checkpoint::CheckpointWatcher;
@@ -88,7 +90,7 @@ pub(super) struct Worker {
     /// Jobs that wait for what is pending.
     deferred: VecDeque<Job>,
     /// As the service knows it.
-    concern: Option<String>,
+    concerns: Vec<Concern>,
 }
 
 /// A LooksAlive that fails after so long has hung.
@@ -139,7 +141,7 @@ impl Worker {
             state,
             held,
             holdable: None,
-            concern: None,
+            concerns: Vec::new(),
             deferred,
         }
     }
@@ -147,7 +149,9 @@ impl Worker {
     /// Does a job, and those that waited for what it ended.
     pub(super) fn handle(&mut self, job: Job, actor: &Actor, site: &mut CallSite<'_>) {
         let pending = matches!(self.state, State::Coming { .. } | State::Going { .. });
-        if pending && !matches!(job, Job::Terminate { .. }) {
+        if pending
+            && !matches!(job, Job::Terminate { .. } | Job::Control { code: CONTROL_OUTPUT, .. })
+        {
             return self.deferred.push_back(job);
         }
         self.take(job, actor, site);
@@ -225,19 +229,17 @@ impl Worker {
     fn control(&mut self, request: u64, code: u32, input: &str, site: &mut CallSite<'_>) {
         let mut output = String::new();
         let called = match self.state {
+            _ if code == CONTROL_OUTPUT => {
+                self.recent_output().map(|text| output = text).map_err(Fault)
+            }
             State::On { .. } => self.call(site, EntryPoint::ResourceControl, |kind| {
-                output = match code {
-                    CONTROL_OUTPUT => {
-                        plain_lines(&kind.last_output().ok_or("its type keeps no output")?)
-                    }
-                    _ => kind.control(code, input)?,
-                };
-                Ok(())
+                kind.control(code, input).map(|text| output = text)
             }),
             _ => Err("it is not online".into()),
         };
-        let outcome =
-            called.map(|()| output).map_err(|why| format!("resource '{}': {why}", self.spec.name));
+        let outcome = called
+            .map(|()| output)
+            .map_err(|why| format!("resource '{}': {}", self.spec.name, clean(&self.spec, &why.0)));
         // The supervisor is gone only when the process ends.
         let _ = self.shared.notes.send(Note::Controlled { request, outcome });
     }
@@ -268,7 +270,7 @@ impl Worker {
         let _ = self.shared.notes.send(Note::Event(event));
     }
 
-    fn report_concern(&mut self) {
+    fn report_concerns(&mut self) {
         if !matches!(self.state, State::Coming { .. } | State::On { .. })
             || self.authority.cancelled()
         {
@@ -277,16 +279,35 @@ impl Worker {
         for text in self.kind.as_mut().map(|kind| kind.news()).unwrap_or_default() {
             self.remark()(false, text);
         }
-        let what = self.kind.as_ref().and_then(|kind| kind.concern());
-        if what != self.concern {
-            self.concern.clone_from(&what);
-            self.report(MonitorEvent::Concern { resource: self.spec.id, what });
+        let mut all = self.kind.as_ref().map(|kind| kind.concerns()).unwrap_or_default();
+        if all != self.concerns {
+            self.concerns.clone_from(&all);
+            all.iter_mut().for_each(|concern| concern.what = clean(&self.spec, &concern.what));
+            self.report(MonitorEvent::Concerns { resource: self.spec.id, all });
         }
     }
 
+    fn output(&self) -> Option<String> {
+        Some(plain_lines(&clean(&self.spec, &self.kind.as_ref()?.last_output()?)))
+    }
+
+    /// A program that has just been restarted has not written anything yet.
+    fn recent_output(&self) -> Result<String, String> {
+        match self.output() {
+            Some(output) if !output.is_empty() => Ok(output),
+            empty => texts::kept(&self.shared.context.setup.config.run_dir, self.spec.id)
+                .or_else(|why| empty.ok_or(why)),
+        }
+    }
+
+    /// Also keeps the output.
     fn explain(&self, fault: &Fault) -> String {
-        let why = self.shared.context.explain(&self.spec, fault);
-        match self.kind.as_ref().and_then(|kind| last_lines(&kind.last_output()?)) {
+        let (context, output) = (&self.shared.context, self.output());
+        let why = clean(&self.spec, &context.explain(&self.spec, fault));
+        output
+            .iter()
+            .for_each(|text| texts::keep(&context.setup.config.run_dir, self.spec.id, text));
+        match output.as_deref().and_then(last_lines) {
             Some(lines) => format!("{why}; its last output: {lines}"),
             None => why,
         }
@@ -307,9 +328,11 @@ impl Worker {
 
     /// Tells people something of the resource.
     fn remark(&self) -> impl Fn(bool, String) + Send + use<> {
-        let (notes, resource) = (self.shared.notes.clone(), self.spec.id);
+        let (notes, spec) = (self.shared.notes.clone(), self.spec.clone());
         // The supervisor is gone only when the process ends.
-        move |trouble, text| drop(notes.send(Note::Remark { resource, trouble, text }))
+        move |trouble, text| {
+            drop(notes.send(Note::Remark { resource: spec.id, trouble, text: clean(&spec, &text) }))
+        }
     }
 
     fn end_offline(&mut self, call: u64, ended: Result<(), Fault>, site: &mut CallSite<'_>) {
@@ -382,7 +405,7 @@ impl Worker {
         if matches!(self.state, State::On { .. }) {
             return self.done(call, Ok(()));
         }
-        self.concern = None;
+        self.concerns.clear();
         // Refused before anything is counted, so that the guard is not alarmed for nothing.
         let opened = self.authority.remaining().map(drop).and_then(|()| self.open(actor, site));
         if let Err(fault) = opened {
@@ -411,7 +434,7 @@ impl Worker {
             Ok(()) => {
                 let now = boottime();
                 let policy = self.spec.policy;
-                self.concern = None;
+                self.concerns.clear();
                 self.meter = self.new_meter();
                 self.record_hold(true);
                 self.state = State::On {
@@ -575,7 +598,7 @@ impl Worker {
     }
 
     fn done(&self, call: u64, outcome: Result<(), Fault>) {
-        let outcome = outcome.map_err(|f| f.to_string());
+        let outcome = outcome.map_err(|fault| clean(&self.spec, &fault.0));
         // The supervisor is gone only when the process ends.
         let _ = self.shared.notes.send(Note::Done { call, resource: self.spec.id, outcome });
     }
@@ -624,7 +647,7 @@ impl Worker {
             State::On { .. } => self.watch(stirred, site),
             State::Off | State::Failed => {}
         }
-        self.report_concern();
+        self.report_concerns();
         self.take_deferred(actor, site);
     }
 
@@ -698,8 +721,10 @@ impl Worker {
     fn fail(&mut self, fault: &Fault) {
         self.state = State::Failed;
         if self.is_interrupted() {
-            return self
-                .report(MonitorEvent::Stopped { resource: self.spec.id, why: fault.0.clone() });
+            return self.report(MonitorEvent::Stopped {
+                resource: self.spec.id,
+                why: clean(&self.spec, &fault.0),
+            });
         }
         let (resource, why) = (self.spec.id, self.explain(fault));
         tracing::error!(resource = self.spec.name, "failed: {why}");

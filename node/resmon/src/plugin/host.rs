@@ -15,10 +15,11 @@ use wolfpack_os::{boottime, lock};
 use wolfpack_plugin::abi;
 use wolfpack_resource::kind::Fault;
 use wolfpack_types::millis;
+use wolfpack_types::redaction::Secrets;
 
 use super::sys::{read_text, text_of, write_text};
 use crate::own::Own;
-use crate::secrets::Secrets;
+use crate::secret_files::hide;
 
 /// Waits look at the lease this often.
 const LOOK: Duration = Duration::from_millis(20);
@@ -171,7 +172,7 @@ fn host(number: u64) -> Option<Arc<Host>> {
 
 unsafe extern "C" fn log(number: u64, level: i32, text: *const c_char) {
     let Some(host) = host(number) else { return };
-    let (name, text) = (&host.name, host.secrets.hide(&text_of(text)));
+    let (name, text) = (&host.name, hide(&host.secrets, &text_of(text)));
     match level {
         abi::LOG_ERROR => tracing::error!(resource = name, "{text}"),
         abi::LOG_WARNING => tracing::warn!(resource = name, "{text}"),
@@ -186,7 +187,7 @@ unsafe extern "C" fn set_status(number: u64, status: i32, why: *const c_char) {
         abi::OK => Ok(()),
         // Still under way: nothing is new.
         abi::PENDING => return,
-        abi::FAILED => Err(host.secrets.hide(&text_of(why))),
+        abi::FAILED => Err(hide(&host.secrets, &text_of(why))),
         other => Err(format!("it reported an invalid status {other}")),
     };
     lock(&host.said).status = Some(outcome);
@@ -196,7 +197,7 @@ unsafe extern "C" fn set_status(number: u64, status: i32, why: *const c_char) {
 
 unsafe extern "C" fn explain(number: u64, why: *const c_char) {
     if let Some(host) = host(number) {
-        lock(&host.said).why = Some(host.secrets.hide(&text_of(why)));
+        lock(&host.said).why = Some(hide(&host.secrets, &text_of(why)));
     }
 }
 

@@ -14,17 +14,18 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::time::Duration;
 
-use wolfpack_client::{Client, ClientError};
+use wolfpack_client::{ClientError, Service};
 use wolfpack_ipowner::Undelivered;
+use wolfpack_os::beat;
 use wolfpack_resource::kind::Fault;
 use wolfpack_types::api::{Reply, Request, ResourceStatus};
 use wolfpack_types::config::Config;
 use wolfpack_types::disks::readiness_key;
 use wolfpack_types::objects::ResourceState;
+use wolfpack_types::programs::SENTRY;
 use wolfpack_types::properties::outside;
 use wolfpack_types::sightings::{self, Sighting, SightingKind};
-use wolfpack_types::tree::Transaction;
-use wolfpack_types::{instances, kinds, notify};
+use wolfpack_types::{instances, kinds, record};
 
 use self::callers::Callers;
 use self::units::Units;
@@ -40,8 +41,6 @@ const EACH: Duration = Duration::from_millis(5);
 const THOROUGH: u32 = 30;
 /// After so many pauses without a complete look, `status` warns.
 const OVERDUE: u32 = 20;
-/// The service answers a change within 10 s.
-const TIMEOUT: Duration = Duration::from_secs(15);
 /// So many fit into a value of the tree.
 const SIGHTINGS_MAX: usize = 100;
 
@@ -93,16 +92,20 @@ pub fn run(config: &Path) -> Result<(), NodeError> {
     let (mut sentry, callers) = (Sentry::default(), Callers::listen(&config.run_dir));
     for round in (0..THOROUGH).cycle() {
         let all = resources(&config);
-        let looked = all.as_ref().map_or(Ok(()), |all| sentry.look(&config, all, round == 0));
-        let count = u32::try_from(all.map_or(0, |all| all.len())).unwrap_or_default();
-        let pause = LOOK + EACH * count;
-        if let Err(e) = looked.and_then(|()| beat(&config, pause)) {
-            tracing::warn!("cannot look for strays: {e}");
+        let count = all.iter().flatten().map(Vec::len).sum::<usize>();
+        let pause = LOOK + EACH * u32::try_from(count).unwrap_or_default();
+        match all.map(|all| all.map_or(Ok(()), |all| sentry.look(&config, &all, round == 0))) {
+            Ok(Ok(())) => beat::promise(&config.run_dir.join(SENTRY.beat_file), pause * OVERDUE),
+            Ok(Err(e)) => tracing::warn!("cannot look for strays: {e}"),
+            Err(ClientError::NotRunning { .. }) => {}
+            Err(e) => tracing::warn!("cannot look for strays: {e}"),
         }
         callers.serve_for(pause, || {
             // What this finds is dropped: only two looks with a pause between them confirm a stray.
-            if let Some(Err(e)) =
-                resources(&config).as_ref().map(|all| sentry.guard(&config, all, false))
+            if let Some(Err(e)) = resources(&config)
+                .unwrap_or_default()
+                .as_ref()
+                .map(|all| sentry.guard(&config, all, false))
             {
                 tracing::warn!("cannot update the start guards: {e}");
             }
@@ -111,24 +114,22 @@ pub fn run(config: &Path) -> Result<(), NodeError> {
     Ok(())
 }
 
-/// Tells the service when the next look is overdue.
-fn beat(config: &Config, pause: Duration) -> Result<(), Fault> {
-    let due = (wolfpack_os::boottime() + pause * OVERDUE).0.to_string();
-    let path = config.run_dir.join(sightings::BEAT_FILE);
-    wolfpack_os::replace_file(&path, due.as_bytes(), 0o644).map_err(|e| Fault::of(&e))
-}
-
 fn ask(config: &Config, request: &Request) -> Result<Reply, ClientError> {
-    Client::connect(&config.run_dir.join("api.sock"), TIMEOUT)?.request(request)
+    Service::of_node(&config.run_dir).ask(request)
 }
 
 /// None without a quorum: an outdated or empty database must remove no start guard.
-fn resources(config: &Config) -> Option<Vec<ResourceStatus>> {
-    let Ok(Reply::Quorum(quorum)) = ask(config, &Request::QuorumShow) else { return None };
-    match quorum.has_quorum.then(|| ask(config, &Request::ResourceStatus { resource: None }))? {
-        Ok(Reply::Resources { resources }) => Some(resources),
-        _ => None,
-    }
+fn resources(config: &Config) -> Result<Option<Vec<ResourceStatus>>, ClientError> {
+    let has_quorum = matches!(ask(config, &Request::QuorumShow)?, Reply::Quorum(q) if q.has_quorum);
+    Ok(
+        match has_quorum
+            .then(|| ask(config, &Request::ResourceStatus { resource: None }))
+            .transpose()?
+        {
+            Some(Reply::Resources { resources }) => Some(resources),
+            _ => None,
+        },
+    )
 }
 
 fn possible_here<'a>(all: &'a [ResourceStatus], node: &str) -> Vec<&'a ResourceStatus> {
@@ -236,16 +237,9 @@ impl Sentry {
 }
 
 fn publish(config: &Config, found: &[Sighting]) -> Result<(), ClientError> {
-    let key = readiness_key(config.me);
-    let get = Request::TreeGet { key: key.clone(), name: Some(sightings::VALUE.into()) };
-    let known: Option<Vec<Sighting>> = match ask(config, &get) {
-        Ok(Reply::TreeValue(entry)) => notify::decode(Some(&entry.value)),
-        _ => Some(Vec::new()),
-    };
-    if known.as_deref() == Some(found) {
-        return Ok(());
+    let (service, key) = (Service::of_node(&config.run_dir), readiness_key(config.me));
+    match service.read::<Vec<Sighting>>(&key, sightings::VALUE).map(Option::unwrap_or_default) {
+        Ok(known) if known == found => Ok(()),
+        _ => service.apply(Vec::new(), vec![record::set(key, sightings::VALUE, &found)]),
     }
-    let ops = vec![notify::set(key, sightings::VALUE, &found)];
-    let transaction = Transaction { preconditions: Vec::new(), ops };
-    ask(config, &Request::TreeApply { transaction }).map(drop)
 }

@@ -130,7 +130,9 @@ fn serve_call(
         Server::Access => {
             pass_on(access::serve(context, call, visitor).unwrap_or_else(Reply::Error))
         }
-        Server::Journal | Server::Core | Server::Service => pass_on(ask(context, call)),
+        Server::Journal | Server::Core | Server::Records | Server::Service => {
+            pass_on(ask(context, call))
+        }
     }
 }
 
@@ -218,7 +220,7 @@ fn ending() -> Reply {
 }
 
 fn error(kind: ErrorKind, what: &str, advice: &str) -> Reply {
-    Reply::Error(ErrorReply { kind, what: what.into(), advice: advice.into() })
+    Reply::Error(ErrorReply::new(kind, what, advice))
 }
 
 fn say(mut stream: &UnixStream, reply: &Reply) -> io::Result<()> {

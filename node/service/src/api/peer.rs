@@ -13,7 +13,9 @@ use nix::sys::socket::getsockopt;
 use nix::sys::socket::sockopt::PeerCredentials;
 use wolfpack_os::{Share, Shares};
 use wolfpack_types::access::ACCESS_KEY;
-use wolfpack_types::api::{ErrorKind, ErrorReply, REQUEST_BYTES_MAX, Request, SMALL_BYTES_MAX};
+use wolfpack_types::api::{
+    ErrorKind, ErrorReply, REQUEST_BYTES_MAX, Reason, Request, SMALL_BYTES_MAX,
+};
 use wolfpack_types::call::Call;
 use wolfpack_types::caller::{Caller, GROUPS, Right};
 use wolfpack_types::verbs::Effect;
@@ -201,7 +203,7 @@ fn lacking(caller: &Caller, needed: Right, call: &Call) -> ErrorReply {
     );
     let group = GROUPS.iter().find(|(_, right)| *right >= needed).map_or("", |(group, _)| *group);
     let advice = format!("members of group {group} have it, and root");
-    refusal(ErrorKind::Invalid, what, &advice)
+    refusal(ErrorKind::Invalid, what, &advice).because(Reason::Forbidden)
 }
 
 #[cfg(test)]

@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 
-use wolfpack_types::api::{ErrorKind, ErrorReply};
+use wolfpack_types::api::{ErrorKind, ErrorReply, Reason};
 use wolfpack_types::copies::{Health, MirrorStatus, size};
 use wolfpack_types::mirror::asked::{Line, NewCopy, WAIT_S_MAX};
 use wolfpack_types::mirror::{
@@ -26,6 +26,7 @@ fn not_now(shown: &MirrorStatus, verb: &str) -> ErrorReply {
     let (name, summary) = (&shown.name, &shown.summary);
     let what = format!("disk '{name}' can be {verb} only while it is in sync; now: {summary}");
     refusal(ErrorKind::Busy, what, format!("see 'wolfpack disk show {name}'"))
+        .because(Reason::State)
 }
 
 /// The place of a node's copy.

@@ -13,9 +13,8 @@ mod tests;
 use std::thread;
 
 use wolfpack_core::Input;
-use wolfpack_types::api::{AddressStatus, ErrorKind, ErrorReply, Reply, Request};
+use wolfpack_types::api::{AddressStatus, ErrorKind, ErrorReply, Reason, Reply, Request};
 use wolfpack_types::call::Call;
-use wolfpack_types::mirror::MIRRORS_KEY;
 use wolfpack_types::tree::Transaction;
 
 use self::seen::{Fresh, Seen, ask};
@@ -53,7 +52,7 @@ fn serve(
     // Without a caller: the event log has the request itself.
     let call = Call { caller: None, request: Request::TreeApply { transaction }, ..call };
     ask(calls, call).map_err(|e| {
-        if e.kind == ErrorKind::Busy && e.what.contains(&format!("key '{MIRRORS_KEY}")) {
+        if e.reason == Some(Reason::Changed) {
             let what = "nothing was done: a mirrored disk has changed meanwhile";
             return refusal(ErrorKind::Busy, what, "look at 'wolfpack disk list', then try again");
         }
@@ -86,7 +85,7 @@ fn transaction(seen: &Seen, request: &Request, fresh: Fresh) -> Result<Transacti
 /// The texts quote what users have written.
 fn refusal(kind: ErrorKind, what: impl AsRef<str>, advice: impl AsRef<str>) -> ErrorReply {
     let plain = |text: &str| format!("{text:.1000}").replace(char::is_control, " ");
-    ErrorReply { kind, what: plain(what.as_ref()), advice: plain(advice.as_ref()) }
+    ErrorReply::new(kind, plain(what.as_ref()), plain(advice.as_ref()))
 }
 
 fn invalid(what: impl AsRef<str>, advice: impl AsRef<str>) -> ErrorReply {

@@ -83,8 +83,9 @@ impl Seen {
 
     pub(super) fn one(&self, name: &str) -> Result<&Stored, ErrorReply> {
         self.all.iter().find(|s| s.mirror.name == name).ok_or_else(|| {
-            let key = format!("'{}'", Mirror::key(name));
-            if let Some(why) = self.status.damaged_mirrors.iter().find(|why| why.contains(&key)) {
+            if self.names.iter().any(|known| known == name) {
+                let why =
+                    format!("key '{}' of mirrored disk '{name}' is damaged", Mirror::key(name));
                 let advice = "correct it with 'wolfpack database set', or remove the disk";
                 return refusal(ErrorKind::Invalid, why, advice);
             }

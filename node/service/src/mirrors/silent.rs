@@ -4,7 +4,7 @@
 use std::fs;
 use std::path::Path;
 
-use wolfpack_os::boottime;
+use wolfpack_os::beat::is_overdue;
 use wolfpack_types::NodeId;
 use wolfpack_types::api::Request;
 use wolfpack_types::mirror::{BEATS_DIRECTORY, Mirror, Report, report_value, set};
@@ -17,8 +17,7 @@ use crate::post::Post;
 /// What cannot be read or written now is tried at the next look.
 pub(crate) fn look(calls: &Post<ApiCall>, run_dir: &Path, me: NodeId) {
     for beat in fs::read_dir(run_dir.join(BEATS_DIRECTORY)).into_iter().flatten().flatten() {
-        let due = fs::read_to_string(beat.path()).ok().and_then(|due| due.parse::<u64>().ok());
-        if due.is_some_and(|due| due < boottime().0) {
+        if is_overdue(&beat.path()) == Some(true) {
             mark(calls, &beat.file_name().to_string_lossy(), me);
         }
     }

@@ -114,7 +114,12 @@ mod tests {
     #[test]
     fn the_last_take_over_counts() {
         let (name, state) = ("data".to_owned(), ResourceState::Online);
-        let online = EventKind::ResourceState { resource: ResourceId(Guid(1)), name, state };
+        let online = EventKind::ResourceState {
+            resource: ResourceId(Guid(1)),
+            name,
+            state,
+            entered: Some(true),
+        };
         let over = EventKind::WaitOver { node: NodeId::new(2).unwrap() };
         let log = [event(online.clone(), 10), event(over, 100), event(online.clone(), 350)];
         assert_eq!(mounted_after(&log.join("\n")).unwrap(), Duration::from_millis(250));

@@ -59,6 +59,8 @@ mod tests {
             name: "web".into(),
             owner: me,
             failover: true,
+            first: false,
+            because: String::new(),
         };
         let id = |number| Some(EventId::new(me.node, number));
         let mut happened = Happened::default();

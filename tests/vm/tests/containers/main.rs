@@ -7,6 +7,7 @@ mod lab;
 mod many_units;
 mod never_twice;
 mod node_update;
+mod on_call;
 mod package;
 mod roles;
 mod units;

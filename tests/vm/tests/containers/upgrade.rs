@@ -64,6 +64,7 @@ fn begin_update(cluster: &Cluster) -> Result<String> {
 
 fn is_updated(cluster: &Cluster) -> Result<()> {
     ["a", "b"].iter().try_for_each(|node| cluster.runs_version(node, env!("CARGO_PKG_VERSION")))?;
+    cluster.wolfpack("a", "cluster upgrade")?;
     cluster.wait_well("a")
 }
 

@@ -19,6 +19,12 @@ async function startsOn(name) {
   return last_start_us ? [`Its last start took ${span(last_start_us)}.`] : [];
 }
 
+/** @param {string} name */
+async function neededBy(name) {
+  const { groups } = await get("/v1/groups");
+  return groups.filter((g) => g.needs?.includes(name)).map((g) => `Group '${g.name}' needs it, and stops too.`);
+}
+
 const group = (verb, name, rest) =>
   post(`/v1/groups/${part(name)}/${verb}`, `group ${verb} ${quoted(name)}`, {
     about: `group ${name}`,
@@ -68,6 +74,7 @@ const ACTIONS = {
       danger: true,
       forecast: async () => [
         "All its resources stop. Clients are without it until somebody brings it online again.",
+        ...(await neededBy(name)),
       ],
     }),
   "group move": (name, from) =>
@@ -249,21 +256,20 @@ export const renaming = (kind, name) => ({
 /** `now`: where a group is. */
 export const action = (words, name, now) => ACTIONS[words](name, now);
 
-/** What a command would do here; nothing for one that is for a shell. */
-function known(line) {
-  if (line === "wolfpack cluster set --maintenance no") return maintenance("cluster", "", true);
-  if (line === whole.upgrade.command) return whole.upgrade;
-  const [, kind, verb, name, ...more] = line.split(" ");
-  if (verb === "set" && more.join(" ") === "--maintenance no" && ["group", "resource", "node"].includes(kind))
-    return maintenance(kind, name, true);
+/** What a command would do here; nothing for one that is for a shell.
+ * @param {string[]} words */
+function known([kind, verb, name, ...more]) {
+  if (verb === "set") return maintenance(kind, name, true);
+  if (kind === "cluster") return whole[verb];
   return name && !more.length && ACTIONS[`${kind} ${verb}`]?.(name);
 }
 
-/** The next steps that an advice names: a button where it can be done here, a link to the details, else a command to copy. */
-export function steps(screen, advice) {
-  const lines = [...advice.matchAll(/'(wolfpack [^']+)'/g)].map(([, line]) => line);
-  return lines.map((line) => {
-    const [, verb, kind, name] = line.split(" ");
+/** The actions of a problem: a button where it can be done here, a link to the details, else a command to copy.
+ * @param {string[][]} actions */
+export function steps(screen, actions) {
+  return actions.map((words) => {
+    const [verb, kind, name] = words;
+    const line = ["wolfpack", ...words.map(quoted)].join(" ");
     const link = (address, label, about) =>
       h(
         "a",
@@ -274,7 +280,7 @@ export function steps(screen, advice) {
     if (verb === "why" && (kind === "group" || kind === "node"))
       return link(`#/${kind}/${part(name)}`, "Details", `${kind} ${name}`);
     if (verb === "quorum" && kind === "explain") return link("#/quorum", "Quorum");
-    const action = known(line);
+    const action = known(words);
     return action ? offer(screen, action) : command(line);
   });
 }
@@ -287,7 +293,7 @@ export function groupActions(group) {
     pending: ["group move", "group offline"],
   };
   return (all[group.state] ?? ["group online", "group move", "group offline"])
-    .filter((words) => !group.instances || words !== "group move")
+    .filter((words) => !group.instances || !["group move", "group restart"].includes(words))
     .map((words) => action(words, group.name, group.owner));
 }
 

@@ -15,6 +15,7 @@ const PAUSE_MS = 350;
  * @property {string} label of its buttons
  * @property {string} title
  * @property {string} [about]
+ * @property {string} [right] default: administrator
  * @property {boolean} [danger]
  * @property {boolean} [job] it orders a job, which is too slow to be tried while one types
  * @property {object[]} fields properties as `field` takes them; `when(values)` shows one, and `rare` folds it
@@ -48,7 +49,7 @@ export const opener = (screen, form) =>
 
 /** @param {Form} form */
 export function open(screen, form) {
-  const allowed = may(screen, "administrator");
+  const allowed = may(screen, form.right ?? "administrator");
   const all = form.fields.map((property) => {
     const input = field(property, property);
     return { ...property, input, row: labelled(property, input) };
@@ -130,7 +131,7 @@ export function open(screen, form) {
     heading(form),
     form.about && h("p", { className: "soft text" }, form.about),
     !allowed &&
-      note("warning", lacking(screen, "administrator"), "You can fill this in and copy the command."),
+      note("warning", lacking(screen, form.right ?? "administrator"), "You can fill this in and copy the command."),
     inputs,
     said,
     h("div", { className: "row end" }, close, plan, go),

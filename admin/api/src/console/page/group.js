@@ -2,9 +2,9 @@
 
 import { action, deletion, groupActions, maintenance, renaming } from "./actions.js";
 import { get, part } from "./api.js";
+import { copies } from "./copies.js";
 import { dialog, heading, may, offer, same } from "./dialog.js";
 import { count, folded, h, held, icon, note, quoted, refusal, state, stateOf, weight, words } from "./dom.js";
-import { links } from "./elsewhere.js";
 import { label, written } from "./fields.js";
 import { opener } from "./form.js";
 import { roleActions } from "./roles.js";
@@ -45,6 +45,7 @@ export function group([name], redraw) {
     ]);
     types ??= (await get("/v1/resource-types")).resource_types;
     roles ??= may(screen, "administrator") ? (await get("/v1/roles").catch(() => ({ roles: [] }))).roles : [];
+    const needed = await Promise.all((detail.needs ?? []).map((other) => get(`/v1/groups/${part(other)}`)));
     const one = resources.find((r) => r.name === chosen);
     const type = types.find((t) => t.name === one?.kind);
     const change = (kind, whose, own) =>
@@ -57,6 +58,7 @@ export function group([name], redraw) {
           ? roleActions(screen, name)
           : offer(screen, deletion(name, resources)),
       ]),
+      [detail, ...needed].map((g) => copies(screen, g)),
       h(
         "div",
         { className: one || form ? "columns" : "stack" },
@@ -141,7 +143,7 @@ function failovers({ failovers_wall_ms: all = [], policy }, screen) {
   const limit = policy.failover_threshold === "auto" ? others : Number(policy.failover_threshold);
   if (!counting.length) return null;
   const until = (Math.min(...counting) + hours * HOUR_MS) * 1000;
-  return `${counting.length} of ${count(limit, "failover")} used within ${hours} h; the first stops counting at ${at(until)}.`;
+  return `${count(counting.length, "failover")} within ${hours} h, with pauses after ${limit}; the first stops counting at ${at(until)}.`;
 }
 
 function resource(r, type, screen, change) {
@@ -166,13 +168,8 @@ function resource(r, type, screen, change) {
         maintenance("resource", r.name, r.policy.maintenance === "yes"),
       ].map((a) => offer(screen, a)),
       change,
-      online
-        ? h(
-            "button",
-            { type: "button", "data-key": "output", onclick: () => output(screen, r) },
-            "Recent output",
-          )
-        : opener(screen, renaming("resource", r.name)),
+      h("button", { type: "button", "data-key": "output", onclick: () => output(r.name) }, "Recent output"),
+      !online && opener(screen, renaming("resource", r.name)),
     ),
     h(
       "dl",
@@ -197,9 +194,8 @@ function resource(r, type, screen, change) {
   );
 }
 
-/** Only the node that runs a resource has its output. */
-async function output(screen, { name, node }) {
-  const there = links({ ...screen, nodes: screen.nodes.filter((n) => n.name === node) });
+/** @param {string} name */
+async function output(name) {
   const content = await get(`/v1/resources/${part(name)}/output`).then(
     ({ lines }) => h("pre", {}, lines.join("\n") || "It has written nothing."),
     refusal,
@@ -208,7 +204,7 @@ async function output(screen, { name, node }) {
     heading({ title: `Recent output of '${name}'` }),
     content,
     same(`wolfpack resource output ${quoted(name)}`),
-    h("div", { className: "row end" }, there, h("button", { "data-key": "close" }, "Close")),
+    h("div", { className: "row end" }, h("button", { "data-key": "close" }, "Close")),
   );
 }
 

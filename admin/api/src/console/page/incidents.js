@@ -68,7 +68,7 @@ function line(i, here) {
       },
       `${kind(i)} of ${some(i.groups)}`,
     ),
-    h("small", {}, moment(i.from_us), `, ${span(i.took_ms * 1000)}`),
+    h("small", {}, moment(i.from_us), i.lasts ? ", still down" : `, ${span(i.took_ms * 1000)}`, i.failures > 1 && `, ${i.failures} failures`),
   );
 }
 

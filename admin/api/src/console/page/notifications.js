@@ -4,9 +4,11 @@ import { get, part } from "./api.js";
 import { card, line, list, top } from "./cards.js";
 import { h, note, quoted, state } from "./dom.js";
 import { needed, oneOf, opener, optional } from "./form.js";
+import { MUTE, option } from "./silences.js";
 
 /** How often the nodes' results of a test are asked for, a second apart. */
 const LOOKS = 40;
+const FORMATS = ["json", "slack", "mattermost", "teams", "discord", "ntfy", "google-chat", "pagerduty"];
 
 const only = (kind) => ({ when: (v) => v.kind === kind });
 
@@ -36,17 +38,25 @@ const NEW_RECEIVER = {
     oneOf("kind", "Kind", Object.keys(CHANNELS), { now: "webhook" }),
     needed("url", "URL", "", only("webhook")),
     optional("topic", "Topic", "Only for ntfy.", only("webhook")),
+    optional("routing_key", "Integration key", "Only for PagerDuty.", only("webhook")),
+    optional("format", "Format", "Default: by the URL.", { value: { choice: FORMATS }, rare: true, ...only("webhook") }),
+    optional("header", "Header", "Such as Authorization: Bearer TOKEN", { rare: true, ...only("webhook") }),
     needed("to", "To", "Addresses, with commas between them.", only("mail")),
     needed("server", "Server", "smtp://host, or smtps://user:password@host", only("mail")),
     optional("from", "From", "", only("mail")),
     needed("command", "Command", "The program must be on every node.", only("program")),
+    optional("min_severity", "Least severity", "", { value: { choice: ["warning", "error"] } }),
   ],
   request(v) {
-    const [channel, options] = CHANNELS[v.kind](v);
+    const [channel, flags] = CHANNELS[v.kind](v);
+    const names = ["min_severity", ...(v.kind === "webhook" ? ["format", "routing_key", "header"] : [])];
+    const given = names.filter((name) => v[name]);
+    const { header, ...options } = Object.fromEntries(given.map((name) => [name, v[name]]));
+    const more = given.map((name) => option(name.replace("_", "-"), v[name])).join("");
     return {
       path: "/v1/receivers",
-      body: { name: v.name, channel },
-      command: `wolfpack notify add ${quoted(v.name)} ${options}`,
+      body: { name: v.name, channel, options: { ...options, headers: header && [header] } },
+      command: `wolfpack notify add ${quoted(v.name)} ${flags}${more}`,
     };
   },
 };
@@ -90,7 +100,7 @@ export function notifications() {
   async function draw(screen) {
     const { receivers, silent } = await get("/v1/receivers");
     return [
-      top("Notifications", opener(screen, NEW_RECEIVER)),
+      top("Notifications", [opener(screen, NEW_RECEIVER), opener(screen, MUTE)]),
       silent.map((node) => note("warning", `wolfpack-notify does not run on node ${node}.`)),
       card(
         "Receivers",

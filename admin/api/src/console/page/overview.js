@@ -5,6 +5,7 @@ import { get, part } from "./api.js";
 import { offer } from "./dialog.js";
 import { count, h, icon, note, sentence, some, state, words } from "./dom.js";
 import { links } from "./elsewhere.js";
+import { silenced, silencing } from "./silences.js";
 import { bar, figures, late } from "./stages.js";
 import { lasting, moment, since, span } from "./time.js";
 import { plain } from "./wording.js";
@@ -135,7 +136,7 @@ function problem(p, screen) {
   const [what, ...why] = p.what.split(/: (.*)/s).filter(Boolean);
   return h(
     "article",
-    { className: `problem ${p.severity}`, "data-key": p.what },
+    { className: `problem ${p.severity}`, "data-key": p.id },
     icon(p.severity),
     h(
       "div",
@@ -143,9 +144,10 @@ function problem(p, screen) {
       h("h2", {}, h("span", { className: "visually-hidden" }, `${p.severity}: `), words(what)),
       why.map((line) => h("p", { className: "why" }, words(line))),
       h("p", {}, words(p.advice)),
+      p.silence && h("small", {}, silenced(p.silence)),
       p.since_us && h("small", {}, since(p.since_us)),
     ),
-    h("div", { className: "steps" }, steps(screen, p.advice)),
+    h("div", { className: "steps" }, steps(screen, p.actions), silencing(screen, p)),
   );
 }
 
@@ -162,7 +164,7 @@ function row(g, screen, knows) {
     h("span", { className: "name" }, h("a", { href: `#/group/${part(g.name)}` }, g.name)),
     knows ? state(g.state, tone) : state("unknown"),
     h("span", { className: "where" }, knows ? `on ${where}` : `was on ${where}`),
-    h("div", { className: "act" }, knows && offer(screen, first)),
+    h("div", { className: "act" }, knows && !(g.instances && first.danger) && offer(screen, first)),
     h("small", { className: "why text" }, lasting(g.since_us), why),
   );
 }
@@ -270,7 +272,7 @@ function failover(incident) {
     h(
       "header",
       {},
-      h("h2", { id: "last" }, incident.planned ? "Last move" : "Last failover"),
+      h("h2", { id: "last" }, incident.planned ? "Last move" : incident.failures && !incident.until_owner ? "Last failure" : "Last failover"),
       h("small", {}, moment(incident.from_us)),
     ),
     h(
@@ -279,7 +281,7 @@ function failover(incident) {
       h(
         "a",
         { href: `#/incidents/${incident.from_us}` },
-        `${some(incident.groups)}: ${span(incident.took_ms * 1000)} in all`,
+        `${some(incident.groups)}: ${incident.lasts ? "still down" : `${span(incident.took_ms * 1000)} in all`}`,
       ),
     ),
     bar(incident.stages),

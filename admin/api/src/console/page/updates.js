@@ -39,7 +39,8 @@ const CANCEL = {
 export function updates() {
   async function draw(screen) {
     const head = top("Updates", opener(screen, update(screen)));
-    if (!may(screen, "administrator")) return [head, note("off", lacking(screen, "administrator"))];
+    const known = screen.problems.filter((p) => p.about.job).map((p) => note(p.severity, p.what));
+    if (!may(screen, "administrator")) return [head, known, note("off", lacking(screen, "administrator"))];
     const { jobs } = await get("/v1/jobs");
     const one = (job, i) =>
       card(

@@ -29,6 +29,7 @@ use wolfpack_diskarb::readonly;
 use wolfpack_mirror::hold::Hold;
 use wolfpack_os::DeviceNumber;
 use wolfpack_resource::kind::{Authority, Fault, ResourceType, Terminator};
+use wolfpack_types::condition::{Concern, ConcernKind};
 use wolfpack_types::disks::DiskId;
 use wolfpack_types::kinds::physical_disk::{DiskProperties, Holders};
 use wolfpack_types::monitor::{Obstacle, OnlineMode, ResourceSpec};
@@ -338,8 +339,12 @@ impl ResourceType for PhysicalDisk {
         }
     }
 
-    fn concern(&self) -> Option<String> {
-        self.online.as_ref()?.volumes.iter().find_map(Watched::shortage)
+    fn concerns(&self) -> Vec<Concern> {
+        ConcernKind::Space.of(self
+            .online
+            .iter()
+            .flat_map(|o| &o.volumes)
+            .find_map(Watched::shortage))
     }
 
     fn looks_alive(&mut self) -> Result<(), Fault> {

@@ -1,11 +1,12 @@
 //! Hides a resource's secrets in what its programs, agents and plug-ins say. Viewers and receivers of
 //! notifications read those texts, and may not see the properties.
 
+use std::collections::BTreeMap;
 use std::ops::Range;
 
-use wolfpack_types::secrets::{FILE_PREFIX, HIDDEN, Secret};
-
-use crate::secret_files;
+use crate::kinds;
+use crate::properties::{split_words, variables};
+use crate::secrets::{FILE_PREFIX, HIDDEN, Secret};
 
 /// Shorter values are too common in a text to be hidden there.
 const BYTES_MIN: usize = 6;
@@ -15,27 +16,70 @@ const SECRET_WORDS: [&str; 6] = ["pass", "pwd", "secret", "token", "key", "crede
 const OWN_PREFIXES: [&str; 3] = ["WOLFPACK_", "OCF_", "HA_RSCTMP"];
 
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub(crate) struct Secrets(Vec<Secret>);
+pub struct Secrets(Vec<Secret>);
 
 impl Secrets {
-    pub(crate) fn add_variable(&mut self, name: &str, value: &str) {
+    /// All that a resource of any type has in its properties.
+    pub fn add_resource(&mut self, kind: &str, properties: &BTreeMap<String, String>) {
+        let schema = kinds::built_in(kind);
+        for (name, value) in properties {
+            match schema.map(|schema| schema.traits.secret.iter().any(|secret| secret == name)) {
+                None => self.add_parameter(name, value),
+                Some(false) => {}
+                Some(true) if name == "environment" => {
+                    for (name, value) in variables(value).unwrap_or_default() {
+                        self.add_variable(&name, &value);
+                    }
+                }
+                Some(true) if let Ok(xml) = roxmltree::Document::parse(value) => {
+                    let passwords = xml.descendants().filter_map(|e| e.attribute("passwd"));
+                    passwords.for_each(|password| self.add(password));
+                }
+                Some(true) => self.add_command(value),
+            }
+        }
+    }
+
+    pub fn add_command(&mut self, line: &str) {
+        url_passwords(line).for_each(|place| self.add(&line[place]));
+        let words =
+            split_words(line).unwrap_or_else(|_| line.split_whitespace().map(Into::into).collect());
+        // A shell's command may begin with a variable.
+        let program = usize::from(words.first().is_some_and(|word| !word.contains('=')));
+        self.add_arguments(&words[program..]);
+    }
+
+    /// Puts their contents in place of the values that name secret files.
+    #[must_use]
+    pub fn with_files(&self, read: impl Fn(&str) -> Option<Secret>) -> Self {
+        let mut all = Self::default();
+        for secret in &self.0 {
+            match secret.expose().strip_prefix(FILE_PREFIX) {
+                Some(path) => read(path).iter().for_each(|content| all.add(content.expose())),
+                None => all.0.push(secret.clone()),
+            }
+        }
+        all
+    }
+
+    pub fn add_variable(&mut self, name: &str, value: &str) {
         if let Some(parameter) = name.strip_prefix("OCF_RESKEY_") {
             self.add_parameter(parameter, value);
         } else if !OWN_PREFIXES.iter().any(|own| name.starts_with(own)) {
-            self.add_resolved(value);
+            self.add(value);
         }
     }
 
     /// Of an agent or plug-in. Their errors would be of no use without devices and addresses.
-    pub(crate) fn add_parameter(&mut self, name: &str, value: &str) {
+    pub fn add_parameter(&mut self, name: &str, value: &str) {
         let name = name.to_lowercase();
         if value.starts_with(FILE_PREFIX) || SECRET_WORDS.iter().any(|word| name.contains(word)) {
-            self.add_resolved(value);
+            self.add(value);
         }
     }
 
     /// All but paths and the names of options.
-    pub(crate) fn add_arguments(&mut self, arguments: &[String]) {
+    pub fn add_arguments(&mut self, arguments: &[String]) {
         for word in arguments {
             // A token in Base64 may end with '='.
             let value = word.split_once('=').map_or(&**word, |(_, value)| value);
@@ -47,13 +91,6 @@ impl Secrets {
         }
     }
 
-    fn add_resolved(&mut self, value: &str) {
-        // No program has got the content of a file that was never readable.
-        if let Ok(secret) = secret_files::resolve(value) {
-            self.add(secret.expose());
-        }
-    }
-
     /// A program may print one line of a key, or only the password of a URL.
     fn add(&mut self, value: &str) {
         let parts = value.lines().map(str::trim).chain(url_passwords(value).map(|at| &value[at]));
@@ -62,7 +99,8 @@ impl Secrets {
 
     /// Call this before a text is shortened. All places are found before any is replaced, because one
     /// secret may contain another.
-    pub(crate) fn hide(&self, text: &str) -> String {
+    #[must_use]
+    pub fn hide(&self, text: &str) -> String {
         let mut places: Vec<Range<usize>> = url_passwords(text).collect();
         for secret in self.0.iter().map(Secret::expose) {
             places.extend(text.match_indices(secret).map(|(at, _)| at..at + secret.len()));
@@ -126,6 +164,23 @@ mod tests {
             ("redis://:p@ss@db:1/0 ssh://me@db:22", "redis://:*@db:1/0 ssh://me@db:22"),
         ] {
             assert_eq!(secrets.hide(text), clean.replace('*', HIDDEN));
+        }
+    }
+
+    #[test]
+    fn every_type_has_its_secrets_hidden() {
+        for (kind, name, value) in [
+            ("generic-application", "command", "server --token MARKER"),
+            ("generic-application", "environment", "A=1;B=secret-file:/key"),
+            ("generic-script", "script", "/run.sh MARKER"),
+            ("generic-service", "check", "http://me:MARKER@localhost/"),
+            ("virtual-machine", "domain", "<domain><graphics passwd='MARKER'/></domain>"),
+            ("mysql", "test_passwd", "MARKER"),
+        ] {
+            let mut secrets = Secrets::default();
+            secrets.add_resource(kind, &[(name.into(), value.into())].into());
+            let secrets = secrets.with_files(|_| Some("MARKER\n".into()));
+            assert_eq!(secrets.hide("server: MARKER"), "server: (hidden)", "{kind} {name}");
         }
     }
 }

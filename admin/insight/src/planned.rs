@@ -1,0 +1,72 @@
+//! Planned work among the problems: a job stands in place of what it causes. Pure.
+
+use wolfpack_types::api::{ClusterStatus, NodeState};
+use wolfpack_types::event::Severity;
+use wolfpack_types::jobs::{Phase, Summary};
+
+use crate::problems::{Code, Problem};
+
+pub(crate) fn apply(s: &ClusterStatus, all: &mut Vec<Problem>) {
+    for job in s.jobs.failed.iter().filter(|job| !is_settled(s, job)) {
+        all.retain(|p| p.code != Code::NodePaused || p.node() != job.drained());
+        all.insert(0, failed(job));
+    }
+    if let Some(job) = s.jobs.running() {
+        all.retain(|problem| !is_ordered(job, problem));
+        all.insert(0, running(job));
+    }
+}
+
+/// Whether somebody has dealt with the node that a failed job has left paused.
+#[must_use]
+pub fn is_settled(s: &ClusterStatus, job: &Summary) -> bool {
+    let node = s.nodes.iter().find(|n| Some(&n.name) == job.drained());
+    node.is_some_and(|n| matches!(n.state, NodeState::Up | NodeState::Evicted))
+}
+
+fn is_ordered(job: &Summary, p: &Problem) -> bool {
+    // A role's new mirror has the name of its group.
+    if p.group().or_else(|| p.about.get("disk")).is_some_and(|name| job.groups.contains(name)) {
+        return p.severity < Severity::Error || p.code == Code::GroupDown;
+    }
+    let Some(node) = job.node.as_ref().filter(|_| p.severity < Severity::Error) else {
+        return false;
+    };
+    match p.code {
+        Code::NodePaused => p.node() == Some(node),
+        Code::NodeDown | Code::NodeSilent => {
+            p.node() == Some(node) && job.phase == Phase::Restarting
+        }
+        Code::QuorumFragile | Code::Regrouping => true,
+        _ => p.explained_by.as_ref() == Some(node),
+    }
+}
+
+fn running(job: &Summary) -> Problem {
+    let Summary { number, title, step, steps, doing, .. } = job;
+    let mut what = match job.drained() {
+        Some(node) => format!("node '{node}' is being updated by job {number}"),
+        None => format!("job {number} ({title}) is under way"),
+    };
+    what.extend((*step > 0).then(|| format!(", step {step} of {steps}")));
+    what.extend((!doing.is_empty()).then(|| format!(": {doing}")));
+    let advice = "'wolfpack job show' follows it, and 'wolfpack job cancel' stops it";
+    Problem {
+        since_us: Some(job.began_us),
+        ..Code::JobRunning.note(&[&number.to_string()], what, advice)
+    }
+}
+
+fn failed(job: &Summary) -> Problem {
+    let (Summary { number, title, .. }, why) = (job, job.failure.as_deref().unwrap_or_default());
+    let then = match job.drained() {
+        Some(node) => format!("node '{node}' stays paused: repair it first, then resume it"),
+        None => format!("repeat the command, or run 'wolfpack problem ack job-failed/{number}'"),
+    };
+    let what = format!("job {number} ({title}) has failed: {why}");
+    let advice = format!("'wolfpack job show {number}' has its steps; {then}");
+    Problem {
+        since_us: job.ended_us,
+        ..Code::JobFailed.error(&[&number.to_string()], what, advice)
+    }
+}

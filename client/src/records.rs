@@ -1,0 +1,61 @@
+//! Reads and writes the tree. What is absent is `None`; what cannot be read is an error.
+
+use serde::de::DeserializeOwned;
+use wolfpack_types::api::{ErrorKind, Reply, Request};
+use wolfpack_types::record::decode;
+use wolfpack_types::tree::{Precondition, Transaction, TreeKey, TreeOp, TreeValue};
+
+use crate::{ClientError, Service};
+
+impl Service {
+    /// None: the request names something that does not exist.
+    ///
+    /// # Errors
+    /// As [`Self::ask`].
+    pub fn find(&self, request: &Request) -> Result<Option<Reply>, ClientError> {
+        match self.ask(request) {
+            Err(ClientError::Refused(e)) if e.kind == ErrorKind::Unknown => Ok(None),
+            answer => answer.map(Some),
+        }
+    }
+
+    /// # Errors
+    /// As [`Self::ask`].
+    pub fn key(&self, key: &str) -> Result<Option<TreeKey>, ClientError> {
+        match self.find(&Request::TreeGet { key: key.into(), name: None })? {
+            Some(Reply::TreeKey(key)) => Ok(Some(key)),
+            Some(_) => Err(ClientError::Unexpected { got: "no key".into() }),
+            None => Ok(None),
+        }
+    }
+
+    /// # Errors
+    /// As [`Self::ask`].
+    pub fn value(&self, key: &str, name: &str) -> Result<Option<TreeValue>, ClientError> {
+        match self.find(&Request::TreeGet { key: key.into(), name: Some(name.into()) })? {
+            Some(Reply::TreeValue(entry)) => Ok(Some(entry.value)),
+            Some(_) => Err(ClientError::Unexpected { got: "no value".into() }),
+            None => Ok(None),
+        }
+    }
+
+    /// # Errors
+    /// As [`Self::ask`], and [`ClientError::Unreadable`].
+    pub fn read<T: DeserializeOwned>(
+        &self,
+        key: &str,
+        name: &str,
+    ) -> Result<Option<T>, ClientError> {
+        Ok(decode(key, name, self.value(key, name)?.as_ref())?)
+    }
+
+    /// # Errors
+    /// As [`Self::ask`]. The transaction may still be carried out.
+    pub fn apply(
+        &self,
+        preconditions: Vec<Precondition>,
+        ops: Vec<TreeOp>,
+    ) -> Result<(), ClientError> {
+        self.ask(&Request::TreeApply { transaction: Transaction { preconditions, ops } }).map(drop)
+    }
+}

@@ -1,0 +1,99 @@
+//! The records of the programs beside the service: receivers, silences, jobs and reports. Requests
+//! about them become transactions here, and the core's status is completed with them. Pure.
+
+mod access;
+mod jobs;
+mod receivers;
+mod reports;
+mod silences;
+
+use std::cell::RefCell;
+use std::collections::BTreeSet;
+
+use serde::de::DeserializeOwned;
+use wolfpack_core::Database;
+use wolfpack_types::NodeId;
+use wolfpack_types::api::{ClusterStatus, ErrorKind, ErrorReply, Request};
+use wolfpack_types::call::Call;
+use wolfpack_types::programs::Program;
+use wolfpack_types::record::{Unreadable, decode};
+use wolfpack_types::tree::{Precondition, Transaction, TreeOp};
+use wolfpack_types::version::UPGRADE_FIRST;
+
+type Change = Result<Transaction, ErrorReply>;
+
+pub(crate) struct Records<'a> {
+    database: &'a Database,
+    /// Empty without a view.
+    members: BTreeSet<NodeId>,
+    wall_s: u64,
+    /// Those met so far.
+    unreadable: RefCell<Vec<Unreadable>>,
+}
+
+impl<'a> Records<'a> {
+    pub(crate) fn new(database: &'a Database, members: BTreeSet<NodeId>, wall_s: u64) -> Self {
+        Self { database, members, wall_s, unreadable: RefCell::default() }
+    }
+
+    /// None: the core answers. Without a view it refuses all changes.
+    pub(crate) fn change(&self, call: &Call, entropy: u128) -> Option<Change> {
+        let by = call.caller.as_ref().map_or("root", |caller| &caller.user);
+        Some(match &call.request {
+            _ if self.members.is_empty() => return None,
+            Request::JobStart(job) => self.start_job(job),
+            Request::JobCancel => self.cancel_job(),
+            Request::JobDismiss { number } => self.dismiss_job(*number),
+            Request::NotifyAdd { name, channel, options, replace } => {
+                self.add_receiver(name, channel, options, *replace)
+            }
+            Request::NotifyRemove { name } => self.remove_receiver(name),
+            Request::NotifyTest { name } => self.test_receiver(name, entropy),
+            Request::NotifyMute { seconds, problem, comment } => {
+                self.mute([problem, by, comment], *seconds)
+            }
+            Request::ProblemAcknowledge { problem, severity, comment } => {
+                self.acknowledge([problem, by, comment], *severity)
+            }
+            other => Err(self.harm_to_job(other)?),
+        })
+    }
+
+    pub(crate) fn complete(self, status: &mut ClusterStatus) {
+        status.api = self.api_status();
+        status.jobs = self.jobs_status();
+        status.notifications = self.notify_status();
+        status.silences =
+            self.silences().map(|(_, s)| s).filter(|s| !s.is_over(self.wall_s)).collect();
+        self.add_reports(status);
+        status.unreadable = self.unreadable.into_inner();
+    }
+
+    /// The status names a record that cannot be read.
+    fn read<T: DeserializeOwned>(&self, key: &str, name: &str) -> Option<T> {
+        self.noted(decode(key, name, self.database.content(key, name)))
+    }
+
+    fn noted<T>(&self, read: Result<Option<T>, Unreadable>) -> Option<T> {
+        read.map_err(|e| self.unreadable.borrow_mut().push(e)).ok()?
+    }
+
+    fn silent(&self, program: Program) -> Vec<String> {
+        self.database.reporting(&self.members, program.silent_value)
+    }
+
+    fn needs_level(&self, level: u16, what: &str) -> Result<(), ErrorReply> {
+        match self.database.functional_level() >= level {
+            true => Ok(()),
+            false => Err(invalid(format!("{what} {UPGRADE_FIRST}"))),
+        }
+    }
+}
+
+fn invalid(what: impl Into<String>) -> ErrorReply {
+    ErrorReply::new(ErrorKind::Invalid, what, "")
+}
+
+fn one(precondition: Precondition, op: TreeOp) -> Transaction {
+    Transaction { preconditions: vec![precondition], ops: vec![op] }
+}

@@ -1,0 +1,107 @@
+//! What the owner knows of a resource beside its state and the reason for that.
+
+use std::time::Duration;
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::objects::{Resource, ResourceState};
+
+/// A trouble is over when its group has been online for so long: two thorough checks, by default.
+pub const STAYS_UP: Duration = Duration::from_mins(2);
+/// The default restart period.
+pub const PROBATION_MAX: Duration = Duration::from_mins(15);
+
+const REASON_BYTES_MAX: usize = 1024;
+pub(crate) const NOT_ENDED: &str = "it cannot be ended: ";
+pub(crate) const IGNORED: &str = "failed during maintenance: ";
+
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub struct Condition {
+    /// It has failed, and something of it may still run.
+    pub not_ended: bool,
+    /// It has failed during maintenance. Between nodes it stays online: it still has its disk or
+    /// address, which no other resource may take.
+    pub ignored: bool,
+    /// None: it is not restarted by itself.
+    pub restart_ms: Option<u64>,
+    pub concerns: Vec<Concern>,
+    pub failures: Option<Failures>,
+}
+
+/// The failures on one node that counted against the restart threshold at the last of them.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct Failures {
+    pub count: usize,
+    /// From the first to the last.
+    pub within_ms: u64,
+}
+
+impl Failures {
+    /// For how long the resource must run before they say nothing about it any more.
+    #[must_use]
+    pub fn probation(self) -> Duration {
+        Duration::from_millis(self.within_ms).clamp(STAYS_UP, PROBATION_MAX)
+    }
+}
+
+/// What is wrong with a resource that has not failed.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct Concern {
+    pub kind: ConcernKind,
+    pub what: String,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "kebab-case")]
+pub enum ConcernKind {
+    Other,
+    /// Changed properties are not in force.
+    Properties,
+    /// Its program file was replaced or deleted.
+    Program,
+    Check,
+    /// A file system is nearly full.
+    Space,
+}
+
+impl ConcernKind {
+    /// One concern, or none.
+    #[must_use]
+    pub fn of(self, what: Option<String>) -> Vec<Concern> {
+        Vec::from_iter(what.map(|what| Concern { kind: self, what: shorten(&what) }))
+    }
+}
+
+impl Condition {
+    /// The reason with what this adds to it, for people.
+    #[must_use]
+    pub fn in_words(&self, why: &str) -> String {
+        let first = match self {
+            Self { not_ended: true, .. } => NOT_ENDED,
+            Self { ignored: true, .. } => IGNORED,
+            _ => "",
+        };
+        let parts = [why].into_iter().chain(self.concerns.iter().map(|c| &*c.what));
+        first.to_owned() + &shorten(&Vec::from_iter(parts.filter(|p| !p.is_empty())).join("; "))
+    }
+}
+
+impl Resource {
+    #[must_use]
+    pub const fn shown_state(&self) -> ResourceState {
+        if self.condition.ignored { ResourceState::Failed } else { self.state }
+    }
+
+    #[must_use]
+    pub fn shown_reason(&self) -> String {
+        self.condition.in_words(&self.state_why)
+    }
+}
+
+/// Reasons come from resource types, and may be longer than an update takes.
+#[must_use]
+pub fn shorten(why: &str) -> String {
+    let more = if why.len() > REASON_BYTES_MAX { " ..." } else { "" };
+    why[..why.floor_char_boundary(REASON_BYTES_MAX)].to_owned() + more
+}
