@@ -72,7 +72,7 @@ pub fn play(cluster: &Cluster, book: &str, options: &[&str]) -> Result<String> {
     command.args(["-i", "inventory", "--timeout=120", "--diff", "play.yml"]).args(options);
     let out = command.output()?;
     let said = String::from_utf8([out.stdout, out.stderr].concat())?;
+    ensure!(out.status.success(), "the playbook has failed:\n{said}");
     println!("{said}");
-    ensure!(out.status.success(), "the playbook has failed");
     Ok(said)
 }

@@ -5,7 +5,8 @@ DOCUMENTATION = r"""
 module: access
 short_description: Keep a token of the Cluster API
 description:
-  - A token is created if there is none of this name, if it has expired, or if it has another right.
+  - A token is created if there is none of this name.
+  - It is replaced in the last third of its life, if it has another right or life, or if O(dest) is missing.
   - It is written to a file that only root can read, and never returned.
 options:
   name:
@@ -42,9 +43,12 @@ EXAMPLES = r"""
 
 import os
 import tempfile
+import time
+from typing import Any
 
 from ansible_collections.wolfpack.cluster.plugins.module_utils.node import Node, flags
 
+DAY_MS = 86_400_000
 OPTIONS = {
     "name": {"type": "str", "required": True},
     "state": {"type": "str", "choices": ["present", "absent"], "default": "present"},
@@ -52,6 +56,18 @@ OPTIONS = {
     "days": {"type": "int"},
     "dest": {"type": "path"},
 }
+
+
+def serves(token: dict[str, Any], p: dict[str, Any]) -> bool:
+    """Whether the token is as wanted, and will outlast the time to the next run."""
+    life_ms = token["ends_ms"] - token["made_ms"]
+    return (
+        token["right"] == p["right"]
+        and p["days"] in (None, round(life_ms / DAY_MS))
+        and token["ends_ms"] - time.time() * 1000 > life_ms / 3
+        and os.path.isfile(p["dest"])
+        and os.path.getsize(p["dest"]) > 0
+    )
 
 
 def check_place(node: Node) -> None:
@@ -80,7 +96,7 @@ def main() -> None:
     node.need_cluster(f"create token {name}")
     found = next((token for token in node.ask("access", "list")["tokens"] if token["name"] == name), None)
     wanted = p["state"] == "present"
-    if wanted and found and found["valid"] and found["right"] == p["right"]:
+    if wanted and found and found["valid"] and serves(found, p):
         node.exit()
     if wanted and not node.module.check_mode:
         check_place(node)

@@ -6,7 +6,8 @@ module: role
 short_description: Make an application highly available
 description:
   - Runs C(wolfpack role create) unless the group exists; the data of this node moves in.
-  - The options are only used then. M(wolfpack.cluster.config) changes an existing group.
+  - If the group differs from the options, the module fails and names the difference.
+  - M(wolfpack.cluster.config) changes an existing group.
 options:
   group:
     description: Name of the group.
@@ -58,6 +59,9 @@ EXAMPLES = r"""
   run_once: true
 """
 
+import ipaddress
+from typing import Any
+
 from ansible_collections.wolfpack.cluster.plugins.module_utils.node import Node, flags, pairs
 
 OPTIONS = {
@@ -74,13 +78,38 @@ OPTIONS = {
 }
 
 
+def spelt(value: str) -> str:
+    """One spelling for equal values."""
+    try:
+        return str(ipaddress.ip_interface(value.strip()))
+    except ValueError:
+        return value.strip()
+
+
+def differences(node: Node, made: dict[str, Any]) -> list[str]:
+    """Parameters are only named, because their values may be secret."""
+    p, found = node.params, []
+    resources = {r["name"]: r["properties"] for r in node.ask("resource", "status")["resources"]}
+    for option, resource in (("address", "address"), ("network", "address"), ("disk", "data")):
+        has = resources.get(f"{made['values']['name']}-{resource}", {}).get(option)
+        if p[option] and has and spelt(p[option]) != spelt(has):
+            found.append(f"{option} is {has}, not {p[option]}")
+    if p["nodes"] and set(p["nodes"]) != set(made["nodes"]):
+        found.append(f"it was made for the nodes {', '.join(made['nodes'])}")
+    for name, _, value in (pair.partition("=") for pair in pairs(p["parameters"], "=")):
+        if made["values"].get(name, "").strip() != value.strip():
+            found.append(f"it was made with another value of '{name}'")
+    return found
+
+
 def main() -> None:
     """Runs the module."""
     node = Node(OPTIONS, required_if=[("state", "present", ["role"])])
     p, group = node.params, node.params["group"]
     creation = f"create group {group} from role {p['role']}"
     node.need_cluster(creation)
-    roles = node.ask("role", "list")["roles"]
+    listed = node.ask("role", "list")
+    roles = listed["roles"]
     if any(role["groups"] is None for role in roles):
         node.fail("the cluster service does not answer; see 'wolfpack status' on this node")
     found = next((role["name"] for role in roles if group in role["groups"]), None)
@@ -92,6 +121,9 @@ def main() -> None:
         node.change(creation, "role", "create", p["role"], group, *flags(**same, set=pairs(p["parameters"], "=")))
     elif found != p["role"]:
         node.fail(f"group '{group}' was made from role '{found}', not from '{p['role']}'")
+    elif unlike := [d for made in listed.get("made", []) if made["group"] == group for d in differences(node, made)]:
+        advice = "Correct the playbook, or change the group with the module 'config'"
+        node.fail(f"group '{group}' differs: {'; '.join(unlike)}. {advice}")
     node.exit()
 
 

@@ -6,7 +6,7 @@ use wolfpack_vmlab::ansible::{blocks, changed, play, prepare};
 use wolfpack_vmlab::mirror::says;
 use wolfpack_vmlab::role_disk::RoleDisk;
 use wolfpack_vmlab::scenario::with_cluster;
-use wolfpack_vmlab::{Debian, roles};
+use wolfpack_vmlab::{Cluster, Debian, roles};
 
 const BOOT: &str = "cat /proc/sys/kernel/random/boot_id";
 
@@ -37,6 +37,7 @@ fn the_playbooks_build_a_database_and_update_its_nodes() -> Result<()> {
         says(cluster, "b", "status", "all is well")?;
         on("a", "su - postgres -c \"psql -c 'CREATE TABLE orders AS SELECT 42 AS n'\"")?;
         ensure!(changed(&play(cluster, &site, &[])?).is_empty());
+        drift_is_mended_or_named(cluster)?;
 
         on("b", "dpkg -i /share/repository/1.deb")?;
         ensure!(changed(&play(cluster, update, &[])?) == ["b"]);
@@ -56,4 +57,29 @@ fn the_playbooks_build_a_database_and_update_its_nodes() -> Result<()> {
         ensure!(machine.sh(BOOT)? != boot, "the node has not rebooted");
         Ok(())
     })
+}
+
+fn drift_is_mended_or_named(cluster: &Cluster) -> Result<()> {
+    let task = |module: &str, options| {
+        let book = json!([{ "hosts": "a", "gather_facts": false, "tasks": [{ format!("wolfpack.cluster.{module}"): options }] }]);
+        play(cluster, &book.to_string(), &["-vvv"])
+    };
+    let refusal =
+        task("role", json!({ "group": "shop", "role": "postgresql", "address": "10.77.0.60/24" }))
+            .unwrap_err();
+    ensure!(refusal.to_string().contains("address is 10.77.0.50/24, not"), "{refusal}");
+
+    cluster.shown("a", "rm /root/prometheus.token")?;
+    task("access", json!({ "name": "prometheus", "dest": "/root/prometheus.token" }))?;
+    cluster.shown("a", "test -s /root/prometheus.token")?;
+
+    for (key, changes) in [("MARKER1", 1), ("MARKER1", 0), ("MARKER2", 1)] {
+        let said = task(
+            "notify",
+            json!({ "name": "chat", "webhook": "http://127.0.0.1:9/MARKER", "headers": { "Key": key } }),
+        )?;
+        ensure!(changed(&said).len() == changes && !said.contains("MARKER"));
+    }
+    ensure!(changed(&task("notify", json!({ "name": "chat", "state": "absent" }))?) == ["a"]);
+    Ok(())
 }
