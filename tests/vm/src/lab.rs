@@ -151,6 +151,22 @@ impl Lab {
         Ok(())
     }
 
+    /// A restored backup of a container that is off, with other MAC addresses. It is not among the lab's machines.
+    ///
+    /// # Errors
+    /// The machine is virtual, or on.
+    pub fn copy_of(&self, original: &str, name: &str, host: u8) -> Result<Machine> {
+        let Kind::Container(container) = &self.machine(original).kind else {
+            anyhow::bail!("only containers can be copied")
+        };
+        Ok(Machine::new(
+            name,
+            host,
+            self.dir.join(name),
+            Kind::Container(container.copy(self, name, host)?),
+        ))
+    }
+
     /// Gives all machines power and waits until they are up. Machines that never had power begin
     /// from their snapshots, where they have nothing special; snapshots are made at the first time.
     ///

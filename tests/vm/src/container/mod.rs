@@ -32,6 +32,8 @@ const LOOP_MAJOR: u64 = 7;
 pub(crate) struct Container {
     name: String,
     host: u8,
+    /// Of a copy: the number of the machine whose addresses it has.
+    original: Option<u8>,
     /// The name of its network namespace and of its control group.
     label: String,
     dir: PathBuf,
@@ -85,6 +87,7 @@ impl Container {
         Ok(Self {
             name: name.into(),
             host,
+            original: None,
             label,
             dir,
             disk,
@@ -95,6 +98,19 @@ impl Container {
             options: Vec::new(),
             power: None,
         })
+    }
+
+    /// One with the same disk, which must be at rest, and the same IPv4 addresses beside its own.
+    pub(crate) fn copy(&self, lab: &Lab, name: &str, host: u8) -> Result<Self> {
+        ensure!(!self.is_on(), "machine {} is on", self.name);
+        let mut copy = Self::new(lab, name, host, self.layers.clone())?;
+        run(
+            "cp",
+            &["--sparse=always", &self.disk.to_string_lossy(), &copy.disk.to_string_lossy()],
+            None,
+        )?;
+        (copy.options, copy.original) = (self.options.clone(), Some(self.host));
+        Ok(copy)
     }
 
     pub(crate) const fn is_on(&self) -> bool {
@@ -112,6 +128,9 @@ impl Container {
         let ns = Netns::create(&self.label)?;
         for wire in Wire::ALL {
             self.switch.plug(&ns, &self.name, wire, self.host)?;
+            if let Some(original) = self.original {
+                ns.ip(&format!("address add {}/24 dev {}", wire.address(original), wire.name()))?;
+            }
         }
         fs::create_dir(&self.group)?;
         let log = self.dir.join("console");

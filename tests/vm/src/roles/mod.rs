@@ -42,6 +42,10 @@ const PACKAGES: &[&str] = &[
 const NO_SERVERS: &str = include_str!("../../guest/no-servers.sh");
 const ON_MACHINES: &str =
     concat!(include_str!("../../guest/no-servers.sh"), include_str!("../../guest/keep-etc.sh"));
+/// libvirt does without what a container lacks.
+const LIBVIRT: &str = r#"printf '%s\n' 'security_driver="none"' remember_owner=0 'cgroup_controllers=[]' 'namespaces=[]' \
+    max_core=0 >> /etc/libvirt/qemu.conf
+echo 'host_uuid_source="machine-id"' >> /etc/libvirt/libvirtd.conf"#;
 
 /// Two containers with the applications of all roles. No server starts at boot.
 #[must_use]
@@ -58,6 +62,17 @@ pub fn with_docker(debian: Debian) -> ClusterOptions {
     options.lab.packages = vec!["busybox-static", "docker-compose", "docker.io"];
     options.lab.packages.extend((debian == Debian::Thirteen).then_some("docker-cli"));
     options
+}
+
+/// Gives containers Debian's libvirt and QEMU.
+pub fn add_libvirt(options: &mut ClusterOptions) {
+    options.lab.packages.extend([
+        "libvirt-daemon-system",
+        "qemu-system-x86",
+        "qemu-utils",
+        "systemd-container",
+    ]);
+    options.lab.customize = LIBVIRT;
 }
 
 /// The applications of all roles on virtual machines with a local disk each, whose `/etc` survives a power cut.

@@ -76,17 +76,20 @@ const CHORES: &[Chore] = &[
     chore("upgrade_wolfpack", Needs::Everybody),
 ];
 
-/// Further ones of a site with Docker.
-const WITH_DOCKER: &[Chore] = &[
+/// Further ones of a site with Docker and libvirt.
+const OF_FULL_SITES: &[Chore] = &[
     chore("restart_container", Needs::Power),
     chore("unpause_container", Needs::Power),
     chore("restart_container_unit", Needs::Power),
     chore("restart_docker", Needs::Power),
+    chore("start_guest", Needs::Power),
+    chore("resume_guest", Needs::Power),
+    chore("restart_libvirt", Needs::Power),
     chore("narrow_container_owners", Needs::Everybody),
 ];
 
-pub(crate) fn chores(has_docker: bool) -> Vec<Chore> {
-    [CHORES, if has_docker { WITH_DOCKER } else { &[] }].concat()
+pub(crate) fn chores(is_full: bool) -> Vec<Chore> {
+    [CHORES, if is_full { OF_FULL_SITES } else { &[] }].concat()
 }
 
 impl Chore {

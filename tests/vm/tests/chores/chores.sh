@@ -153,8 +153,8 @@ dump_and_restore() {
 }
 
 back_up_files() {
-    # Status 1 says that files have changed meanwhile.
-    tar -C / -cf /var/backups/files.tar etc var/lib/postgresql var/lib/wolfpack --ignore-failed-read || [ $? = 1 ]
+    # Status 1 says that files have changed meanwhile. After dozens of failovers, the log would not fit the disk twice.
+    tar -C / -cf /var/backups/files.tar --exclude=pg_wal etc var/lib/postgresql var/lib/wolfpack --ignore-failed-read || [ $? = 1 ]
     tar -C / -xf /var/backups/files.tar etc/wolfpack etc/postgresql
     rm /var/backups/files.tar
     sync -f /etc
@@ -200,6 +200,44 @@ narrow_container_owners() {
     wolfpack group online worker --wait
     runs_here box
     wolfpack resource set box --possible-owners a,b
+}
+
+# A third worker, which writes to a server over TCP. The kernel queues its lines while the cables are out.
+
+install_sender() {
+    sed 's|^exec .*|& 4> /dev/tcp/10.77.0.200/7001|; s|>> /outside/ledger|>\&4|' /usr/bin/worker > /usr/bin/sender
+    chmod +x /usr/bin/sender
+    printf '%s\n' '[Service]' ExecStart=sender > /etc/systemd/system/sender.service
+    sync -f /etc
+}
+
+add_sender() { wolfpack resource create sender --group worker --type generic-service --set unit=sender; }
+
+# A guest without a disk, which stays in its firmware.
+
+guest="<domain type='qemu'><name>erp</name><memory unit='MiB'>16</memory><os><type arch='x86_64'>hvm</type></os></domain>"
+
+add_guest() {
+    wolfpack group create erp
+    wolfpack resource create erp-guest --group erp --type virtual-machine --set "domain=$guest" --set stop_timeout_ms=1000
+    wolfpack group online erp --wait
+}
+
+start_guest() { echo "$guest" > /tmp/erp.xml; timeout 10 virsh create /tmp/erp.xml || true; }
+resume_guest() { timeout 5 virsh resume erp || true; }
+restart_libvirt() { timeout 20 systemctl restart libvirtd || true; }
+
+# For a judge. Fails if a QEMU of the guest is not frozen.
+no_guest_runs() {
+    local pid
+    for pid in $(pgrep -f '^[^ ]*qemu-system.*guest=erp'); do
+        if grep -sx 'frozen 0' "/sys/fs/cgroup$(sed -n 's/^0:://p' /proc/"$pid"/cgroup)/cgroup.events"; then return 1; fi
+    done
+}
+
+# The administrator knows why a program has ended so often, and does not wait for its probation.
+forgive_failures() {
+    wolfpack status --json | grep -o '"resource-unstable/[^/]*' | cut -d/ -f2 | xargs -rn1 wolfpack group online
 }
 
 # No seed draws the following ones. With them the judges convict 0.2.0.

@@ -4,6 +4,7 @@
 mod catalogue;
 mod judges;
 mod released;
+mod sink;
 mod site;
 
 use std::time::{Duration, Instant, SystemTime};
@@ -19,8 +20,8 @@ use crate::site::{NODES, Site};
 /// Of a fixed seed.
 const ROUNDS: u32 = 2;
 const CHORES_IN_A_ROUND: u32 = 4;
-/// The fixed seeds do without Docker, whose image and boots would take minutes of every run.
-const FIRST_WITH_DOCKER: u64 = 3;
+/// The fixed seeds do without Docker, libvirt and copies of machines, which would take minutes of every run.
+const FIRST_FULL: u64 = 3;
 const MINUTES: u64 = 10;
 
 #[test]
@@ -48,23 +49,19 @@ fn play(seed: u64, goes_on: impl Fn(u32, Duration) -> bool) -> Result<()> {
     let mut dice = Dice::new(seed);
     // Each history is on one node only, so the nodes are unlike.
     let histories = HISTORIES.map(|history| (dice.pick(&NODES), history));
-    with_cluster(
-        &format!("chores-{seed}"),
-        site::options(debian, seed >= FIRST_WITH_DOCKER),
-        |cluster| {
-            Site::with(cluster, &histories, |site| {
-                let began = Instant::now();
-                let mut rounds = (0..).take_while(|&round| goes_on(round, began.elapsed()));
-                rounds.try_for_each(|_| round(site, &mut dice))
-            })
-        },
-    )
+    with_cluster(&format!("chores-{seed}"), site::options(debian, seed >= FIRST_FULL), |cluster| {
+        Site::with(cluster, &histories, |site| {
+            let began = Instant::now();
+            let mut rounds = (0..).take_while(|&round| goes_on(round, began.elapsed()));
+            rounds.try_for_each(|_| round(site, &mut dice))
+        })
+    })
     .with_context(|| format!("to play it again: cargo xtask test chores --seed {seed}"))
 }
 
 /// What is drawn depends on the seed alone, never on the state of the cluster.
 fn round(site: &mut Site<'_>, dice: &mut Dice) -> Result<()> {
-    let mut chores = catalogue::chores(site.has_docker);
+    let mut chores = catalogue::chores(site.is_full);
     for _ in 0..CHORES_IN_A_ROUND {
         let (chore, node) = (dice.pick(&chores), dice.pick(&NODES));
         let (fault, victim) = (dice.pick(FAULTS), dice.pick(&NODES));
@@ -83,8 +80,17 @@ fn round(site: &mut Site<'_>, dice: &mut Dice) -> Result<()> {
     chores.retain(|chore| chore.goes_with(Fault::Partition, true));
     let owner = site.cluster.wait_online("a", "worker")?;
     site.during(Fault::Partition, &owner, |site| {
-        (0..CHORES_IN_A_ROUND).try_for_each(|_| site.chore(&owner, dice.pick(&chores).name))
+        (0..CHORES_IN_A_ROUND).try_for_each(|_| site.chore(&owner, dice.pick(&chores).name))?;
+        site.boot_copy()
     })?;
     site.settle()?;
+    if site.is_full {
+        // This leaves writes of the sender in the owner's kernel.
+        let owner = site.cluster.wait_online("a", "worker")?;
+        site.during(Fault::AllCablesPulled, &owner, |site| {
+            site.chore(&owner, dice.pick(&chores).name)
+        })?;
+        site.settle()?;
+    }
     site.prove_failover(dice.pick(&site::GROUPS))
 }

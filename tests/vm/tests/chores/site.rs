@@ -10,10 +10,11 @@ use wolfpack_types::api::Reply;
 use wolfpack_types::objects::GroupState;
 use wolfpack_vmlab::cluster::{WITNESS, wait_for};
 use wolfpack_vmlab::mirror::power_on;
-use wolfpack_vmlab::{Cluster, ClusterOptions, Debian, roles};
+use wolfpack_vmlab::{Cluster, ClusterOptions, Debian, Machine, roles};
 
 use crate::catalogue::Fault;
-use crate::judges::Judges;
+use crate::judges::{Judges, Violation};
+use crate::sink;
 
 pub(crate) const NODES: [&str; 2] = ["a", "b"];
 pub(crate) const GROUPS: [&str; 3] = ["shop", "proxy", "worker"];
@@ -23,13 +24,15 @@ const ROLES: [(&str, &str); 3] = [
     ("haproxy", ""),
     ("service", "--set unit=worker"),
 ];
+const COPY_HOST: u8 = 9;
 const FUNCTIONS: &str = include_str!("chores.sh");
 
-pub(crate) fn options(debian: Debian, has_docker: bool) -> ClusterOptions {
+pub(crate) fn options(debian: Debian, is_full: bool) -> ClusterOptions {
     let mut options = ClusterOptions::containers().on(&[debian]);
     options.lab.packages = vec!["cron", "haproxy", "logrotate", "postgresql"];
-    if has_docker {
+    if is_full {
         options.lab.packages.extend(roles::with_docker(debian).lab.packages);
+        roles::add_libvirt(&mut options);
     }
     options
 }
@@ -42,7 +45,10 @@ pub(crate) fn address(group: &str) -> Ipv4Addr {
 pub(crate) struct Site<'a> {
     pub(crate) cluster: &'a mut Cluster,
     pub(crate) judges: Judges,
-    pub(crate) has_docker: bool,
+    /// With a container, a guest, a sender and copies of machines.
+    pub(crate) is_full: bool,
+    /// Of a node, from its last power cut.
+    copy: Option<Machine>,
     began: Instant,
     story: Vec<String>,
 }
@@ -69,13 +75,16 @@ impl<'a> Site<'a> {
         fs::create_dir(&outside)?;
         cluster.lab.bind(&outside, "/outside");
         cluster.lab.boot()?;
-        let has_docker = cluster.lab.machine("a").sh("command -v docker").is_ok();
+        let is_full = cluster.lab.machine("a").sh("command -v docker").is_ok();
         let mut ledgers = vec![outside.join("ledger")];
-        ledgers.extend(has_docker.then(|| outside.join("container")));
+        if is_full {
+            ledgers.extend(["container", "sent"].map(|name| outside.join(name)));
+        }
+        let _sink = sink::start(&cluster.client_ns, &outside.join("sent"))?;
         ledgers.iter().try_for_each(|ledger| fs::write(ledger, ""))?;
         let judges = Judges::start(&cluster.client_ns, ledgers)?;
         let mut site =
-            Self { cluster, judges, has_docker, began: Instant::now(), story: Vec::new() };
+            Self { cluster, judges, is_full, copy: None, began: Instant::now(), story: Vec::new() };
         let played = site.move_in(histories).and_then(|()| body(&mut site));
         // A second owner may be the cause of any other failure.
         let judged = site.judges.nothing_ran_twice().and(played);
@@ -94,9 +103,11 @@ impl<'a> Site<'a> {
                 format!("role create {role} {group} --address {address}/24 --from a {options}");
             self.cluster.long("a", &create)?;
         }
-        if self.has_docker {
-            NODES.iter().try_for_each(|node| call(self.cluster, node, "install_container"))?;
-            call(self.cluster, "a", "add_container")?;
+        if self.is_full {
+            NODES.iter().try_for_each(|node| {
+                call(self.cluster, node, "install_container; install_sender")
+            })?;
+            call(self.cluster, "a", "add_sender; add_container; add_guest")?;
         }
         self.settle()
     }
@@ -136,6 +147,9 @@ impl<'a> Site<'a> {
         }
         self.answers()?;
         meanwhile(self)?;
+        if self.is_full && matches!(fault, Fault::Partition | Fault::AllCablesPulled) {
+            self.one_guest_runs(&other)?;
+        }
         self.answers()?;
         self.tell(&format!("{fault:?} of {machine} ends"));
         let lab = &mut self.cluster.lab;
@@ -147,6 +161,28 @@ impl<'a> Site<'a> {
                 Wire::ALL.into_iter().try_for_each(|wire| lab.switch.cable(node, wire, true))
             }
         }
+    }
+
+    /// Switches a restored backup of a node on, beside the original, and off again.
+    pub(crate) fn boot_copy(&mut self) -> Result<()> {
+        let Some(mut copy) = self.copy.take() else { return Ok(()) };
+        self.tell(&format!("machine {} boots", copy.name()));
+        copy.power_on()?;
+        copy.wait_up()?;
+        wait_for("the copy to stay out", || {
+            copy.sh("journalctl -b -u wolfpackd | grep 'probably a copy'")
+                .map_err(|e| format!("{e:#}"))
+        })?;
+        copy.run("timeout 5 systemctl start worker sender box")?;
+        copy.power_cut().map(drop)
+    }
+
+    /// The second judge, for the guest. The owner shows that a running one is seen.
+    fn one_guest_runs(&self, owner: &str) -> Result<()> {
+        wait_for("the guest to run", || {
+            call(self.cluster, owner, "! no_guest_runs").map_err(|e| format!("{e:#}"))
+        })?;
+        call(self.cluster, &self.cluster.other(owner), "no_guest_runs").context(Violation::RanTwice)
     }
 
     fn wait_all_on(&self, node: &str) -> Result<()> {
@@ -172,7 +208,11 @@ impl<'a> Site<'a> {
         self.cluster.lab.machine("a").run("wolfpack node resume a; wolfpack node resume b")?;
         let commits = self.judges.nothing_is_lost()?;
         self.answers()?;
+        self.cluster.lab.machine("a").run(&format!("{FUNCTIONS}\nforgive_failures"))?;
         self.cluster.wait_witness()?;
+        if self.is_full {
+            self.one_guest_runs(&self.cluster.wait_online("a", "erp")?)?;
+        }
         self.tell(&format!("all is well, with {commits} commits"));
         Ok(())
     }
@@ -194,6 +234,10 @@ impl<'a> Site<'a> {
         self.judges.answers_return(&answers, cut, forecast)?;
         self.tell(&format!("the same answers after {:.1?}", cut.elapsed()));
         self.judges.nothing_is_lost()?;
+        if self.is_full {
+            let name = format!("{owner}{}", self.story.len());
+            self.copy = Some(self.cluster.lab.copy_of(&owner, &name, COPY_HOST)?);
+        }
         power_on(self.cluster, &[&owner])?;
         self.settle()
     }

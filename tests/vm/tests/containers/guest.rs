@@ -8,12 +8,8 @@ use wolfpack_lab::guest::{self, Writer};
 use wolfpack_vmlab::cluster::WITNESS;
 use wolfpack_vmlab::mirror::says;
 use wolfpack_vmlab::scenario::with_cluster;
-use wolfpack_vmlab::{Cluster, ClusterOptions, Debian};
+use wolfpack_vmlab::{Cluster, ClusterOptions, Debian, roles};
 
-/// libvirt does without what a container lacks.
-const LIBVIRT: &str = r#"printf '%s\n' 'security_driver="none"' remember_owner=0 'cgroup_controllers=[]' 'namespaces=[]' \
-    max_core=0 >> /etc/libvirt/qemu.conf
-echo 'host_uuid_source="machine-id"' >> /etc/libvirt/libvirtd.conf"#;
 const GUEST_DISK: &str = "<disk type='network'><driver cache='none'/><source protocol='nbd'><host name='10.99.0.3'/></source>";
 
 #[test]
@@ -41,9 +37,7 @@ fn no_second_guest(cluster: &Cluster, idle: &str) -> Result<()> {
 
 pub(crate) fn options(debian: Debian) -> ClusterOptions {
     let mut options = ClusterOptions::containers().on(&[debian]);
-    options.lab.packages =
-        vec!["libvirt-daemon-system", "qemu-system-x86", "qemu-utils", "systemd-container"];
-    options.lab.customize = LIBVIRT;
+    roles::add_libvirt(&mut options);
     options
 }
 
