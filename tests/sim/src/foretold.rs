@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use wolfpack_types::api::{Request, ServiceState};
+use wolfpack_types::condition::PROBATION_MAX;
 use wolfpack_types::membership::QuorumType;
 use wolfpack_types::register::Exclusion;
 use wolfpack_types::{NodeId, Rules};
@@ -54,7 +55,9 @@ pub(crate) fn losses(cluster: &mut Cluster, rounds: u32) {
         away.into_iter().for_each(|id| cluster.start(id));
         if !becomes_well(cluster, by, cluster.params.times.register_lease * 2) {
             ask(cluster, admin, [back.clone()]);
-            let well = becomes_well(cluster, by, liveness::MENDED);
+            let well = becomes_well(cluster, by, liveness::MENDED)
+                || all_is_well::is_on_probation(cluster, by)
+                    && becomes_well(cluster, by, PROBATION_MAX);
             cluster.judge(holds(well, "P10.21 liveness", || {
                 format!("node {by} never says that all is well")
             }));

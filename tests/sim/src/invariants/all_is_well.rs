@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use wolfpack_insight::problems::{Code, Problem};
 use wolfpack_types::NodeId;
 use wolfpack_types::api::Request;
 use wolfpack_types::forecast::Supposition;
@@ -20,13 +21,19 @@ const START: Duration = Duration::from_millis(200);
 
 /// Whether `wolfpack status` on this node says it.
 pub fn is_said(cluster: &mut Cluster, by: NodeId) -> bool {
+    problems(cluster, by).is_some_and(|all| all.is_empty())
+}
+
+/// Whether this node warns of recent crashes, and of nothing else.
+pub fn is_on_probation(cluster: &mut Cluster, by: NodeId) -> bool {
+    problems(cluster, by)
+        .is_some_and(|all| !all.is_empty() && all.iter().all(|p| p.code == Code::ResourceUnstable))
+}
+
+fn problems(cluster: &mut Cluster, by: NodeId) -> Option<Vec<Problem>> {
     cluster.admin.status = None;
     cluster.ask_at(by, Request::ClusterSummary);
-    cluster
-        .admin
-        .status
-        .take()
-        .is_some_and(|s| wolfpack_insight::readiness::problems(&s).is_empty())
+    cluster.admin.status.take().map(|s| wolfpack_insight::readiness::problems(&s))
 }
 
 /// A node has just said it. Another one, or itself, loses its power now.
