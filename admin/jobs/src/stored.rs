@@ -97,17 +97,17 @@ impl Jobs {
         })
     }
 
-    /// Otherwise a failure would be an error again at the next pause of its node.
-    pub(crate) fn forget_settled(&self, service: &Service) -> Result<(), ClientError> {
+    /// Otherwise a failure would be an error again at the next pause of its node. Returns whether one was forgotten.
+    pub(crate) fn forget_settled(&self, service: &Service) -> Result<bool, ClientError> {
         if self.failed.iter().all(|job| job.drained().is_none()) {
-            return Ok(());
+            return Ok(false);
         }
         let status = service.summary()?;
         let settled = self
             .failed
             .iter()
             .find(|job| status.quorum.has_quorum && planned::is_settled(&status, job));
-        settled.map_or(Ok(()), |job| apply(service, None, vec![dismiss(job)]))
+        settled.map_or(Ok(false), |job| apply(service, None, vec![dismiss(job)]).map(|()| true))
     }
 
     /// Stores a new job, and drops the oldest ones.

@@ -80,7 +80,7 @@ impl Worker {
         let jobs = Jobs::read(&self.service)?;
         let Some((number, asked)) = jobs.current.clone() else {
             self.attempt = None;
-            return jobs.forget_settled(&self.service).map(|()| LOOK);
+            return jobs.forget_settled(&self.service).map(|_| LOOK);
         };
         // The status is read last, so that it has the effects of all former steps.
         let (record, status) = (Record::read(&self.service, number)?, self.service.summary()?);
@@ -88,7 +88,8 @@ impl Worker {
             return Ok(PACE.1);
         };
         let Some(mut record) = record else {
-            if asked.node == status.node {
+            // This job may pause the node that was resumed a moment ago.
+            if asked.node == status.node && !jobs.forget_settled(&self.service)? {
                 let job = Job::new(asked, clock::now_us(), forced(view).into());
                 jobs.add(&self.service, number, &job)?;
             }

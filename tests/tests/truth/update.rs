@@ -60,6 +60,7 @@ fn an_update_takes_one_drained_node_at_a_time_and_stops_at_a_failure() -> Result
         says(lab, "b", &format!("{UPDATE} true"), "another job is under way")?;
         let shown = says(lab, "a", "status", "node 'b' is being updated by job")?;
         ensure!(shown.contains("step 3 of 14") && !shown.contains("WARNING"), "{shown}");
+        ensure!(!shown.contains("ERROR"), "the former failure is back: {shown}");
         says(lab, "a", "node resume b", "'wolfpack job cancel' stops it")?;
         says(lab, "b", "--json node pause a", r#""reason":"state""#)?;
         run(lab, "job cancel", &[])?;
