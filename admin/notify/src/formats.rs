@@ -8,6 +8,8 @@ use wolfpack_types::notify::Format;
 use crate::message::{Kind, Notification};
 
 const DEDUP_KEY_BYTES_MAX: usize = 255;
+/// ntfy shows less, and refuses more than 8,192.
+const NTFY_BODY_BYTES_MAX: usize = 8000;
 
 #[derive(Clone, Copy)]
 pub(crate) struct Webhook<'a> {
@@ -45,12 +47,29 @@ impl Webhook<'_> {
             }
             _ => self.url.into(),
         };
-        let bodies = |n: &Notification| {
-            Vec::from_iter(self.bodies(n, self.key.unwrap_or(last)).iter().map(Value::to_string))
-        };
+        let bodies = |n: &Notification| self.bodies(n, self.key.unwrap_or(last));
         let whole = Some(bodies(notification))
-            .filter(|all| all.iter().all(|body| body.len() <= self.bytes_max()));
-        (url, whole.unwrap_or_else(|| bodies(&notification.short())))
+            .filter(|all| all.iter().all(|body| body.to_string().len() <= self.bytes_max()));
+        let all = whole.unwrap_or_else(|| bodies(&notification.short()));
+        (url, all.iter().map(|body| self.with_fields(body, notification)).collect())
+    }
+
+    /// A user's own program may be behind a topic or a workflow, and has had the fields of `json` since 0.2.0.
+    fn with_fields(self, body: &Value, n: &Notification) -> String {
+        let bytes_max = match self.format {
+            Format::Ntfy if self.key.is_some() => NTFY_BODY_BYTES_MAX,
+            Format::Teams if self.url.contains("/triggers/manual/") => self.bytes_max(),
+            _ => return body.to_string(),
+        };
+        let merged = |n: &Notification| {
+            let mut all = n.json();
+            body.as_object()
+                .into_iter()
+                .flatten()
+                .for_each(|(name, value)| all[name] = value.clone());
+            all.to_string()
+        };
+        Some(merged(n)).filter(|all| all.len() <= bytes_max).unwrap_or_else(|| merged(&n.short()))
     }
 
     fn bodies(self, n: &Notification, key: &str) -> Vec<Value> {
@@ -153,6 +172,28 @@ mod tests {
                         posted(format, "http://h/x", message).1.to_string().contains("DOWN"),
                         "{format}"
                     );
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn topics_and_workflows_keep_the_released_fields() {
+        let one = Message::new(Kind::Opened, Severity::Error, 0, &"&".repeat(5000), "");
+        for message in [Message::fold(&vec![one.clone(); 100], 100).unwrap(), one] {
+            let n = Notification { cluster: "shop".into(), node: "a".into(), message };
+            for (format, own, bytes) in
+                [(Format::Ntfy, "topic", 8192), (Format::Teams, "attachments", 28_000)]
+            {
+                let (_, bodies) =
+                    Webhook { format, url: "http://h/triggers/manual/x", key: Some("t") }
+                        .requests(&n);
+                let json: Value = serde_json::from_str(&bodies[0]).unwrap();
+                assert!(bodies[0].len() <= bytes, "{format}");
+                for field in
+                    [own, "what", "advice", "kind", "severity", "cluster", "node", "id", "text"]
+                {
+                    assert!(!json[field].is_null(), "{format} lacks {field}");
                 }
             }
         }

@@ -16,6 +16,7 @@ postconf myhostname=c.lab.test mydestination=lab.test inet_interfaces=all smtpd_
 systemctl restart postfix";
 const RECEIVERS: &str =
     "wolfpack notify add phone --webhook http://10.77.0.3:8080/shop --format ntfy
+        wolfpack notify add topic --webhook http://10.77.0.3:8080 --topic other; wolfpack notify test topic
 wolfpack notify add team --mail ops@lab.test --smtp smtp://10.77.0.3
 wolfpack notify test phone; wolfpack notify test team";
 const CRASHING: &str = "echo 'open(\"/etc/shop.ini\")' > /app.py";
