@@ -15,6 +15,8 @@ use std::time::Duration;
 
 use sd_notify::NotifyState;
 
+use crate::guard::priority;
+
 /// Counts the rounds of the guard's loop.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Pulse {
@@ -37,10 +39,9 @@ impl Pulse {
         let rounds = Arc::clone(&pulse.rounds);
         let talk = move || talk(&rounds, period);
         // Without the thread systemd takes the guard for hung and starts it anew: loud enough.
-        if let Err(e) =
-            thread::Builder::new().name("watchdog".into()).stack_size(crate::STACK).spawn(talk)
-        {
-            tracing::error!("cannot start a thread to notify systemd: {e}");
+        match thread::Builder::new().name("watchdog".into()).stack_size(crate::STACK).spawn(talk) {
+            Ok(thread) => priority::for_watchdog(&thread),
+            Err(e) => tracing::error!("cannot start a thread to notify systemd: {e}"),
         }
         pulse
     }

@@ -349,6 +349,17 @@ fn systemd_is_told_that_the_guard_is_ready_and_lives() {
     for _ in 0..5 {
         assert_eq!(hear(), "WATCHDOG=1");
     }
+    // Field 41 of proc(5).
+    let policy =
+        |stat: &str| stat.rsplit_once(") ").unwrap().1.split(' ').nth(38).unwrap().to_owned();
+    let process = format!("/proc/{}", lab.guard.as_ref().unwrap().id());
+    let threads = std::fs::read_dir(format!("{process}/task")).unwrap().flatten();
+    let mut stats = threads.flat_map(|thread| std::fs::read_to_string(thread.path().join("stat")));
+    assert_eq!(
+        policy(&stats.find(|stat| stat.contains("(watchdog)")).unwrap()),
+        policy(&std::fs::read_to_string(format!("{process}/stat")).unwrap()),
+        "a busy machine could starve the thread, but not the guard"
+    );
     // A guard that stands still is silent.
     lab.signal_guard(Signal::SIGSTOP);
     socket.set_read_timeout(Some(Duration::from_millis(1500))).unwrap();

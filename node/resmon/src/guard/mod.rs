@@ -27,7 +27,7 @@ mod hold;
 mod holding;
 mod monitors;
 mod network;
-mod priority;
+pub(crate) mod priority;
 mod rule;
 mod service;
 mod silencer;

@@ -41,6 +41,12 @@ pub(super) fn for_renewals() {
     let _ = sys::make_realtime(0, MAIN - 1);
 }
 
+/// For a thread that feeds a watchdog. DRBD's real-time threads can starve an ordinary one for seconds,
+/// and a healthy guard would then be killed, or its machine reset.
+pub(crate) fn for_watchdog(thread: &JoinHandle<()>) {
+    let _ = sys::make_thread_realtime(thread, MAIN - 1);
+}
+
 /// Makes the calling thread ordinary.
 pub(super) fn lower() {
     sys::make_ordinary();

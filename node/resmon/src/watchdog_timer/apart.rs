@@ -11,6 +11,7 @@ use wolfpack_os::{boottime, lock};
 use wolfpack_types::Instant;
 
 use super::{Timer, WatchdogError};
+use crate::guard::priority;
 
 /// A driver that takes longer is said to be out of order.
 const PATIENCE: Duration = Duration::from_secs(1);
@@ -51,6 +52,7 @@ impl Apart {
         let thread = thread::Builder::new().name("watchdog-timer".into()).stack_size(crate::STACK);
         let thread = thread.spawn(move || work(timer, &receiver, &shared));
         let thread = thread.map_err(|e| failed(e.to_string()))?;
+        priority::for_watchdog(&thread);
         Ok(Self { name, orders: Some(orders), seen, thread: Some(thread) })
     }
 
