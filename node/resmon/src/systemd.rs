@@ -138,6 +138,27 @@ async fn connect() -> zbus::Result<Connection> {
     Builder::system().method_timeout(ANSWER).build().await
 }
 
+/// Asks again while the answer takes too long and `wait` allows it. systemd answers nobody during a reload,
+/// and gives its generators 90 s. One long call could not be terminated.
+///
+/// # Errors
+/// `ask` fails in time, or `wait` refuses.
+pub(crate) fn patiently<T>(
+    wait: &dyn Fn(Duration) -> Result<(), Fault>,
+    mut ask: impl FnMut() -> Result<T, Fault>,
+) -> Result<T, Fault> {
+    loop {
+        let begun = boottime();
+        match ask() {
+            Err(fault) if boottime().since(begun) >= ANSWER => {
+                wait(SOON)?;
+                tracing::warn!("systemd is asked again: {fault}");
+            }
+            answer => return answer,
+        }
+    }
+}
+
 fn fault(error: &zbus::Error) -> Fault {
     match error {
         // Without the name of the error, which says the same.
@@ -220,7 +241,7 @@ impl Unit {
     ) -> Result<State, Fault> {
         let begun = boottime();
         loop {
-            let state = self.state()?;
+            let state = patiently(wait, || self.state())?;
             if !state.busy && !matches!(state.active.as_str(), "activating" | "deactivating") {
                 return Ok(state);
             }

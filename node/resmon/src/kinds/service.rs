@@ -11,6 +11,7 @@ use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use nix::poll::{PollFd, PollFlags, poll};
 use nix::sys::signal::Signal;
 use wolfpack_os::{boottime, lock};
 use wolfpack_resource::kind::{Authority, Fault, ResourceType, Terminator};
@@ -30,7 +31,7 @@ use crate::processes::Processes;
 use crate::systemd::interruption::Interruption;
 use crate::systemd::permits::{self, Permits};
 use crate::systemd::pin::Pin;
-use crate::systemd::{self, BUS, State, Unit, drop_in};
+use crate::systemd::{self, BUS, State, Unit, drop_in, patiently};
 use crate::{delegation, sys, tag, tree};
 
 /// How long the journal may hold up the report of a failure.
@@ -76,6 +77,8 @@ pub(super) struct GenericService {
     freezable: bool,
     /// When it was last brought online, in seconds since 1970.
     online_s: u64,
+    /// systemd has not answered the last check.
+    is_unchecked: bool,
 }
 
 impl GenericService {
@@ -98,6 +101,7 @@ impl GenericService {
             is_outside: false,
             freezable: false,
             online_s: 0,
+            is_unchecked: false,
         }
     }
 
@@ -242,6 +246,12 @@ impl GenericService {
         Err(Fault(format!("systemd reports: {} ({}{why})", state.active, state.sub)))
     }
 
+    fn main_runs(&self) -> bool {
+        self.main.as_ref().is_some_and(|(_, fd)| {
+            poll(&mut [PollFd::new(fd.as_fd(), PollFlags::POLLIN)], 0_u8) == Ok(0)
+        })
+    }
+
     fn watch_main(&mut self, state: &State) {
         self.freezable = state.main_pid > 0 && state.restart == "no" && !self.is_outside;
         let pid = i32::try_from(state.main_pid).unwrap_or(0);
@@ -276,40 +286,42 @@ impl ResourceType for GenericService {
     fn online(&mut self, mode: OnlineMode, authority: &dyn Authority) -> Result<(), Fault> {
         authority.remaining()?;
         self.online_s = std::time::UNIX_EPOCH.elapsed().map_or(0, |since| since.as_secs());
-        (self.pin, self.interruption) = (None, None);
-        let unit = Self::unit(&self.name);
+        (self.pin, self.interruption, self.is_unchecked) = (None, None, false);
+        let wait = |span| authority.wait(span);
+        let unit = patiently(&wait, || Self::unit(&self.name));
         self.unfit = unit.is_err();
         let unit = unit?;
-        let mut state = self.adopt(&unit, drop_in::write)?;
-        let started = self.started_by(&state);
+        let mut state = patiently(&wait, || self.adopt(&unit, drop_in::write))?;
+        let started = patiently(&wait, || self.started_by(&state));
         self.unfit = started.is_err();
         let started = started?;
         let mut service = started.clone().unwrap_or_else(|| state.clone());
         self.is_outside = self.declare_outside(delegation::of_service(&service), authority)?;
-        let components = systemd::components_of(&service)?;
+        let components = patiently(&wait, || systemd::components_of(&service))?;
         for component in &components {
-            self.adopt(&Unit::load(&component.id)?, drop_in::write_for_component)?;
+            patiently(&wait, || {
+                self.adopt(&Unit::load(&component.id)?, drop_in::write_for_component)
+            })?;
         }
         self.permitted =
             started.iter().chain([&state]).chain(&components).map(|unit| unit.id.clone()).collect();
-        self.record(&service, &components)?;
+        patiently(&wait, || self.record(&service, &components))?;
         self.end.touch();
         let permitted = self.permitted.iter().try_for_each(|unit| self.permits.grant(unit));
         permitted.map_err(|e| Fault::of(&e).while_doing("permitting its start"))?;
-        let wait = |span| authority.wait(span);
         let runs = self.health(&state).is_ok();
         let works = started.as_ref().is_some_and(|s| !matches!(&*s.active, "inactive" | "failed"));
         if (runs || works) && mode != OnlineMode::Restore {
             // Started by hand: perhaps before its disk was there.
             tracing::warn!(resource = self.spec.name, "it is stopped before it is started");
-            unit.stop(&wait)?;
+            patiently(&wait, || unit.stop(&wait))?;
             // Its `Slice=` may have changed since that start.
             service.cgroup.clear();
             self.record(&service, &components)?;
         }
         if !runs || mode != OnlineMode::Restore {
             authority.remaining()?;
-            unit.start()?;
+            patiently(&wait, || unit.start())?;
             state = unit.settled(&wait)?;
         }
         self.health(&state)?;
@@ -332,7 +344,7 @@ impl ResourceType for GenericService {
             std::thread::sleep(span);
             if authority.cancelled() { Err("the call was terminated".into()) } else { Ok(()) }
         };
-        let state = Unit::load(&self.name)?.stop(&wait)?;
+        let state = patiently(&wait, || Unit::load(&self.name)?.stop(&wait))?;
         if self.health(&state).is_ok() {
             return Err("systemd has not stopped it".into());
         }
@@ -356,7 +368,13 @@ impl ResourceType for GenericService {
 
     fn looks_alive(&mut self) -> Result<(), Fault> {
         let known = self.interruption.take();
-        let state = Unit::load(&self.name)?.state()?;
+        let asked = Unit::load(&self.name).and_then(|unit| unit.state());
+        // A reload of systemd says nothing about the unit.
+        self.is_unchecked = asked.is_err() && self.main_runs();
+        if self.is_unchecked {
+            return Ok(());
+        }
+        let state = asked?;
         self.watch_main(&state);
         let Err(fault) = self.health(&state) else { return Ok(()) };
         // A hold would not keep systemd from starting new processes.
@@ -380,7 +398,11 @@ impl ResourceType for GenericService {
     fn concerns(&self) -> Vec<Concern> {
         let interrupted = self.interruption.map(|interruption| interruption.concern.to_owned());
         let outdated = self.main.as_ref().and_then(|main| tree::outdated(main.0));
-        [ConcernKind::Other.of(interrupted), ConcernKind::Program.of(outdated)].concat()
+        let unchecked = self
+            .is_unchecked
+            .then(|| "systemd does not answer, so only its main process is watched".into());
+        [ConcernKind::Other.of(interrupted.or(unchecked)), ConcernKind::Program.of(outdated)]
+            .concat()
     }
 
     fn is_alive(&mut self) -> Result<(), Fault> {

@@ -2,7 +2,7 @@
 
 use anyhow::{Result, ensure};
 use wolfpack_lab::clock::now_us;
-use wolfpack_vmlab::cluster::{GROUP, wait_for};
+use wolfpack_vmlab::cluster::{GROUP, PATIENCE, wait_for};
 use wolfpack_vmlab::scenario::on_cluster;
 use wolfpack_vmlab::{Cluster, ClusterOptions, Debian};
 
@@ -18,6 +18,31 @@ fn under_the_systemd_of_debian_12() -> Result<()> {
 #[test]
 fn under_the_systemd_of_debian_13() -> Result<()> {
     units(Debian::Thirteen)
+}
+
+/// The start guard of a new unit takes a reload, during which systemd answers nobody.
+#[test]
+fn a_slow_reload_fails_neither_a_start_nor_a_running_unit() -> Result<()> {
+    const STORY: &str = r#"set -e
+for name in old new; do
+    printf '[Service]\nExecStart=sleep infinity\n' > /etc/systemd/system/$name.service
+    wolfpack group create $name --preferred a
+    wolfpack resource create $name --group $name --type generic-service --unchecked --set unit=$name.service
+done
+wolfpack group online old --wait
+pid=$(systemctl show -P MainPID old)
+printf '#!/bin/sh\nrm $0; touch /run/reloading; sleep 25\n' | install -D /dev/stdin /run/systemd/system-generators/slow
+systemctl daemon-reload &
+until [ -e /run/reloading ]; do sleep 0.1; done
+wolfpack group online new --wait
+systemctl is-active new
+[ "$(systemctl show -P MainPID old)" = "$pid" ]
+wolfpack events"#;
+    on_cluster("slow-reload", ClusterOptions::containers(), |cluster| {
+        let events = cluster.lab.machine("a").start(STORY)?.wait(PATIENCE)?.ok()?;
+        ensure!(!events.contains("is failed"), "{events}");
+        Ok(())
+    })
 }
 
 /// Start, readiness, watchdog, stop and restart, and what stands in the journal.
