@@ -33,10 +33,14 @@ pub(crate) struct Report {
     pub(crate) incarnation: Option<u64>,
     pub(crate) addresses: Vec<IpAddr>,
     pub(crate) lineage: Option<u64>,
+    /// Its copy has had at least this age (R7).
+    pub(crate) age: u64,
     /// The node whose log it receives.
     pub(crate) streams_from: Option<NodeId>,
     /// A checksum of the server's configuration files.
     pub(crate) configuration: u32,
+    /// Its last audit has found something.
+    pub(crate) has_finding: bool,
     /// Of an agent: it was demoted, and no other instance has been promoted since.
     pub(crate) demoted: bool,
     pub(crate) notice: Option<Notice>,
@@ -118,7 +122,7 @@ impl<'a> Cluster<'a> {
     }
 
     /// None: there is no such thing.
-    fn ask(&mut self, request: &Request) -> Result<Option<Reply>> {
+    pub(crate) fn ask(&mut self, request: &Request) -> Result<Option<Reply>> {
         let mut client = self
             .client
             .take()

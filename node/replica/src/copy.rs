@@ -4,16 +4,18 @@
 //! because a clone copies that of its source. The note of a rebuild is outside, because a clone needs an
 //! empty directory.
 
+pub(crate) mod age;
+pub(crate) mod disk;
+
 use std::fs::{self, File};
 use std::io::ErrorKind;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::sync::{Arc, Mutex};
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{SystemTime, UNIX_EPOCH};
 
-use anyhow::{Context, Result, ensure};
-use wolfpack_os::{lock, replace_file};
+use anyhow::{Context, Result, bail, ensure};
+use wolfpack_os::{mountinfo, replace_file};
 use wolfpack_replica::keeper::Data;
 
 use crate::engine::Site;
@@ -23,7 +25,8 @@ const STAMP: &str = "wolfpack-copy";
 /// For a mount point. More than a fresh installation might fill the disk above it.
 const COPY_ASIDE: &str = r#"[ "$(du -sm "$1" | cut -f 1)" -le 512 ] || { echo it is too large to copy; exit 1; }
 cp -a "$1" "$2" || { rm -rf "$2"; exit 1; }; sync -f "$2""#;
-const PROBE: Duration = Duration::from_secs(10);
+/// The outdated copy is deleted when less than this share of the disk is free.
+const FREE_PERCENT_MIN: u64 = 10;
 
 pub(crate) fn wall_s() -> u64 {
     SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs())
@@ -65,6 +68,7 @@ impl Site<'_> {
     /// The data must be durable.
     pub(crate) fn stamp(&self, lineage: u64) -> Result<()> {
         self.remove_stamps()?;
+        self.renew_age()?;
         let text = format!("{} {lineage}", self.setup.definition);
         self.shell(r#"echo "$2" > "$1"; sync "$1" ."#, &[&self.stamp_name(), &text])?;
         if self.rebuild_note().exists() {
@@ -89,6 +93,7 @@ impl Site<'_> {
         if !has_files || self.is_being_rebuilt() {
             return Ok(());
         }
+        self.check_mounts()?;
         let (real, account) = (fs::canonicalize(directory)?, &self.user.name);
         let (shown, owner) = (real.display(), real.metadata()?.uid());
         ensure!(
@@ -116,8 +121,62 @@ impl Site<'_> {
         if !directory.exists() {
             self.make_directory(directory)?;
         }
+        self.check_mounts()?;
+        self.keep_outdated()?;
         self.begin_rebuild()?;
         self.shell("find . -mindepth 1 -maxdepth 1 -exec rm -rf --one-file-system {} +", &[])
+    }
+
+    /// A rename would take such a volume along, and a clone cannot replace it.
+    fn check_mounts(&self) -> Result<()> {
+        let real = fs::canonicalize(&self.properties.data)?;
+        let mut points = mountinfo::own()?.into_iter().map(|mount| mount.point);
+        if let Some(point) = points.find(|point| point.starts_with(&real) && *point != real) {
+            bail!(
+                "a clone cannot replace the volume at {}: unmount it, also in fstab",
+                point.display()
+            );
+        }
+        Ok(())
+    }
+
+    fn outdated(&self) -> Option<PathBuf> {
+        Some(
+            fs::canonicalize(&self.properties.data).ok()?.with_added_extension("wolfpack-outdated"),
+        )
+    }
+
+    /// If the primary is lost during a clone, this copy is all that is left.
+    fn keep_outdated(&self) -> Result<()> {
+        let real = fs::canonicalize(&self.properties.data)?;
+        // The rename fails for a mount point, and if the copy from before a failed clone is still kept.
+        if let Some(kept) = self.outdated().filter(|_| real.join(self.stamp_name()).exists())
+            && fs::rename(&real, &kept).is_ok()
+        {
+            eprintln!("the outdated copy stays in {} until the new one works", kept.display());
+            self.make_directory(&real)?;
+        }
+        Ok(())
+    }
+
+    /// Begins to delete the outdated copy, if there is one.
+    pub(crate) fn delete_outdated(&self) -> Result<Option<Tool>> {
+        let Some(kept) = self.outdated().filter(|kept| kept.exists()) else { return Ok(None) };
+        eprintln!("deleting {}", kept.display());
+        let mut command = Command::new("rm");
+        command.args(["-rf", "--one-file-system"]).arg(kept);
+        Tool::start(command).map(Some)
+    }
+
+    /// Gives up the outdated copy before a clone fills the disk.
+    pub(crate) fn make_room(&self) -> Result<()> {
+        if disk::room(&self.properties.data)
+            .is_some_and(|(free, all)| free < all / 100 * FREE_PERCENT_MIN)
+            && let Some(deletion) = self.delete_outdated()?
+        {
+            deletion.finish(|_| Ok(()))?;
+        }
+        Ok(())
     }
 
     fn make_directory(&self, path: &Path) -> Result<()> {
@@ -152,31 +211,5 @@ impl Site<'_> {
             lines.fold(0, |sum, line| crc32c::crc32c_append(sum, line.as_bytes()))
         };
         all.filter(counts).flat_map(fs::read_to_string).map(sum).fold(0, u32::wrapping_add)
-    }
-}
-
-/// Writes to the data's disk now and then: a server answers from memory while its commits hang.
-#[derive(Debug)]
-pub(crate) struct DiskProbe(Arc<Mutex<Instant>>);
-
-impl DiskProbe {
-    pub(crate) fn start(directory: PathBuf) -> Self {
-        let written = Arc::new(Mutex::new(Instant::now()));
-        let theirs = Arc::clone(&written);
-        std::thread::spawn(move || {
-            loop {
-                let write =
-                    |dir: File| dir.set_modified(SystemTime::now()).and_then(|()| dir.sync_all());
-                if !directory.exists() || File::open(&directory).and_then(write).is_ok() {
-                    *lock(&theirs) = Instant::now();
-                }
-                std::thread::sleep(PROBE);
-            }
-        });
-        Self(written)
-    }
-
-    pub(crate) fn concern(&self) -> Option<String> {
-        (lock(&self.0).elapsed() > 3 * PROBE).then(|| "the disk of its data takes no writes".into())
     }
 }

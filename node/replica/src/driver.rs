@@ -1,10 +1,13 @@
 //! Drives the keeper of a built-in server: looks, takes its steps, and reports. An error that leaves this
 //! module ends the program, and so fails the instance.
 
+mod report;
+mod successors;
 mod watch;
 
-use std::net::{IpAddr, Ipv4Addr, TcpListener, TcpStream};
+use std::net::{IpAddr, Ipv4Addr, TcpListener};
 use std::process::Child;
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
@@ -17,17 +20,20 @@ use wolfpack_types::replica::{PASSWORD_VALUE, Record, Role};
 use wolfpack_types::tree::{Precondition, Transaction};
 use wolfpack_types::{NodeId, Rules};
 
+use self::successors::Successors;
 use self::watch::Run;
 use crate::cluster::{Cluster, Report};
-use crate::copy::{DiskProbe, wall_s};
-use crate::engine::{Engine, Site};
+use crate::copy::disk::DiskProbe;
+use crate::copy::wall_s;
+use crate::engine::{Engine, Finding, Site};
 use crate::inbox::Inbox;
-use crate::process::{Stopwatch, Tool};
+use crate::process::{Stopwatch, Tool, wait};
 
 const TICK: Duration = Duration::from_millis(200);
 /// How long a primary may take to stop while a good standby waits to take over, and any other server.
 const HURRY: Duration = Duration::from_secs(3);
 const LEISURE: Duration = Duration::from_mins(2);
+const RESTART: Duration = Duration::from_secs(5);
 /// A failed clone has burdened the primary, so the pause doubles up to this.
 const PAUSE_MAX: Duration = Duration::from_mins(10);
 
@@ -37,19 +43,28 @@ struct Driver<'a> {
     engine: Box<dyn Engine + 'a>,
     keeper: Keeper,
     data: Data,
+    /// The data has a stamp, but counts as foreign (R7).
+    is_set_back: bool,
+    /// Why the copy was last found not to follow.
+    finding: Finding,
     server: Server,
     process: Option<Child>,
     run: Run,
+    successors: Successors,
     /// Under way, with the version of the record at its beginning.
     proof: Option<(u64, Tool)>,
     proven: Option<u64>,
     /// Before the next rebuild.
     pause: (Stopwatch, Duration),
+    /// Since the server has refused to start, while there was no primary to compare its copy with.
+    refused: Option<Stopwatch>,
     /// Why the last step has failed.
     trouble: Option<String>,
     report: Report,
     /// Since the slowly changing parts of the report were renewed.
     renewed: Stopwatch,
+    /// Since the age in the report was.
+    aged: Stopwatch,
     disk: DiskProbe,
 }
 
@@ -62,10 +77,14 @@ pub(crate) fn run(
     let account = &properties.account;
     let user =
         User::from_name(account)?.with_context(|| format!("this node has no user '{account}'"))?;
-    let site = Site { setup, properties, inbox, user, password: password(&mut cluster, inbox)? };
+    let password = password(&mut cluster, inbox)?;
+    let age = cluster.view.report(setup.node).map_or(0, |report| report.age);
+    let site = Site { setup, properties, inbox, user, password, age: Arc::new(age.into()) };
     let engine = site.engine();
     let mut driver = Driver {
-        data: site.data(engine.sign())?,
+        data: Data::None,
+        is_set_back: false,
+        finding: Finding::Unknown,
         site: &site,
         cluster,
         engine,
@@ -73,11 +92,14 @@ pub(crate) fn run(
         server: Server::Stopped,
         process: None,
         run: Run::default(),
+        successors: Successors::default(),
         proof: None,
         proven: None,
         pause: Default::default(),
+        refused: None,
         trouble: None,
-        report: Report::default(),
+        report: Report { age, ..Report::default() },
+        aged: Stopwatch::default(),
         renewed: Stopwatch::default(),
         disk: DiskProbe::start(properties.data.clone()),
     };
@@ -128,14 +150,15 @@ impl Driver<'_> {
                 (p.report.streams_from, p.report.lineage) == (Some(me), Some(record.copies.lineage))
             })
         };
-        let wanted = self.site.inbox.state().is_wanted();
+        let standbys = self.run.look.standbys.iter().copied().filter(follows).collect();
+        let wanted = self.site.inbox.state().is_wanted() && !self.run.is_behind;
         let sight = Sight {
             record,
             wanted,
             data: self.data,
             server: self.server,
             source: self.source(&record),
-            standbys: self.run.look.standbys.iter().copied().filter(follows).collect(),
+            standbys: self.successors.choose(&mut self.cluster, &self.site.setup.group, standbys),
             proven: self.proven,
         };
         let step = self.keeper.next(&sight);
@@ -150,10 +173,11 @@ impl Driver<'_> {
     /// Writes the first record. Stamped data shows that there was one, which a restore has taken away.
     fn begin(&mut self) -> Result<bool> {
         self.stop()?;
-        self.data = self.site.data(self.engine.sign())?;
+        self.read_data()?;
         self.report(None);
         if self.site.properties.first != self.site.setup.node_name
             || matches!(self.data, Data::Stamped(_))
+            || self.is_set_back
         {
             return Ok(false);
         }
@@ -173,19 +197,16 @@ impl Driver<'_> {
         serves.then_some(peer.id)
     }
 
-    /// On the best network that works.
     fn address(&self, node: NodeId) -> Result<IpAddr> {
-        let (peer, port) = (
-            self.cluster.view.peer(node).context("the primary is gone")?,
-            self.site.properties.port,
-        );
-        let answers = |&ip: &IpAddr| {
-            TcpStream::connect_timeout(&(ip, port).into(), Duration::from_millis(500)).is_ok()
-        };
-        let address = peer.report.addresses.iter().copied().find(answers);
-        address.with_context(|| {
-            format!("it does not reach TCP port {port} of node {}: check the firewall", peer.name)
-        })
+        self.site.address(self.cluster.view.peer(node).context("the primary is gone")?)
+    }
+
+    fn read_data(&mut self) -> Result<()> {
+        let data = self.site.data(self.engine.sign())?;
+        self.is_set_back =
+            matches!(data, Data::Stamped(_)) && self.site.is_set_back(self.engine.is_backup())?;
+        self.data = if self.is_set_back { Data::Foreign } else { data };
+        Ok(())
     }
 
     /// Remembers why a step has failed that is tried again.
@@ -199,7 +220,10 @@ impl Driver<'_> {
     /// Returns whether the step is done.
     fn take(&mut self, step: Step, record: &Record) -> Result<bool> {
         match step {
-            Step::Adopt => self.stamp(record)?,
+            Step::Adopt => self.engine.adopt().and_then(|()| self.stamp(record))?,
+            Step::Start if self.refused.as_mut().is_some_and(|at| at.elapsed() < RESTART) => {
+                return Ok(false);
+            }
             Step::Start => self.start()?,
             Step::Stop => self.stop()?,
             Step::Follow(node) => return Ok(self.follow(node)),
@@ -218,8 +242,12 @@ impl Driver<'_> {
             Step::Promote if !self.run.is_up() => return Ok(false),
             Step::Promote => {
                 self.site.inbox.state().health.promoted = true;
-                self.engine.promote().context("promoting it")?;
-                (self.server, self.trouble) = (Server::Primary { waits_for: None }, None);
+                if let Err(e) = self.engine.promote() {
+                    self.hand_back(record)?;
+                    return Err(e.context("promoting it"));
+                }
+                self.server = Server::Primary { waits_for: None };
+                (self.trouble, self.run.stalls) = (None, None);
                 self.site.inbox.answer(true, None);
             }
             Step::WaitFor(waits_for) => {
@@ -229,16 +257,32 @@ impl Driver<'_> {
             }
             Step::Prove(node) => return self.prove(node, record.standing.version),
             Step::Rewind(node) | Step::Clone(node) => {
-                return self.rebuild(node, step == Step::Rewind(node), record);
+                let rewinds = step == Step::Rewind(node) && self.finding != Finding::Gap;
+                return self.rebuild(node, rewinds, record);
             }
         }
         Ok(true)
     }
 
+    /// R8. A copy whose keeper does not run would be worse than another attempt with this one.
+    fn hand_back(&mut self, record: &Record) -> Result<()> {
+        let has_ended =
+            self.process.as_mut().is_some_and(|p| wait(p, HURRY).is_ok_and(|end| end.is_some()));
+        self.cluster.refresh(self.site.inbox);
+        let other = self.keeper.way_back(record).and_then(|node| self.cluster.view.peer(node));
+        if let Some(other) = other.filter(|peer| peer.report.lineage == Some(record.copies.lineage))
+            && has_ended
+            && self.engine.has_stayed_standby()
+        {
+            let primary = other.id;
+            self.take(Step::Record { primary, standby: None }, record)?;
+        }
+        Ok(())
+    }
+
     fn stamp(&mut self, record: &Record) -> Result<()> {
         self.site.stamp(record.copies.lineage).context("stamping its data")?;
-        self.data = Data::Stamped(record.copies.lineage);
-        Ok(())
+        self.read_data()
     }
 
     fn start(&mut self) -> Result<()> {
@@ -265,8 +309,9 @@ impl Driver<'_> {
             let hurries = matches!(self.server, Server::Primary { waits_for: Some(_) });
             self.engine.stop(&mut process, if hurries { HURRY } else { LEISURE })?;
         }
-        (self.server, self.run) = (Server::Stopped, Run::default());
+        self.server = Server::Stopped;
         self.site.inbox.state().health.promoted = false;
+        std::mem::take(&mut self.run).ageing.finish();
         Ok(())
     }
 
@@ -301,8 +346,9 @@ impl Driver<'_> {
         self.check_port()?;
         let prepared = self.address(node).and_then(|source| {
             self.engine.reach(source)?;
-            if self.data != Data::Stamped(record.copies.lineage) {
-                self.site.set_aside()?;
+            match self.data == Data::Stamped(record.copies.lineage) {
+                true => self.engine.release(!rewinds)?,
+                false => self.site.set_aside()?,
             }
             Ok(source)
         });
@@ -315,7 +361,7 @@ impl Driver<'_> {
             (Role::Rebuilding, false, None);
         self.cluster.publish(&self.report);
         let outcome = self.fetch(source, rewinds, record);
-        self.data = self.site.data(self.engine.sign())?;
+        self.read_data()?;
         self.pause = (Stopwatch::default(), (2 * self.pause.1).min(PAUSE_MAX));
         Ok(self.note(outcome))
     }

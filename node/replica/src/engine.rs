@@ -5,9 +5,11 @@ mod postgresql;
 mod redis;
 
 use std::fs;
-use std::net::IpAddr;
+use std::net::{IpAddr, TcpStream};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command};
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
@@ -35,28 +37,74 @@ pub(crate) struct Look {
     /// Of a primary: those that receive its log, and for which commits could wait.
     pub(crate) standbys: Vec<NodeId>,
     pub(crate) streams: bool,
-    /// Changes while a standby applies its log.
+    /// Changes with its data.
     pub(crate) position: String,
     pub(crate) lag_bytes: u64,
+    /// Somebody else has told it to stop. Nothing else is known then.
+    pub(crate) is_stopping: bool,
     pub(crate) concern: Option<String>,
 }
+
+/// Why a copy does not follow a primary that it reaches.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Finding {
+    /// The copy has left the primary's history.
+    Diverged,
+    /// The primary no longer has the log that the copy needs next.
+    Gap,
+    /// The copy is further on in the primary's own history.
+    Ahead,
+    /// Replication has ended with an error that says nothing about the data.
+    Interrupted,
+    Unknown,
+}
+
+/// Checks what only the next failure would otherwise show. Runs in a thread; its error is a warning.
+pub(crate) type Audit = Box<dyn FnOnce() -> Result<()> + Send>;
 
 /// [`wolfpack_replica::keeper::Step`] says what each step must achieve.
 pub(crate) trait Engine {
     /// A file that every data directory has.
     fn sign(&self) -> &'static str;
+    /// Whether the data is a backup or clone on which no server has run yet.
+    fn is_backup(&self) -> bool {
+        false
+    }
+    /// A person has chosen this data.
+    fn adopt(&self) -> Result<()> {
+        Ok(())
+    }
     /// Returns the command that runs the server as a standby.
     fn prepare(&mut self) -> Result<Command>;
     fn look(&mut self, peers: &[Peer]) -> Result<Look>;
     /// Logs in to the primary as a standby would.
     fn reach(&self, source: IpAddr) -> Result<()>;
     fn follow(&mut self, source: IpAddr) -> Result<()>;
+    /// Compares the copy with the primary (R6). `runs`: its own server has not exited.
+    fn examine(&mut self, _source: IpAddr, _runs: bool) -> Result<Finding> {
+        Ok(Finding::Unknown)
+    }
+    /// Whether its restart has lost writes that the server of another good copy still has (R7).
+    fn is_behind(&mut self, _other: &Peer) -> bool {
+        false
+    }
+    fn audit(&self) -> Option<Audit> {
+        None
+    }
     fn promote(&mut self) -> Result<()>;
+    /// Whether the data proves that the server, which has ended, never opened for writes (R8).
+    fn has_stayed_standby(&self) -> bool {
+        false
+    }
     fn wait_for(&mut self, standby: Option<NodeId>) -> Result<()>;
     /// Returns a command whose success is the proof.
     fn proof(&self, standby: NodeId) -> Command;
     /// After `limit` it need not be orderly.
     fn stop(&mut self, server: &mut Child, limit: Duration) -> Result<()>;
+    /// Saves what only the stopped copy has. Fails if a rewind or clone would do harm, or could not succeed.
+    fn release(&mut self, _clones: bool) -> Result<()> {
+        Ok(())
+    }
     /// Returns the command that rewinds the stopped copy, if this kind of server has one.
     fn rewind(&mut self, _source: IpAddr) -> Result<Option<Command>> {
         Ok(None)
@@ -74,6 +122,8 @@ pub(crate) struct Site<'a> {
     pub(crate) user: User,
     /// Hexadecimal digits.
     pub(crate) password: String,
+    /// The highest age of its copy that this keeper has written, or a former one has reported.
+    pub(crate) age: Arc<AtomicU64>,
 }
 
 impl Site<'_> {
@@ -83,6 +133,18 @@ impl Site<'_> {
             replica::Engine::Mariadb => Box::new(mariadb::Mariadb::new(self)),
             replica::Engine::Redis => Box::new(redis::Redis::new(self)),
         }
+    }
+
+    /// Of another server, on the best network that works.
+    pub(crate) fn address(&self, peer: &Peer) -> Result<IpAddr> {
+        let port = self.properties.port;
+        let answers = |&ip: &IpAddr| {
+            TcpStream::connect_timeout(&(ip, port).into(), Duration::from_millis(500)).is_ok()
+        };
+        let address = peer.report.addresses.iter().copied().find(answers);
+        address.with_context(|| {
+            format!("it does not reach TCP port {port} of node {}: check the firewall", peer.name)
+        })
     }
 
     /// A program beside the server's, or in PATH.
@@ -128,8 +190,13 @@ impl Site<'_> {
 
     /// Runs a command whose time grows with the data, and shows its last line meanwhile.
     pub(crate) fn rebuild(&self, doing: &str, command: Command) -> Result<()> {
+        self.attend(doing, Tool::start(command)?)
+    }
+
+    fn attend(&self, doing: &str, tool: Tool) -> Result<()> {
         let (mut time, mut due) = (Stopwatch::default(), Duration::ZERO);
-        let done = Tool::start(command)?.finish(|tool| {
+        let done = tool.finish(|tool| {
+            self.make_room()?;
             let mut state = self.inbox.state();
             if time.elapsed() >= due {
                 due += PROGRESS;

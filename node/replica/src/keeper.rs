@@ -9,7 +9,7 @@ use wolfpack_types::{NodeId, Rule, Rules};
 pub enum Data {
     /// Nothing, or the remains of a rewind or clone that was interrupted.
     None,
-    /// A database that no keeper of this resource has made.
+    /// A database that no keeper of this resource has made, or a copy that was set back (R7).
     Foreign,
     /// A whole copy of this lineage.
     Stamped(u64),
@@ -61,12 +61,20 @@ pub enum Step {
     Clone(NodeId),
 }
 
+/// A node besides `me` whose copy is good.
+#[must_use]
+pub fn other_good(record: &Record, me: NodeId) -> Option<NodeId> {
+    [record.primary(), record.standby()].into_iter().flatten().find(|&node| node != me)
+}
+
 #[derive(Debug)]
 pub struct Keeper {
     me: NodeId,
     rules: Rules,
     /// The version of its last record, if that was confirmed. No earlier one can then still arrive.
     own: Option<u64>,
+    /// The other good copy of the record that its last one has replaced for a promotion.
+    displaced: Option<NodeId>,
     /// The copy cannot follow the primary.
     stuck: bool,
     rewound: bool,
@@ -75,7 +83,7 @@ pub struct Keeper {
 impl Keeper {
     #[must_use]
     pub const fn new(me: NodeId, rules: Rules) -> Self {
-        Self { me, rules, own: None, stuck: false, rewound: false }
+        Self { me, rules, own: None, displaced: None, stuck: false, rewound: false }
     }
 
     /// A [`Step::Record`] is confirmed.
@@ -98,10 +106,11 @@ impl Keeper {
         (self.stuck, self.rewound) = (false, true);
     }
 
-    /// Whether only a clone is left to try.
+    /// R8: the node whose copy may be recorded as the good one, after a promotion that has provably
+    /// acknowledged nothing. The server must have ended.
     #[must_use]
-    pub const fn has_rebuilt(&self) -> bool {
-        self.rewound
+    pub fn way_back(&self, record: &Record) -> Option<NodeId> {
+        self.displaced.filter(|_| self.own == Some(record.standing.version))
     }
 
     /// The next step; none if there is nothing to do.
@@ -128,6 +137,8 @@ impl Keeper {
         // A standby that runs may be recorded as good without knowing it.
         if matches!(step, Some(Step::Record { .. } | Step::Start)) {
             self.own = None;
+            self.displaced = other_good(&s.record, self.me)
+                .filter(|_| matches!(s.server, Server::Standby { .. }));
         }
         step
     }

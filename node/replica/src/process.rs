@@ -11,8 +11,8 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
 const SLICE_MS: u8 = 10;
-/// Of a program's output, so much of the end is kept.
-const OUTPUT_BYTES_MAX: usize = 64 << 10;
+/// Of a program's output, so much of the end is kept: the history of 20,000 timelines.
+const OUTPUT_BYTES_MAX: usize = 1 << 20;
 /// How long a short command or a query may take.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(30);
 /// The line that ends an answer in a [`Session`].

@@ -218,7 +218,7 @@ pub fn hunt(mutant: &Mutant) -> Option<Violation> {
         Found::MirrorSeeds(seeds) => {
             seeds.clone().find_map(|seed| mirror::run(seed, &rules, false).violation)
         }
-        Found::Replicas => (0..5000).find_map(|seed| replica::run(seed, &rules).err()),
+        Found::Replicas => (0..5000).find_map(|seed| replica::run(seed, &rules, None).err()),
         Found::Guests => (0..2000).find_map(|seed| guest::run(seed, &rules).err()),
         Found::Scene(name) => scenes::Scene::named(name)?.play(&rules, false).violation,
         Found::NotHere(_) => None,

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeSet;
 
-use wolfpack_replica::keeper::{Data, Keeper, Server, Sight, Step};
+use wolfpack_replica::keeper::{Data, Keeper, Server, Sight, Step, other_good};
 use wolfpack_types::replica::Record;
 use wolfpack_types::{NodeId, Rule, Rules};
 
@@ -16,6 +16,15 @@ const CALM_STEPS: u32 = 2000;
 const GOOD_COPIES: &str = "P10.36 a good copy has every acknowledged commit";
 const ONE_PRIMARY: &str = "P10.37 a commit is acknowledged only on top of all earlier ones";
 const HEALS: &str = "P10.38 a primary and a good standby return without a person";
+
+/// A mutant of the driver: what it fails to see in the data.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Overlooked {
+    /// R7: a backup has replaced the copy.
+    Restore,
+    /// R8: the server has acknowledged a commit before its promotion failed.
+    Commit,
+}
 
 struct Node {
     id: NodeId,
@@ -36,6 +45,7 @@ struct Node {
 
 struct World<'a> {
     rules: &'a Rules,
+    overlooked: Option<Overlooked>,
     dice: Dice,
     calm: bool,
     record: Record,
@@ -57,7 +67,7 @@ fn place(node: NodeId) -> usize {
 ///
 /// # Errors
 /// An invariant is broken.
-pub fn run(seed: u64, rules: &Rules) -> Result<(), Violation> {
+pub fn run(seed: u64, rules: &Rules, overlooked: Option<Overlooked>) -> Result<(), Violation> {
     let mut dice = Dice::new(seed, 0);
     let ids: Vec<NodeId> = (1..=dice.pick(&[2, 2, 3])).flat_map(NodeId::new).collect();
     let record = Record::chosen(None, ids[0], 0, 0);
@@ -77,6 +87,7 @@ pub fn run(seed: u64, rules: &Rules) -> Result<(), Violation> {
     let nodes = ids.iter().map(node).collect();
     let mut world = World {
         rules,
+        overlooked,
         dice,
         calm: false,
         record,
@@ -95,9 +106,11 @@ pub fn run(seed: u64, rules: &Rules) -> Result<(), Violation> {
 impl World<'_> {
     fn step(&mut self, now: u32) -> Result<(), Violation> {
         let n = self.dice.index(self.nodes.len());
+        let mut good = [self.record.primary(), self.record.standby()].into_iter().flatten();
+        let fittest = good.find(|&node| self.is_whole(node));
         let node = &mut self.nodes[n];
         if self.calm {
-            (node.wanted, node.is_cut_off) = (self.record.primary() == Some(node.id), false);
+            (node.wanted, node.is_cut_off) = (fittest == Some(node.id), false);
         }
         match self.dice.range(0, 39) {
             0 if !self.calm => self.fault(n),
@@ -114,10 +127,14 @@ impl World<'_> {
             }
             11..=15 => self.stream(n),
             16..=20 => self.acknowledge(n)?,
-            21.. => self.turn(n),
+            21.. => self.turn(n, now),
             _ => {}
         }
-        let mut good = self.nodes.iter().filter(|node| self.record.is_good(node.id));
+        // Only a choice starts a copy that is known to be set back.
+        let mut good = self
+            .nodes
+            .iter()
+            .filter(|node| self.record.is_good(node.id) && node.data != Data::Foreign);
         good.try_for_each(|node| {
             holds(GOOD_COPIES, node.data != Data::None && self.has_all(node), node.id)
         })
@@ -126,6 +143,39 @@ impl World<'_> {
     fn has_all(&self, node: &Node) -> bool {
         let mut log = node.log.iter();
         self.acknowledged.iter().all(|commit| log.any(|own| own == commit))
+    }
+
+    fn is_whole(&self, node: NodeId) -> bool {
+        self.nodes[place(node)].data == Data::Stamped(self.record.copies.lineage)
+    }
+
+    /// Replaces a copy by an older state of itself, unless the cluster would then need a person.
+    fn restore(&mut self, n: usize) {
+        let other = other_good(&self.record, self.nodes[n].id);
+        if !self.late.is_empty() || !other.is_some_and(|other| self.is_whole(other)) {
+            return;
+        }
+        let node = &mut self.nodes[n];
+        node.log.truncate(node.log.len() / 2);
+        if self.overlooked != Some(Overlooked::Restore) {
+            node.data = Data::Foreign;
+        }
+    }
+
+    /// The server dies before or after it has opened for writes, and its keeper ends.
+    fn fail_promotion(&mut self, n: usize, seen: Record, now: u32) {
+        let (has_opened, node) = (self.dice.permille(500), &mut self.nodes[n]);
+        (node.server, node.proven) = (Server::Stopped, None);
+        if has_opened {
+            node.log.push(now);
+            self.acknowledged.insert(now);
+        }
+        if let Some(primary) = node.keeper.take().and_then(|keeper| keeper.way_back(&seen))
+            && (!has_opened || self.overlooked == Some(Overlooked::Commit))
+            && self.is_whole(primary)
+        {
+            self.take(n, Step::Record { primary, standby: None }, seen);
+        }
     }
 
     fn power_on(&mut self, n: usize) {
@@ -150,6 +200,9 @@ impl World<'_> {
                     (None, None, None, Vec::new());
                 if self.rules.holds(Rule::ReplicaStandby) {
                     node.server = Server::Stopped;
+                }
+                if self.dice.permille(200) {
+                    self.restore(n);
                 }
             }
             1..=4 => node.is_cut_off = self.dice.permille(200),
@@ -225,7 +278,7 @@ impl World<'_> {
         Ok(())
     }
 
-    fn turn(&mut self, n: usize) {
+    fn turn(&mut self, n: usize, now: u32) {
         let &Node { id, seen, wanted, data, server, proven, .. } = &self.nodes[n];
         let is_current = |node: &Node| {
             node.data == Data::Stamped(seen.copies.lineage)
@@ -241,7 +294,12 @@ impl World<'_> {
             seen.primary().filter(|&primary| self.source(n, primary).is_some_and(is_current));
         let sight = Sight { record: seen, wanted, data, server, source, standbys, proven };
         if let Some(step) = self.nodes[n].keeper.as_mut().and_then(|keeper| keeper.next(&sight)) {
-            self.take(n, step, seen);
+            match step {
+                Step::Promote if !self.calm && self.dice.permille(100) => {
+                    self.fail_promotion(n, seen, now)
+                }
+                _ => self.take(n, step, seen),
+            }
         }
     }
 

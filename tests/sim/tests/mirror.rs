@@ -2,6 +2,7 @@
 
 use wolfpack_sim::Rules;
 use wolfpack_sim::mirror::{Tally, run};
+use wolfpack_sim::replica::Overlooked;
 
 #[test]
 fn mirrors_hold_in_random_runs() {
@@ -29,8 +30,17 @@ fn replicated_servers_hold_in_random_runs() {
     let seeds =
         std::env::var("WOLFPACK_REPLICA_SEEDS").map_or(1000, |count| count.parse().unwrap());
     for seed in 0..seeds {
-        wolfpack_sim::replica::run(seed, &Rules::ALL)
+        wolfpack_sim::replica::run(seed, &Rules::ALL, None)
             .unwrap_or_else(|found| panic!("seed {seed}: {found}"));
+    }
+}
+
+#[test]
+fn a_driver_that_overlooks_a_restore_or_a_commit_loses_commits() {
+    for overlooked in [Overlooked::Restore, Overlooked::Commit] {
+        let run = |seed| wolfpack_sim::replica::run(seed, &Rules::ALL, Some(overlooked)).err();
+        let found = (0..1000).find_map(run);
+        assert!(found.is_some_and(|found| found.invariant.starts_with("P10.36")), "{overlooked:?}");
     }
 }
 

@@ -55,3 +55,8 @@ fn says(lab: &Lab, line: &str, words: &str) -> Result<()> {
 fn run_all(lab: &Lab, lines: &[&str]) -> Result<()> {
     lines.iter().try_for_each(|line| run(lab, line).map(drop))
 }
+
+fn logged(lab: &Lab, node: &str, words: &str) -> usize {
+    let log = std::fs::read(lab.node(node).dir().join("guard.log")).unwrap_or_default();
+    String::from_utf8_lossy(&log).matches(words).count()
+}

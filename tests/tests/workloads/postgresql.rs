@@ -1,6 +1,8 @@
 //! PostgreSQL through its traps, and through random faults. Clients write to the cluster's address and to
 //! every node's own, so a second server that acknowledges shows as a lost commit.
 
+mod daily_work;
+
 use std::collections::BTreeSet;
 use std::fs;
 use std::net::Ipv4Addr;
@@ -19,7 +21,7 @@ use wolfpack_lab::replicated::{
 };
 use wolfpack_sim::draw::Dice;
 
-use crate::{eventually, on_stage, run_all, says};
+use crate::{eventually, logged, on_stage, run_all, says};
 
 fn with_database(nodes: u8, test: impl FnOnce(&mut Lab, Commits) -> Result<()>) -> Result<()> {
     on_stage(nodes, &bin(), |stage| {
@@ -69,11 +71,6 @@ fn signal(lab: &Lab, node: &str, words: &str, signal: Signal) -> Result<()> {
         .min()
         .with_context(|| format!("no {words} on {node}"))?;
     Ok(kill(Pid::from_raw(pid), signal)?)
-}
-
-fn logged(lab: &Lab, node: &str, words: &str) -> usize {
-    let log = fs::read(lab.node(node).dir().join("guard.log")).unwrap_or_default();
-    String::from_utf8_lossy(&log).matches(words).count()
 }
 
 /// Waits until the node logs these words once more than before `cause`.
@@ -243,6 +240,7 @@ fn neither_a_reader_nor_a_stalled_process_deceives_the_keeper() -> Result<()> {
 #[test]
 fn a_copy_is_rewound_if_it_can_be_and_else_cloned() -> Result<()> {
     with_database(2, |lab, commits| {
+        sql(lab, cluster_address(), "REVOKE CONNECT ON DATABASE postgres FROM PUBLIC")?;
         // Late in a segment, which the diverged copy then spends its time streaming.
         sql(lab, cluster_address(), "SELECT pg_switch_wal()")?;
         sql(
@@ -274,7 +272,12 @@ fn a_copy_is_rewound_if_it_can_be_and_else_cloned() -> Result<()> {
             sql(lab, cluster_address(), text)?;
         }
         until_logged(lab, "b", "cloning from", |lab| run(lab, "node resume b").map(drop))?;
-        settled(lab, &commits).map(drop)
+        settled(lab, &commits)?;
+        ensure!(logged(lab, "b", "the outdated copy stays") == 1);
+        eventually("the outdated copy to go", || {
+            ensure!(!lab.node("b").own_files().join("data.wolfpack-outdated").exists());
+            Ok(())
+        })
     })
 }
 
@@ -319,6 +322,10 @@ fn an_outdated_copy_waits_for_a_choice_which_keeps_the_other_data() -> Result<()
 #[test]
 fn a_third_instance_becomes_the_standby() -> Result<()> {
     with_database(3, |lab, commits| {
+        for (owners, standby) in [("a,b", 1), ("a,c", 2)] {
+            run(lab, &format!("resource set address --possible-owners {owners}"))?;
+            serves(lab, |all| all[standby].replica.is_some_and(|r| r.good))?;
+        }
         lab.power_cut("a")?;
         serves(lab, |all| all[1..].iter().all(|i| i.replica.is_some_and(|r| r.good)))?;
         lab.start("a")?;

@@ -7,7 +7,7 @@ use wolfpack_lab::lab::{Lab, cluster_address};
 use wolfpack_lab::network::Wire;
 use wolfpack_lab::replicated::{POSTGRESQL, bin, client, create, run, serves, sql, whole};
 
-use crate::{eventually, on_stage, run_all, says};
+use crate::{eventually, logged, on_stage, run_all, says};
 
 const AGENTS: &str = "/usr/lib/ocf/resource.d/heartbeat";
 /// Agents take the names of nodes for those of hosts.
@@ -20,6 +20,10 @@ mariadb-install-db --defaults-file=my.cnf --datadir="$PWD/data" --skip-test-db -
 /// Debian's server is in the package of the tools, under another name.
 const REDIS: &str = r#"mkdir data; ln -s /usr/bin/redis-check-rdb redis-server
 printf '%s\n' 'requirepass lab' 'masterauth lab' "dir $DIR/data" 'repl-diskless-sync-delay 0' > redis.conf; chown -R redis ."#;
+const MARIADB_REPLICA: &str =
+    "replica engine=mariadb first=a data=$DIR/data config=$DIR/my.cnf account=daemon";
+const REDIS_REPLICA: &str =
+    "replica engine=redis first=a data=$DIR/data config=$DIR/redis.conf program=$DIR/redis-server";
 /// Node b gets a copy of a's database, with the configuration in it.
 const COPIED: &str = r#"[ $NODE = a ] || cp -a ../../a/local/data .
 cp postgresql.conf data; echo "listen_addresses = '*'
@@ -41,6 +45,10 @@ fn psql(lab: &Lab, address: Ipv4Addr, number: Option<u32>) -> Result<String> {
 }
 
 fn mariadb(lab: &Lab, address: Ipv4Addr, number: Option<u32>) -> Result<String> {
+    mariadb_sql(lab, address, &statement(number))
+}
+
+fn mariadb_sql(lab: &Lab, address: Ipv4Addr, text: &str) -> Result<String> {
     client(
         lab,
         &[
@@ -52,7 +60,7 @@ fn mariadb(lab: &Lab, address: Ipv4Addr, number: Option<u32>) -> Result<String> 
             "lab",
             &format!("-h{address}"),
             "-e",
-            &statement(number),
+            text,
         ],
     )
 }
@@ -132,15 +140,49 @@ fn takes_over(
 
 #[test]
 fn built_in_mariadb() -> Result<()> {
-    let resource =
-        "replica engine=mariadb first=a data=$DIR/data config=$DIR/my.cnf account=daemon";
-    takes_over("/usr/bin/mariadb-dump", &[MARIADB], resource, mariadb, ALL)
+    takes_over("/usr/bin/mariadb-dump", &[MARIADB], MARIADB_REPLICA, mariadb, ALL)
+}
+
+#[test]
+fn mariadb_is_cloned_for_other_data_but_not_for_a_backup() -> Result<()> {
+    on_stage(2, "/usr/bin/mariadb-dump", |stage| {
+        create(stage, MARIADB, MARIADB_REPLICA)?;
+        let (lab, count) = (&stage.lab, &mut 0);
+        let on_standby = |text| mariadb_sql(lab, lab.node("b").address(Wire::Public), text);
+        whole(lab)?;
+        on_standby("STOP SLAVE SQL_THREAD")?;
+        says(lab, "status", "its replication was stopped")?;
+        // Longer than any finding takes.
+        on_standby("DO SLEEP(15); START SLAVE SQL_THREAD")?;
+        replicates(lab, mariadb, count)?;
+        ensure!(logged(lab, "b", "cloning from") == 1);
+        on_standby("SET sql_log_bin = 0; DROP TABLE t")?;
+        replicates(lab, mariadb, count)?;
+        ensure!(logged(lab, "b", "cloning from") == 2);
+        std::fs::write(
+            lab.node("a").own_files().join("data/mariadb_upgrade_info"),
+            "10.5.1-MariaDB",
+        )?;
+        says(lab, "status", "run mariadb-upgrade")
+    })
 }
 
 #[test]
 fn built_in_redis() -> Result<()> {
-    let resource = "replica engine=redis first=a data=$DIR/data config=$DIR/redis.conf program=$DIR/redis-server";
-    takes_over("/usr/bin/redis-cli", &[REDIS], resource, redis, ALL)
+    takes_over("/usr/bin/redis-cli", &[REDIS], REDIS_REPLICA, redis, ALL)
+}
+
+#[test]
+fn a_restarted_redis_does_not_empty_its_standby() -> Result<()> {
+    on_stage(2, "/usr/bin/redis-cli", |stage| {
+        create(stage, &format!("{REDIS}\necho 'save \"\"' >> redis.conf"), REDIS_REPLICA)?;
+        let (lab, count) = (&stage.lab, &mut 0);
+        for _ in 0..2 {
+            whole(lab).and_then(|_| replicates(lab, redis, count))?;
+            run_all(lab, &["group offline shop --wait", "group online shop"])?;
+        }
+        replicates(lab, redis, count)
+    })
 }
 
 #[test]

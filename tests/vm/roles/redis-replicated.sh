@@ -1,5 +1,5 @@
 # like redis
 options() { echo "--from a"; }
 everywhere() {
-    echo 'requirepass secret' >> "/etc/$server/$server.conf"
+    printf '%s\n' 'requirepass secret' 'save ""' >> "/etc/$server/$server.conf"
 }

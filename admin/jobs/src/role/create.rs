@@ -449,7 +449,11 @@ impl Plan<'_> {
             let says = format!("copy the last changes{then}{}", role.changes);
             steps.push(Step::run(source, says, Script::FinishCopy));
         }
-        let start = self.online("start the application in the group".into(), self.start(requests));
+        let mut says = "start the application in the group".to_owned();
+        if !role.replicated.is_empty() && !role.changes.is_empty() {
+            says += &format!(", and {}", role.changes);
+        }
+        let start = self.online(says, self.start(requests));
         steps.extend([
             self.offline(),
             start.undone_by(self.deletion()),

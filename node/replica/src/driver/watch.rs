@@ -1,25 +1,30 @@
-//! Watches the server, and reports what it finds to the monitor and to the cluster.
+//! Watches the server, and finds out why a standby does not follow.
 
 use std::net::IpAddr;
+use std::process::ExitStatus;
+use std::thread::JoinHandle;
 use std::time::Duration;
 
-use anyhow::{Result, bail, ensure};
-use wolfpack_replica::keeper::{Data, Server};
+use anyhow::{Context, Result, bail, ensure};
+use wolfpack_replica::keeper::{Server, other_good};
 use wolfpack_types::kinds::replica::Engine;
-use wolfpack_types::replica::{Record, Role};
+use wolfpack_types::replica::Record;
 
 use super::Driver;
-use crate::engine::{LOOK, Look};
-use crate::process::Stopwatch;
+use crate::copy::age::Ageing;
+use crate::engine::{Finding, LOOK, Look};
+use crate::process::{Stopwatch, Tool};
 
 /// A server that has not answered for so long has failed.
 const SILENCE: Duration = Duration::from_mins(1);
 /// A PostgreSQL standby may admit no connection until it is promoted, so that is tried after this time.
 const STARTING: Duration = Duration::from_secs(30);
-/// How long a standby may fail to follow before a rewind, before a clone, and while it does not answer.
-const STUCK: [Duration; 3] =
-    [Duration::from_secs(2), Duration::from_secs(10), Duration::from_mins(30)];
-const RENEWAL: Duration = Duration::from_secs(5);
+/// How long a standby may fail to follow before its copy is examined, and the same while it does not answer.
+const STALL: Duration = Duration::from_secs(2);
+const SILENT_STALL: Duration = Duration::from_mins(30);
+/// A gap counts after so many examinations without progress, because an archive may fill it.
+const GAP_FINDINGS: u32 = 5;
+const AUDIT: Duration = Duration::from_secs(10);
 
 /// What is known of the server since its start.
 #[derive(Debug, Default)]
@@ -27,16 +32,33 @@ pub(super) struct Run {
     pub(super) look: Look,
     has_answered: bool,
     /// Why it does not answer now, and for how long.
-    silence: Option<(String, Duration)>,
+    pub(super) silence: Option<(String, Duration)>,
     source: Option<IpAddr>,
     age: Stopwatch,
-    /// Since a standby last made progress.
+    /// Since a standby last made progress or was examined.
     stalled: Stopwatch,
+    examinations: u32,
+    /// Why a standby does not follow, although its copy is not rebuilt.
+    pub(super) stalls: Option<&'static str>,
+    has_streamed: bool,
+    /// Another good copy has what this server's restart has lost.
+    pub(super) is_behind: bool,
+    pub(super) ageing: Ageing,
+    /// Of the copy that a clone has replaced.
+    deletion: Option<Tool>,
+    /// The audit under way, and the time since the last one began.
+    audit: (Option<JoinHandle<Result<()>>>, Stopwatch),
+    /// What the last audit has found.
+    pub(super) audited: Option<String>,
 }
 
 impl Run {
     pub(super) fn is_up(&mut self) -> bool {
         self.has_answered || self.age.elapsed() > STARTING
+    }
+
+    fn end_stall(&mut self) {
+        (self.stalled, self.examinations, self.stalls) = Default::default();
     }
 
     pub(super) fn follows(&mut self, source: IpAddr) {
@@ -46,23 +68,20 @@ impl Run {
 
 impl Driver<'_> {
     pub(super) fn watch(&mut self, record: &Record) -> Result<()> {
-        let (me, engine) = (self.site.setup.node, self.site.properties.engine);
+        let me = self.site.setup.node;
         let Some(process) = &mut self.process else {
             // Its disk may have been mounted meanwhile.
-            self.data = self.site.data(self.engine.sign())?;
-            return Ok(());
+            return self.read_data();
         };
         if let Some(status) = process.try_wait()? {
-            // PostgreSQL refuses to start once it knows that it has left the primary's history.
-            let has_diverged =
-                engine == Engine::Postgresql && !self.run.has_answered && status.code().is_some();
-            let may_rebuild = !record.is_good(me) && !self.keeper.has_rebuilt();
-            ensure!(has_diverged && may_rebuild, "the server has exited ({status})");
-            self.keeper.is_stuck();
-            return self.stop();
+            return self.has_exited(status, record);
         }
         let began = std::time::Instant::now();
         match self.engine.look(&self.cluster.view.peers) {
+            Ok(look) if look.is_stopping => {
+                self.stop()?;
+                bail!("the server was stopped past the cluster; drain its node instead");
+            }
             Ok(look) => {
                 if look.is_primary != matches!(self.server, Server::Primary { .. }) {
                     if record.primary() != Some(me) {
@@ -72,8 +91,9 @@ impl Driver<'_> {
                 }
                 if look.streams || look.position != self.run.look.position || !self.run.has_answered
                 {
-                    self.run.stalled = Stopwatch::default();
+                    self.run.end_stall();
                 }
+                self.run.ageing.observe(self.site, &look.position);
                 (self.run.look, self.run.has_answered, self.run.silence) = (look, true, None);
             }
             Err(e) => {
@@ -88,6 +108,67 @@ impl Driver<'_> {
             }
         }
         self.watch_standby(record);
+        self.watch_restarted(record);
+        self.audit();
+        self.delete_outdated()
+    }
+
+    /// PostgreSQL refuses to start once it knows that it has left the primary's history. It does the same
+    /// for a typo in its configuration, which no rebuild would mend.
+    fn has_exited(&mut self, status: ExitStatus, record: &Record) -> Result<()> {
+        let exited = format!("the server has exited ({status})");
+        let refuses = self.site.properties.engine == Engine::Postgresql && !self.run.has_answered;
+        ensure!(refuses && !record.is_good(self.site.setup.node), exited);
+        self.stop()?;
+        let source =
+            self.source(record).context("there is no primary").and_then(|node| self.address(node));
+        match source.and_then(|source| self.engine.examine(source, false)) {
+            Ok(Finding::Diverged) => self.condemn(Finding::Diverged),
+            Ok(_) => bail!(exited),
+            Err(e) => {
+                self.refused = Some(Stopwatch::default());
+                self.note(Err(e.context(exited + ", and its copy cannot be examined")));
+            }
+        }
+        Ok(())
+    }
+
+    fn condemn(&mut self, finding: Finding) {
+        match finding {
+            Finding::Gap => eprintln!("the primary no longer has the log that this copy needs"),
+            _ => eprintln!("this copy does not fit the primary's history"),
+        }
+        self.finding = finding;
+        self.keeper.is_stuck();
+    }
+
+    fn watch_restarted(&mut self, record: &Record) {
+        let me = self.site.setup.node;
+        let may_be_promoted = record.is_good(me) && matches!(self.server, Server::Standby { .. });
+        let other = other_good(record, me).and_then(|node| self.cluster.view.peer(node));
+        self.run.is_behind = may_be_promoted
+            && !self.run.has_streamed
+            && other.is_some_and(|other| self.engine.is_behind(other));
+    }
+
+    fn audit(&mut self) {
+        let Run { audit: (thread, since), audited, look, .. } = &mut self.run;
+        if let Some(ended) = thread.take_if(|thread| thread.is_finished()) {
+            *audited = ended.join().ok().and_then(Result::err).map(|e| format!("{e:#}"));
+        }
+        // Until a promotion, the server may lack the cluster's login.
+        let is_due =
+            since.elapsed() > AUDIT && (look.is_primary || look.streams || audited.is_some());
+        if is_due && thread.is_none() {
+            (*thread, *since) = (self.engine.audit().map(std::thread::spawn), Stopwatch::default());
+        }
+    }
+
+    fn delete_outdated(&mut self) -> Result<()> {
+        if self.run.look.streams && !std::mem::replace(&mut self.run.has_streamed, true) {
+            self.run.deletion = self.site.delete_outdated()?;
+        }
+        self.run.deletion.take_if(|tool| !matches!(tool.poll(), Ok(None)));
         Ok(())
     }
 
@@ -105,85 +186,40 @@ impl Driver<'_> {
             (self.trouble, self.pause.1) = (None, Duration::ZERO);
         }
         if record.is_good(self.site.setup.node) || self.source(record) != Some(node) {
-            self.run.stalled = Stopwatch::default();
+            self.run.end_stall();
         }
-        let engine = self.site.properties.engine;
-        let clones = self.keeper.has_rebuilt() || engine != Engine::Postgresql;
         if self.run.stalled.elapsed()
-            < STUCK[if self.run.silence.is_some() { 2 } else { usize::from(clones) }]
+            < if self.run.silence.is_some() { SILENT_STALL } else { STALL }
         {
             return;
         }
+        let examined = self.address(node).and_then(|address| self.examine(address));
         self.run.stalled = Stopwatch::default();
-        let had_trouble = self.trouble.is_some();
-        let reached = self.address(node).and_then(|address| {
-            self.engine.reach(address)?;
-            if self.run.source != Some(address) {
-                self.server = Server::Standby { follows: None };
-            } else if !had_trouble && engine != Engine::Redis {
-                // Redis resynchronises by itself. The others get time after a way has come back.
-                self.keeper.is_stuck();
-            }
-            Ok(())
-        });
-        self.note(reached);
+        self.note(examined);
     }
 
-    pub(super) fn report(&mut self, record: Option<&Record>) {
-        let is_current = record.is_some_and(|r| self.data == Data::Stamped(r.copies.lineage));
-        let is_named = record.is_some_and(|r| r.is_good(self.site.setup.node));
-        let (report, look) = (&mut self.report, &self.run.look);
-        (report.shown.role, report.streams_from) = match self.server {
-            Server::Stopped => (Role::Stopped, None),
-            Server::Standby { follows } => (Role::Standby, follows.filter(|_| look.streams)),
-            Server::Primary { .. } => (Role::Primary, None),
+    fn examine(&mut self, source: IpAddr) -> Result<()> {
+        self.engine.reach(source)?;
+        let finding = match self.run.source == Some(source) {
+            true => self.engine.examine(source, true)?,
+            false => Finding::Interrupted,
         };
-        report.shown.eligible = self.data != Data::None;
-        report.shown.may_lose = self.site.properties.engine != Engine::Postgresql;
-        report.lineage = record.filter(|_| is_current).map(|r| r.copies.lineage);
-        if self.renewed.elapsed() > RENEWAL {
-            self.renewed = Stopwatch::default();
-            report.shown.lag_bytes =
-                if look.lag_bytes < 1 << 20 { 0 } else { 1 << look.lag_bytes.ilog2() };
-            report.configuration = self.site.configuration();
+        self.run.examinations += 1;
+        let lasts = self.run.examinations >= GAP_FINDINGS || self.run.silence.is_some();
+        match finding {
+            Finding::Diverged => self.condemn(finding),
+            Finding::Gap if lasts => self.condemn(finding),
+            Finding::Interrupted => self.server = Server::Standby { follows: None },
+            Finding::Ahead => {
+                self.run.stalls = Some(
+                    "its copy is further on than the primary's: take the group offline, and choose the copy to keep",
+                )
+            }
+            Finding::Gap | Finding::Unknown => {
+                self.run.stalls =
+                    lasts.then_some("it does not follow the primary yet: see the server's log")
+            }
         }
-        let (is_good, is_primary) = (is_current && is_named, report.shown.role == Role::Primary);
-        self.site.inbox.answer(is_primary, (!is_good).then_some("this node has no good copy"));
-        let is_ready =
-            self.run.look.streams || is_good && self.process.is_some() && self.run.is_up();
-        let (is_known, concern) =
-            (self.cluster.publish(&self.report), self.concern(record, is_named));
-        let health = &mut self.site.inbox.state().health;
-        health.ready |= is_ready && is_known;
-        health.concern = concern;
-    }
-
-    fn concern(&mut self, record: Option<&Record>, is_named: bool) -> Option<String> {
-        let source = record.and_then(|record| self.cluster.view.peer(self.source(record)?));
-        let Run { look, silence, .. } = &self.run;
-        let silence = silence.as_ref().filter(|(_, lasted)| *lasted >= LOOK);
-        let deleted =
-            self.process.as_ref().and_then(|process| wolfpack_os::deleted_program(process.id()));
-        let differs = source
-            .filter(|peer| look.streams && peer.report.configuration != self.report.configuration);
-        let lost = is_named && self.report.lineage.is_none();
-        let all = [
-            self.disk.concern(),
-            lost.then(|| {
-                format!("its copy is no longer in {}", self.site.properties.data.display())
-            }),
-            (!is_named && source.is_none())
-                .then(|| "it has no good copy, and waits for a primary".into()),
-            self.trouble.clone(),
-            silence.map(|(why, _)| format!("the server does not answer: {why}")),
-            look.concern.clone(),
-            differs.map(|peer| {
-                format!("its configuration files differ from those on node {}", peer.name)
-            }),
-            deleted.map(|path| {
-                format!("it runs from {path}, which was replaced; drain and resume the node")
-            }),
-        ];
-        all.into_iter().flatten().next()
+        Ok(())
     }
 }

@@ -4,11 +4,11 @@ use std::net::IpAddr;
 use std::process::{Child, Command};
 use std::time::Duration;
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 use nix::sys::signal::Signal;
 use wolfpack_types::NodeId;
 
-use super::{Engine, LOGIN, LOOK, Look, Site, field, number};
+use super::{Audit, Engine, Finding, LOGIN, LOOK, Look, Site, field, number};
 use crate::cluster::Peer;
 use crate::process::{END, PATIENCE, Session, Stopwatch, end, output, wait};
 
@@ -20,8 +20,8 @@ const FIXED: &str = "--read-only --skip-slave-start --event-scheduler=OFF --bind
     --rpl-semi-sync-master-enabled=0 --rpl-semi-sync-slave-enabled=0 --rpl-semi-sync-master-wait-no-slave=1 \
     --rpl-semi-sync-master-wait-point=AFTER_SYNC --rpl-semi-sync-master-timeout=4294967295 \
     --rpl-semi-sync-slave-kill-conn-timeout=1";
-const STATE: &str = "SELECT @@read_only AS standby; SHOW SLAVE STATUS; SELECT variable_value AS standbys \
-    FROM information_schema.global_status WHERE variable_name = 'RPL_SEMI_SYNC_MASTER_CLIENTS'";
+const STATE: &str = "SELECT @@read_only AS standby, @@gtid_binlog_pos AS position; SHOW SLAVE STATUS; \
+    SELECT variable_value AS standbys FROM information_schema.global_status WHERE variable_name = 'RPL_SEMI_SYNC_MASTER_CLIENTS'";
 /// The statement is logged, so it returns when the standby has it, and with it all earlier ones.
 const BARRIER: &str = "DROP VIEW IF EXISTS mysql.wolfpack_barrier";
 /// A dump of `$1` is loaded with `$2`; the rest are the dump's options.
@@ -29,6 +29,17 @@ const LOAD: &str = r#"set -o pipefail; "$1" --no-defaults "${@:4}" --all-databas
     --max-allowed-packet=1G --single-transaction --master-data --gtid --ignore-table=mysql.gtid_slave_pos |
     dd bs=1M status=progress | env -u MYSQL_PWD "$2" "$3" --binary-mode --max-allowed-packet=1G \
     --skip-ssl-verify-server-cert"#;
+/// The primary cannot send its log from the standby's position.
+const NO_SUCH_POSITION: u64 = 1236;
+/// Errors of a standby whose databases, tables, columns, keys, rows, users or GTIDs are not the primary's.
+const OTHER_DATA: [u64; 18] = [
+    1007, 1008, 1032, 1049, 1050, 1051, 1054, 1060, 1061, 1062, 1091, 1146, 1396, 1451, 1452, 1677,
+    1932, 1950,
+];
+/// Has the version of the system tables, under the second name before 11.0.
+const UPGRADED: [&str; 2] = ["mariadb_upgrade_info", "mysql_upgrade_info"];
+/// The server's own unit allows far more open files than a service has by default.
+const MORE_FILES: &str = r#"ulimit -n "$(ulimit -Hn)"; exec "$@""#;
 /// A start without recovery takes less.
 const START: Duration = Duration::from_secs(10);
 
@@ -36,11 +47,12 @@ pub(super) struct Mariadb<'a> {
     site: &'a Site<'a>,
     session: Session,
     is_primary: bool,
+    follows: bool,
 }
 
 impl<'a> Mariadb<'a> {
     pub(super) fn new(site: &'a Site<'a>) -> Self {
-        Self { site, session: Session::default(), is_primary: false }
+        Self { site, session: Session::default(), is_primary: false, follows: false }
     }
 
     fn defaults(&self) -> String {
@@ -122,7 +134,10 @@ impl Engine for Mariadb<'_> {
         let mut server = self.with_data(&self.site.properties.program);
         server.args(FIXED.split(' ')).arg(format!("--port={}", self.site.properties.port));
         server.arg(format!("--server-id={}", self.site.setup.node.get()));
-        Ok(server)
+        let mut raised = Command::new("sh");
+        raised.args(["-ec", MORE_FILES, "sh"]).arg(server.get_program()).args(server.get_args());
+        raised.env("HOME", &self.site.user.dir);
+        Ok(raised)
     }
 
     fn look(&mut self, peers: &[Peer]) -> Result<Look> {
@@ -131,8 +146,12 @@ impl Engine for Mariadb<'_> {
         // Any standby's acknowledgement counts, so of two neither is known to be good.
         let concern = match peers.len() > 1 || clients > 1 {
             true => Some("MariaDB can have only one standby".into()),
-            false => (!["", "0"].contains(&error))
-                .then(|| format!("it cannot apply the primary's log: error {error}")),
+            false if !["", "0"].contains(&error) => {
+                Some(format!("it cannot apply the primary's log: error {error}"))
+            }
+            false => (self.follows && field(&state, "Slave_SQL_Running") == "No").then(|| {
+                "its replication was stopped; unless a backup runs, use START SLAVE".into()
+            }),
         };
         let same_file = field(&state, "Master_Log_File") == field(&state, "Relay_Master_Log_File");
         let applied = if same_file { number(&state, "Exec_Master_Log_Pos") } else { 0 };
@@ -146,7 +165,8 @@ impl Engine for Mariadb<'_> {
             streams: ["Slave_IO_Running", "Slave_SQL_Running"]
                 .iter()
                 .all(|name| field(&state, name) == "Yes"),
-            position: String::new(),
+            position: field(&state, "position").into(),
+            is_stopping: false,
             lag_bytes: number(&state, "Read_Master_Log_Pos").saturating_sub(applied),
             concern,
         })
@@ -170,10 +190,44 @@ impl Engine for Mariadb<'_> {
              master_password = '{password}', master_use_gtid = slave_pos, master_connect_retry = 1, \
              master_heartbeat_period = 1{plain}; START SLAVE"
         );
-        self.sql(&change, PATIENCE).map(drop)
+        self.sql(&change, PATIENCE).map(|_| self.follows = true)
+    }
+
+    /// Threads that have stopped without an error are left to the person or backup that has stopped them.
+    fn examine(&mut self, _: IpAddr, _: bool) -> Result<Finding> {
+        let state = self.sql("SHOW SLAVE STATUS", LOOK)?;
+        Ok(match (number(&state, "Last_IO_Errno"), number(&state, "Last_SQL_Errno")) {
+            (NO_SUCH_POSITION, _) => Finding::Diverged,
+            (_, error) if OTHER_DATA.contains(&error) => Finding::Diverged,
+            (0, 0) if !field(&state, "Master_Host").is_empty() => Finding::Unknown,
+            _ => Finding::Interrupted,
+        })
+    }
+
+    fn audit(&self) -> Option<Audit> {
+        let (mut login, data) = (self.local(), self.site.properties.data.clone());
+        login.args(["-e", "SELECT @@version AS version"]);
+        Some(Box::new(move || {
+            let row = output(login).context("the cluster cannot log in again as root")?;
+            let series = |version: &str| version.split('.').take(2).collect::<Vec<_>>().join(".");
+            let server = series(field(&row, "version"));
+            let tables =
+                UPGRADED.iter().find_map(|name| std::fs::read_to_string(data.join(name)).ok());
+            ensure!(
+                tables.is_none_or(|tables| series(&tables) == server),
+                "its system tables are not those of MariaDB {server}: run mariadb-upgrade on its node"
+            );
+            Ok(())
+        }))
     }
 
     fn promote(&mut self) -> Result<()> {
+        // A backup may have stopped the SQL thread. Once both have stopped, a start deletes the relay log.
+        if !["", "No"]
+            .contains(&field(&self.sql("SHOW SLAVE STATUS", PATIENCE)?, "Slave_IO_Running"))
+        {
+            self.sql("START SLAVE SQL_THREAD", PATIENCE)?;
+        }
         self.sql("STOP SLAVE IO_THREAD", PATIENCE)?;
         loop {
             let state = self.sql("SHOW SLAVE STATUS", PATIENCE)?;

@@ -1,11 +1,13 @@
 //! Redis 7 and later, and Valkey. They acknowledge a write before they copy it, so a good copy is only
 //! a recent one.
 
+use std::fs;
 use std::net::{IpAddr, Ipv4Addr};
+use std::path::Path;
 use std::process::{Child, Command};
 use std::time::Duration;
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 use nix::sys::signal::Signal;
 use wolfpack_types::NodeId;
 
@@ -19,6 +21,11 @@ const SILENCE_S: u64 = 3;
 pub(super) struct Redis<'a> {
     site: &'a Site<'a>,
     session: Session,
+}
+
+/// How much of the stream of writes a server has. A snapshot keeps the number; an append-only file does not.
+fn offset(info: &str) -> u64 {
+    number(info, "master_repl_offset")
 }
 
 impl<'a> Redis<'a> {
@@ -53,6 +60,23 @@ impl<'a> Redis<'a> {
         )
     }
 
+    /// The server's unit would make the directory of its socket.
+    fn make_runtime_directory(&self) -> Result<()> {
+        let (user, config) =
+            (&self.site.user, fs::read(&self.site.properties.config).unwrap_or_default());
+        let directory = format!("/run/{}", user.name);
+        if String::from_utf8_lossy(&config).contains(&directory) && !Path::new(&directory).exists()
+        {
+            fs::create_dir_all(&directory)?;
+            std::os::unix::fs::lchown(
+                &directory,
+                Some(user.uid.as_raw()),
+                Some(user.gid.as_raw()),
+            )?;
+        }
+        Ok(())
+    }
+
     fn set_source(&mut self, source: &str) -> Result<()> {
         let answer = self.ask(&format!("REPLICAOF {source}"))?;
         ensure!(answer.starts_with("OK"), "{answer}");
@@ -68,6 +92,7 @@ impl Engine for Redis<'_> {
 
     fn prepare(&mut self) -> Result<Command> {
         *self = Self::new(self.site);
+        self.make_runtime_directory().context("making its directory in /run")?;
         let Site { properties, password, .. } = self.site;
         self.site.configure(&format!(
             "include \"{}\"\ndir \"{}\"\nport {}\nbind * -::*\ndaemonize no\nsupervised no\npidfile \"\"\n\
@@ -102,7 +127,8 @@ impl Engine for Redis<'_> {
             is_primary: field(&state, "role") == "master",
             standbys: peers.iter().filter(is_attached).map(|peer| peer.id).collect(),
             streams: field(&state, "master_link_status") == "up",
-            position: String::new(),
+            position: offset(&state).to_string(),
+            is_stopping: false,
             lag_bytes: number(&state, "slave_read_repl_offset")
                 .saturating_sub(number(&state, "slave_repl_offset")),
             concern: (!saves).then(|| "it cannot save its data: see its log".into()),
@@ -115,6 +141,16 @@ impl Engine for Redis<'_> {
 
     fn follow(&mut self, source: IpAddr) -> Result<()> {
         self.set_source(&format!("{source} {}", self.site.properties.port))
+    }
+
+    fn is_behind(&mut self, other: &Peer) -> bool {
+        let theirs = self
+            .site
+            .address(other)
+            .and_then(|ip| output(self.client(ip, &["INFO", "replication"])));
+        theirs.is_ok_and(|theirs| {
+            offset(&self.ask("INFO replication").unwrap_or_default()) < offset(&theirs)
+        })
     }
 
     fn promote(&mut self) -> Result<()> {

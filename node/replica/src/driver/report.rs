@@ -1,0 +1,99 @@
+//! Reports the state of the server and its copy to the monitor and to the cluster.
+
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+use wolfpack_replica::keeper::{Data, Server};
+use wolfpack_types::kinds::replica::Engine;
+use wolfpack_types::replica::{Record, Role};
+
+use super::Driver;
+use super::watch::Run;
+use crate::engine::LOOK;
+use crate::process::Stopwatch;
+
+const RENEWAL: Duration = Duration::from_secs(5);
+/// Each new age is an update of the cluster database.
+const AGE_RENEWAL: Duration = Duration::from_mins(1);
+
+impl Driver<'_> {
+    pub(super) fn report(&mut self, record: Option<&Record>) {
+        let is_current = record.is_some_and(|r| self.data == Data::Stamped(r.copies.lineage));
+        let is_named = record.is_some_and(|r| r.is_good(self.site.setup.node));
+        let (report, look) = (&mut self.report, &self.run.look);
+        (report.shown.role, report.streams_from) = match self.server {
+            Server::Stopped => (Role::Stopped, None),
+            Server::Standby { follows } => (Role::Standby, follows.filter(|_| look.streams)),
+            Server::Primary { .. } => (Role::Primary, None),
+        };
+        report.shown.eligible = self.data != Data::None && !self.run.is_behind;
+        report.shown.may_lose = self.site.properties.engine != Engine::Postgresql;
+        report.has_finding = self.run.audited.is_some();
+        report.lineage = record.filter(|_| is_current).map(|r| r.copies.lineage);
+        if self.renewed.elapsed() > RENEWAL {
+            self.renewed = Stopwatch::default();
+            report.shown.lag_bytes =
+                if look.lag_bytes < 1 << 20 { 0 } else { 1 << look.lag_bytes.ilog2() };
+            report.configuration = self.site.configuration();
+        }
+        if self.aged.elapsed() > AGE_RENEWAL {
+            (self.aged, report.age) = (Stopwatch::default(), self.site.age.load(Relaxed));
+        }
+        let (is_good, is_primary) = (is_current && is_named, report.shown.role == Role::Primary);
+        self.site.inbox.answer(
+            is_primary,
+            (!is_good || self.run.is_behind).then_some("this node has no good copy"),
+        );
+        let is_ready =
+            self.run.look.streams || is_good && self.process.is_some() && self.run.is_up();
+        let (is_known, concern) =
+            (self.cluster.publish(&self.report), self.concern(record, is_named));
+        let health = &mut self.site.inbox.state().health;
+        health.ready |= is_ready && is_known;
+        health.concern = concern;
+    }
+
+    fn concern(&mut self, record: Option<&Record>, is_named: bool) -> Option<String> {
+        let source = record.and_then(|record| self.cluster.view.peer(self.source(record)?));
+        let Run { look, silence, .. } = &self.run;
+        let silence = silence.as_ref().filter(|(_, lasted)| *lasted >= LOOK);
+        let deleted =
+            self.process.as_ref().and_then(|process| wolfpack_os::deleted_program(process.id()));
+        // The status shows the warning of one instance, and a mistake on the primary matters more.
+        let differs = source
+            .filter(|peer| !peer.report.has_finding)
+            .filter(|peer| look.streams && peer.report.configuration != self.report.configuration);
+        let lost = is_named && self.report.lineage.is_none();
+        let all = [
+            self.disk.concern(),
+            (self.is_set_back && source.is_none()).then(|| {
+                format!(
+                    "{} was restored to an earlier state, which is used only if you choose it",
+                    self.site.properties.data.display()
+                )
+            }),
+            self.run.is_behind.then(|| {
+                "its restart may have lost writes, so the other good copy is to be the primary"
+                    .into()
+            }),
+            lost.then(|| {
+                format!("its copy is no longer in {}", self.site.properties.data.display())
+            }),
+            (!is_named && source.is_none())
+                .then(|| "it has no good copy, and waits for a primary".into()),
+            self.trouble.clone(),
+            silence.map(|(why, _)| format!("the server does not answer: {why}")),
+            look.concern.clone(),
+            self.run.stalls.map(Into::into),
+            self.run.ageing.concern(),
+            self.run.audited.clone(),
+            differs.map(|peer| {
+                format!("its configuration files differ from those on node {}", peer.name)
+            }),
+            deleted.map(|path| {
+                format!("it runs from {path}, which was replaced; drain and resume the node")
+            }),
+        ];
+        all.into_iter().flatten().next()
+    }
+}

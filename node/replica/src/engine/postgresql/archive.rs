@@ -1,0 +1,125 @@
+//! Archives what a former primary has not. No standby does, and the new primary takes those segments for
+//! archived, so no restore could pass them.
+
+use std::collections::VecDeque;
+use std::process::Command;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, ensure};
+
+use super::Postgresql;
+use crate::engine::Engine;
+use crate::process::Tool;
+
+const STATUS: &str = "pg_wal/archive_status";
+/// `$1` is the command for the file whose status is `$2`. A person may have given that file up.
+const ARCHIVE: &str = r#"cd "$PGDATA"; [ -e "$2.ready" ] || exit 0; sh -c "$1"; mv "$2.ready" "$2.done"; sync "${2%/*}""#;
+const RETRY: Duration = Duration::from_secs(10);
+
+#[derive(Debug, Default)]
+pub(super) struct Backlog {
+    /// The user's `archive_command`.
+    template: String,
+    files: VecDeque<String>,
+    /// Archives the first file.
+    running: Option<Tool>,
+    failure: Option<(String, Instant)>,
+}
+
+impl Backlog {
+    /// Keeps a standby from recycling the files.
+    pub(super) fn setting(&self) -> &'static str {
+        if self.files.is_empty() { "" } else { "wal_keep_size = 1000TB\n" }
+    }
+}
+
+fn expand(template: &str, file: &str) -> String {
+    let expand = |part: &str| part.replace("%p", "pg_wal/%f").replace("%f", file);
+    template.split("%%").map(expand).collect::<Vec<_>>().join("%")
+}
+
+fn failure(file: &str) -> String {
+    format!("the archive lacks {file} (to give that up, delete {STATUS}/{file}.ready)")
+}
+
+impl Postgresql<'_> {
+    /// Also writes the configuration.
+    pub(super) fn find_backlog(&mut self) -> Result<()> {
+        self.configure()?;
+        let names = self.list(STATUS);
+        let ready = names.iter().filter_map(|name| name.strip_suffix(".ready"));
+        let files: VecDeque<_> =
+            ready.filter(|file| self.has(&format!("pg_wal/{file}"))).map(String::from).collect();
+        if files.is_empty() || self.setting("archive_mode")? != "on" {
+            return Ok(());
+        }
+        if self.is_backup() && !self.has(super::RESTORING) {
+            // A rewind has copied the primary's own backlog.
+            return self.site.shell(r#"find "$1" -name '*.ready' -delete; sync "$1""#, &[STATUS]);
+        }
+        let template = self.setting("archive_command")?;
+        if !template.is_empty() {
+            self.backlog = Backlog { template, files, ..Backlog::default() };
+        }
+        self.configure()
+    }
+
+    fn archiver(&self, file: &str) -> Command {
+        let line = expand(&self.backlog.template, file);
+        let mut command =
+            self.tool("sh", &["-ec", ARCHIVE, "sh", &line, &format!("{STATUS}/{file}")]);
+        command.env_remove("PGPASSWORD");
+        command
+    }
+
+    /// Goes on without waiting, and returns why the last attempt has failed.
+    pub(super) fn archive_next(&mut self) -> Option<String> {
+        // A server that follows nobody yet may be promoted again.
+        let file = self.backlog.files.front().filter(|_| self.source.is_some())?.clone();
+        if self.backlog.failure.as_ref().is_none_or(|(_, at)| at.elapsed() > RETRY)
+            && let Err(e) = self.poll_archiver(&file)
+        {
+            self.backlog.failure = Some((format!("{}: {e:#}", failure(&file)), Instant::now()));
+        }
+        self.backlog.failure.as_ref().map(|(why, _)| why.clone())
+    }
+
+    fn poll_archiver(&mut self, file: &str) -> Result<()> {
+        let mut tool =
+            self.backlog.running.take().map_or_else(|| Tool::start(self.archiver(file)), Ok)?;
+        let Some(status) = tool.poll()? else {
+            self.backlog.running = Some(tool);
+            return Ok(());
+        };
+        ensure!(status.success(), "archive_command: {} ({status})", tool.last_lines(1));
+        self.backlog.failure = None;
+        self.backlog.files.pop_front();
+        if self.backlog.files.is_empty() { self.reload() } else { Ok(()) }
+    }
+
+    /// Before a rewind or clone deletes the files.
+    pub(super) fn archive_all(&mut self) -> Result<()> {
+        while let Some(file) = self.backlog.files.front().cloned() {
+            // Many commands refuse a file that an interrupted one has begun.
+            let tool = self
+                .backlog
+                .running
+                .take()
+                .map_or_else(|| Tool::start(self.archiver(&file)), Ok)?;
+            self.site.attend("archiving", tool).with_context(|| failure(&file))?;
+            self.backlog.files.pop_front();
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn placeholders_are_replaced_as_by_the_server() {
+        assert_eq!(
+            super::expand("cp %p /a/$(date +%%f)/%%%f", "01"),
+            "cp pg_wal/01 /a/$(date +%f)/%01"
+        );
+    }
+}

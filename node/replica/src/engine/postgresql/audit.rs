@@ -1,0 +1,45 @@
+//! Tries what a restart, a failover or a clone will need. The open connections would hide its loss.
+
+use std::net::Ipv4Addr;
+
+use anyhow::{Context, bail};
+
+use super::Postgresql;
+use crate::engine::Audit;
+use crate::process::output;
+
+/// Begins each row, because the server's warnings are in the output too.
+const FOUND: &str = "found: ";
+const FINDINGS: &str = "SELECT format('the server would not start again: line %s of pg_hba.conf: %s', line_number, error) \
+        FROM pg_hba_file_rules WHERE error IS NOT NULL \
+    UNION ALL SELECT format('the unused replication slot %L keeps all log on this standby: drop it there', slot_name) \
+        FROM pg_replication_slots s WHERE pg_is_in_recovery() AND NOT active AND restart_lsn IS NOT NULL \
+        AND to_jsonb(s) ->> 'synced' IS DISTINCT FROM 'true' \
+    UNION ALL SELECT format('%s has %s, so a failover can lose its commits', \
+            coalesce('role ' || nullif(setrole, 0)::regrole, 'database ' || quote_ident(datname), 'every role'), setting) \
+        FROM pg_db_role_setting LEFT JOIN pg_database d ON d.oid = setdatabase, unnest(setconfig) setting \
+        WHERE NOT pg_is_in_recovery() AND setting ~* '^synchronous_commit=(off|false|no|0|local|remote_write)$'";
+
+impl Postgresql<'_> {
+    pub(super) fn checks(&self) -> Audit {
+        let (mut configuration, mut local) = (self.server(), self.local());
+        configuration.args(["-C", "port", "--log_line_prefix="]);
+        local.arg(format!("-cSELECT '{FOUND}' || text FROM ({FINDINGS}) found (text) LIMIT 1"));
+        let standby = self.replication(Ipv4Addr::LOCALHOST.into(), "IDENTIFY_SYSTEM");
+        let tablespace = self.tablespace();
+        Box::new(move || {
+            output(configuration).context(
+                "its configuration has an error, so commits may hang when the standby is lost",
+            )?;
+            let rows = output(local).context("the cluster cannot log in again")?;
+            output(standby).context("no standby could log in")?;
+            if let Some(finding) = rows.lines().find_map(|row| row.strip_prefix(FOUND)) {
+                bail!("{finding}");
+            }
+            match tablespace {
+                Some(path) => bail!("a clone cannot replace the tablespace in {}", path.display()),
+                None => Ok(()),
+            }
+        })
+    }
+}
