@@ -46,9 +46,26 @@ impl Site<'_> {
             .is_ok_and(|path| Path::new(&path) == self.properties.data)
     }
 
+    /// The note of a rebuild that has not ended.
+    pub(crate) fn unfinished_rebuild(&self) -> Option<PathBuf> {
+        self.is_being_rebuilt().then(|| self.rebuild_note())
+    }
+
+    fn end_rebuild(&self) -> Result<()> {
+        if self.rebuild_note().exists() {
+            fs::remove_file(self.rebuild_note())?;
+            File::open(&self.setup.state_dir)?.sync_all()?;
+        }
+        Ok(())
+    }
+
     /// `sign`: a file that every database of this kind has.
     pub(crate) fn data(&self, sign: &str) -> Result<Data> {
         let directory = &self.properties.data;
+        // A rebuild removes the stamp first, so a person has put this copy back.
+        if self.is_being_rebuilt() && directory.join(self.stamp_name()).exists() {
+            self.end_rebuild()?;
+        }
         if self.is_being_rebuilt() || !directory.join(sign).try_exists()? {
             return Ok(Data::None);
         }
@@ -71,11 +88,7 @@ impl Site<'_> {
         self.renew_age()?;
         let text = format!("{} {lineage}", self.setup.definition);
         self.shell(r#"echo "$2" > "$1"; sync "$1" ."#, &[&self.stamp_name(), &text])?;
-        if self.rebuild_note().exists() {
-            fs::remove_file(self.rebuild_note())?;
-            File::open(&self.setup.state_dir)?.sync_all()?;
-        }
-        Ok(())
+        self.end_rebuild()
     }
 
     /// From now until its stamp, the copy counts as ruined.
@@ -179,7 +192,7 @@ impl Site<'_> {
         Ok(())
     }
 
-    fn make_directory(&self, path: &Path) -> Result<()> {
+    pub(crate) fn make_directory(&self, path: &Path) -> Result<()> {
         fs::create_dir_all(path)?;
         std::os::unix::fs::lchown(
             path,
@@ -187,7 +200,7 @@ impl Site<'_> {
             Some(self.user.gid.as_raw()),
         )?;
         File::open(path.with_file_name(""))?.sync_all()?;
-        self.shell("chmod 700 .; sync .", &[])
+        self.shell(r#"chmod 700 "$1"; sync "$1""#, &[&path.to_string_lossy()])
     }
 
     /// A checksum of the configuration files, without their comments.

@@ -113,15 +113,10 @@ fn reuse_process_number(lab: &Lab, node: &str) -> Result<()> {
 /// Starts the node, and cuts its power again while it rebuilds its copy.
 fn interrupt_rebuild(lab: &mut Lab, node: &str) -> Result<()> {
     lab.power_on(node)?;
-    let state = lab.node(node).dir().join("state");
+    let data = lab.node(node).own_files().join("data");
+    let stamp = data.join(if node == "a" { "wolfpack-copy.1" } else { "wolfpack-copy.2" });
     wolfpack_lab::clock::wait_for("a rebuild", wolfpack_lab::replicated::PATIENCE, || {
-        let mut files =
-            fs::read_dir(&state).into_iter().flatten().flatten().map(|file| file.path());
-        files
-            .find(|path| {
-                path.extension().is_none() && path.to_string_lossy().contains("rebuilding-")
-            })
-            .ok_or_else(String::new)
+        if stamp.exists() { Err("the copy has its stamp".into()) } else { Ok(()) }
     })?;
     lab.power_cut(node).map(drop)
 }

@@ -66,6 +66,9 @@ impl Driver<'_> {
         let lost = is_named && self.report.lineage.is_none();
         let all = [
             self.disk.concern(),
+            self.site.unfinished_rebuild().filter(|_| self.data == Data::None && source.is_none()).map(|note| {
+                format!("its rebuild waits for a primary; if you have restored a backup instead, delete {}", note.display())
+            }),
             (self.is_set_back && source.is_none()).then(|| {
                 format!(
                     "{} was restored to an earlier state, which is used only if you choose it",
@@ -73,7 +76,7 @@ impl Driver<'_> {
                 )
             }),
             self.run.is_behind.then(|| {
-                "its restart may have lost writes, so the other good copy is to be the primary"
+                "its restart may have lost writes, so it is not promoted unless the node of the other good copy is drained"
                     .into()
             }),
             lost.then(|| {

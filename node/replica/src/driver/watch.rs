@@ -200,22 +200,26 @@ impl Driver<'_> {
 
     fn examine(&mut self, source: IpAddr) -> Result<()> {
         self.engine.reach(source)?;
-        let finding = match self.run.source == Some(source) {
-            true => self.engine.examine(source, true)?,
-            false => Finding::Interrupted,
-        };
+        if self.run.source != Some(source) {
+            self.server = Server::Standby { follows: None };
+            return Ok(());
+        }
+        let finding = self.engine.examine(source, true)?;
         self.run.examinations += 1;
         let lasts = self.run.examinations >= GAP_FINDINGS || self.run.silence.is_some();
         match finding {
             Finding::Diverged => self.condemn(finding),
             Finding::Gap if lasts => self.condemn(finding),
-            Finding::Interrupted => self.server = Server::Standby { follows: None },
+            // Each attempt fetches the log again, so the pause doubles.
+            Finding::Interrupted if self.run.examinations.is_power_of_two() => {
+                self.server = Server::Standby { follows: None }
+            }
             Finding::Ahead => {
                 self.run.stalls = Some(
                     "its copy is further on than the primary's: take the group offline, and choose the copy to keep",
                 )
             }
-            Finding::Gap | Finding::Unknown => {
+            Finding::Gap | Finding::Interrupted | Finding::Unknown => {
                 self.run.stalls =
                     lasts.then_some("it does not follow the primary yet: see the server's log")
             }

@@ -31,10 +31,10 @@ const LOAD: &str = r#"set -o pipefail; "$1" --no-defaults "${@:4}" --all-databas
     --skip-ssl-verify-server-cert"#;
 /// The primary cannot send its log from the standby's position.
 const NO_SUCH_POSITION: u64 = 1236;
-/// Errors of a standby whose databases, tables, columns, keys, rows, users or GTIDs are not the primary's.
-const OTHER_DATA: [u64; 18] = [
-    1007, 1008, 1032, 1049, 1050, 1051, 1054, 1060, 1061, 1062, 1091, 1146, 1396, 1451, 1452, 1677,
-    1932, 1950,
+/// Errors of a standby whose schema, rows, users or GTIDs are not the primary's, or that has a crashed table.
+const OTHER_DATA: [u64; 29] = [
+    1007, 1008, 1032, 1034, 1049, 1050, 1051, 1054, 1060, 1061, 1062, 1091, 1133, 1141, 1146, 1194,
+    1195, 1304, 1305, 1359, 1360, 1396, 1451, 1452, 1537, 1539, 1677, 1932, 1950,
 ];
 /// Has the version of the system tables, under the second name before 11.0.
 const UPGRADED: [&str; 2] = ["mariadb_upgrade_info", "mysql_upgrade_info"];

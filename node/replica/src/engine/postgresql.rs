@@ -394,7 +394,11 @@ impl Engine for Postgresql<'_> {
 
     /// A fast stop waits for every standby, also for one that is cut off.
     fn stop(&mut self, server: &mut Child, limit: Duration) -> Result<()> {
-        end(server, &[(Signal::SIGINT, limit), (Signal::SIGQUIT, PATIENCE)])
+        // Until a server has set its handlers, it ignores the signal if its parents do.
+        let mut signals: Vec<_> =
+            (0..limit.as_secs()).map(|_| (Signal::SIGINT, Duration::from_secs(1))).collect();
+        signals.push((Signal::SIGQUIT, PATIENCE));
+        end(server, &signals)
     }
 
     fn release(&mut self, clones: bool) -> Result<()> {

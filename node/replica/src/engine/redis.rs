@@ -144,13 +144,12 @@ impl Engine for Redis<'_> {
     }
 
     fn is_behind(&mut self, other: &Peer) -> bool {
-        let theirs = self
-            .site
-            .address(other)
-            .and_then(|ip| output(self.client(ip, &["INFO", "replication"])));
-        theirs.is_ok_and(|theirs| {
-            offset(&self.ask("INFO replication").unwrap_or_default()) < offset(&theirs)
-        })
+        let ask = |ip| output(self.client(ip, &["INFO", "replication", "persistence"]));
+        let Ok(theirs) = self.site.address(other).and_then(ask) else { return false };
+        let own = self.ask("INFO replication persistence").unwrap_or_default();
+        // A server knows its offset only when it has loaded its data.
+        field(&own, "aof_enabled") != "1"
+            && (field(&theirs, "loading") == "1" || offset(&own) < offset(&theirs))
     }
 
     fn promote(&mut self) -> Result<()> {

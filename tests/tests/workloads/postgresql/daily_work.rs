@@ -1,7 +1,5 @@
 //! What administrators do to PostgreSQL: backups, restores, typos, an archive, and a stop by hand.
 
-use std::fs;
-
 use anyhow::{Result, ensure};
 use nix::sys::signal::Signal;
 use wolfpack_lab::lab::{Lab, cluster_address};
@@ -37,6 +35,16 @@ fn a_restored_copy_does_not_replace_the_complete_one() -> Result<()> {
         settled(lab, &commits)?;
         run_all(lab, &["group offline shop --wait", "group offline db --wait"])?;
         sh(lab, "a", "rm -r data; mv backup data")?;
+        // As if a clone had been under way.
+        let data = lab.node("a").give_own_files()?.join("data");
+        sh(
+            lab,
+            "a",
+            &format!(
+                "cd ../state; printf %s {} > $(echo age-* | sed s/age/rebuilding/)",
+                data.display()
+            ),
+        )?;
         // A copy of the stopped server has no label that gives it away.
         sh(lab, "b", "cp -a data backup")?;
         run_all(lab, &["group online db", "group online shop"])?;
@@ -123,21 +131,19 @@ fn a_former_primary_completes_the_archive() -> Result<()> {
             "archive_command = 'test ! -e ../archive/%f && cp %p ../archive/%f'" >> postgresql.conf"#;
         ["a", "b"].iter().try_for_each(|node| sh(lab, node, broken))?;
         run_all(lab, &["group online db", "group online shop"])?;
-        for is_rewound in [false, true] {
-            let primary = settled(lab, &commits)?;
-            let segment =
-                ask(lab, "INSERT INTO t VALUES (-1); SELECT pg_walfile_name(pg_switch_wal() - 1)")?;
-            match is_rewound {
-                true => diverge(lab, primary).and_then(|()| lab.start(primary))?,
-                false => run(lab, "group move shop --wait").map(drop)?,
-            }
-            says(lab, "status", "the archive lacks")?;
-            sh(lab, primary, "install -d -o postgres archive")?;
-            let archived = lab.node(primary).own_files().join("archive").join(segment);
-            eventually("the segment", || Ok(fs::metadata(&archived)?))?;
-            says(lab, "status", "all is well")?;
-        }
-        Ok(())
+        let switch = "INSERT INTO t VALUES (-1); SELECT pg_walfile_name(pg_switch_wal() - 1)";
+        let (primary, segment) = (settled(lab, &commits)?, ask(lab, switch)?);
+        run(lab, "group move shop --wait")?;
+        says(lab, "status", "the archive lacks")?;
+        sh(lab, primary, "install -d -o postgres archive")?;
+        eventually("the segment", || sh(lab, primary, &format!("test -e archive/{segment}")))?;
+
+        // A broken archive does not hold up a rewind.
+        let (primary, segment) = (settled(lab, &commits)?, ask(lab, switch)?);
+        diverge(lab, primary).and_then(|()| lab.start(primary))?;
+        settled(lab, &commits)?;
+        says(lab, "status", "archive_command has refused the files")?;
+        sh(lab, primary, &format!("test -s data.wolfpack-unarchived/{segment}"))
     })
 }
 

@@ -2,19 +2,27 @@
 //! archived, so no restore could pass them.
 
 use std::collections::VecDeque;
+use std::path::PathBuf;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Result, ensure};
 
 use super::Postgresql;
 use crate::engine::Engine;
 use crate::process::Tool;
 
 const STATUS: &str = "pg_wal/archive_status";
-/// `$1` is the command for the file whose status is `$2`. A person may have given that file up.
-const ARCHIVE: &str = r#"cd "$PGDATA"; [ -e "$2.ready" ] || exit 0; sh -c "$1"; mv "$2.ready" "$2.done"; sync "${2%/*}""#;
+/// `$1` is the command for the file whose status is `$2`.
+const ARCHIVE: &str = r#"cd "$PGDATA"; sh -c "$1"; mv "$2.ready" "$2.done"; sync "${2%/*}""#;
+/// Copies the files to `$1`, and takes them off the server's list.
+const SET_ASIDE: &str = r#"cd "$PGDATA/pg_wal/archive_status"
+for status in *.ready; do [ ! -e "../${status%.ready}" ] || cp "../${status%.ready}" "$1/"; done
+sync -f "$1"; find . -name '*.ready' -delete; sync ."#;
 const RETRY: Duration = Duration::from_secs(10);
+/// A command may refuse a file for ever, as after a power cut in the middle of its copy. That must neither
+/// fill a standby's disk nor keep a copy from being rebuilt.
+const FAILURES_MAX: u32 = 60;
 
 #[derive(Debug, Default)]
 pub(super) struct Backlog {
@@ -24,6 +32,8 @@ pub(super) struct Backlog {
     /// Archives the first file.
     running: Option<Tool>,
     failure: Option<(String, Instant)>,
+    /// In a row.
+    failures: u32,
 }
 
 impl Backlog {
@@ -36,10 +46,6 @@ impl Backlog {
 fn expand(template: &str, file: &str) -> String {
     let expand = |part: &str| part.replace("%p", "pg_wal/%f").replace("%f", file);
     template.split("%%").map(expand).collect::<Vec<_>>().join("%")
-}
-
-fn failure(file: &str) -> String {
-    format!("the archive lacks {file} (to give that up, delete {STATUS}/{file}.ready)")
 }
 
 impl Postgresql<'_> {
@@ -79,22 +85,43 @@ impl Postgresql<'_> {
         if self.backlog.failure.as_ref().is_none_or(|(_, at)| at.elapsed() > RETRY)
             && let Err(e) = self.poll_archiver(&file)
         {
-            self.backlog.failure = Some((format!("{}: {e:#}", failure(&file)), Instant::now()));
+            self.backlog.failure =
+                Some((format!("the archive lacks {file}: {e:#}"), Instant::now()));
+            self.backlog.failures += 1;
         }
         self.backlog.failure.as_ref().map(|(why, _)| why.clone())
     }
 
     fn poll_archiver(&mut self, file: &str) -> Result<()> {
-        let mut tool =
-            self.backlog.running.take().map_or_else(|| Tool::start(self.archiver(file)), Ok)?;
+        let gives_up = self.backlog.failures >= FAILURES_MAX;
+        let mut tool = match self.backlog.running.take() {
+            Some(tool) => tool,
+            None if gives_up => self.set_backlog_aside()?,
+            None => Tool::start(self.archiver(file))?,
+        };
         let Some(status) = tool.poll()? else {
             self.backlog.running = Some(tool);
             return Ok(());
         };
-        ensure!(status.success(), "archive_command: {} ({status})", tool.last_lines(1));
-        self.backlog.failure = None;
+        ensure!(status.success(), "{} ({status})", tool.last_lines(1));
+        (self.backlog.failure, self.backlog.failures) = (None, 0);
         self.backlog.files.pop_front();
+        if gives_up {
+            self.backlog.files.clear();
+        }
         if self.backlog.files.is_empty() { self.reload() } else { Ok(()) }
+    }
+
+    /// Has the files that are left to a person.
+    pub(super) fn unarchived(&self) -> PathBuf {
+        self.site.properties.data.with_added_extension("wolfpack-unarchived")
+    }
+
+    fn set_backlog_aside(&self) -> Result<Tool> {
+        self.site.make_directory(&self.unarchived())?;
+        Tool::start(
+            self.tool("sh", &["-ec", SET_ASIDE, "sh", &self.unarchived().to_string_lossy()]),
+        )
     }
 
     /// Before a rewind or clone deletes the files.
@@ -106,7 +133,12 @@ impl Postgresql<'_> {
                 .running
                 .take()
                 .map_or_else(|| Tool::start(self.archiver(&file)), Ok)?;
-            self.site.attend("archiving", tool).with_context(|| failure(&file))?;
+            if let Err(e) = self.site.attend("archiving", tool) {
+                ensure!(!self.site.inbox.state().stops, e);
+                eprintln!("{e:#}");
+                self.site.attend("keeping what the archive lacks", self.set_backlog_aside()?)?;
+                self.backlog.files.clear();
+            }
             self.backlog.files.pop_front();
         }
         Ok(())

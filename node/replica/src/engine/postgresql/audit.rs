@@ -2,7 +2,7 @@
 
 use std::net::Ipv4Addr;
 
-use anyhow::{Context, bail};
+use anyhow::{Context, bail, ensure};
 
 use super::Postgresql;
 use crate::engine::Audit;
@@ -11,7 +11,7 @@ use crate::process::output;
 /// Begins each row, because the server's warnings are in the output too.
 const FOUND: &str = "found: ";
 const FINDINGS: &str = "SELECT format('the server would not start again: line %s of pg_hba.conf: %s', line_number, error) \
-        FROM pg_hba_file_rules WHERE error IS NOT NULL \
+        FROM pg_hba_file_rules WHERE error NOT LIKE '%cannot match because%' \
     UNION ALL SELECT format('the unused replication slot %L keeps all log on this standby: drop it there', slot_name) \
         FROM pg_replication_slots s WHERE pg_is_in_recovery() AND NOT active AND restart_lsn IS NOT NULL \
         AND to_jsonb(s) ->> 'synced' IS DISTINCT FROM 'true' \
@@ -26,13 +26,18 @@ impl Postgresql<'_> {
         configuration.args(["-C", "port", "--log_line_prefix="]);
         local.arg(format!("-cSELECT '{FOUND}' || text FROM ({FINDINGS}) found (text) LIMIT 1"));
         let standby = self.replication(Ipv4Addr::LOCALHOST.into(), "IDENTIFY_SYSTEM");
-        let tablespace = self.tablespace();
+        let (tablespace, unarchived) = (self.tablespace(), self.unarchived());
         Box::new(move || {
             output(configuration).context(
                 "its configuration has an error, so commits may hang when the standby is lost",
             )?;
             let rows = output(local).context("the cluster cannot log in again")?;
             output(standby).context("no standby could log in")?;
+            ensure!(
+                !unarchived.exists(),
+                "archive_command has refused the files in {}: archive them, and delete that directory",
+                unarchived.display()
+            );
             if let Some(finding) = rows.lines().find_map(|row| row.strip_prefix(FOUND)) {
                 bail!("{finding}");
             }

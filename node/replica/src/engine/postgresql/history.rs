@@ -9,6 +9,7 @@ use super::Postgresql;
 use crate::engine::{Finding, LOOK, field, number};
 use crate::process::output;
 
+const SEGMENT_NAME_BYTES: usize = 24;
 /// Without its timeline.
 const OLDEST_SEGMENT: &str = "SELECT 'oldest:' || min(substr(name, 9) COLLATE \"C\") \
     FROM pg_ls_dir('pg_wal', false, false) name WHERE name ~ '^[0-9A-F]{24}$'";
@@ -64,7 +65,6 @@ impl Postgresql<'_> {
     pub(super) fn compare(&mut self, source: IpAddr, runs: bool) -> Result<Finding> {
         // A standby answers only once it is consistent.
         let state = runs.then(|| self.sql(REPLAYED, LOOK).ok()).flatten().unwrap_or_default();
-        // Read later, so that the timeline is never older than the position.
         let control = self.control()?;
         let replayed = position(field(&state, "replayed"));
         let copy = self
@@ -75,7 +75,11 @@ impl Postgresql<'_> {
         if finding != Finding::Unknown || !runs || field(&state, "paused") == "true" {
             return Ok(finding);
         }
-        let redo = position(field(&control, "Latest checkpoint's REDO location"));
+        // After a rewind the control file is the primary's, until the server has found its first record.
+        let label =
+            fs::read_to_string(self.site.properties.data.join("backup_label")).unwrap_or_default();
+        let start = field(&label, "START WAL LOCATION").split(' ').next().and_then(position);
+        let redo = start.or_else(|| position(field(&control, "Latest checkpoint's REDO location")));
         let next = replayed.max(position(field(&state, "received"))).or(redo);
         let oldest = self.oldest_position(source, number(&control, "Bytes per WAL segment"))?;
         Ok(if next.is_some_and(|next| next < oldest) { Finding::Gap } else { Finding::Unknown })
@@ -95,6 +99,12 @@ impl Postgresql<'_> {
         };
         let file = fs::read(self.site.properties.data.join(format!("pg_wal/{newest:08X}.history")))
             .ok()?;
+        // The control file of a running server lags a change of timeline, whose segments it gets only by following.
+        let segments =
+            files.iter().filter(|name| name.len() == SEGMENT_NAME_BYTES && replayed.is_some());
+        let followed =
+            segments.filter_map(|name| hexadecimal(name.get(..8)?)).filter(|&of| of <= newest);
+        let end = (followed.fold(timeline, u64::max), end.1);
         Some(History { forks: forks(&String::from_utf8_lossy(&file)), newest, end })
     }
 
