@@ -462,6 +462,12 @@ pub enum Request {
         group: String,
         keep: String,
     },
+    /// Is answered before the keeper of a replicated group has acted.
+    GroupInstruct {
+        group: String,
+        node: String,
+        instruction: crate::replica::Instruction,
+    },
 }
 
 /// What the service answers.

@@ -82,6 +82,12 @@ pub fn of_third_level(properties: &Given) -> Option<&String> {
     properties.keys().find(|name| *name == physical_disk::BINDS || is_check(name))
 }
 
+/// The same for functional level 4.
+#[must_use]
+pub fn of_fourth_level<'a>(kind: &str, properties: &'a Given) -> Option<&'a String> {
+    properties.keys().find(|name| kind == replica::NAME && replica::LIVE.contains(&name.as_str()))
+}
+
 /// How long a property may be, if that is longer than others.
 #[must_use]
 pub fn bytes_max(kind: &str, property: &str) -> Option<usize> {

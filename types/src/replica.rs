@@ -23,6 +23,25 @@ pub fn key(resource: impl fmt::Display) -> String {
     format!("{KEY}/{resource}")
 }
 
+/// Has the [`Instruction`] about a node, until a keeper has carried it out or given it up.
+#[must_use]
+pub fn instruction_value(node: NodeId) -> String {
+    format!("Instruction{node}")
+}
+
+/// What a person asks of the server on one node.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Instruction {
+    /// Commits are to wait for this standby, so that it can take over.
+    Synchronous,
+    /// This standby's copy is to be replaced by a clone.
+    Rebuild,
+    Restart,
+    /// Only if a setting waits for that.
+    RestartIfPending,
+}
+
 /// The record of a mirror, and the copies that it is about.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Record {

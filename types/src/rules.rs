@@ -198,11 +198,15 @@ pub enum Rule {
     AsksLong,
     /// What cannot be held starts only once the lease rests on long grants (P13, H9).
     AwaitsLong,
+    /// In the strict mode commits never stop to wait (P14, R9).
+    ReplicaStrict,
+    /// A former primary resumes as one only after an own record (P14, R10).
+    ReplicaResume,
 }
 
 impl Rule {
     /// All of them, for the simulator's table of mutants.
-    pub const EVERY: [Self; 93] = [
+    pub const EVERY: [Self; 95] = [
         Self::Mask,
         Self::MaskBeforePromise,
         Self::Drift,
@@ -296,6 +300,8 @@ impl Rule {
         Self::LongestGrant,
         Self::AsksLong,
         Self::AwaitsLong,
+        Self::ReplicaStrict,
+        Self::ReplicaResume,
     ];
 }
 

@@ -8,6 +8,7 @@ use crate::access::{API_KEY, AUTHORITY_KEY, CERTIFICATE_KEY};
 use crate::api::Request;
 use crate::caller::Right;
 use crate::disks::DISKS_KEY;
+use crate::replica::Instruction;
 use crate::tree::NOTES_KEY;
 
 const MAINTENANCE: &str = "maintenance";
@@ -84,6 +85,10 @@ impl Request {
             Self::GroupOnline { .. } => row(Operator, Core, Change),
             Self::GroupOffline { .. } => row(Operator, Core, Change),
             Self::GroupMove { .. } => row(Operator, Core, Change),
+            Self::GroupInstruct { instruction: Instruction::Synchronous, .. } => {
+                row(Operator, Records, Change)
+            }
+            Self::GroupInstruct { .. } => row(Administrator, Records, Change),
 
             Self::ResourceStatus { .. } => row(Viewer, Core, Question),
             Self::ResourceCreate { .. } => row(Administrator, Core, Change),

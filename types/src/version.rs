@@ -31,7 +31,8 @@ impl VersionRange {
     /// functional level on.
     pub const THIRD: u16 = 3;
 
-    /// Typed conditions and refusals between nodes, options of receivers, and silences.
+    /// Typed conditions and refusals between nodes, options of receivers, silences, and the options,
+    /// slots and instructions of replicas.
     pub const FOURTH: u16 = 4;
 
     /// What this release speaks.

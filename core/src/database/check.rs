@@ -166,10 +166,10 @@ impl Database {
         {
             return Err(refuse(format!("'{}' {UPGRADE_FIRST}", secrets::FILE_PREFIX)));
         }
-        if self.functional_level() < VersionRange::THIRD
-            && schema.is_built_in()
-            && let Some(new) = kinds::of_third_level(&properties)
-        {
+        let below = |level| self.functional_level() < level && schema.is_built_in();
+        let third = kinds::of_third_level(&properties).filter(|_| below(VersionRange::THIRD));
+        let fourth = kinds::of_fourth_level(&schema.name, &properties);
+        if let Some(new) = third.or(fourth.filter(|_| below(VersionRange::FOURTH))) {
             return Err(refuse(format!("property '{new}' {UPGRADE_FIRST}")));
         }
         if self.functional_level() < VersionRange::THIRD

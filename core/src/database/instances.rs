@@ -65,7 +65,8 @@ impl Database {
     }
 
     /// The nodes that are to have an instance of the group.
-    pub(crate) fn instance_nodes(&self, group: GroupId) -> Vec<NodeId> {
+    #[must_use]
+    pub fn instance_nodes(&self, group: GroupId) -> Vec<NodeId> {
         let Some(every) = self.every(group) else { return Vec::new() };
         let named = |name: &str| every == ALL || every.split(',').any(|one| one.trim() == name);
         self.active_nodes().filter(|node| named(&node.name)).map(|node| node.id).collect()

@@ -45,14 +45,16 @@ impl Database {
         self.resources_in(definition).find(|r| self.can_be_promoted(r))
     }
 
-    pub(crate) fn record_of(&self, resource: &Resource) -> Option<Record> {
+    #[must_use]
+    pub fn record_of(&self, resource: &Resource) -> Option<Record> {
         let key = replica::key(resource.id);
         // Without a readable record no copy is good.
         Record::read(&key, |name| self.content(&key, name)).ok()?
     }
 
     /// A server whose instance is down has stopped, whatever its keeper said last.
-    pub(crate) fn report_of(&self, resource: &Resource, node: NodeId) -> Report {
+    #[must_use]
+    pub fn report_of(&self, resource: &Resource, node: NodeId) -> Report {
         let report: Report =
             if_readable(self.content(&replica::key(resource.id), &report_value(node)))
                 .unwrap_or_default();
@@ -112,6 +114,17 @@ impl Database {
         }
     }
 
+    /// The resource with a record of good copies that a group has or promotes.
+    ///
+    /// # Errors
+    /// There is none.
+    pub fn replica_of(&self, name: &str) -> Result<&Resource, Refusal> {
+        let group = self.group_by_name(name)?;
+        let group = self.promoted_by(group.id).next().unwrap_or(group);
+        let resource = self.replicated(group.id).filter(|r| self.has_record(r));
+        resource.ok_or_else(|| invalid(format!("group '{name}' has no record of good copies")))
+    }
+
     /// R5: the record by which a person gives up what only other copies have.
     pub(crate) fn choose_copy(
         &self,
@@ -120,12 +133,8 @@ impl Database {
         up: &BTreeSet<NodeId>,
         entropy: u128,
     ) -> Result<Update, Refusal> {
-        let (group, node) = (self.group_by_name(name)?, self.node_by_name(keep)?.id);
-        let group = self.promoted_by(group.id).next().unwrap_or(group);
-        let resource = self.replicated(group.id).filter(|r| self.has_record(r));
-        let resource = resource
-            .ok_or_else(|| invalid(format!("group '{name}' has no record of good copies")))?;
-        let nodes = self.instance_nodes(group.id);
+        let (resource, node) = (self.replica_of(name)?, self.node_by_name(keep)?.id);
+        let nodes = self.instance_nodes(resource.group);
         let serves = |&&n: &&NodeId| {
             self.has_good_copy(resource, n) && self.report_of(resource, n).role != Role::Stopped
         };

@@ -43,7 +43,9 @@ impl ResourceManager {
             let new = &resource.properties;
             // The leader reads `runs_outside` from the database.
             let differs = |name: &&String| {
-                *name != outside::NAME && schema.value(old, name) != schema.value(new, name)
+                *name != outside::NAME
+                    && schema.traits.live.iter().all(|live| live != *name)
+                    && schema.value(old, name) != schema.value(new, name)
             };
             let names: BTreeSet<&String> = old.keys().chain(new.keys()).filter(differs).collect();
             local.outdated = names.into_iter().cloned().collect();

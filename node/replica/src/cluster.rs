@@ -7,14 +7,16 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, bail};
 use serde::{Deserialize, Serialize};
 use wolfpack_client::{Client, ClientError, Service};
-use wolfpack_replica::control::Setup;
-use wolfpack_types::api::{ErrorKind, NodeState, NodeStatus, Reply, Request};
+use wolfpack_replica::control::{Kept, Setup};
+use wolfpack_types::api::{ErrorKind, NodeState, NodeStatus, Reply, Request, ResourceStatus};
+use wolfpack_types::kinds::replica::Options;
 use wolfpack_types::mirror::report_value;
 use wolfpack_types::objects::ResourceState;
 use wolfpack_types::record::{if_readable, set};
-use wolfpack_types::replica::{self, Record};
-use wolfpack_types::tree::{Transaction, TreeKey, TreeOp, TreeValue};
-use wolfpack_types::{NodeId, instances};
+use wolfpack_types::replica::{self, Instruction, Record, instruction_value};
+use wolfpack_types::tree::{Precondition, Transaction, TreeKey, TreeOp, TreeValue};
+use wolfpack_types::version::{LEVEL_KEY, LEVEL_VALUE};
+use wolfpack_types::{NodeId, VersionRange, instances};
 
 use crate::agent::notice::Notice;
 use crate::inbox::Inbox;
@@ -41,6 +43,12 @@ pub(crate) struct Report {
     pub(crate) configuration: u32,
     /// Its last audit has found something.
     pub(crate) has_finding: bool,
+    /// Of a primary: the nodes for which it has a replication slot.
+    pub(crate) slots: Vec<NodeId>,
+    /// It could send its files to another keeper.
+    pub(crate) sends_files: bool,
+    /// It waits for the primary's files. The number is new with each attempt.
+    pub(crate) awaits_files: Option<u64>,
     /// Of an agent: it was demoted, and no other instance has been promoted since.
     pub(crate) demoted: bool,
     pub(crate) notice: Option<Notice>,
@@ -61,7 +69,12 @@ pub(crate) struct Peer {
 pub(crate) struct View {
     pub(crate) nodes: Vec<NodeStatus>,
     pub(crate) peers: Vec<Peer>,
+    /// The other nodes that have an instance, in any state.
+    pub(crate) others: Vec<NodeId>,
     pub(crate) record: Option<Record>,
+    pub(crate) options: Options,
+    /// No node can return to a release that knows neither slots nor options.
+    pub(crate) is_fourth_level: bool,
     key: Option<TreeKey>,
 }
 
@@ -72,6 +85,10 @@ impl View {
 
     pub(crate) fn report(&self, node: NodeId) -> Option<Report> {
         if_readable(self.value(&report_value(node)))
+    }
+
+    pub(crate) fn instruction(&self, node: NodeId) -> Option<Instruction> {
+        if_readable(self.value(&instruction_value(node)))
     }
 
     pub(crate) fn peer(&self, node: NodeId) -> Option<&Peer> {
@@ -157,17 +174,17 @@ impl<'a> Cluster<'a> {
             view.record = Record::read(&key.key, |name| key.value(name))?;
             view.key = Some(key);
         }
+        if matches!(self.setup.kept, Kept::Server(_)) {
+            view.options = self.options()?;
+            view.is_fourth_level = self.view.is_fourth_level || self.is_fourth_level()?;
+        }
         for node in &view.nodes {
             let Some(id) = NodeId::new(node.id).ok().filter(|&id| id != self.setup.node) else {
                 continue;
             };
-            let resource = Some(instances::name(&self.setup.resource, &node.name));
-            if let Some(Reply::Resources { resources }) =
-                self.ask(&Request::ResourceStatus { resource })?
-                && resources
-                    .iter()
-                    .any(|r| !matches!(r.state, ResourceState::Offline | ResourceState::Failed))
-            {
+            let Some(instance) = self.instance(&node.name)? else { continue };
+            view.others.push(id);
+            if !matches!(instance.state, ResourceState::Offline | ResourceState::Failed) {
                 let report =
                     view.report(id).filter(|r| r.incarnation == view.incarnation(&node.name));
                 view.peers.push(Peer {
@@ -179,6 +196,36 @@ impl<'a> Cluster<'a> {
         }
         self.view = view;
         Ok(())
+    }
+
+    fn instance(&mut self, node: &str) -> Result<Option<ResourceStatus>> {
+        let resource = Some(instances::name(&self.setup.resource, node));
+        Ok(match self.ask(&Request::ResourceStatus { resource })? {
+            Some(Reply::Resources { mut resources }) => resources.pop(),
+            _ => None,
+        })
+    }
+
+    fn options(&mut self) -> Result<Options> {
+        let own = self.instance(&self.setup.node_name)?;
+        Ok(own.map_or_else(|| Ok(self.view.options.clone()), |r| Options::read(&r.properties))?)
+    }
+
+    fn is_fourth_level(&mut self) -> Result<bool> {
+        let get = Request::TreeGet { key: LEVEL_KEY.into(), name: None };
+        let Some(Reply::TreeKey(key)) = self.ask(&get)? else { return Ok(false) };
+        Ok(
+            matches!(key.value(LEVEL_VALUE), Some(&TreeValue::Dword(level)) if level >= VersionRange::FOURTH.into()),
+        )
+    }
+
+    /// Deletes the instruction about a node, unless another one has replaced it.
+    pub(crate) fn end_instruction(&mut self, node: NodeId) -> Result<()> {
+        let (key, name) = (self.key.clone(), instruction_value(node));
+        let Some(value) = self.view.value(&name).cloned() else { return Ok(()) };
+        let same = Precondition::ValueEquals { key: key.clone(), name: name.clone(), value };
+        let ops = vec![TreeOp::DeleteValue { key, name }];
+        self.apply(Transaction { preconditions: vec![same], ops })
     }
 
     /// After an error it may still be carried out.

@@ -5,6 +5,7 @@
 //! empty directory.
 
 pub(crate) mod age;
+pub(crate) mod annex;
 pub(crate) mod disk;
 
 use std::fs::{self, File};
@@ -22,6 +23,7 @@ use crate::engine::Site;
 use crate::process::Tool;
 
 const STAMP: &str = "wolfpack-copy";
+const OUTDATED: &str = "wolfpack-outdated";
 /// For a mount point. More than a fresh installation might fill the disk above it.
 const COPY_ASIDE: &str = r#"[ "$(du -sm "$1" | cut -f 1)" -le 512 ] || { echo it is too large to copy; exit 1; }
 cp -a "$1" "$2" || { rm -rf "$2"; exit 1; }; sync -f "$2""#;
@@ -30,6 +32,10 @@ const FREE_PERCENT_MIN: u64 = 10;
 
 pub(crate) fn wall_s() -> u64 {
     SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs())
+}
+
+fn has_files(directory: &Path) -> bool {
+    fs::read_dir(directory).is_ok_and(|all| all.flatten().any(|e| e.file_name() != "lost+found"))
 }
 
 impl Site<'_> {
@@ -52,6 +58,7 @@ impl Site<'_> {
     }
 
     fn end_rebuild(&self) -> Result<()> {
+        self.forget_annexes()?;
         if self.rebuild_note().exists() {
             fs::remove_file(self.rebuild_note())?;
             File::open(&self.setup.state_dir)?.sync_all()?;
@@ -101,19 +108,22 @@ impl Site<'_> {
     /// Keeps data that is no copy of the present lineage from a clone.
     pub(crate) fn set_aside(&self) -> Result<()> {
         let directory = &self.properties.data;
-        let has_files = fs::read_dir(directory)
-            .is_ok_and(|all| all.flatten().any(|e| e.file_name() != "lost+found"));
-        if !has_files || self.is_being_rebuilt() {
+        if !has_files(directory) || self.is_being_rebuilt() {
             return Ok(());
         }
         self.check_mounts()?;
-        let (real, account) = (fs::canonicalize(directory)?, &self.user.name);
-        let (shown, owner) = (real.display(), real.metadata()?.uid());
-        ensure!(
-            owner == self.user.uid.as_raw(),
-            "{shown} has files, and does not belong to {account}"
-        );
-        let aside = format!("{shown}.before-{}", wall_s());
+        let ending = format!("before-{}", wall_s());
+        let aside = self.move_aside(directory, &ending)?;
+        for (link, annex) in annex::links(&aside) {
+            self.relink(&link, &self.move_aside(&annex, &ending)?)?;
+        }
+        self.begin_rebuild()
+    }
+
+    /// Returns where the files are kept. A mount point has them still.
+    fn move_aside(&self, directory: &Path, ending: &str) -> Result<PathBuf> {
+        let real = self.own_directory(directory)?;
+        let aside = real.with_added_extension(ending);
         if fs::rename(&real, &aside).is_ok() {
             self.make_directory(&real)?;
         } else {
@@ -121,11 +131,19 @@ impl Site<'_> {
             copy.args(["-ec", COPY_ASIDE, "sh"]).arg(&real).arg(&aside);
             let copied = Tool::start(copy)?.finish(|_| Ok(()));
             copied.with_context(|| {
-                format!("{shown} has other data, and cannot be renamed; empty it")
+                format!("{} has other data, and cannot be renamed; empty it", real.display())
             })?;
         }
-        eprintln!("the former data is kept in {aside}");
-        self.begin_rebuild()
+        eprintln!("the former data is kept in {}", aside.display());
+        Ok(aside)
+    }
+
+    /// Root renames only what belongs to the server's user, wherever a link leads.
+    fn own_directory(&self, directory: &Path) -> Result<PathBuf> {
+        let (real, account) = (fs::canonicalize(directory)?, &self.user.name);
+        let is_own = real.metadata()?.uid() == self.user.uid.as_raw();
+        ensure!(is_own, "{} has files, and does not belong to {account}", real.display());
+        Ok(real)
     }
 
     /// Empties the directory for a clone. PostgreSQL wants no `lost+found` either.
@@ -137,16 +155,24 @@ impl Site<'_> {
         self.check_mounts()?;
         self.keep_outdated()?;
         self.begin_rebuild()?;
-        self.shell("find . -mindepth 1 -maxdepth 1 -exec rm -rf --one-file-system {} +", &[])
+        annex::links(directory).iter().try_for_each(|(_, annex)| self.empty(annex))?;
+        self.empty(directory)
+    }
+
+    fn empty(&self, directory: &Path) -> Result<()> {
+        let mut command = self.command(Path::new("find"));
+        command.arg(directory.join(".")).args(["-mindepth", "1", "-maxdepth", "1", "-exec"]);
+        command.args(["rm", "-rf", "--one-file-system", "{}", "+"]).current_dir(directory);
+        Tool::start(command)?.finish(|_| Ok(())).map(drop)
     }
 
     /// A rename would take such a volume along, and a clone cannot replace it.
-    fn check_mounts(&self) -> Result<()> {
-        let real = fs::canonicalize(&self.properties.data)?;
+    pub(crate) fn check_mounts(&self) -> Result<()> {
+        let Ok(real) = fs::canonicalize(&self.properties.data) else { return Ok(()) };
         let mut points = mountinfo::own()?.into_iter().map(|mount| mount.point);
         if let Some(point) = points.find(|point| point.starts_with(&real) && *point != real) {
             bail!(
-                "a clone cannot replace the volume at {}: unmount it, also in fstab",
+                "a clone cannot replace the volume at {}: mount it elsewhere, and make a link",
                 point.display()
             );
         }
@@ -154,20 +180,22 @@ impl Site<'_> {
     }
 
     fn outdated(&self) -> Option<PathBuf> {
-        Some(
-            fs::canonicalize(&self.properties.data).ok()?.with_added_extension("wolfpack-outdated"),
-        )
+        Some(fs::canonicalize(&self.properties.data).ok()?.with_added_extension(OUTDATED))
     }
 
     /// If the primary is lost during a clone, this copy is all that is left.
     fn keep_outdated(&self) -> Result<()> {
         let real = fs::canonicalize(&self.properties.data)?;
+        let is_whole = real.join(self.stamp_name()).exists() && !annex::has_volume(&real)?;
         // The rename fails for a mount point, and if the copy from before a failed clone is still kept.
-        if let Some(kept) = self.outdated().filter(|_| real.join(self.stamp_name()).exists())
+        if let Some(kept) = self.outdated().filter(|_| is_whole)
             && fs::rename(&real, &kept).is_ok()
         {
             eprintln!("the outdated copy stays in {} until the new one works", kept.display());
             self.make_directory(&real)?;
+            for (link, annex) in annex::links(&kept) {
+                self.relink(&link, &self.move_aside(&annex, OUTDATED)?)?;
+            }
         }
         Ok(())
     }
@@ -177,14 +205,18 @@ impl Site<'_> {
         let Some(kept) = self.outdated().filter(|kept| kept.exists()) else { return Ok(None) };
         eprintln!("deleting {}", kept.display());
         let mut command = Command::new("rm");
-        command.args(["-rf", "--one-file-system"]).arg(kept);
+        let annexes = annex::links(&kept).into_iter().map(|(_, annex)| annex);
+        let annexes = annexes.filter(|annex| annex.extension().is_some_and(|end| end == OUTDATED));
+        command.args(["-rf", "--one-file-system"]).args(annexes).arg(kept);
         Tool::start(command).map(Some)
     }
 
     /// Gives up the outdated copy before a clone fills the disk.
     pub(crate) fn make_room(&self) -> Result<()> {
-        if disk::room(&self.properties.data)
-            .is_some_and(|(free, all)| free < all / 100 * FREE_PERCENT_MIN)
+        let annexes = self.outdated().map(|kept| annex::links(&kept)).unwrap_or_default();
+        let mut places = annexes.iter().map(|(_, annex)| annex).chain([&self.properties.data]);
+        let is_tight = |(free, all): (u64, u64)| free < all / 100 * FREE_PERCENT_MIN;
+        if places.any(|place| disk::room(place).is_some_and(is_tight))
             && let Some(deletion) = self.delete_outdated()?
         {
             deletion.finish(|_| Ok(()))?;

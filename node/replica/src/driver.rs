@@ -1,12 +1,14 @@
 //! Drives the keeper of a built-in server: looks, takes its steps, and reports. An error that leaves this
 //! module ends the program, and so fails the instance.
 
+mod instructions;
+mod rebuild;
 mod report;
 mod successors;
 mod watch;
 
 use std::net::{IpAddr, Ipv4Addr, TcpListener};
-use std::process::Child;
+use std::process::{Child, Command};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -16,7 +18,7 @@ use wolfpack_replica::control::Setup;
 use wolfpack_replica::keeper::{Data, Keeper, Server, Sight, Step};
 use wolfpack_types::kinds::replica::ReplicaProperties;
 use wolfpack_types::record::{decode, set};
-use wolfpack_types::replica::{PASSWORD_VALUE, Record, Role};
+use wolfpack_types::replica::{Instruction, PASSWORD_VALUE, Record, Role};
 use wolfpack_types::tree::{Precondition, Transaction};
 use wolfpack_types::{NodeId, Rules};
 
@@ -25,17 +27,16 @@ use self::watch::Run;
 use crate::cluster::{Cluster, Report};
 use crate::copy::disk::DiskProbe;
 use crate::copy::wall_s;
-use crate::engine::{Engine, Finding, Site};
+use crate::engine::{Engine, Finding, Site, Wishes};
 use crate::inbox::Inbox;
-use crate::process::{Stopwatch, Tool, wait};
+use crate::process::{Stopwatch, Tool, random, wait};
+use crate::transfer::Sender;
 
 const TICK: Duration = Duration::from_millis(200);
 /// How long a primary may take to stop while a good standby waits to take over, and any other server.
 const HURRY: Duration = Duration::from_secs(3);
 const LEISURE: Duration = Duration::from_mins(2);
 const RESTART: Duration = Duration::from_secs(5);
-/// A failed clone has burdened the primary, so the pause doubles up to this.
-const PAUSE_MAX: Duration = Duration::from_mins(10);
 
 struct Driver<'a> {
     site: &'a Site<'a>,
@@ -66,6 +67,13 @@ struct Driver<'a> {
     /// Since the age in the report was.
     aged: Stopwatch,
     disk: DiskProbe,
+    /// R10: the former primary stays stopped until it is wanted again, or another node is.
+    can_resume: bool,
+    /// The server was stopped for an instruction, which ends when it is back.
+    is_restarting: bool,
+    /// As the last primary has reported it.
+    has_slot: bool,
+    sender: Sender,
 }
 
 pub(crate) fn run(
@@ -82,6 +90,7 @@ pub(crate) fn run(
     let site = Site { setup, properties, inbox, user, password, age: Arc::new(age.into()) };
     let engine = site.engine();
     let mut driver = Driver {
+        report: Report { age, sends_files: engine.file_stream().is_some(), ..Report::default() },
         data: Data::None,
         is_set_back: false,
         finding: Finding::Unknown,
@@ -98,7 +107,10 @@ pub(crate) fn run(
         pause: Default::default(),
         refused: None,
         trouble: None,
-        report: Report { age, ..Report::default() },
+        can_resume: false,
+        is_restarting: false,
+        has_slot: false,
+        sender: Sender::default(),
         aged: Stopwatch::default(),
         renewed: Stopwatch::default(),
         disk: DiskProbe::start(properties.data.clone()),
@@ -108,11 +120,8 @@ pub(crate) fn run(
             inbox.rest(TICK);
         }
     }
-    driver.stop()
-}
-
-fn random() -> Result<u64> {
-    getrandom::u64().ok().context("the kernel has no random numbers")
+    driver.stop()?;
+    if matches!(driver.data, Data::Stamped(_)) { driver.engine.leave() } else { Ok(()) }
 }
 
 /// The first keeper makes it.
@@ -143,31 +152,63 @@ impl Driver<'_> {
     fn turn(&mut self) -> Result<bool> {
         self.cluster.refresh(self.site.inbox);
         let Some(record) = self.cluster.view.record else { return self.begin() };
+        self.wish(&record);
         self.watch(&record)?;
-        let (me, view) = (self.site.setup.node, &self.cluster.view);
-        let follows = |node: &NodeId| {
-            view.peer(*node).is_some_and(|p| {
-                (p.report.streams_from, p.report.lineage) == (Some(me), Some(record.copies.lineage))
-            })
-        };
-        let standbys = self.run.look.standbys.iter().copied().filter(follows).collect();
-        let wanted = self.site.inbox.state().is_wanted() && !self.run.is_behind;
+        self.can_resume = self.process.is_none()
+            && record.primary() == Some(self.site.setup.node)
+            && self.engine.can_resume();
+        let standbys = self.standbys(&record);
+        let (is_standby_stuck, view) = (self.is_standby_stuck(&standbys), &self.cluster.view);
         let sight = Sight {
             record,
-            wanted,
+            wanted: self.site.inbox.state().is_wanted() && !self.run.is_behind,
             data: self.data,
             server: self.server,
             source: self.source(&record),
-            standbys: self.successors.choose(&mut self.cluster, &self.site.setup.group, standbys),
+            standbys,
             proven: self.proven,
+            is_strict: view.options.is_strict,
+            is_standby_stuck,
+            can_resume: self.can_resume,
+            is_condemned: view.instruction(self.site.setup.node) == Some(Instruction::Rebuild),
         };
-        let step = self.keeper.next(&sight);
-        let done = step.map_or(Ok(false), |step| self.take(step, &record))?;
+        let done = match self.keeper.next(&sight) {
+            Some(step) => self.take(step, &record)?,
+            None => self.obey(&record)?,
+        };
         // A report is an update of the database, for which no commit should wait.
         if !done {
             self.report(Some(&record));
         }
         Ok(done)
+    }
+
+    fn wish(&mut self, record: &Record) {
+        let view = &self.cluster.view;
+        if let Some(source) = self.source(record).and_then(|node| view.peer(node)) {
+            self.has_slot = source.report.slots.contains(&self.site.setup.node);
+        }
+        self.engine.wish(Wishes {
+            options: view.options.clone(),
+            slots: if view.is_fourth_level { view.others.clone() } else { Vec::new() },
+            has_slot: self.has_slot,
+        });
+    }
+
+    /// Those for which commits may wait, the best first.
+    fn standbys(&mut self, record: &Record) -> Vec<NodeId> {
+        let (me, view) = (self.site.setup.node, &self.cluster.view);
+        let follows = |node: &NodeId| {
+            view.peer(*node).is_some_and(|p| {
+                (p.report.streams_from, p.report.lineage) == (Some(me), Some(record.copies.lineage))
+                    && !view.options.is_asynchronous(&p.name)
+            })
+        };
+        let all: Vec<_> = self.run.look.standbys.iter().copied().filter(follows).collect();
+        match all.iter().find(|&&node| view.instruction(node) == Some(Instruction::Synchronous)) {
+            Some(&asked) => vec![asked],
+            None => self.successors.choose(&mut self.cluster, &self.site.setup.group, all),
+        }
     }
 
     /// Writes the first record. Stamped data shows that there was one, which a restore has taken away.
@@ -220,11 +261,18 @@ impl Driver<'_> {
     /// Returns whether the step is done.
     fn take(&mut self, step: Step, record: &Record) -> Result<bool> {
         match step {
-            Step::Adopt => self.engine.adopt().and_then(|()| self.stamp(record))?,
+            Step::Adopt => {
+                self.engine.adopt(record.standing.version == 1)?;
+                self.stamp(record)?;
+            }
             Step::Start if self.refused.as_mut().is_some_and(|at| at.elapsed() < RESTART) => {
                 return Ok(false);
             }
-            Step::Start => self.start()?,
+            Step::Start => {
+                self.check_port()?;
+                let server = self.engine.prepare()?;
+                self.start(server)?;
+            }
             Step::Stop => self.stop()?,
             Step::Follow(node) => return Ok(self.follow(node)),
             // A server that crashes loses its standby first, whose copy must stay good to take over.
@@ -240,13 +288,15 @@ impl Driver<'_> {
                 return Ok(written);
             }
             Step::Promote if !self.run.is_up() => return Ok(false),
-            Step::Promote => {
+            Step::Promote | Step::Resume => {
                 self.site.inbox.state().health.promoted = true;
-                if let Err(e) = self.engine.promote() {
-                    self.hand_back(record)?;
-                    return Err(e.context("promoting it"));
+                match self.promote(step) {
+                    Ok(waits_for) => self.server = Server::Primary { waits_for },
+                    Err(e) => {
+                        self.hand_back(record)?;
+                        return Err(e.context("promoting it"));
+                    }
                 }
-                self.server = Server::Primary { waits_for: None };
                 (self.trouble, self.run.stalls) = (None, None);
                 self.site.inbox.answer(true, None);
             }
@@ -264,10 +314,19 @@ impl Driver<'_> {
         Ok(true)
     }
 
+    fn promote(&mut self, step: Step) -> Result<Option<NodeId>> {
+        if step == Step::Resume {
+            self.check_port()?;
+            let server = self.engine.prepare_resumption()?;
+            self.start(server)?;
+        }
+        self.engine.promote(self.process.as_mut().context("the server does not run")?)
+    }
+
     /// R8. A copy whose keeper does not run would be worse than another attempt with this one.
     fn hand_back(&mut self, record: &Record) -> Result<()> {
         let has_ended =
-            self.process.as_mut().is_some_and(|p| wait(p, HURRY).is_ok_and(|end| end.is_some()));
+            self.process.as_mut().is_none_or(|p| wait(p, HURRY).is_ok_and(|end| end.is_some()));
         self.cluster.refresh(self.site.inbox);
         let other = self.keeper.way_back(record).and_then(|node| self.cluster.view.peer(node));
         if let Some(other) = other.filter(|peer| peer.report.lineage == Some(record.copies.lineage))
@@ -285,9 +344,8 @@ impl Driver<'_> {
         self.read_data()
     }
 
-    fn start(&mut self) -> Result<()> {
-        self.check_port()?;
-        self.process = Some(self.engine.prepare()?.spawn().context("starting the server")?);
+    fn start(&mut self, mut server: Command) -> Result<()> {
+        self.process = Some(server.spawn().context("starting the server")?);
         self.server = Server::Standby { follows: None };
         self.report.configuration = self.site.configuration();
         Ok(())
@@ -304,13 +362,20 @@ impl Driver<'_> {
 
     fn stop(&mut self) -> Result<()> {
         self.site.inbox.answer(false, None);
-        (self.proof, self.proven) = (None, None);
+        let me = self.site.setup.node;
+        let hurries = matches!(self.server, Server::Primary { waits_for: Some(node) } if node != me)
+            && !self.successors.is_offline(&mut self.cluster);
+        self.end_server(if hurries { HURRY } else { LEISURE })?;
+        self.site.inbox.state().health.promoted = false;
+        Ok(())
+    }
+
+    fn end_server(&mut self, limit: Duration) -> Result<()> {
+        (self.proof, self.proven, self.sender) = (None, None, Sender::default());
         if let Some(mut process) = self.process.take() {
-            let hurries = matches!(self.server, Server::Primary { waits_for: Some(_) });
-            self.engine.stop(&mut process, if hurries { HURRY } else { LEISURE })?;
+            self.engine.stop(&mut process, limit)?;
         }
         self.server = Server::Stopped;
-        self.site.inbox.state().health.promoted = false;
         std::mem::take(&mut self.run).ageing.finish();
         Ok(())
     }
@@ -337,46 +402,5 @@ impl Driver<'_> {
             None => self.proof = Some((began, tool)),
         }
         Ok(self.proven == Some(version))
-    }
-
-    fn rebuild(&mut self, node: NodeId, rewinds: bool, record: &Record) -> Result<bool> {
-        if self.pause.0.elapsed() < self.pause.1 {
-            return Ok(false);
-        }
-        self.check_port()?;
-        let prepared = self.address(node).and_then(|source| {
-            self.engine.reach(source)?;
-            match self.data == Data::Stamped(record.copies.lineage) {
-                true => self.engine.release(!rewinds)?,
-                false => self.site.set_aside()?,
-            }
-            Ok(source)
-        });
-        self.pause = (Stopwatch::default(), self.pause.1.max(Duration::from_secs(1)));
-        let source = match prepared {
-            Ok(source) => source,
-            Err(e) => return Ok(self.note(Err(e))),
-        };
-        (self.report.shown.role, self.report.shown.eligible, self.report.streams_from) =
-            (Role::Rebuilding, false, None);
-        self.cluster.publish(&self.report);
-        let outcome = self.fetch(source, rewinds, record);
-        self.read_data()?;
-        self.pause = (Stopwatch::default(), (2 * self.pause.1).min(PAUSE_MAX));
-        Ok(self.note(outcome))
-    }
-
-    fn fetch(&mut self, source: IpAddr, rewinds: bool, record: &Record) -> Result<()> {
-        if rewinds && let Some(command) = self.engine.rewind(source)? {
-            eprintln!("rewinding from {source}");
-            self.site.begin_rebuild()?;
-            self.site.rebuild("rewinding", command)?;
-        } else {
-            eprintln!("cloning from {source}");
-            self.site.clear()?;
-            self.engine.clone_from(source)?;
-        }
-        self.keeper.rebuilt();
-        self.stamp(record)
     }
 }

@@ -17,7 +17,7 @@ use nix::unistd::User;
 use wolfpack_os::replace_file;
 use wolfpack_replica::control::Setup;
 use wolfpack_types::NodeId;
-use wolfpack_types::kinds::replica::{self, ReplicaProperties};
+use wolfpack_types::kinds::replica::{self, Options, ReplicaProperties};
 
 use crate::cluster::Peer;
 use crate::inbox::Inbox;
@@ -42,7 +42,21 @@ pub(crate) struct Look {
     pub(crate) lag_bytes: u64,
     /// Somebody else has told it to stop. Nothing else is known then.
     pub(crate) is_stopping: bool,
+    /// Of a primary: the nodes for which it keeps its log.
+    pub(crate) slots: Vec<NodeId>,
     pub(crate) concern: Option<String>,
+    /// Less urgent than what an audit finds.
+    pub(crate) reminder: Option<String>,
+}
+
+/// How the server is to be set up. It follows at its start, and at the next look.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub(crate) struct Wishes {
+    pub(crate) options: Options,
+    /// The nodes for which it keeps its log while it is the primary.
+    pub(crate) slots: Vec<NodeId>,
+    /// The primary does that for this node.
+    pub(crate) has_slot: bool,
 }
 
 /// Why a copy does not follow a primary that it reaches.
@@ -70,12 +84,29 @@ pub(crate) trait Engine {
     fn is_backup(&self) -> bool {
         false
     }
-    /// A person has chosen this data.
-    fn adopt(&self) -> Result<()> {
+    /// A person has chosen this data. `is_first`: the cluster has had no other.
+    fn adopt(&self, _is_first: bool) -> Result<()> {
         Ok(())
     }
     /// Returns the command that runs the server as a standby.
     fn prepare(&mut self) -> Result<Command>;
+    /// Whether the data is that of a primary which has stopped in order (R10).
+    fn can_resume(&mut self) -> bool {
+        false
+    }
+    /// Returns the command that runs such a server as the primary. [`Engine::promote`] follows.
+    fn prepare_resumption(&mut self) -> Result<Command> {
+        self.prepare()
+    }
+    fn wish(&mut self, _wishes: Wishes) {}
+    /// Fails if the running server is known not to start again.
+    fn check_restart(&mut self) -> Result<()> {
+        Ok(())
+    }
+    /// The settings that only a restart puts into force.
+    fn pending_settings(&mut self) -> Result<Vec<String>> {
+        Ok(Vec::new())
+    }
     fn look(&mut self, peers: &[Peer]) -> Result<Look>;
     /// Logs in to the primary as a standby would.
     fn reach(&self, source: IpAddr) -> Result<()>;
@@ -91,7 +122,8 @@ pub(crate) trait Engine {
     fn audit(&self) -> Option<Audit> {
         None
     }
-    fn promote(&mut self) -> Result<()>;
+    /// Returns the node for which its commits wait.
+    fn promote(&mut self, server: &mut Child) -> Result<Option<NodeId>>;
     /// Whether the data proves that the server, which has ended, never opened for writes (R8).
     fn has_stayed_standby(&self) -> bool {
         false
@@ -101,9 +133,22 @@ pub(crate) trait Engine {
     fn proof(&self, standby: NodeId) -> Command;
     /// After `limit` it need not be orderly.
     fn stop(&mut self, server: &mut Child, limit: Duration) -> Result<()>;
-    /// Saves what only the stopped copy has. Fails if a rewind or clone would do harm, or could not succeed.
-    fn release(&mut self, _clones: bool) -> Result<()> {
+    /// The keeper ends, so its stopped server may next run without one.
+    fn leave(&self) -> Result<()> {
         Ok(())
+    }
+    /// Saves what only the stopped copy has, before a rewind or clone.
+    fn release(&mut self) -> Result<()> {
+        Ok(())
+    }
+    /// Fails if a clone would do harm, or could not succeed. The copy is still whole. Returns the number
+    /// with which the primary's keeper is asked for its files, if the clone needs them.
+    fn plan_clone(&mut self, _source: IpAddr, _sends_files: bool) -> Result<Option<u64>> {
+        Ok(None)
+    }
+    /// Returns the command whose output is the files of the running server, if this node has one.
+    fn file_stream(&self) -> Option<Command> {
+        None
     }
     /// Returns the command that rewinds the stopped copy, if this kind of server has one.
     fn rewind(&mut self, _source: IpAddr) -> Result<Option<Command>> {
@@ -155,7 +200,7 @@ impl Site<'_> {
     }
 
     /// Runs as the server's user. Root writes no file where that user could have put a link.
-    fn command(&self, program: &Path) -> Command {
+    pub(crate) fn command(&self, program: &Path) -> Command {
         let (mut command, User { uid, gid, dir, .. }) = (Command::new("setpriv"), &self.user);
         command
             .args([format!("--reuid={uid}"), format!("--regid={gid}")])
@@ -194,19 +239,24 @@ impl Site<'_> {
     }
 
     fn attend(&self, doing: &str, tool: Tool) -> Result<()> {
+        let mut attendant = self.attendant(doing);
+        tool.finish(|tool| attendant(&|| tool.last_lines(1))).map(drop).context(doing.to_owned())
+    }
+
+    /// Returns what long work calls often, with its progress. That fails if the work must end.
+    fn attendant(&self, doing: &str) -> impl FnMut(&dyn Fn() -> String) -> Result<()> {
         let (mut time, mut due) = (Stopwatch::default(), Duration::ZERO);
-        let done = tool.finish(|tool| {
+        move |progress| {
             self.make_room()?;
             let mut state = self.inbox.state();
             if time.elapsed() >= due {
                 due += PROGRESS;
                 state.health.concern =
-                    Some(format!("{doing}: {}", tool.last_lines(1)).trim_end_matches(": ").into());
+                    Some(format!("{doing}: {}", progress()).trim_end_matches(": ").into());
             }
             ensure!(!state.stops, "it was stopped");
             Ok(())
-        });
-        done.map(drop).context(doing.to_owned())
+        }
     }
 
     /// Fails when a promotion under way is no longer wanted.

@@ -18,8 +18,13 @@ pub enum Data {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Server {
     Stopped,
-    Standby { follows: Option<NodeId> },
-    Primary { waits_for: Option<NodeId> },
+    Standby {
+        follows: Option<NodeId>,
+    },
+    /// A primary that waits for its own node acknowledges nothing (R9).
+    Primary {
+        waits_for: Option<NodeId>,
+    },
 }
 
 /// All that a step depends on. Any of it may be old.
@@ -36,14 +41,24 @@ pub struct Sight {
     pub standbys: Vec<NodeId>,
     /// The version of the record under which a [`Step::Prove`] has begun that has succeeded.
     pub proven: Option<u64>,
+    /// R9: no commit is acknowledged on one copy.
+    pub is_strict: bool,
+    /// The standby for which commits wait has had a keeper for a while, and does not follow.
+    pub is_standby_stuck: bool,
+    /// R10: the data is that of a primary which has stopped in order.
+    pub can_resume: bool,
+    /// A person wants this copy replaced by a clone.
+    pub is_condemned: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Step {
     /// Stamps the data with the record's lineage.
     Adopt,
-    /// R1: always as a standby.
+    /// R1: as a standby.
     Start,
+    /// R10: a start and a [`Step::Promote`] in one, without a recovery.
+    Resume,
     /// This acknowledges no commit that waits.
     Stop,
     Follow(NodeId),
@@ -52,6 +67,7 @@ pub enum Step {
         primary: NodeId,
         standby: Option<NodeId>,
     },
+    /// In the strict mode its commits wait from the first one on.
     Promote,
     /// Commits are to wait for this standby, or for none.
     WaitFor(Option<NodeId>),
@@ -123,7 +139,7 @@ impl Keeper {
                 && matches!(s.data, Data::Stamped(_));
         let step = match s.server {
             Server::Stopped => self.stopped(s, good, current),
-            _ if !current || self.stuck => Some(Step::Stop),
+            _ if !current || self.is_due_for_rebuild(s) => Some(Step::Stop),
             Server::Standby { .. }
                 if s.wanted && (good || !self.rules.holds(Rule::ReplicaWaits)) =>
             {
@@ -137,10 +153,18 @@ impl Keeper {
         // A standby that runs may be recorded as good without knowing it.
         if matches!(step, Some(Step::Record { .. } | Step::Start)) {
             self.own = None;
-            self.displaced = other_good(&s.record, self.me)
-                .filter(|_| matches!(s.server, Server::Standby { .. }));
+            self.displaced = other_good(&s.record, self.me).filter(|_| good);
+        }
+        // Its commits may be on no other copy.
+        if matches!(s.server, Server::Primary { .. }) {
+            self.displaced = None;
         }
         step
+    }
+
+    /// Without a primary, even a condemned copy may be the best one.
+    const fn is_due_for_rebuild(&self, s: &Sight) -> bool {
+        self.stuck || s.is_condemned && s.source.is_some()
     }
 
     /// The step, once an own record calls this copy the only good one.
@@ -160,7 +184,10 @@ impl Keeper {
                 Step::Adopt
             });
         }
-        if current && !self.stuck {
+        if current && s.can_resume && s.record.primary() == Some(self.me) {
+            return s.wanted.then(|| self.alone(s, Rule::ReplicaResume, Step::Resume));
+        }
+        if current && !self.is_due_for_rebuild(s) {
             return Some(Step::Start);
         }
         let source = s.source.filter(|_| !good)?;
@@ -169,7 +196,7 @@ impl Keeper {
                 || !self.rules.holds(Rule::ReplicaRebuild)
             {
                 false => Step::Record { primary: source, standby: s.record.standby() },
-                true if current && !self.rewound => Step::Rewind(source),
+                true if current && !self.rewound && !s.is_condemned => Step::Rewind(source),
                 true => Step::Clone(source),
             },
         )
@@ -181,10 +208,15 @@ impl Keeper {
         }
         let proven =
             s.proven == Some(s.record.standing.version) || !self.rules.holds(Rule::ReplicaProof);
+        let is_strict = s.is_strict && self.rules.holds(Rule::ReplicaStrict);
+        let best = s.standbys.first().copied().or_else(|| is_strict.then_some(self.me));
         match waits_for {
-            None => s.standbys.first().map(|&node| Step::WaitFor(Some(node))),
+            None => best.map(|_| Step::WaitFor(best)),
             Some(node) if !s.standbys.contains(&node) => {
-                Some(self.alone(s, Rule::ReplicaAlone, Step::WaitFor(None)))
+                // No commit passes an absent standby, so its copy stays good. One that is stuck may need
+                // a rebuild, which waits for the record (R6).
+                let stays = best == Some(self.me) && (node == self.me || !s.is_standby_stuck);
+                (!stays).then(|| self.alone(s, Rule::ReplicaAlone, Step::WaitFor(best)))
             }
             Some(_) if s.record.standby() == waits_for => None,
             Some(_) if proven => Some(Step::Record { primary: self.me, standby: waits_for }),

@@ -10,6 +10,7 @@ mod driver;
 mod engine;
 mod inbox;
 mod process;
+mod transfer;
 
 use std::path::Path;
 use std::process::ExitCode;

@@ -2,7 +2,7 @@
 
 use std::io::{self, PipeReader, Read, Write};
 use std::os::fd::AsFd;
-use std::process::{Child, Command, ExitStatus, Stdio};
+use std::process::{Child, ChildStdin, Command, ExitStatus, Stdio};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
@@ -17,6 +17,10 @@ const OUTPUT_BYTES_MAX: usize = 1 << 20;
 pub(crate) const PATIENCE: Duration = Duration::from_secs(30);
 /// The line that ends an answer in a [`Session`].
 pub(crate) const END: &str = "wolfpack-end";
+
+pub(crate) fn random() -> Result<u64> {
+    getrandom::u64().ok().context("the kernel has no random numbers")
+}
 
 /// Counts time while it is asked often, so that a hold uses up no time limit.
 #[derive(Debug, Default)]
@@ -48,6 +52,11 @@ impl Tool {
         let child =
             child.with_context(|| format!("cannot start {}", command.get_program().display()))?;
         Ok(Self { child, pipe, output: Vec::new() })
+    }
+
+    /// The program's input ends when this is dropped.
+    pub(crate) fn input(&mut self) -> Option<ChildStdin> {
+        self.child.stdin.take()
     }
 
     /// Returns whether there was any output.

@@ -184,7 +184,7 @@ const OF_MIRRORS: [(&str, Rule, Found); 16] = [
     ("StaysUnrelated", Rule::MirrorForgets, Found::MirrorSeeds(0..500)),
 ];
 
-const OF_REPLICAS: [(&str, Rule, Found); 7] = [
+const OF_REPLICAS: [(&str, Rule, Found); 9] = [
     ("RestartsAsPrimary", Rule::ReplicaStandby, Found::Replicas),
     ("PromotedUnrecorded", Rule::ReplicaRecord, Found::Replicas),
     ("AloneUnrecorded", Rule::ReplicaAlone, Found::Replicas),
@@ -192,6 +192,8 @@ const OF_REPLICAS: [(&str, Rule, Found); 7] = [
     ("OutdatedPromoted", Rule::ReplicaWaits, Found::Replicas),
     ("FollowsAfterChoice", Rule::ReplicaLineage, Found::Replicas),
     ("RebuiltUnrecorded", Rule::ReplicaRebuild, Found::Replicas),
+    ("StrictGoesAlone", Rule::ReplicaStrict, Found::Replicas),
+    ("ResumedUnrecorded", Rule::ReplicaResume, Found::Replicas),
 ];
 
 const OF_GUESTS: [(&str, Rule, Found); 5] = [

@@ -15,6 +15,7 @@ const FAULTY_STEPS: u32 = 6000;
 const CALM_STEPS: u32 = 2000;
 const GOOD_COPIES: &str = "P10.36 a good copy has every acknowledged commit";
 const ONE_PRIMARY: &str = "P10.37 a commit is acknowledged only on top of all earlier ones";
+const TWO_COPIES: &str = "P10.43 in the strict mode an acknowledged commit is on two copies";
 const HEALS: &str = "P10.38 a primary and a good standby return without a person";
 
 /// A mutant of the driver: what it fails to see in the data.
@@ -41,6 +42,8 @@ struct Node {
     /// Commits whose clients wait.
     waiting: Vec<u32>,
     proven: Option<u64>,
+    can_resume: bool,
+    is_condemned: bool,
 }
 
 struct World<'a> {
@@ -48,6 +51,7 @@ struct World<'a> {
     overlooked: Option<Overlooked>,
     dice: Dice,
     calm: bool,
+    is_strict: bool,
     record: Record,
     /// Records whose requests have had no answer, and may still arrive.
     late: Vec<Record>,
@@ -83,6 +87,8 @@ pub fn run(seed: u64, rules: &Rules, overlooked: Option<Overlooked>) -> Result<(
         enforced: None,
         waiting: Vec::new(),
         proven: None,
+        can_resume: true,
+        is_condemned: false,
     };
     let nodes = ids.iter().map(node).collect();
     let mut world = World {
@@ -90,6 +96,7 @@ pub fn run(seed: u64, rules: &Rules, overlooked: Option<Overlooked>) -> Result<(
         overlooked,
         dice,
         calm: false,
+        is_strict: seed % 3 == 2,
         record,
         late: Vec::new(),
         nodes,
@@ -166,7 +173,8 @@ impl World<'_> {
     fn fail_promotion(&mut self, n: usize, seen: Record, now: u32) {
         let (has_opened, node) = (self.dice.permille(500), &mut self.nodes[n]);
         (node.server, node.proven) = (Server::Stopped, None);
-        if has_opened {
+        node.can_resume &= !has_opened;
+        if has_opened && !self.is_strict {
             node.log.push(now);
             self.acknowledged.insert(now);
         }
@@ -213,6 +221,7 @@ impl World<'_> {
                     350
                 })
             }
+            8 if self.dice.permille(300) => node.is_condemned = true,
             8 if let Some(keeper) = &mut node.keeper => keeper.is_stuck(),
             _ if is_lost && is_quiet && node.data != Data::None => {
                 self.record = Record::chosen(Some(&self.record), node.id, self.dice.number(), 0);
@@ -273,13 +282,16 @@ impl World<'_> {
             && node.enforced.is_none_or(|standby| self.has_flushed(standby, node))
         {
             holds(ONE_PRIMARY, self.has_all(node), node.id)?;
+            let copies = self.nodes.iter().filter(|copy| copy.log.starts_with(&node.log)).count();
+            holds(TWO_COPIES, !self.is_strict || copies > 1, node.id)?;
             self.acknowledged.extend(self.nodes[n].waiting.drain(..));
         }
         Ok(())
     }
 
     fn turn(&mut self, n: usize, now: u32) {
-        let &Node { id, seen, wanted, data, server, proven, .. } = &self.nodes[n];
+        let &Node { id, seen, wanted, data, server, proven, can_resume, is_condemned, .. } =
+            &self.nodes[n];
         let is_current = |node: &Node| {
             node.data == Data::Stamped(seen.copies.lineage)
                 || !self.rules.holds(Rule::ReplicaLineage)
@@ -292,10 +304,24 @@ impl World<'_> {
             .collect();
         let source =
             seen.primary().filter(|&primary| self.source(n, primary).is_some_and(is_current));
-        let sight = Sight { record: seen, wanted, data, server, source, standbys, proven };
+        let is_standby_stuck = matches!(server, Server::Primary { waits_for: Some(standby) }
+            if self.nodes[place(standby)].keeper.is_some());
+        let sight = Sight {
+            record: seen,
+            wanted,
+            data,
+            server,
+            source,
+            standbys,
+            proven,
+            is_strict: self.is_strict,
+            is_standby_stuck,
+            can_resume,
+            is_condemned,
+        };
         if let Some(step) = self.nodes[n].keeper.as_mut().and_then(|keeper| keeper.next(&sight)) {
             match step {
-                Step::Promote if !self.calm && self.dice.permille(100) => {
+                Step::Promote | Step::Resume if !self.calm && self.dice.permille(100) => {
                     self.fail_promotion(n, seen, now)
                 }
                 _ => self.take(n, step, seen),
@@ -307,12 +333,18 @@ impl World<'_> {
         let (fails, node) = (!self.calm && self.dice.permille(200), &mut self.nodes[n]);
         match step {
             Step::Adopt => node.data = Data::Stamped(seen.copies.lineage),
-            Step::Start => node.server = Server::Standby { follows: None },
+            Step::Start => {
+                (node.server, node.can_resume) = (Server::Standby { follows: None }, false)
+            }
             Step::Stop => {
+                node.can_resume = matches!(node.server, Server::Primary { .. }) && !fails;
                 (node.server, node.enforced, node.waiting) = (Server::Stopped, None, Vec::new())
             }
             Step::Follow(primary) => node.server = Server::Standby { follows: Some(primary) },
-            Step::Promote => node.server = Server::Primary { waits_for: None },
+            Step::Promote | Step::Resume => {
+                (node.enforced, node.can_resume) = (self.is_strict.then_some(node.id), false);
+                node.server = Server::Primary { waits_for: node.enforced };
+            }
             Step::WaitFor(waits_for) => {
                 (node.server, node.proven) = (Server::Primary { waits_for }, None)
             }
@@ -334,10 +366,11 @@ impl World<'_> {
                 }
             }
             Step::Rewind(_) | Step::Clone(_) if fails => {
-                (node.data, node.log) = (Data::None, Vec::new())
+                (node.data, node.log, node.can_resume) = (Data::None, Vec::new(), false)
             }
             Step::Rewind(source) | Step::Clone(source) => {
                 node.data = Data::Stamped(seen.copies.lineage);
+                (node.can_resume, node.is_condemned) = (false, false);
                 node.keeper.iter_mut().for_each(Keeper::rebuilt);
                 self.nodes[n].log = self.nodes[place(source)].log.clone();
             }

@@ -145,7 +145,7 @@ fn built_in_mariadb() -> Result<()> {
 
 #[test]
 fn mariadb_is_cloned_for_other_data_but_not_for_a_backup() -> Result<()> {
-    on_stage(2, "/usr/bin/mariadb-dump", |stage| {
+    on_stage(2, "/usr/bin/mariadb-backup", |stage| {
         create(stage, MARIADB, MARIADB_REPLICA)?;
         let (lab, count) = (&stage.lab, &mut 0);
         let on_standby = |text| mariadb_sql(lab, lab.node("b").address(Wire::Public), text);
@@ -156,9 +156,14 @@ fn mariadb_is_cloned_for_other_data_but_not_for_a_backup() -> Result<()> {
         on_standby("DO SLEEP(15); START SLAVE SQL_THREAD")?;
         replicates(lab, mariadb, count)?;
         ensure!(logged(lab, "b", "cloning from") == 1);
+        // No dump has the history of a row, or passes such a view.
+        let beyond_a_dump = "CREATE TABLE h (n int) WITH SYSTEM VERSIONING; INSERT INTO h VALUES (1); \
+            UPDATE h SET n = 2; CREATE TABLE gone (n int); CREATE VIEW v AS SELECT * FROM gone; DROP TABLE gone";
+        mariadb_sql(lab, cluster_address(), beyond_a_dump)?;
         on_standby("SET sql_log_bin = 0; DROP TABLE t")?;
         replicates(lab, mariadb, count)?;
         ensure!(logged(lab, "b", "cloning from") == 2);
+        ensure!(on_standby("SELECT count(*) FROM h FOR SYSTEM_TIME ALL")? == "2");
         std::fs::write(
             lab.node("a").own_files().join("data/mariadb_upgrade_info"),
             "10.5.1-MariaDB",

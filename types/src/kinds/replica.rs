@@ -1,5 +1,7 @@
 //! Replica: a database server on every node of its group, which copies its data by itself.
 
+mod options;
+
 use std::path::{Component, PathBuf};
 
 use serde::{Deserialize, Serialize};
@@ -11,6 +13,8 @@ use crate::policy::Policy;
 use crate::properties::bad;
 use crate::schema::{PropertyError, Traits, TypeSchema, ValueKind, optional, required, typed};
 use crate::sole::Sole;
+
+pub use self::options::{LIVE, Options};
 
 /// Its name.
 pub const NAME: &str = "replica";
@@ -30,7 +34,7 @@ fn schema() -> TypeSchema {
     let engines = ValueKind::Choice(["postgresql", "mariadb", "redis"].map(Into::into).into());
     let path = |name, doc| typed(name, ValueKind::Path, false, None, doc);
     let port = ValueKind::Integer { min: 1, max: 65_535 };
-    let properties = vec![
+    let mut properties = vec![
         typed("engine", engines, true, None, "The kind of server."),
         required("first", "The node whose data the others get at the first start."),
         path("data", "Its data directory on every node (default: Debian's)."),
@@ -39,8 +43,13 @@ fn schema() -> TypeSchema {
         typed("port", port, false, None, "Its TCP port (default: the usual one)."),
         optional("account", "The user that runs the server (default: Debian's).", None),
     ];
+    properties.extend(options::schema());
     TypeSchema {
-        traits: Traits { first_copy: Some("first".into()), ..Traits::default() },
+        traits: Traits {
+            first_copy: Some("first".into()),
+            live: LIVE.map(Into::into).into(),
+            ..Traits::default()
+        },
         // A start includes a clone, which grows with the data.
         policy: Policy {
             pending_timeout_ms: 86_400_000,
@@ -80,6 +89,7 @@ pub struct ReplicaProperties {
 /// What is wrong with them.
 pub fn read(given: &Given) -> Result<ReplicaProperties, PropertyError> {
     accept(NAME, given)?;
+    Options::read(given)?;
     let get = |name: &str, default| given.get(name).map_or(default, String::as_str);
     // Stored resources rely on these defaults, which must name the same data on every node and after
     // every upgrade. So they stay Debian 12's, and roles give the paths that they have found.

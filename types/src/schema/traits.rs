@@ -37,6 +37,9 @@ pub struct Traits {
     /// May contain passwords. Of types that are not built in, all properties may.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub secret: Vec<Text>,
+    /// Read from the database while it is online, so a change needs no restart.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub live: Vec<Text>,
     /// It spreads connections over servers, and takes new properties while it is online.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub balances: bool,

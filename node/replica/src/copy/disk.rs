@@ -7,12 +7,14 @@ use std::time::{Duration, Instant, SystemTime};
 
 use wolfpack_os::lock;
 
+use super::annex;
+
 const PROBE: Duration = Duration::from_secs(10);
 /// A promotion writes new segments of the log.
 const FREE_MIB_MIN: u64 = 64;
 
 /// The bytes that the server's user can still write, and those of the whole file system.
-pub(super) fn room(directory: &Path) -> Option<(u64, u64)> {
+pub(crate) fn room(directory: &Path) -> Option<(u64, u64)> {
     let disk = nix::sys::statvfs::statvfs(directory).ok().filter(|disk| disk.blocks() > 0)?;
     Some((disk.blocks_available() * disk.fragment_size(), disk.blocks() * disk.fragment_size()))
 }
@@ -31,8 +33,9 @@ impl DiskProbe {
                 let write =
                     |dir: File| dir.set_modified(SystemTime::now()).and_then(|()| dir.sync_all());
                 if !directory.exists() || File::open(&directory).and_then(write).is_ok() {
-                    let is_full =
-                        room(&directory).is_some_and(|(free, _)| free >> 20 < FREE_MIB_MIN);
+                    let annexes = annex::links(&directory).into_iter().map(|(_, annex)| annex);
+                    let mut rooms = annexes.chain([directory.clone()]).filter_map(|d| room(&d));
+                    let is_full = rooms.any(|(free, _)| free >> 20 < FREE_MIB_MIN);
                     *lock(&theirs) = (Instant::now(), is_full);
                 }
                 std::thread::sleep(PROBE);

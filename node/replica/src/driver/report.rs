@@ -28,6 +28,7 @@ impl Driver<'_> {
         };
         report.shown.eligible = self.data != Data::None && !self.run.is_behind;
         report.shown.may_lose = self.site.properties.engine != Engine::Postgresql;
+        report.slots.clone_from(&look.slots);
         report.has_finding = self.run.audited.is_some();
         report.lineage = record.filter(|_| is_current).map(|r| r.copies.lineage);
         if self.renewed.elapsed() > RENEWAL {
@@ -35,6 +36,7 @@ impl Driver<'_> {
             report.shown.lag_bytes =
                 if look.lag_bytes < 1 << 20 { 0 } else { 1 << look.lag_bytes.ilog2() };
             report.configuration = self.site.configuration();
+            report.sends_files = self.engine.file_stream().is_some();
         }
         if self.aged.elapsed() > AGE_RENEWAL {
             (self.aged, report.age) = (Stopwatch::default(), self.site.age.load(Relaxed));
@@ -44,8 +46,8 @@ impl Driver<'_> {
             is_primary,
             (!is_good || self.run.is_behind).then_some("this node has no good copy"),
         );
-        let is_ready =
-            self.run.look.streams || is_good && self.process.is_some() && self.run.is_up();
+        let is_ready = self.run.look.streams
+            || is_good && (self.can_resume || self.process.is_some() && self.run.is_up());
         let (is_known, concern) =
             (self.cluster.publish(&self.report), self.concern(record, is_named));
         let health = &mut self.site.inbox.state().health;
@@ -64,6 +66,9 @@ impl Driver<'_> {
             .filter(|peer| !peer.report.has_finding)
             .filter(|peer| look.streams && peer.report.configuration != self.report.configuration);
         let lost = is_named && self.report.lineage.is_none();
+        let me = self.site.setup.node;
+        let is_blocked = matches!(self.server, Server::Primary { waits_for: Some(node) }
+            if node == me || !look.standbys.contains(&node));
         let all = [
             self.disk.concern(),
             self.site.unfinished_rebuild().filter(|_| self.data == Data::None && source.is_none()).map(|note| {
@@ -86,10 +91,14 @@ impl Driver<'_> {
                 .then(|| "it has no good copy, and waits for a primary".into()),
             self.trouble.clone(),
             silence.map(|(why, _)| format!("the server does not answer: {why}")),
+            (is_blocked && self.cluster.view.options.is_strict).then(|| {
+                "all commits wait until a standby is back, or until you set commits=synchronous".into()
+            }),
             look.concern.clone(),
             self.run.stalls.map(Into::into),
             self.run.ageing.concern(),
             self.run.audited.clone(),
+            look.reminder.clone(),
             differs.map(|peer| {
                 format!("its configuration files differ from those on node {}", peer.name)
             }),

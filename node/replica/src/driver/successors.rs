@@ -1,4 +1,5 @@
-//! Which of several standbys commits should wait for: only that one can take over.
+//! Who takes over from the primary: which of several standbys commits should wait for, and whether any is
+//! to take over at all.
 
 use std::time::{Duration, Instant};
 
@@ -6,6 +7,7 @@ use anyhow::{Result, bail};
 use wolfpack_types::NodeId;
 use wolfpack_types::api::{NodeState, NodeStatus, Reply, Request, ResourceStatus};
 use wolfpack_types::kinds::primary;
+use wolfpack_types::objects::Wanted;
 
 use crate::cluster::Cluster;
 
@@ -16,6 +18,8 @@ pub(super) struct Successors {
     /// The nodes that could own the primary's group, the preferred ones first.
     nodes: Vec<NodeId>,
     read_at: Option<Instant>,
+    /// The primary's group, once that was looked for.
+    group: Option<Option<String>>,
 }
 
 impl Successors {
@@ -38,9 +42,27 @@ impl Successors {
             self.nodes.iter().copied().filter(|node| standbys.contains(node)).collect();
         if fit.is_empty() { standbys } else { fit }
     }
+
+    /// Lists all resources, which a move should not wait for.
+    pub(super) fn find_group(&mut self, cluster: &mut Cluster<'_>, servers: &str) {
+        if self.group.is_none() {
+            self.group = Some(resources(cluster, servers).ok().and_then(|(group, _)| group));
+        }
+    }
+
+    /// Whether the primary's group is known to be wanted offline.
+    pub(super) fn is_offline(&mut self, cluster: &mut Cluster<'_>) -> bool {
+        let Some(group) = self.group.take().flatten() else { return false };
+        matches!(cluster.ask(&Request::GroupStatus { group: Some(group) }),
+            Ok(Some(Reply::Groups { groups })) if groups.iter().all(|g| g.wanted == Wanted::Offline))
+    }
 }
 
-fn read(cluster: &mut Cluster<'_>, servers: &str) -> Result<Vec<NodeId>> {
+/// The primary's group, and the resources of all groups.
+fn resources(
+    cluster: &mut Cluster<'_>,
+    servers: &str,
+) -> Result<(Option<String>, Vec<ResourceStatus>)> {
     let Some(Reply::Resources { resources }) =
         cluster.ask(&Request::ResourceStatus { resource: None })?
     else {
@@ -49,9 +71,11 @@ fn read(cluster: &mut Cluster<'_>, servers: &str) -> Result<Vec<NodeId>> {
     let promotes = |r: &&ResourceStatus| {
         r.kind == primary::NAME && r.properties.get(primary::OF).is_some_and(|of| of == servers)
     };
-    let Some(group) = resources.iter().find(promotes).map(|r| &r.group) else {
-        return Ok(Vec::new());
-    };
+    Ok((resources.iter().find(promotes).map(|r| r.group.clone()), resources))
+}
+
+fn read(cluster: &mut Cluster<'_>, servers: &str) -> Result<Vec<NodeId>> {
+    let (Some(group), resources) = resources(cluster, servers)? else { return Ok(Vec::new()) };
     let Some(Reply::Groups { groups }) =
         cluster.ask(&Request::GroupStatus { group: Some(group.clone()) })?
     else {
@@ -60,7 +84,7 @@ fn read(cluster: &mut Cluster<'_>, servers: &str) -> Result<Vec<NodeId>> {
     let may_own = |node: &&NodeStatus| {
         let mut lists = resources
             .iter()
-            .filter(|r| r.group == *group)
+            .filter(|r| r.group == group)
             .filter_map(|r| r.policy.get("possible_owners"));
         node.state == NodeState::Up
             && lists.all(|list| list.is_empty() || list.split(',').any(|name| name == node.name))

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
 use wolfpack_replica::keeper::{Server, other_good};
+use wolfpack_types::NodeId;
 use wolfpack_types::kinds::replica::Engine;
 use wolfpack_types::replica::Record;
 
@@ -24,6 +25,8 @@ const STALL: Duration = Duration::from_secs(2);
 const SILENT_STALL: Duration = Duration::from_mins(30);
 /// A gap counts after so many examinations without progress, because an archive may fill it.
 const GAP_FINDINGS: u32 = 5;
+/// A standby that stops or starts has a keeper, and usually does not follow for less than this.
+const STOP_OR_START: Duration = Duration::from_secs(15);
 const AUDIT: Duration = Duration::from_secs(10);
 
 /// What is known of the server since its start.
@@ -38,6 +41,8 @@ pub(super) struct Run {
     /// Since a standby last made progress or was examined.
     stalled: Stopwatch,
     examinations: u32,
+    /// Since a primary has missed a standby whose keeper runs.
+    missed: Stopwatch,
     /// Why a standby does not follow, although its copy is not rebuilt.
     pub(super) stalls: Option<&'static str>,
     has_streamed: bool,
@@ -108,8 +113,12 @@ impl Driver<'_> {
             }
         }
         self.watch_standby(record);
+        if self.run.look.is_primary {
+            self.successors.find_group(&mut self.cluster, &self.site.setup.group);
+        }
         self.watch_restarted(record);
         self.audit();
+        self.send_files();
         self.delete_outdated()
     }
 
@@ -170,6 +179,15 @@ impl Driver<'_> {
         }
         self.run.deletion.take_if(|tool| !matches!(tool.poll(), Ok(None)));
         Ok(())
+    }
+
+    pub(super) fn is_standby_stuck(&mut self, standbys: &[NodeId]) -> bool {
+        let is_missed = matches!(self.server, Server::Primary { waits_for: Some(node) }
+            if !standbys.contains(&node) && self.cluster.view.peer(node).is_some());
+        if !is_missed {
+            self.run.missed = Stopwatch::default();
+        }
+        self.run.missed.elapsed() > STOP_OR_START
     }
 
     /// Asks the server again, because its last answer may be from just before a crash.

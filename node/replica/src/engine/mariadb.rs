@@ -1,5 +1,7 @@
 //! MariaDB with semi-synchronous replication by GTID. A copy that has left the primary's history is cloned.
 
+mod clone;
+
 use std::net::IpAddr;
 use std::process::{Child, Command};
 use std::time::Duration;
@@ -24,11 +26,6 @@ const STATE: &str = "SELECT @@read_only AS standby, @@gtid_binlog_pos AS positio
     SELECT variable_value AS standbys FROM information_schema.global_status WHERE variable_name = 'RPL_SEMI_SYNC_MASTER_CLIENTS'";
 /// The statement is logged, so it returns when the standby has it, and with it all earlier ones.
 const BARRIER: &str = "DROP VIEW IF EXISTS mysql.wolfpack_barrier";
-/// A dump of `$1` is loaded with `$2`; the rest are the dump's options.
-const LOAD: &str = r#"set -o pipefail; "$1" --no-defaults "${@:4}" --all-databases --routines --events --hex-blob \
-    --max-allowed-packet=1G --single-transaction --master-data --gtid --ignore-table=mysql.gtid_slave_pos |
-    dd bs=1M status=progress | env -u MYSQL_PWD "$2" "$3" --binary-mode --max-allowed-packet=1G \
-    --skip-ssl-verify-server-cert"#;
 /// The primary cannot send its log from the standby's position.
 const NO_SUCH_POSITION: u64 = 1236;
 /// Errors of a standby whose schema, rows, users or GTIDs are not the primary's, or that has a crashed table.
@@ -38,8 +35,6 @@ const OTHER_DATA: [u64; 29] = [
 ];
 /// Has the version of the system tables, under the second name before 11.0.
 const UPGRADED: [&str; 2] = ["mariadb_upgrade_info", "mysql_upgrade_info"];
-/// The server's own unit allows far more open files than a service has by default.
-const MORE_FILES: &str = r#"ulimit -n "$(ulimit -Hn)"; exec "$@""#;
 /// A start without recovery takes less.
 const START: Duration = Duration::from_secs(10);
 
@@ -48,11 +43,13 @@ pub(super) struct Mariadb<'a> {
     session: Session,
     is_primary: bool,
     follows: bool,
+    /// With which the next clone asks for the primary's files. None: it loads a dump.
+    ticket: Option<u64>,
 }
 
 impl<'a> Mariadb<'a> {
     pub(super) fn new(site: &'a Site<'a>) -> Self {
-        Self { site, session: Session::default(), is_primary: false, follows: false }
+        Self { site, session: Session::default(), is_primary: false, follows: false, ticket: None }
     }
 
     fn defaults(&self) -> String {
@@ -90,6 +87,13 @@ impl<'a> Mariadb<'a> {
         command.env("MYSQL_PWD", &self.site.password);
     }
 
+    fn ask_remote(&self, source: IpAddr, text: &str) -> Result<String> {
+        let mut command = self.site.command(&self.site.tool("mariadb"));
+        command.args(["--no-defaults", "--connect-timeout=5", "--batch", "--vertical", "-e", text]);
+        self.log_in(&mut command, source);
+        output(command)
+    }
+
     fn sql(&mut self, text: &str, limit: Duration) -> Result<String> {
         // The client quotes a statement that fails.
         let hide =
@@ -109,19 +113,15 @@ impl<'a> Mariadb<'a> {
         }
         Ok(())
     }
+}
 
-    fn load(&mut self, server: &mut Child, source: IpAddr) -> Result<()> {
-        while self.sql("SELECT 1", LOOK).is_err() {
-            let ended = wait(server, Duration::from_millis(200))?.is_some();
-            ensure!(!ended && !self.site.inbox.state().stops, "the empty server has not started");
-        }
-        let mut load = Command::new("bash");
-        load.args(["-c", LOAD, "load"])
-            .args(["mariadb-dump", "mariadb"].map(|name| self.site.tool(name)))
-            .arg(self.defaults());
-        self.log_in(&mut load, source);
-        self.site.rebuild("cloning", load)
-    }
+/// The server's own unit allows far more open files than a service has by default.
+fn with_more_files(command: &Command) -> Command {
+    let mut raised = Command::new("sh");
+    raised.args(["-ec", r#"ulimit -n "$(ulimit -Hn)"; exec "$@""#, "sh"]);
+    raised.arg(command.get_program()).args(command.get_args());
+    raised.envs(command.get_envs().filter_map(|(name, value)| Some((name, value?))));
+    raised
 }
 
 impl Engine for Mariadb<'_> {
@@ -134,10 +134,7 @@ impl Engine for Mariadb<'_> {
         let mut server = self.with_data(&self.site.properties.program);
         server.args(FIXED.split(' ')).arg(format!("--port={}", self.site.properties.port));
         server.arg(format!("--server-id={}", self.site.setup.node.get()));
-        let mut raised = Command::new("sh");
-        raised.args(["-ec", MORE_FILES, "sh"]).arg(server.get_program()).args(server.get_args());
-        raised.env("HOME", &self.site.user.dir);
-        Ok(raised)
+        Ok(with_more_files(&server))
     }
 
     fn look(&mut self, peers: &[Peer]) -> Result<Look> {
@@ -166,16 +163,14 @@ impl Engine for Mariadb<'_> {
                 .iter()
                 .all(|name| field(&state, name) == "Yes"),
             position: field(&state, "position").into(),
-            is_stopping: false,
             lag_bytes: number(&state, "Read_Master_Log_Pos").saturating_sub(applied),
             concern,
+            ..Look::default()
         })
     }
 
     fn reach(&self, source: IpAddr) -> Result<()> {
-        let mut command = self.site.command(&self.site.tool("mariadb"));
-        self.log_in(command.args(["--no-defaults", "--connect-timeout=5", "-eSELECT 1"]), source);
-        output(command).map(drop)
+        self.ask_remote(source, "SELECT 1").map(drop)
     }
 
     fn follow(&mut self, source: IpAddr) -> Result<()> {
@@ -221,7 +216,7 @@ impl Engine for Mariadb<'_> {
         }))
     }
 
-    fn promote(&mut self) -> Result<()> {
+    fn promote(&mut self, _: &mut Child) -> Result<Option<NodeId>> {
         // A backup may have stopped the SQL thread. Once both have stopped, a start deletes the relay log.
         if !["", "No"]
             .contains(&field(&self.sql("SHOW SLAVE STATUS", PATIENCE)?, "Slave_IO_Running"))
@@ -251,7 +246,7 @@ impl Engine for Mariadb<'_> {
              SET GLOBAL rpl_semi_sync_slave_enabled = 0, GLOBAL read_only = 0",
             self.site.password
         );
-        self.sql(&open, PATIENCE).map(drop)
+        self.sql(&open, PATIENCE).map(|_| None)
     }
 
     fn wait_for(&mut self, standby: Option<NodeId>) -> Result<()> {
@@ -280,21 +275,20 @@ impl Engine for Mariadb<'_> {
         )
     }
 
+    fn plan_clone(&mut self, source: IpAddr, sends_files: bool) -> Result<Option<u64>> {
+        self.ticket = self.choose_method(source, sends_files)?;
+        Ok(self.ticket)
+    }
+
+    fn file_stream(&self) -> Option<Command> {
+        self.backup()
+    }
+
     fn clone_from(&mut self, source: IpAddr) -> Result<()> {
-        *self = Self::new(self.site);
-        let mut install = self.with_data(&self.site.tool("mariadb-install-db"));
-        install.args(["--skip-test-db", "--skip-name-resolve", "--skip-log-bin"]);
-        self.site.rebuild("making an empty database", install)?;
-        let mut server = self.with_data(&self.site.properties.program);
-        server.args([
-            "--skip-networking",
-            "--skip-log-bin",
-            "--event-scheduler=OFF",
-            "--max-allowed-packet=1G",
-        ]);
-        let mut server = server.arg("--relay-log=wolfpack-relay").spawn()?;
-        let loaded = self.load(&mut server, source);
-        end(&mut server, &[(Signal::SIGTERM, Duration::MAX)])?;
-        loaded.and_then(|()| self.site.shell("sync -f .", &[]))
+        match std::mem::replace(self, Self::new(self.site)).ticket {
+            Some(ticket) => self.copy_files(ticket)?,
+            None => self.load_dump(source)?,
+        }
+        self.site.shell("sync -f .", &[])
     }
 }

@@ -1,34 +1,30 @@
-//! PostgreSQL 15 and later, with synchronous streaming replication. It uses no slots, which would fill
-//! the primary's disk while a standby is away.
+//! PostgreSQL 15 and later, with synchronous streaming replication.
 
 mod archive;
 mod audit;
+mod clone;
 mod history;
 mod scram;
+mod settings;
+mod slots;
 
 use std::fs;
 use std::net::IpAddr;
 use std::path::PathBuf;
 use std::process::{Child, Command};
-use std::time::Duration;
+use std::time::{Duration, Instant, SystemTime};
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, ensure};
 use nix::sys::signal::Signal;
 use wolfpack_types::NodeId;
 
 use self::archive::Backlog;
-use super::{Audit, Engine, Finding, LOGIN, LOOK, Look, Site, field, number};
+use self::settings::Settings;
+use self::slots::Slots;
+use super::{Audit, Engine, Finding, LOGIN, LOOK, Look, Site, Wishes, field, number};
 use crate::cluster::Peer;
 use crate::process::{END, PATIENCE, Session, end, output};
 
-/// A standby does not start with less of these than its primary had. Their names in `pg_controldata` follow.
-const LIMITS: [(&str, &str); 5] = [
-    ("max_connections", "max_connections"),
-    ("max_worker_processes", "max_worker_processes"),
-    ("max_wal_senders", "max_wal_senders"),
-    ("max_prepared_transactions", "max_prepared_xacts"),
-    ("max_locks_per_transaction", "max_locks_per_xact"),
-];
 /// After a crash of one backend the server would otherwise return as a primary (R1).
 const FIXED: [&str; 4] =
     ["restart_after_crash=off", "hot_standby=on", "wal_log_hints=on", "listen_addresses=*"];
@@ -44,10 +40,9 @@ const NO_TARGET: [&str; 6] = [
 ];
 /// Marks a chosen backup, whose target counts, until its promotion removes `standby.signal`.
 const RESTORING: &str = "wolfpack-restoring";
-const ADOPT: &str = r#"if [ -e backup_label ] || [ -e recovery.signal ]; then touch "$1" standby.signal; sync .; fi"#;
-/// The user's file may change these. A rewind needs the log back to the last common checkpoint.
-const DEFAULTS: &str =
-    "wal_keep_size = 1GB\nwal_retrieve_retry_interval = 200ms\nwal_receiver_timeout = 10s";
+/// `$1` is that mark. `$2` is not empty if the copy must get a new timeline.
+const ADOPT: &str = r#"if [ -e backup_label ] || [ -e recovery.signal ]; then touch "$1" standby.signal; fi
+[ -z "$2" ] || touch standby.signal; sync ."#;
 const OWN_SESSION: &str = "-c statement_timeout=0 -c idle_session_timeout=0 -c log_statement=none \
     -c log_min_duration_statement=-1 -c log_min_error_statement=panic -c client_min_messages=error \
     -c default_transaction_read_only=off -c default_transaction_isolation=read\\ committed -c search_path=pg_catalog \
@@ -56,9 +51,9 @@ const OWN_SESSION: &str = "-c statement_timeout=0 -c idle_session_timeout=0 -c l
 const TIMEOUTS: &str = "connect_timeout=10 keepalives_idle=2 keepalives_interval=1 keepalives_count=8 tcp_user_timeout=10000";
 
 /// `ALTER SYSTEM` would override the keeper. `$1` is the file of logins, `$2` the line for standbys,
-/// and `$3` is [`RESTORING`].
+/// `$3` is [`RESTORING`], and `$4` is not empty for a standby.
 const PREPARE: &str = r#"if [ -e "$3" ] && [ ! -e standby.signal ]; then rm "$3"; sync .; fi
-touch standby.signal; rm -f recovery.signal
+if [ -n "$4" ]; then touch standby.signal; rm -f recovery.signal; fi
 own='^(synchronous_standby_names|primary_conninfo|primary_slot_name)\b'
 if grep -qsE "$own" postgresql.auto.conf; then sed -Ei "/$own/d" postgresql.auto.conf; sync postgresql.auto.conf; fi
 grep -qxF "$2" "$1" || { sed -i --follow-symlinks "1i $2" "$1"; sync "$1"; }"#;
@@ -78,6 +73,8 @@ const STATE: &str = "SELECT concat_ws(E'\\n', 'standby:' || pg_is_in_recovery(),
     (SELECT 'receiver:' || pid || E'\\nlag:' || greatest(latest_end_lsn - pg_last_wal_replay_lsn(), 0) \
         FROM pg_stat_wal_receiver WHERE status = 'streaming' AND latest_end_lsn < pg_last_wal_replay_lsn() IS NOT TRUE), \
     (SELECT string_agg(application_name || ':' || state, E'\\n') FROM pg_stat_replication WHERE state = 'streaming'))";
+/// Between two looks at the settings and slots, unless the wishes have changed.
+const UPKEEP: Duration = Duration::from_secs(2);
 /// A reader whose lock holds up the replay holds up the promotion.
 const END_READERS: &str = "SELECT count(pg_terminate_backend(pid)) FROM pg_stat_activity \
     WHERE backend_type = 'client backend' AND pid <> pg_backend_pid() AND pg_is_in_recovery()";
@@ -92,6 +89,15 @@ pub(super) struct Postgresql<'a> {
     /// Looks in a row at which commits did not wait as configured. A reload takes a moment.
     overridden: u32,
     backlog: Backlog,
+    wishes: Wishes,
+    settings: Settings,
+    slots: Slots,
+    /// None: the upkeep is due.
+    kept_at: Option<Instant>,
+    /// It was started as a standby, and is not promoted yet.
+    recovers: bool,
+    /// When the control file was written, and whether it then said that a primary had stopped in order.
+    shutdown: Option<(SystemTime, bool)>,
 }
 
 fn name_of(node: NodeId) -> String {
@@ -108,6 +114,12 @@ impl<'a> Postgresql<'a> {
             receiver: 0,
             overridden: 0,
             backlog: Backlog::default(),
+            wishes: Wishes::default(),
+            settings: Settings::default(),
+            slots: Slots::default(),
+            kept_at: None,
+            recovers: true,
+            shutdown: None,
         }
     }
 
@@ -180,12 +192,6 @@ impl<'a> Postgresql<'a> {
         names
     }
 
-    /// The directory of a tablespace that is outside the data.
-    fn tablespace(&self) -> Option<PathBuf> {
-        let links = self.site.properties.data.join("pg_tblspc");
-        self.list("pg_tblspc").iter().find_map(|name| fs::read_link(links.join(name)).ok())
-    }
-
     /// Sends a command of the replication protocol, as a standby would.
     fn replication(&self, source: IpAddr, command: &str) -> Command {
         self.tool("psql", &["-XwAt", "-c", command, &(self.remote(source) + " replication=true")])
@@ -213,30 +219,78 @@ impl<'a> Postgresql<'a> {
         self.session.ask(self.local(), &format!("{text};\n\\echo {END}"), limit)
     }
 
-    fn configure(&self) -> Result<()> {
-        let Site { properties, setup, .. } = self.site;
-        let follows = self.source.map(|source| {
-            let (remote, name) = (self.remote(source), name_of(setup.node));
-            format!(
-                "{remote} passfile=''{}'' application_name={name} options=--wal_sender_timeout=5s",
-                self.password_file().display()
-            )
-        });
-        self.site.configure(&format!(
-            "{DEFAULTS}\ninclude '{}'\ndata_directory = '{}'\nprimary_slot_name = ''\nprimary_conninfo = '{}'\n\
-             synchronous_standby_names = '{}'\n{}",
-            properties.config.display(),
-            properties.data.display(),
-            follows.unwrap_or_default(),
-            self.standby.map(name_of).unwrap_or_default(),
-            self.backlog.setting()
-        ))
-    }
-
     /// This needs no connection, which a standby admits only once it is consistent.
-    fn reload(&self) -> Result<()> {
+    fn reload(&mut self) -> Result<()> {
         self.configure()?;
         output(self.tool("pg_ctl", &["reload"])).map(drop)
+    }
+
+    /// R9: the setting must be in force before the first commit.
+    fn first_standby(&self) -> Option<NodeId> {
+        self.wishes.options.is_strict.then_some(self.site.setup.node)
+    }
+
+    fn prepare_start(&mut self, recovers: bool) -> Result<Command> {
+        let (wishes, shutdown) = (std::mem::take(&mut self.wishes), self.shutdown);
+        *self = Self { wishes, recovers, shutdown, ..Self::new(self.site) };
+        self.standby = self.first_standby();
+        self.load_settings()?;
+        if recovers {
+            self.find_backlog()?;
+        }
+        self.site.remember_log_directory()?;
+        let login = format!("*:*:*:{LOGIN}:{}\n", self.site.password);
+        self.site.write_private(&self.password_file(), &login).context("writing its password")?;
+        self.remove_stale_locks()?;
+        let line = format!("host replication,postgres {LOGIN} all scram-sha-256");
+        let role = if recovers { "standby" } else { "" };
+        self.site.shell(PREPARE, &[&self.setting("hba_file")?, &line, RESTORING, role])?;
+        let mut server = self.server();
+        server
+            .args(FIXED.map(|setting| format!("--{setting}")))
+            .arg(format!("--port={}", self.site.properties.port));
+        match self.has(RESTORING) {
+            // Only the keeper promotes (R1).
+            true => server.arg("--recovery_target_action=pause"),
+            false => server.args(NO_TARGET),
+        };
+        if recovers {
+            server.args(self.raise_limits()?);
+        }
+        Ok(server)
+    }
+
+    fn keep_up(&mut self) -> Result<()> {
+        if self.kept_at.is_some_and(|at| at.elapsed() < UPKEEP) {
+            return Ok(());
+        }
+        if self.recovers {
+            self.standby = self.first_standby();
+        }
+        self.keep_slots()?;
+        self.keep_settings()?;
+        self.kept_at = Some(Instant::now());
+        Ok(())
+    }
+
+    fn await_primary(&mut self, server: &mut Child) -> Result<()> {
+        let mut looks = 0_u32;
+        while !self.sql("SELECT pg_is_in_recovery()", LOOK).is_ok_and(|answer| answer == "f") {
+            self.site.is_still_wanted()?;
+            ensure!(server.try_wait()?.is_none(), "it has exited during its promotion");
+            looks += 1;
+            if looks.is_multiple_of(20) {
+                // A server that admits nobody has no readers.
+                let _ = self.sql(END_READERS, LOOK);
+            }
+            std::thread::sleep(Duration::from_millis(10));
+        }
+        Ok(())
+    }
+
+    /// The time of the control file, which a server rewrites before it opens.
+    fn control_time(&self) -> Option<SystemTime> {
+        self.site.properties.data.join(self.sign()).metadata().ok()?.modified().ok()
     }
 }
 
@@ -249,34 +303,45 @@ impl Engine for Postgresql<'_> {
         self.has("backup_label")
     }
 
-    fn adopt(&self) -> Result<()> {
-        self.site.shell(ADOPT, &[RESTORING])
+    /// An archive may have later segments of the chosen copy's timeline.
+    fn adopt(&self, is_first: bool) -> Result<()> {
+        self.site.shell(ADOPT, &[RESTORING, if is_first { "" } else { "chosen" }])
     }
 
     fn prepare(&mut self) -> Result<Command> {
-        *self = Self::new(self.site);
-        self.find_backlog()?;
-        let login = format!("*:*:*:{LOGIN}:{}\n", self.site.password);
-        self.site.write_private(&self.password_file(), &login).context("writing its password")?;
-        self.remove_stale_locks()?;
-        let line = format!("host replication,postgres {LOGIN} all scram-sha-256");
-        self.site.shell(PREPARE, &[&self.setting("hba_file")?, &line, RESTORING])?;
-        let (mut server, control) = (self.server(), self.control()?);
-        server
-            .args(FIXED.map(|setting| format!("--{setting}")))
-            .arg(format!("--port={}", self.site.properties.port));
-        match self.has(RESTORING) {
-            // Only the keeper promotes (R1).
-            true => server.arg("--recovery_target_action=pause"),
-            false => server.args(NO_TARGET),
+        self.prepare_start(true)
+    }
+
+    fn can_resume(&mut self) -> bool {
+        let marks = ["backup_label", "standby.signal", "recovery.signal"];
+        let Some(written) = self.control_time().filter(|_| !marks.iter().any(|m| self.has(m)))
+        else {
+            return false;
         };
-        for (name, stored) in LIMITS {
-            let least = number(&control, &format!("{stored} setting"));
-            if self.setting(name)?.parse::<u64>()? < least {
-                server.arg(format!("--{name}={least}"));
-            }
+        if self.shutdown.is_none_or(|(known, _)| known != written) {
+            let is_down =
+                |control: String| field(&control, "Database cluster state") == "shut down";
+            self.shutdown = self.control().ok().map(|control| (written, is_down(control)));
         }
-        Ok(server)
+        self.shutdown.is_some_and(|(_, is_down)| is_down)
+    }
+
+    fn prepare_resumption(&mut self) -> Result<Command> {
+        self.prepare_start(false)
+    }
+
+    fn wish(&mut self, wishes: Wishes) {
+        if self.wishes != wishes {
+            (self.wishes, self.kept_at) = (wishes, None);
+        }
+    }
+
+    fn check_restart(&mut self) -> Result<()> {
+        self.check_configuration()
+    }
+
+    fn pending_settings(&mut self) -> Result<Vec<String>> {
+        self.pending()
     }
 
     fn look(&mut self, peers: &[Peer]) -> Result<Look> {
@@ -286,6 +351,8 @@ impl Engine for Postgresql<'_> {
             return Ok(Look { is_stopping: true, ..Look::default() });
         }
         let unarchived = self.archive_next();
+        // The server has answered, which is all that a look must find out.
+        let unkept = self.keep_up().err().map(|e| format!("{e:#}"));
         let is_as_set = field(&state, "waits") == self.standby.map(name_of).unwrap_or_default();
         self.overridden = if is_as_set { 0 } else { self.overridden + 1 };
         let (receiver, is_overridden) = (number(&state, "receiver"), self.overridden > 3);
@@ -314,7 +381,9 @@ impl Engine for Postgresql<'_> {
             position: field(&state, "position").into(),
             lag_bytes: number(&state, "lag"),
             is_stopping: false,
-            concern: concern.map(Into::into).or(unarchived),
+            slots: self.slots.made.clone(),
+            concern: concern.map(Into::into).or(unarchived).or(unkept),
+            reminder: self.reminder(),
         })
     }
 
@@ -335,41 +404,37 @@ impl Engine for Postgresql<'_> {
         Some(self.checks())
     }
 
-    fn promote(&mut self) -> Result<()> {
+    fn promote(&mut self, server: &mut Child) -> Result<Option<NodeId>> {
         // The server's own archiver takes over.
         let backlog = std::mem::take(&mut self.backlog).setting();
-        // The promotion ends the connection to the former primary.
-        output(self.tool("pg_ctl", &["promote", "--no-wait"]))?;
-        let mut looks = 0_u32;
-        while !self.sql("SELECT pg_is_in_recovery()", LOOK).is_ok_and(|answer| answer == "f") {
-            self.site.is_still_wanted()?;
-            looks += 1;
-            if looks.is_multiple_of(20) && self.sql(END_READERS, LOOK).is_err() {
-                ensure!(
-                    output(self.tool("pg_ctl", &["status"])).is_ok(),
-                    "it has exited during its promotion"
-                );
+        if self.recovers {
+            if self.standby != self.first_standby() {
+                self.wait_for(self.first_standby())?;
             }
-            std::thread::sleep(Duration::from_millis(10));
+            // The promotion ends the connection to the former primary.
+            output(self.tool("pg_ctl", &["promote", "--no-wait"]))?;
         }
-        self.source = None;
+        self.await_primary(server)?;
+        (self.source, self.recovers, self.kept_at, self.shutdown) = (None, false, None, None);
         if !backlog.is_empty() {
             self.reload()?;
         }
         let login = format!(
-            "DO $$ BEGIN IF to_regrole('{LOGIN}') IS NULL THEN CREATE ROLE {LOGIN}; END IF; \
+            "SET synchronous_commit = local; DO $$ BEGIN IF to_regrole('{LOGIN}') IS NULL THEN CREATE ROLE {LOGIN}; END IF; \
              ALTER ROLE {LOGIN} LOGIN REPLICATION PASSWORD '{}'; GRANT CONNECT ON DATABASE postgres TO {LOGIN}; \
              GRANT pg_checkpoint TO {LOGIN}; GRANT EXECUTE ON FUNCTION pg_ls_dir(text, boolean, boolean), \
              pg_stat_file(text, boolean), pg_read_binary_file(text), pg_read_binary_file(text, bigint, bigint, boolean) \
-             TO {LOGIN}; END $$",
+             TO {LOGIN}; END $$; RESET synchronous_commit",
             scram::verifier(&self.site.password, self.site.setup.definition.as_bytes())
         );
-        self.sql(&login, PATIENCE).map(drop)
+        self.sql(&login, PATIENCE).map(|_| self.standby)
     }
 
-    /// The server removes this file, durably, before it opens for writes.
+    /// Before it opens for writes, a standby removes this file, and a resumed primary rewrites its control
+    /// file.
     fn has_stayed_standby(&self) -> bool {
         self.has("standby.signal")
+            || self.shutdown.is_some_and(|(at, is_down)| is_down && self.control_time() == Some(at))
     }
 
     fn wait_for(&mut self, standby: Option<NodeId>) -> Result<()> {
@@ -401,19 +466,21 @@ impl Engine for Postgresql<'_> {
         end(server, &signals)
     }
 
-    fn release(&mut self, clones: bool) -> Result<()> {
-        self.archive_all()?;
-        if let Some(tablespace) = self.tablespace().filter(|_| clones) {
-            bail!(
-                "a clone cannot replace the tablespace in {}: replace its directory and {} by empty ones",
-                tablespace.display(),
-                self.site.properties.data.display()
-            );
-        }
-        Ok(())
+    fn leave(&self) -> Result<()> {
+        self.remove_slots()
+    }
+
+    fn release(&mut self) -> Result<()> {
+        self.archive_all()
+    }
+
+    fn plan_clone(&mut self, source: IpAddr, _: bool) -> Result<Option<u64>> {
+        self.check_clone(source).map(|()| None)
     }
 
     fn rewind(&mut self, source: IpAddr) -> Result<Option<Command>> {
+        // After a reboot there is no configuration yet.
+        self.load_settings()?;
         // Until its first checkpoint a new primary names its former timeline.
         let remote = self.remote(source);
         self.site.rebuild(
@@ -432,11 +499,6 @@ impl Engine for Postgresql<'_> {
     }
 
     fn clone_from(&mut self, source: IpAddr) -> Result<()> {
-        let mut command = self.tool(
-            "pg_basebackup",
-            &["-wP", "-Xstream", "-cfast", "--no-manifest", "-d", &self.remote(source)],
-        );
-        command.arg("-D").arg(&self.site.properties.data);
-        self.site.rebuild("cloning", command)
+        self.copy_files(source)
     }
 }

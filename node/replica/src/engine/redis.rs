@@ -128,10 +128,10 @@ impl Engine for Redis<'_> {
             standbys: peers.iter().filter(is_attached).map(|peer| peer.id).collect(),
             streams: field(&state, "master_link_status") == "up",
             position: offset(&state).to_string(),
-            is_stopping: false,
             lag_bytes: number(&state, "slave_read_repl_offset")
                 .saturating_sub(number(&state, "slave_repl_offset")),
             concern: (!saves).then(|| "it cannot save its data: see its log".into()),
+            ..Look::default()
         })
     }
 
@@ -152,12 +152,12 @@ impl Engine for Redis<'_> {
             && (field(&theirs, "loading") == "1" || offset(&own) < offset(&theirs))
     }
 
-    fn promote(&mut self) -> Result<()> {
+    fn promote(&mut self, _: &mut Child) -> Result<Option<NodeId>> {
         while field(&self.ask("INFO persistence")?, "loading") != "0" {
             self.site.is_still_wanted()?;
             std::thread::sleep(Duration::from_millis(100));
         }
-        self.set_source("NO ONE")
+        self.set_source("NO ONE").map(|()| None)
     }
 
     fn wait_for(&mut self, _: Option<NodeId>) -> Result<()> {

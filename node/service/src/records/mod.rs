@@ -1,9 +1,10 @@
-//! The records of the programs beside the service: receivers, silences, jobs and reports. Requests
+//! The records of the programs beside the service: receivers, silences, jobs, replicas and reports. Requests
 //! about them become transactions here, and the core's status is completed with them. Pure.
 
 mod access;
 mod jobs;
 mod receivers;
+mod replicas;
 mod reports;
 mod silences;
 
@@ -44,6 +45,9 @@ impl<'a> Records<'a> {
             Request::JobStart(job) => self.start_job(job),
             Request::JobCancel => self.cancel_job(),
             Request::JobDismiss { number } => self.dismiss_job(*number),
+            Request::GroupInstruct { group, node, instruction } => {
+                self.instruct(group, node, *instruction)
+            }
             Request::NotifyAdd { name, channel, options, replace } => {
                 self.add_receiver(name, channel, options, *replace)
             }

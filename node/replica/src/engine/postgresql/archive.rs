@@ -49,9 +49,7 @@ fn expand(template: &str, file: &str) -> String {
 }
 
 impl Postgresql<'_> {
-    /// Also writes the configuration.
     pub(super) fn find_backlog(&mut self) -> Result<()> {
-        self.configure()?;
         let names = self.list(STATUS);
         let ready = names.iter().filter_map(|name| name.strip_suffix(".ready"));
         let files: VecDeque<_> =
@@ -126,6 +124,11 @@ impl Postgresql<'_> {
 
     /// Before a rewind or clone deletes the files.
     pub(super) fn archive_all(&mut self) -> Result<()> {
+        // A copy that a person has condemned may not have been started.
+        if self.backlog.files.is_empty() && !self.list(STATUS).iter().all(|n| n.ends_with(".done"))
+        {
+            self.load_settings().and_then(|()| self.find_backlog())?;
+        }
         while let Some(file) = self.backlog.files.front().cloned() {
             // Many commands refuse a file that an interrupted one has begun.
             let tool = self

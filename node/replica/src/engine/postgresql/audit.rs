@@ -14,7 +14,10 @@ const FINDINGS: &str = "SELECT format('the server would not start again: line %s
         FROM pg_hba_file_rules WHERE error NOT LIKE '%cannot match because%' \
     UNION ALL SELECT format('the unused replication slot %L keeps all log on this standby: drop it there', slot_name) \
         FROM pg_replication_slots s WHERE pg_is_in_recovery() AND NOT active AND restart_lsn IS NOT NULL \
-        AND to_jsonb(s) ->> 'synced' IS DISTINCT FROM 'true' \
+        AND to_jsonb(s) ->> 'synced' IS DISTINCT FROM 'true' AND slot_name !~ '^wolfpack_[0-9]+$' \
+    UNION ALL SELECT format('the logical slot %L would not survive a failover: give it the option failover', slot_name) \
+        FROM pg_replication_slots s WHERE NOT pg_is_in_recovery() AND slot_type = 'logical' AND NOT temporary \
+        AND to_jsonb(s) ->> 'failover' = 'false' AND slot_name !~ '^pg_[0-9]+_sync_' \
     UNION ALL SELECT format('%s has %s, so a failover can lose its commits', \
             coalesce('role ' || nullif(setrole, 0)::regrole, 'database ' || quote_ident(datname), 'every role'), setting) \
         FROM pg_db_role_setting LEFT JOIN pg_database d ON d.oid = setdatabase, unnest(setconfig) setting \
@@ -24,9 +27,15 @@ impl Postgresql<'_> {
     pub(super) fn checks(&self) -> Audit {
         let (mut configuration, mut local) = (self.server(), self.local());
         configuration.args(["-C", "port", "--log_line_prefix="]);
-        local.arg(format!("-cSELECT '{FOUND}' || text FROM ({FINDINGS}) found (text) LIMIT 1"));
+        let shared = Vec::from_iter(self.wishes.options.settings.keys().cloned()).join(",");
+        local.arg(format!(
+            "-cSELECT '{FOUND}' || text FROM ({FINDINGS} UNION ALL \
+             SELECT format('ALTER SYSTEM overrides the property settings: reset %s on this node', name) \
+             FROM pg_file_settings WHERE name = ANY ('{{{shared}}}') AND sourcefile LIKE '%/postgresql.auto.conf') \
+             found (text) LIMIT 1"
+        ));
         let standby = self.replication(Ipv4Addr::LOCALHOST.into(), "IDENTIFY_SYSTEM");
-        let (tablespace, unarchived) = (self.tablespace(), self.unarchived());
+        let unarchived = self.unarchived();
         Box::new(move || {
             output(configuration).context(
                 "its configuration has an error, so commits may hang when the standby is lost",
@@ -41,10 +50,7 @@ impl Postgresql<'_> {
             if let Some(finding) = rows.lines().find_map(|row| row.strip_prefix(FOUND)) {
                 bail!("{finding}");
             }
-            match tablespace {
-                Some(path) => bail!("a clone cannot replace the tablespace in {}", path.display()),
-                None => Ok(()),
-            }
+            Ok(())
         })
     }
 }

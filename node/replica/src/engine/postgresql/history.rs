@@ -116,7 +116,10 @@ impl Postgresql<'_> {
         };
         let end: Point =
             identity.lines().find_map(point).context("the primary names no timeline")?;
-        // Every primary has been promoted, and so has such a file.
+        // The first timeline has no such file.
+        if end.0 == 1 {
+            return Ok(History { forks: Vec::new(), newest: 1, end });
+        }
         let row = output(self.replication(source, &format!("TIMELINE_HISTORY {}", end.0)))?;
         let forks = forks(row.split_once('|').unwrap_or_default().1);
         let history = History { forks, newest: end.0, end };

@@ -1,0 +1,60 @@
+//! Carries out what people ask of a server, once the keeper has nothing else to do.
+
+use anyhow::{Context, Result};
+use wolfpack_replica::keeper::Server;
+use wolfpack_types::NodeId;
+use wolfpack_types::replica::{Instruction, Record};
+
+use super::{Driver, LEISURE};
+
+impl Driver<'_> {
+    /// Returns whether another turn is due at once.
+    pub(super) fn obey(&mut self, record: &Record) -> Result<bool> {
+        let (me, is_primary) =
+            (self.site.setup.node, matches!(self.server, Server::Primary { .. }));
+        if is_primary {
+            self.end_switches(record);
+        }
+        let works = is_primary || self.run.look.streams;
+        let is_done = match self.cluster.view.instruction(me) {
+            None => {
+                self.is_restarting = false;
+                return Ok(false);
+            }
+            // A failover has come first.
+            Some(Instruction::Rebuild | Instruction::Synchronous) => is_primary,
+            Some(_) if self.is_restarting || !works => works,
+            Some(Instruction::RestartIfPending)
+                if self.engine.pending_settings().is_ok_and(|names| names.is_empty()) =>
+            {
+                true
+            }
+            Some(Instruction::Restart | Instruction::RestartIfPending) => return self.restart(),
+        };
+        Ok(is_done && self.cluster.end_instruction(me).is_ok())
+    }
+
+    /// A switch to another synchronous standby ends when that is good, or has stopped to follow.
+    fn end_switches(&mut self, record: &Record) {
+        let (view, look) = (&self.cluster.view, &self.run.look);
+        let has_ended = |node: &&NodeId| {
+            view.instruction(**node) == Some(Instruction::Synchronous)
+                && (record.is_good(**node) || !look.standbys.contains(node))
+        };
+        if let Some(&node) = view.others.iter().find(has_ended) {
+            // The next turn tries again.
+            let _ = self.cluster.end_instruction(node);
+        }
+    }
+
+    /// A primary goes on counting as one, and resumes by the next steps (R10).
+    fn restart(&mut self) -> Result<bool> {
+        let checked = self.engine.check_restart().context("it is not restarted");
+        if checked.is_err() {
+            return Ok(self.note(checked));
+        }
+        eprintln!("restarting the server");
+        self.is_restarting = true;
+        self.end_server(LEISURE).map(|()| true)
+    }
+}

@@ -1,0 +1,91 @@
+//! Rewinds or clones this node's copy, and on the primary sends the files that another node's clone needs.
+
+use std::net::IpAddr;
+use std::time::Duration;
+
+use anyhow::Result;
+use wolfpack_replica::keeper::{Data, Server};
+use wolfpack_types::NodeId;
+use wolfpack_types::kinds::replica::Engine;
+use wolfpack_types::replica::{Instruction, Record, Role};
+
+use super::Driver;
+use crate::process::Stopwatch;
+
+/// A failed clone has burdened the primary, so the pause doubles up to this.
+const PAUSE_MAX: Duration = Duration::from_mins(10);
+
+impl Driver<'_> {
+    /// Returns whether the copy is rebuilt.
+    pub(super) fn rebuild(&mut self, node: NodeId, rewinds: bool, record: &Record) -> Result<bool> {
+        if self.pause.0.elapsed() < self.pause.1 {
+            return Ok(false);
+        }
+        self.check_port()?;
+        let rewinds = rewinds && self.site.properties.engine == Engine::Postgresql;
+        let prepared = self.release(node, rewinds, record);
+        self.pause = (Stopwatch::default(), self.pause.1.max(Duration::from_secs(1)));
+        let (source, ticket) = match prepared {
+            Ok(prepared) => prepared,
+            Err(e) => return Ok(self.note(Err(e))),
+        };
+        (self.report.shown.role, self.report.shown.eligible) = (Role::Rebuilding, false);
+        (self.report.streams_from, self.report.awaits_files) = (None, ticket);
+        self.cluster.publish(&self.report);
+        let outcome = self.fetch(source, rewinds, record);
+        self.report.awaits_files = None;
+        self.read_data()?;
+        self.pause = (Stopwatch::default(), (2 * self.pause.1).min(PAUSE_MAX));
+        Ok(self.note(outcome))
+    }
+
+    /// Does all that can fail while the copy is whole. Returns the primary's address, and the number that
+    /// asks for its files.
+    fn release(
+        &mut self,
+        node: NodeId,
+        rewinds: bool,
+        record: &Record,
+    ) -> Result<(IpAddr, Option<u64>)> {
+        let (source, view) = (self.address(node)?, &self.cluster.view);
+        let sends_files = view.peer(node).is_some_and(|peer| peer.report.sends_files);
+        let is_asked = view.instruction(self.site.setup.node) == Some(Instruction::Rebuild);
+        self.engine.reach(source)?;
+        let ticket = if rewinds { None } else { self.engine.plan_clone(source, sends_files)? };
+        match self.data == Data::Stamped(record.copies.lineage) {
+            true => self.engine.release()?,
+            false => self.site.set_aside()?,
+        }
+        if is_asked {
+            self.cluster.end_instruction(self.site.setup.node)?;
+        }
+        Ok((source, ticket))
+    }
+
+    fn fetch(&mut self, source: IpAddr, rewinds: bool, record: &Record) -> Result<()> {
+        if rewinds && let Some(command) = self.engine.rewind(source)? {
+            eprintln!("rewinding from {source}");
+            self.site.begin_rebuild()?;
+            self.site.rebuild("rewinding", command)?;
+        } else {
+            eprintln!("cloning from {source}");
+            self.site.clear()?;
+            self.engine.clone_from(source)?;
+        }
+        self.keeper.rebuilt();
+        self.stamp(record)
+    }
+
+    pub(super) fn send_files(&mut self) {
+        let mut peers = self.cluster.view.peers.iter();
+        if matches!(self.server, Server::Primary { .. })
+            && let Some((peer, ticket)) = peers.find_map(|p| Some((p, p.report.awaits_files?)))
+            && self.sender.is_idle()
+            && let Some(stream) = self.engine.file_stream()
+        {
+            let port = self.site.properties.port;
+            let addresses = peer.report.addresses.iter().map(|&ip| (ip, port).into()).collect();
+            self.sender.start(addresses, (self.site.password.clone(), ticket), stream);
+        }
+    }
+}
