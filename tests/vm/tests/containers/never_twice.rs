@@ -40,6 +40,40 @@ fn on_debian_13() -> Result<()> {
     play(Debian::Thirteen)
 }
 
+/// These open their sessions while they run, and the cluster has not asked for them.
+#[test]
+fn the_sessions_of_sudo_cron_and_sshd_go_with_their_units() -> Result<()> {
+    const SET_UP: &str = "useradd -m app; chmod 755 /usr/local/bin/worker; chmod 777 /outside
+        systemctl disable --now cron ssh
+        su app -c 'ssh-keygen -qN \"\" -t ed25519 -f ~/.ssh/id_ed25519; cp ~/.ssh/*.pub ~/.ssh/authorized_keys'
+        echo 'session optional pam_systemd.so' >> /etc/pam.d/cron
+        echo '* * * * * app flock -n /tmp/cron.lock /usr/local/bin/worker cron' > /etc/cron.d/work";
+    const LOG_IN: &str = "su app -c 'ssh -oStrictHostKeyChecking=no localhost \"setsid -f worker sshd > /dev/null 2>&1\"'";
+    let mut options = ClusterOptions::containers().on(&[Debian::Thirteen]);
+    options.lab.packages = vec!["cron", "openssh-server", "sudo"];
+    with_cluster("never-twice-sessions", options, |cluster| {
+        make_cluster(cluster)?;
+        write_unit(cluster, "sudo", "ExecStart=sudo -iu app worker sudo")?;
+        for machine in ["a", "b"].map(|node| cluster.lab.machine(node)) {
+            machine.write("/usr/local/bin/worker", WORKER.as_bytes())?;
+            machine.sh(SET_UP)?;
+        }
+        cluster.shown("a", "for unit in sudo cron ssh; do wolfpack resource create $unit --group work --type generic-service --set unit=$unit; done
+            wolfpack group online work --wait")?;
+        cluster.shown("a", LOG_IN)?;
+        println!("{}", workers(cluster, "a", 3)?);
+        cluster.wait_witness()?;
+        cluster.lab.switch.unplug_all("a")?;
+        workers(cluster, "b", 2)?;
+        cluster.shown("b", LOG_IN)?;
+        workers(cluster, "b", 3)?;
+        plug(cluster, "a")?;
+        workers(cluster, "a", 0)?;
+        cluster.shown("b", "wolfpack group offline work --wait; ! pgrep -x worker")?;
+        ran_once(cluster)
+    })
+}
+
 fn play(debian: Debian) -> Result<()> {
     let name = format!("never-twice-{}", debian.codename());
     with_cluster(&name, ClusterOptions::containers().on(&[debian]), |cluster| {
@@ -62,13 +96,17 @@ fn write_unit(cluster: &Cluster, name: &str, service: &str) -> Result<()> {
     ["a", "b"].iter().try_for_each(|node| cluster.lab.machine(node).write(&path, text.as_bytes()))
 }
 
-fn create(cluster: &mut Cluster) -> Result<()> {
+fn make_cluster(cluster: &mut Cluster) -> Result<()> {
     let outside = cluster.lab.memory().join("outside");
     fs::create_dir(&outside)?;
     cluster.lab.bind(&outside, "/outside");
     cluster.make_with_witness()?;
     cluster.wolfpack("a", "cluster set --patience 0")?;
-    cluster.wolfpack("a", "group create work --preferred a")?;
+    cluster.wolfpack("a", "group create work --preferred a").map(drop)
+}
+
+fn create(cluster: &mut Cluster) -> Result<()> {
+    make_cluster(cluster)?;
     write_unit(cluster, "part", "ExecStart=worker part\n[Unit]\nPartOf=plain.service\n[Service]")?;
     for (name, service) in UNITS {
         write_unit(cluster, name, service)?;
