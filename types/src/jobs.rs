@@ -98,6 +98,14 @@ pub enum Order {
         group: String,
     },
     NodeUpdate(NodeUpdate),
+    /// Restarts the servers of a replicated group, one after the other.
+    GroupRestart {
+        group: String,
+    },
+    GroupRestore {
+        group: String,
+        restore: Restore,
+    },
 }
 
 /// As the command that asks for it, without values.
@@ -108,6 +116,8 @@ impl fmt::Display for Order {
             Self::RoleCheck { group, .. } => write!(f, "role check {group:.64}"),
             Self::RoleRemove { group } => write!(f, "role remove {group:.64}"),
             Self::NodeUpdate(_) => f.write_str("node update"),
+            Self::GroupRestart { group } => write!(f, "group restart {group:.64}"),
+            Self::GroupRestore { group, .. } => write!(f, "group restore {group:.64}"),
         }
     }
 }
@@ -176,4 +186,19 @@ pub enum Reboot {
     IfNeeded,
     Always,
     Never,
+}
+
+/// How a replicated database is restored. It needs either `stanza` or `command`.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields, default)]
+#[schemars(rename = "GroupRestore")]
+pub struct Restore {
+    /// Whose copy the backup replaces. None: a node with a good copy.
+    pub node: Option<String>,
+    /// Of pgBackRest.
+    pub stanza: Option<String>,
+    /// The target of pgBackRest, with its time zone. None: the end of the archive.
+    pub time: Option<String>,
+    /// A shell command that fills the data directory, as the server's user.
+    pub command: Option<Secret>,
 }

@@ -5,6 +5,7 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 use wolfpack_types::api::Request;
 use wolfpack_types::mirror::asked::{Line, NewCopy};
+use wolfpack_types::replica::Instruction;
 
 use crate::answer::{Answer, Context};
 use crate::call::Call;
@@ -56,6 +57,25 @@ pub(crate) struct ChooseCopy {
 pub(crate) fn choose_replica(context: &Context, call: &Call) -> Answered {
     let ChooseCopy { keep } = call.body()?;
     context.change(call, &Request::GroupChoose { group: call.name(0), keep })
+}
+
+#[derive(Deserialize, JsonSchema, Debug)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Standby {
+    node: String,
+}
+
+fn instruct(context: &Context, call: &Call, instruction: Instruction) -> Answered {
+    let Standby { node } = call.body()?;
+    context.change(call, &Request::GroupInstruct { group: call.name(0), node, instruction })
+}
+
+pub(crate) fn switch_standby(context: &Context, call: &Call) -> Answered {
+    instruct(context, call, Instruction::Synchronous)
+}
+
+pub(crate) fn rebuild_standby(context: &Context, call: &Call) -> Answered {
+    instruct(context, call, Instruction::Rebuild)
 }
 
 pub(crate) fn choose(context: &Context, call: &Call) -> Answered {

@@ -1,4 +1,4 @@
-//! Handlers for roles and updates of nodes, and for the jobs that carry them out.
+//! Handlers for roles, updates of nodes, and restarts and restores of databases, and for the jobs that carry them out.
 
 use hyper::StatusCode;
 use schemars::JsonSchema;
@@ -116,6 +116,14 @@ pub(crate) fn remove_role(context: &Context, call: &Call) -> Answered {
 
 pub(crate) fn update_nodes(context: &Context, call: &Call) -> Answered {
     start(context, call, Order::NodeUpdate(call.body()?))
+}
+
+pub(crate) fn restart_group(context: &Context, call: &Call) -> Answered {
+    start(context, call, Order::GroupRestart { group: call.name(0) })
+}
+
+pub(crate) fn restore_group(context: &Context, call: &Call) -> Answered {
+    start(context, call, Order::GroupRestore { group: call.name(0), restore: call.body()? })
 }
 
 pub(crate) fn cancel(context: &Context, call: &Call) -> Answered {

@@ -220,6 +220,22 @@ pub(crate) enum Group {
         #[arg(long, required = true)]
         yes: bool,
     },
+    /// Replace a standby's copy of a replicated database by a new clone
+    Rebuild {
+        name: String,
+        /// The standby's node
+        #[arg(long)]
+        node: String,
+    },
+    /// Restart the servers of a replicated database, one after the other
+    Restart {
+        name: String,
+        /// Only show the plan
+        #[arg(long)]
+        dry_run: bool,
+    },
+    /// Replace a replicated database by a backup
+    Restore(Box<crate::replicas::GroupRestore>),
     /// Change properties of a group
     Set(Box<GroupSet>),
     /// Bring the group's resources online

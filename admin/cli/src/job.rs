@@ -63,7 +63,7 @@ pub(crate) fn start(
     plan_only: bool,
 ) -> Result<(), Failure> {
     let node = session.service().summary()?.node;
-    let lasts = !plan_only && matches!(order, Order::RoleCreate(_) | Order::NodeUpdate(_));
+    let lasts = !plan_only && !matches!(order, Order::RoleCheck { .. } | Order::RoleRemove { .. });
     let Reply::Done { seq } = session.ask(&Request::JobStart(NewJob { node, plan_only, order }))?
     else {
         return Err(Failure::new(Exit::Internal, "the service has not named the job", ""));

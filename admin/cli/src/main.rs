@@ -48,6 +48,7 @@ mod problem;
 mod reach;
 mod remote;
 mod render;
+mod replicas;
 mod resources;
 mod restore;
 mod role;

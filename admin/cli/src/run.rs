@@ -7,6 +7,7 @@ use std::time::Duration;
 use serde_json::json;
 use wolfpack_types::VersionRange;
 use wolfpack_types::api::{Reply, Request};
+use wolfpack_types::jobs::Order;
 use wolfpack_types::log::LogLevel;
 use wolfpack_types::schema::AGENT_PREFIX;
 
@@ -16,6 +17,7 @@ use crate::args::{
 use crate::exit::{Exit, Failure};
 use crate::output::Output;
 use crate::render::show;
+use crate::replicas;
 use crate::session::Session;
 use crate::wait::{Goal, Target, change_and_wait};
 use crate::{
@@ -195,6 +197,12 @@ fn group(session: &Session, output: &mut Output, command: &Group) -> Result<(), 
             let done = format!("the copy on {keep} is chosen; the others are set aside and cloned");
             session.change(output, &request, &done)
         }
+        Group::Rebuild { name, node } => replicas::rebuild(session, output, name, node),
+        Group::Restart { name, dry_run } => {
+            let order = Order::GroupRestart { group: name.clone() };
+            crate::job::start(session, output, order, *dry_run)
+        }
+        Group::Restore(asked) => replicas::restore(session, output, asked),
         Group::Create { name, preferred, every } => {
             let request = Request::GroupCreate {
                 group: name.clone(),
@@ -215,6 +223,7 @@ fn group(session: &Session, output: &mut Output, command: &Group) -> Result<(), 
             change_and_wait(session, output, &request, wait.limit(), &goal)
         }
         Group::Move { name, to, force, wait } => {
+            to.iter().try_for_each(|to| replicas::prepare_move(session, output, name, to))?;
             let request = Request::GroupMove { group: name.clone(), to: to.clone(), force: *force };
             let goal = Goal::Group(name.clone(), Target::Moved { to: to.clone(), from: None });
             change_and_wait(session, output, &request, wait.limit(), &goal)

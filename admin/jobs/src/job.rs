@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use wolfpack_insight::clean;
 use wolfpack_types::api::Request;
 use wolfpack_types::jobs::{NewJob, Summary};
+use wolfpack_types::replica::Instruction;
 
 use crate::goal::Goal;
 use crate::machine::Script;
@@ -86,6 +87,22 @@ pub(crate) enum Action {
     Return(BTreeMap<String, String>),
     /// Reports the outages since the job began.
     Outages,
+    /// Gives a keeper an instruction, and waits until it is carried out.
+    Instruct {
+        group: String,
+        node: String,
+        instruction: Instruction,
+    },
+    /// Takes that back, so that it is not carried out by surprise.
+    Withdraw {
+        group: String,
+        node: String,
+    },
+    /// Chooses a node's copy, as soon as its keeper has reported it.
+    Choose {
+        group: String,
+        node: String,
+    },
     /// Adds a line.
     Say(String),
     /// What was done so far is no longer undone.

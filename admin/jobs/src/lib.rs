@@ -1,10 +1,10 @@
-//! Jobs: roles and updates of nodes, which take several steps on several machines.
+//! Jobs: roles, updates of nodes, and restarts and restores of databases, which take several steps on several machines.
 //!
 //! A [job](job::Job) is a list of steps in the cluster database. Each step names the node that
 //! carries it out, and that node records its end. So no node leads a job, and a job survives the
 //! terminal that asked for it and the reboot of any node.
 //!
-//! `job`, `goal`, `update` and the plans of `role` are pure. `worker` is the loop of `wolfpack-jobs`,
+//! `job`, `goal`, `update`, `replicas` and the plans of `role` are pure. `worker` is the loop of `wolfpack-jobs`,
 //! an ordinary client of the service. What touches a machine is in `machine` and `scripts/`.
 
 #![forbid(unsafe_code)]
@@ -17,6 +17,7 @@ mod goal;
 pub mod job;
 mod machine;
 mod process;
+mod replicas;
 pub mod role;
 mod step;
 pub mod stored;

@@ -12,6 +12,7 @@ use wolfpack_types::api::ClusterStatus;
 use wolfpack_types::jobs::{ExistingData, Order, Reboot, Storage};
 
 use crate::job::{Facts, Job};
+use crate::replicas::Replicated;
 use crate::role::Instance;
 use crate::role::detect::Detection;
 
@@ -30,6 +31,8 @@ pub(crate) enum Script {
     Release,
     Download,
     Update,
+    CheckBackup,
+    RestoreBackup,
 }
 
 impl Script {
@@ -47,6 +50,8 @@ impl Script {
             Self::Release => "release_units; systemctl daemon-reload; sync -f /etc",
             Self::Download => include_str!("scripts/download.sh"),
             Self::Update => include_str!("scripts/update.sh"),
+            Self::CheckBackup => concat!(include_str!("scripts/backup.sh"), "check_backup"),
+            Self::RestoreBackup => concat!(include_str!("scripts/backup.sh"), "restore_backup"),
         };
         [include_str!("scripts/common.sh"), own].concat()
     }
@@ -55,7 +60,12 @@ impl Script {
     pub(crate) const fn may_be_killed(self) -> bool {
         matches!(
             self,
-            Self::Inspect | Self::Copy | Self::FinishCopy | Self::CopyImage | Self::Download
+            Self::Inspect
+                | Self::Copy
+                | Self::FinishCopy
+                | Self::CopyImage
+                | Self::Download
+                | Self::CheckBackup
         )
     }
 }
@@ -123,7 +133,14 @@ pub(crate) fn set_up(
                 job.role.iter().filter(moves_in).map(|r| ("VERIFY", r.scripts.verify.clone())),
             );
         }
-        Order::RoleCheck { .. } | Order::RoleRemove { .. } => {}
+        Order::GroupRestore { group, restore } => {
+            let server = Replicated::find(s, group)?.properties()?;
+            all.extend([("ACCOUNT", server.account), ("DATA", server.data.display().to_string())]);
+            all.extend(restore.command.iter().map(|command| ("COMMAND", command.expose().into())));
+            all.extend(restore.stanza.clone().map(|stanza| ("STANZA", stanza)));
+            all.extend(restore.time.clone().map(|time| ("TIME", time)));
+        }
+        Order::RoleCheck { .. } | Order::RoleRemove { .. } | Order::GroupRestart { .. } => {}
     }
     let mut environment = BTreeMap::new();
     if let Some(role) = &job.role {

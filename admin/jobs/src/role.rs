@@ -118,7 +118,7 @@ pub(crate) fn decide(s: &ClusterStatus, job: &mut Job) -> Result<(), String> {
     match job.asked.order.clone() {
         Order::RoleCreate(new) => create::decide(s, &role, &new, job),
         Order::RoleCheck { repair, .. } => upkeep::decide(s, &role, repair, job),
-        Order::RoleRemove { .. } | Order::NodeUpdate(_) => Ok(()),
+        _ => Ok(()),
     }
 }
 

@@ -8,13 +8,17 @@ use std::time::Instant;
 use wolfpack_client::ClientError;
 use wolfpack_insight::Service;
 use wolfpack_insight::source;
+use wolfpack_types::NodeId;
 use wolfpack_types::api::{ClusterStatus, ErrorKind, NodeState, Reason, Reply, Request};
 use wolfpack_types::jobs::Order;
+use wolfpack_types::objects::GroupState;
+use wolfpack_types::replica::{self, Instruction, instruction_value};
 
 use crate::goal::{self, Delay, Goal, PATIENCE};
 use crate::job::{Action, Job};
 use crate::machine::{self, Script};
 use crate::process::Process;
+use crate::replicas::{self, Replicated};
 use crate::role::{self, Instance};
 use crate::{stored, update};
 
@@ -89,6 +93,15 @@ impl Attempt {
             Action::DeleteGroup => self.delete_group(service, s, role_of(job)?)?,
             Action::Return(homes) => self.move_groups(service, s, homes)?,
             Action::Outages => update::report_outages(&source::story(service)?, job),
+            Action::Instruct { group, node, instruction } => {
+                self.instruct(service, s, (group, node), *instruction)?;
+            }
+            Action::Withdraw { group, node } => stored::withdraw(service, place(s, group, node)?)?,
+            Action::Choose { group, node } => {
+                let choice = Request::GroupChoose { group: group.clone(), keep: node.clone() };
+                let refusal = service.ask(&choice).err();
+                self.wait(refusal.map_or(Ok(()), |e| Err(Delay::Waiting(e.to_string()))))?;
+            }
             Action::Say(line) => job.say(line),
             Action::Commit => {}
         }
@@ -115,6 +128,30 @@ impl Attempt {
             Some(goal) => self.wait(goal.check(s)),
             None => Ok(()),
         }
+    }
+
+    fn instruct(
+        &mut self,
+        service: &Service,
+        s: &ClusterStatus,
+        (group, node): (&String, &String),
+        instruction: Instruction,
+    ) -> Result<(), Trouble> {
+        let request =
+            Request::GroupInstruct { group: group.clone(), node: node.clone(), instruction };
+        self.change(service, s, &[request], None)?;
+        let (key, name) = place(s, group, node)?;
+        if service.read::<Instruction>(&key, &name)?.is_none() {
+            return Ok(());
+        }
+        let Replicated { servers, resource, .. } = Replicated::find(s, group)?;
+        let own = servers.instances.iter().find(|i| i.node == *node);
+        let why = own.map(|i| &i.why).filter(|why| !why.is_empty()).unwrap_or(&resource.why);
+        let what = format!("the server on node {node} is not back: {why}");
+        self.wait(Err(match own.map(|i| i.state) {
+            Some(GroupState::Failed) => Delay::Failed(what),
+            _ => Delay::Waiting(what.trim_end_matches(": ").into()),
+        }))
     }
 
     fn wait(&mut self, reached: Result<(), Delay>) -> Result<(), Trouble> {
@@ -230,6 +267,8 @@ fn open(service: &Service, s: &ClusterStatus, job: &mut Job) -> Result<(), Troub
         Order::NodeUpdate(order) => {
             update::open(&service.status()?, &source::story(service)?, &order, job)?
         }
+        Order::GroupRestart { group } => replicas::restart(s, &group, job)?,
+        Order::GroupRestore { group, restore } => replicas::restore(s, (&group, &restore), job)?,
         Order::RoleCreate(new) => {
             let file = role::file::find(&new.role)?;
             role::create::open(s, &stored::roles(service)?, &file, &new, job)?;
@@ -239,6 +278,13 @@ fn open(service: &Service, s: &ClusterStatus, job: &mut Job) -> Result<(), Troub
         }
     }
     Ok(())
+}
+
+/// The key and the value that have the instruction for a keeper.
+fn place(s: &ClusterStatus, group: &str, node: &str) -> Result<(String, String), String> {
+    let id = s.nodes.iter().find(|n| n.name == node).and_then(|n| NodeId::new(n.id).ok());
+    let id = id.ok_or_else(|| format!("node '{node}' no longer exists"))?;
+    Ok((replica::key(&Replicated::find(s, group)?.resource.id), instruction_value(id)))
 }
 
 pub(crate) fn role_of(job: &Job) -> Result<&Instance, String> {

@@ -204,3 +204,12 @@ pub(crate) fn forget(service: &Service, role: &Instance) -> Result<(), ClientErr
         vec![TreeOp::CreateKey { key: key.clone() }, TreeOp::DeleteKey { key, subkeys: true }];
     apply(service, None, ops)
 }
+
+/// Deletes an instruction, if it is there.
+pub(crate) fn withdraw(
+    service: &Service,
+    (key, name): (String, String),
+) -> Result<(), ClientError> {
+    // Set first, so that this can be repeated.
+    apply(service, None, vec![set(key.clone(), &name, &""), TreeOp::DeleteValue { key, name }])
+}

@@ -1,7 +1,7 @@
 //! Keeps the summary of a job, by which status, notifier and service know of planned work.
 
 use wolfpack_types::api::Request;
-use wolfpack_types::jobs::{Order, Phase, Summary};
+use wolfpack_types::jobs::{NodeUpdate, Order, Phase, Restore, Summary};
 use wolfpack_types::redaction::Secrets;
 
 use crate::job::{Action, Job, Step};
@@ -43,8 +43,11 @@ pub(crate) fn begin(summary: &mut Summary, step: &Step, undoes: bool) {
 /// As it is stored. A failure quotes a script, which may have printed what it was given.
 pub(crate) fn public(job: &Job, number: u64, now_us: u64) -> Option<Summary> {
     let mut secrets = Secrets::default();
-    if let Order::NodeUpdate(update) = &job.asked.order {
-        update.command.iter().for_each(|command| secrets.add_command(command.expose()));
+    if let Order::NodeUpdate(NodeUpdate { command: Some(command), .. })
+    | Order::GroupRestore { restore: Restore { command: Some(command), .. }, .. } =
+        &job.asked.order
+    {
+        secrets.add_command(command.expose());
     }
     job.role
         .iter()

@@ -13,6 +13,7 @@ use wolfpack_types::jobs::{NodeUpdate, Order, Reboot};
 use crate::goal::{Delay, Goal, wanted};
 use crate::job::{Action, Job, Step};
 use crate::machine::Script;
+use crate::replicas::Replicated;
 
 const REBOOT_TIMEOUT: Duration = Duration::from_mins(30);
 /// So many groups get a line.
@@ -45,6 +46,14 @@ pub(crate) fn open(
         return Err("the command is empty".into());
     }
     let nodes = nodes(s, &order.nodes)?;
+    let updated = wanted(s).filter(|g| g.instances.iter().any(|i| nodes.contains(&i.node)));
+    let mut databases = updated.filter_map(|g| Replicated::find(s, &g.name).ok());
+    if let Some(database) = databases.find(Replicated::needs_all_nodes) {
+        return Err(format!(
+            "commits would wait while a node is updated; first run 'wolfpack resource set {} --set commits=synchronous'",
+            database.resource.name
+        ));
+    }
     // A group that follows a standby finds its place by itself.
     let homes = wanted(s)
         .filter(|g| g.policy.get(ON_STANDBY).is_none_or(|set| set != "yes"))

@@ -2,6 +2,7 @@
 //! every node's own, so a second server that acknowledges shows as a lost commit.
 
 mod daily_work;
+mod options;
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -139,19 +140,24 @@ fn add_read_address(lab: &Lab) -> Result<Ipv4Addr> {
     Ok(reading)
 }
 
+/// Runs `wolfpack-jobs` on nodes a and b.
+fn job_workers(lab: &Lab) -> Result<[Background; 2]> {
+    let worker = |node: &str| {
+        let mut command =
+            lab.node(node).netns()?.command(lab.binaries.directory().join("wolfpack-jobs"))?;
+        Background::start(
+            command.env("WOLFPACK_SOCKET", lab.node(node).socket()),
+            &lab.dir().join("jobs.log"),
+        )
+    };
+    Ok([worker("a")?, worker("b")?])
+}
+
 #[test]
 fn an_update_waits_for_a_good_standby() -> Result<()> {
     with_database(2, |lab, commits| {
         add_read_address(lab)?;
-        let worker = |node: &str| {
-            let mut command =
-                lab.node(node).netns()?.command(lab.binaries.directory().join("wolfpack-jobs"))?;
-            Background::start(
-                command.env("WOLFPACK_SOCKET", lab.node(node).socket()),
-                &lab.dir().join("jobs.log"),
-            )
-        };
-        let _workers = (worker("a")?, worker("b")?);
+        let _workers = job_workers(lab)?;
         let is_stopped = format!("! {}/pg_isready -h 127.0.0.1", bin());
         eprintln!(
             "{}",
@@ -257,15 +263,19 @@ fn a_copy_is_rewound_if_it_can_be_and_else_cloned() -> Result<()> {
         until_logged(lab, "b", "cloning from", |lab| lab.start("b"))?;
         settled(lab, &commits)?;
 
-        // No slot keeps the log for a standby that is away.
-        run(lab, "node pause b --drain --wait")?;
-        let turn_over = ["SELECT pg_switch_wal()", "CHECKPOINT"].repeat(3);
-        for text in ["ALTER SYSTEM SET wal_keep_size = 0", "SELECT pg_reload_conf()"]
-            .into_iter()
-            .chain(turn_over)
-        {
-            sql(lab, cluster_address(), text)?;
-        }
+        // A slot keeps the log for a standby that is away, within its bound.
+        let miss = |lab: &Lab, setting: &str| {
+            run(lab, "node pause b --drain --wait")?;
+            let set = [&format!("ALTER SYSTEM SET {setting} = 0"), "SELECT pg_reload_conf()"];
+            let turn_over = ["SELECT pg_switch_wal()", "CHECKPOINT"].repeat(3);
+            let mut all = set.into_iter().chain(turn_over);
+            all.try_for_each(|text| sql(lab, cluster_address(), text).map(drop))
+        };
+        let clones = logged(lab, "b", "cloning from");
+        miss(lab, "wal_keep_size").and_then(|()| run(lab, "node resume b"))?;
+        settled(lab, &commits)?;
+        ensure!(logged(lab, "b", "cloning from") == clones);
+        miss(lab, "max_slot_wal_keep_size")?;
         until_logged(lab, "b", "cloning from", |lab| run(lab, "node resume b").map(drop))?;
         settled(lab, &commits)?;
         ensure!(logged(lab, "b", "the outdated copy stays") == 1);
@@ -317,6 +327,16 @@ fn an_outdated_copy_waits_for_a_choice_which_keeps_the_other_data() -> Result<()
 #[test]
 fn a_third_instance_becomes_the_standby() -> Result<()> {
     with_database(3, |lab, commits| {
+        for (far, standby) in [("b", 2), ("c", 1)] {
+            run(lab, &format!("resource set server --set asynchronous={far}"))?;
+            serves(lab, |all| all[standby].replica.is_some_and(|r| r.good))?;
+        }
+        says(lab, "group move shop --to c", "does not have a good copy")?;
+        run(lab, "resource set server --set asynchronous=")?;
+        // Commits wait for b.
+        run(lab, "group move shop --to c --wait")?;
+        ensure!(settled(lab, &commits)? == "c");
+        run(lab, "group move shop --to a --wait")?;
         for (owners, standby) in [("a,b", 1), ("a,c", 2)] {
             run(lab, &format!("resource set address --possible-owners {owners}"))?;
             serves(lab, |all| all[standby].replica.is_some_and(|r| r.good))?;

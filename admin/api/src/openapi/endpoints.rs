@@ -8,7 +8,7 @@ use wolfpack_types::api::{GroupStatus, LocalDisk, NodeStatus, QuorumExplanation,
 use wolfpack_types::copies::MirrorStatus;
 use wolfpack_types::disks::Disk;
 use wolfpack_types::forecast::Forecast;
-use wolfpack_types::jobs::{NewRole, NodeUpdate};
+use wolfpack_types::jobs::{NewRole, NodeUpdate, Restore};
 use wolfpack_types::mirror::asked::NewMirror;
 use wolfpack_types::notify::NotifyStatus;
 use wolfpack_types::remote::{Credentials, LoggedIn};
@@ -321,6 +321,30 @@ pub(super) static ENDPOINTS: &[(&str, &str, Shape, Shape)] = &[
         "Continue with one copy of a replicated database, and give up what only the others have",
         One(of::<change_mirror::ChooseCopy>),
         Done,
+    ),
+    (
+        "POST /v1/groups/{group}/standby",
+        "Have commits wait for another standby, which can take over once it is good",
+        One(of::<change_mirror::Standby>),
+        Done,
+    ),
+    (
+        "POST /v1/groups/{group}/rebuild",
+        "Replace a standby's copy by a new clone",
+        One(of::<change_mirror::Standby>),
+        Done,
+    ),
+    (
+        "POST /v1/groups/{group}/restart",
+        "Restart the servers of a replicated database, one after the other",
+        Nothing,
+        Job,
+    ),
+    (
+        "POST /v1/groups/{group}/restore",
+        "Replace a replicated database by a backup",
+        One(of::<Restore>),
+        Job,
     ),
     ("POST /v1/roles", "Make a group from a role", One(of::<NewRole>), Job),
     (

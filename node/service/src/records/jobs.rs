@@ -2,7 +2,7 @@
 
 use wolfpack_types::api::{ErrorKind, ErrorReply, JobsStatus, Reason, Request};
 use wolfpack_types::jobs::{
-    self, CANCEL_VALUE, FAILED_PREFIX, JOB_VALUE, KEY, NewJob, ORDER_BYTES_MAX, ORDER_VALUE,
+    self, CANCEL_VALUE, FAILED_PREFIX, JOB_VALUE, KEY, NewJob, ORDER_BYTES_MAX, ORDER_VALUE, Order,
     SUMMARY_VALUE, Summary,
 };
 use wolfpack_types::programs::JOBS;
@@ -16,7 +16,11 @@ const SHOW_OR_CANCEL: &str = "'wolfpack job show' follows it, and 'wolfpack job 
 
 impl Records<'_> {
     pub(super) fn start_job(&self, job: &NewJob) -> Change {
-        self.needs_level(VersionRange::THIRD, "this command")?;
+        let level = match job.order {
+            Order::GroupRestart { .. } | Order::GroupRestore { .. } => VersionRange::FOURTH,
+            _ => VersionRange::THIRD,
+        };
+        self.needs_level(level, "this command")?;
         if encode(job).len() > ORDER_BYTES_MAX {
             return Err(invalid(format!("the order is longer than {ORDER_BYTES_MAX} bytes")));
         }

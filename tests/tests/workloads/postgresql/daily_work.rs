@@ -11,12 +11,12 @@ use super::{alone, diverge, settled, signal, until_logged, with_database};
 use crate::{eventually, logged, run_all, says};
 
 /// Runs a script in the directory that has the node's data and configuration.
-fn sh(lab: &Lab, node: &str, script: &str) -> Result<()> {
+pub(super) fn sh(lab: &Lab, node: &str, script: &str) -> Result<()> {
     let script = format!("cd {}\n{script}", lab.node(node).own_files().display());
     netns::run("sh", &["-ec", &script], None).map(drop)
 }
 
-fn ask(lab: &Lab, text: &str) -> Result<String> {
+pub(super) fn ask(lab: &Lab, text: &str) -> Result<String> {
     sql(lab, cluster_address(), text)
 }
 

@@ -1,6 +1,7 @@
 //! The scenarios in containers: real packages under a real systemd, with the product's default times.
 
 mod ansible;
+mod database;
 mod docker;
 mod guest;
 mod lab;

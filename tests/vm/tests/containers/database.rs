@@ -1,0 +1,152 @@
+//! A DBA's work on a replicated PostgreSQL 17: pgBackRest, restores, logical slots and reloads. The commands
+//! are those of `docs/roles/postgresql-replicated.md`.
+
+use std::fs;
+
+use anyhow::{Result, ensure};
+use wolfpack_vmlab::cluster::wait_for;
+use wolfpack_vmlab::mirror::{power_on, says};
+use wolfpack_vmlab::scenario::with_cluster;
+use wolfpack_vmlab::{Cluster, ClusterOptions, Debian};
+
+const EVERYWHERE: &str = r#"chmod 777 /repo; install -d -o postgres /srv/fast
+printf '%s\n' '[global]' repo1-path=/repo repo1-retention-full=9 start-fast=y compress-type=lz4 repo1-bundle=y \
+    '[shop]' pg1-path=/var/lib/postgresql/17/main > /etc/pgbackrest.conf
+printf '%s\n' '[Service]' Type=oneshot User=postgres 'ExecStart=pgbackrest --stanza=shop backup' \
+    "ExecCondition=sh -c 'psql -XAtc \"SELECT pg_is_in_recovery()\" | grep -qx f'" > /etc/systemd/system/shop-backup.service
+sync -f /etc; sync -f /srv"#;
+const ARCHIVE: &str = "wolfpack resource set shop-server \
+    --set 'settings=archive_mode=on; archive_command=pgbackrest --stanza=shop archive-push %p; wal_level=logical'
+wolfpack group restart shop
+sudo -u postgres pgbackrest --stanza=shop stanza-create";
+
+/// As a timer on every node would.
+fn back_up(cluster: &Cluster, count: usize) -> Result<()> {
+    cluster.nodes().try_for_each(|node| node.sh("systemctl start shop-backup").map(drop))?;
+    let about = cluster.shown("a", "sudo -u postgres pgbackrest info")?;
+    ensure!(about.matches(" backup: ").count() == count);
+    Ok(())
+}
+
+fn sql(cluster: &Cluster, node: &str, text: &str) -> Result<String> {
+    let said =
+        cluster.lab.machine(node).sh(&format!("sudo -iu postgres psql -XqAt -c \"{text}\""))?;
+    Ok(said.trim().into())
+}
+
+fn answers(cluster: &Cluster, node: &str, text: &str, expected: &str) -> Result<()> {
+    wait_for(text, || match sql(cluster, node, text) {
+        Ok(answer) if answer == expected => Ok(()),
+        other => Err(format!("{other:?}")),
+    })
+}
+
+#[test]
+fn backups_and_slots_outlast_failovers_and_a_restore_is_one_job() -> Result<()> {
+    let mut options = ClusterOptions::containers().on(&[Debian::Thirteen]);
+    options.lab.packages = vec!["pgbackrest", "postgresql", "sudo"];
+    with_cluster("database", options, |cluster| {
+        move_in(cluster)?;
+        a_logical_slot_follows_the_primary(cluster)?;
+        restore(cluster)
+    })
+}
+
+fn move_in(cluster: &mut Cluster) -> Result<()> {
+    let repository = cluster.lab.memory().join("repo");
+    fs::create_dir(&repository)?;
+    cluster.lab.bind(&repository, "/repo");
+    cluster.make_with_witness()?;
+    cluster.shown("a", EVERYWHERE)?;
+    sql(cluster, "a", "CREATE TABLESPACE fast LOCATION '/srv/fast'")?;
+    sql(
+        cluster,
+        "a",
+        "CREATE TABLE t TABLESPACE fast AS SELECT 1 n; CREATE UNLOGGED TABLE u AS TABLE t",
+    )?;
+    let create = "role create postgresql-replicated shop --address 10.77.0.60/24 --from a";
+    ensure!(cluster.long("a", create).is_err_and(|why| format!("{why:#}").contains("/srv/fast")));
+    cluster.shown("b", EVERYWHERE)?;
+    cluster.long("a", create)?;
+    cluster.shown("a", ARCHIVE)?;
+    ensure!(sql(cluster, "a", "TABLE u")? == "1");
+    for node in ["a", "b"] {
+        cluster.shown(
+            node,
+            "pg_conftool 17 main set work_mem 9MB; sync -f /etc; systemctl reload postgresql",
+        )?;
+        answers(cluster, node, "SHOW work_mem", "9MB")?;
+    }
+    back_up(cluster, 1)?;
+    cluster.wait_well("a")
+}
+
+fn a_logical_slot_follows_the_primary(cluster: &mut Cluster) -> Result<()> {
+    let changes = "SELECT string_agg(data, ' ') FROM pg_logical_slot_get_changes('cdc', NULL, NULL) WHERE data LIKE 'table%'";
+    let await_copy = |cluster: &Cluster, primary: &str| {
+        let copied =
+            "SELECT synced AND NOT temporary FROM pg_replication_slots WHERE slot_name = 'cdc'";
+        wait_for("the slot's copy", || {
+            // The copy is complete only when the slot has advanced past the standby's oldest data.
+            let _ = sql(cluster, primary, "SELECT pg_log_standby_snapshot()")
+                .and_then(|_| sql(cluster, primary, changes));
+            match sql(cluster, &cluster.other(primary), copied) {
+                Ok(answer) if answer == "t" => Ok(()),
+                other => Err(format!("{other:?}")),
+            }
+        })
+    };
+    sql(cluster, "a", "SELECT pg_create_logical_replication_slot('cdc', 'test_decoding')")?;
+    says(cluster, "a", "status", "slot 'cdc' would not survive a failover")?;
+    sql(cluster, "a", "SELECT pg_drop_replication_slot('cdc')")?;
+    sql(
+        cluster,
+        "a",
+        "SELECT pg_create_logical_replication_slot('cdc', 'test_decoding', failover => true)",
+    )?;
+    await_copy(cluster, "a")?;
+    sql(cluster, "a", "INSERT INTO t VALUES (2)")?;
+    cluster.shown("a", "wolfpack group move shop --wait")?;
+    ensure!(sql(cluster, "b", changes)?.contains("n[integer]:2"));
+    await_copy(cluster, "b")?;
+    back_up(cluster, 2)?;
+    cluster.wait_witness()?;
+    sql(cluster, "b", "INSERT INTO t VALUES (3)")?;
+    cluster.lab.machine_mut("b").power_cut()?;
+    answers(cluster, "a", "SELECT pg_is_in_recovery()", "f")?;
+    ensure!(sql(cluster, "a", changes)?.contains("n[integer]:3"));
+    power_on(cluster, &["b"])?;
+    cluster.wait_witness()
+}
+
+fn restore(cluster: &Cluster) -> Result<()> {
+    let restore = |how: &str| cluster.long("b", &format!("group restore shop {how} --yes"));
+    let has = |sum: &str| {
+        ["a", "b"].iter().try_for_each(|node| answers(cluster, node, "SELECT sum(n) FROM t", sum))
+    };
+    sql(cluster, "a", "INSERT INTO t VALUES (4)")?;
+    let time = sql(cluster, "a", "SELECT now() FROM pg_sleep(1)")?;
+    sql(cluster, "a", "INSERT INTO t VALUES (100)")?;
+    for (how, why) in [
+        ("--stanza shpo", "has no backup"),
+        ("--stanza shop --time '2001-01-01 00:00:00+00'", "the oldest backup"),
+        (
+            "--command 'rm -r $WOLFPACK_DATA/base; echo the tape is blank; false'",
+            "the tape is blank",
+        ),
+    ] {
+        let failure =
+            format!("{:#}", restore(how).err().unwrap_or_else(|| anyhow::anyhow!("done")));
+        ensure!(failure.contains(why) && !failure.contains("could not be undone"), "{failure}");
+        has("110")?;
+    }
+    says(cluster, "a", "group status shop-servers", "a (standby)")?;
+    restore(&format!("--stanza shop --time '{time}'"))?;
+    has("10")?;
+    let owner = cluster.wait_online("a", "shop")?;
+    sql(cluster, &owner, "INSERT INTO t VALUES (5)")?;
+    cluster.shown(&owner, "wolfpack group move shop --wait")?;
+    back_up(cluster, 3)?;
+    has("15")?;
+    cluster.wait_witness()
+}
