@@ -19,6 +19,7 @@ use wolfpack_types::version::{LEVEL_KEY, LEVEL_VALUE};
 use wolfpack_types::{NodeId, VersionRange, instances};
 
 use crate::agent::notice::Notice;
+use crate::engine::Series;
 use crate::inbox::Inbox;
 
 /// An event can come a little before the change that it is about.
@@ -41,6 +42,7 @@ pub(crate) struct Report {
     pub(crate) streams_from: Option<NodeId>,
     /// A checksum of the server's configuration files.
     pub(crate) configuration: u32,
+    pub(crate) series: Option<Series>,
     /// Its last audit has found something.
     pub(crate) has_finding: bool,
     /// Of a primary: the nodes for which it has a replication slot.

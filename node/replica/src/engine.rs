@@ -30,6 +30,9 @@ pub(crate) const LOOK: Duration = Duration::from_secs(10);
 /// Each new text of progress is sent to all nodes.
 const PROGRESS: Duration = Duration::from_secs(2);
 
+/// The first two numbers of a version.
+pub(crate) type Series = (u32, u32);
+
 /// What a server says of itself.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Look {
@@ -40,6 +43,8 @@ pub(crate) struct Look {
     /// Changes with its data.
     pub(crate) position: String,
     pub(crate) lag_bytes: u64,
+    /// Of a server that can replicate with other versions.
+    pub(crate) series: Option<Series>,
     /// Somebody else has told it to stop. Nothing else is known then.
     pub(crate) is_stopping: bool,
     /// Of a primary: the nodes for which it keeps its log.
@@ -276,4 +281,9 @@ fn field<'a>(text: &'a str, name: &str) -> &'a str {
 
 fn number(text: &str, name: &str) -> u64 {
     field(text, name).parse().unwrap_or_default()
+}
+
+fn series(version: &str) -> Option<Series> {
+    let mut numbers = version.split('.').map(|number| number.parse().ok());
+    numbers.next()?.zip(numbers.next()?)
 }

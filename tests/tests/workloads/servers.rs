@@ -1,6 +1,8 @@
 //! MariaDB, Redis and Debian's promotable agents: each is promoted, replicates, and takes over.
 
+use std::fs::Permissions;
 use std::net::Ipv4Addr;
+use std::os::unix::fs::PermissionsExt;
 
 use anyhow::{Result, ensure};
 use wolfpack_lab::lab::{Lab, cluster_address};
@@ -186,6 +188,28 @@ fn a_restarted_redis_does_not_empty_its_standby() -> Result<()> {
             whole(lab).and_then(|_| replicates(lab, redis, count))?;
             run_all(lab, &["group offline shop --wait", "group online shop"])?;
         }
+        replicates(lab, redis, count)
+    })
+}
+
+#[test]
+fn a_redis_that_cannot_load_a_full_copy_says_so_and_pauses() -> Result<()> {
+    on_stage(2, "/usr/bin/redis-cli", |stage| {
+        create(stage, &format!("{REDIS}\necho 'save \"\"' >> redis.conf"), REDIS_REPLICA)?;
+        let (lab, count) = (&stage.lab, &mut 0);
+        let data = lab.node("b").own_files().join("data");
+        whole(lab).and_then(|_| run(lab, "node pause b --drain --wait"))?;
+        let _ = std::fs::remove_file(data.join("dump.rdb"));
+        std::fs::set_permissions(&data, Permissions::from_mode(0o500))?;
+        run(lab, "node resume b")?;
+        says(lab, "status", "its full copies from the primary fail")?;
+        eventually("a pause", || {
+            let b = lab.node("b").address(Wire::Public).to_string();
+            let about = client(lab, &["redis-cli", "-a", "lab", "-h", &b, "INFO", "replication"])?;
+            ensure!(about.contains("master_port:0"));
+            Ok(())
+        })?;
+        std::fs::set_permissions(&data, Permissions::from_mode(0o700))?;
         replicates(lab, redis, count)
     })
 }

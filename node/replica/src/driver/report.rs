@@ -9,7 +9,8 @@ use wolfpack_types::replica::{Record, Role};
 
 use super::Driver;
 use super::watch::Run;
-use crate::engine::LOOK;
+use crate::cluster::Peer;
+use crate::engine::{LOOK, Series};
 use crate::process::Stopwatch;
 
 const RENEWAL: Duration = Duration::from_secs(5);
@@ -28,6 +29,7 @@ impl Driver<'_> {
         };
         report.shown.eligible = self.data != Data::None && !self.run.is_behind;
         report.shown.may_lose = self.site.properties.engine != Engine::Postgresql;
+        report.series = look.series;
         report.slots.clone_from(&look.slots);
         report.has_finding = self.run.audited.is_some();
         report.lineage = record.filter(|_| is_current).map(|r| r.copies.lineage);
@@ -94,6 +96,7 @@ impl Driver<'_> {
             (is_blocked && self.cluster.view.options.is_strict).then(|| {
                 "all commits wait until a standby is back, or until you set commits=synchronous".into()
             }),
+            source.and_then(|primary| other_version(look.series?, primary)),
             look.concern.clone(),
             self.run.stalls.map(Into::into),
             self.run.ageing.concern(),
@@ -108,4 +111,17 @@ impl Driver<'_> {
         ];
         all.into_iter().flatten().next()
     }
+}
+
+/// A newer server can follow an older one. The reverse may work only until the next clone.
+fn other_version(own: Series, primary: &Peer) -> Option<String> {
+    let (theirs, name) = (primary.report.series.filter(|&theirs| theirs != own)?, &primary.name);
+    let advice = match own < theirs {
+        true => "upgrade this server, which may not read the newer data".into(),
+        false => format!("move the primary here, upgrade node {name}, and do not move back before"),
+    };
+    Some(format!(
+        "it has version {}.{}, and the primary has {}.{}: {advice}",
+        own.0, own.1, theirs.0, theirs.1
+    ))
 }

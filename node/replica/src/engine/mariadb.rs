@@ -10,7 +10,7 @@ use anyhow::{Context, Result, ensure};
 use nix::sys::signal::Signal;
 use wolfpack_types::NodeId;
 
-use super::{Audit, Engine, Finding, LOGIN, LOOK, Look, Site, field, number};
+use super::{Audit, Engine, Finding, LOGIN, LOOK, Look, Site, field, number, series};
 use crate::cluster::Peer;
 use crate::process::{END, PATIENCE, Session, Stopwatch, end, output, wait};
 
@@ -22,7 +22,7 @@ const FIXED: &str = "--read-only --skip-slave-start --event-scheduler=OFF --bind
     --rpl-semi-sync-master-enabled=0 --rpl-semi-sync-slave-enabled=0 --rpl-semi-sync-master-wait-no-slave=1 \
     --rpl-semi-sync-master-wait-point=AFTER_SYNC --rpl-semi-sync-master-timeout=4294967295 \
     --rpl-semi-sync-slave-kill-conn-timeout=1";
-const STATE: &str = "SELECT @@read_only AS standby, @@gtid_binlog_pos AS position; SHOW SLAVE STATUS; \
+const STATE: &str = "SELECT @@read_only AS standby, @@gtid_binlog_pos AS position, @@version AS version; SHOW SLAVE STATUS; \
     SELECT variable_value AS standbys FROM information_schema.global_status WHERE variable_name = 'RPL_SEMI_SYNC_MASTER_CLIENTS'";
 /// The statement is logged, so it returns when the standby has it, and with it all earlier ones.
 const BARRIER: &str = "DROP VIEW IF EXISTS mysql.wolfpack_barrier";
@@ -164,6 +164,7 @@ impl Engine for Mariadb<'_> {
                 .all(|name| field(&state, name) == "Yes"),
             position: field(&state, "position").into(),
             lag_bytes: number(&state, "Read_Master_Log_Pos").saturating_sub(applied),
+            series: series(field(&state, "version")),
             concern,
             ..Look::default()
         })
@@ -204,13 +205,14 @@ impl Engine for Mariadb<'_> {
         login.args(["-e", "SELECT @@version AS version"]);
         Some(Box::new(move || {
             let row = output(login).context("the cluster cannot log in again as root")?;
-            let series = |version: &str| version.split('.').take(2).collect::<Vec<_>>().join(".");
-            let server = series(field(&row, "version"));
+            let server = series(field(&row, "version")).unwrap_or_default();
             let tables =
                 UPGRADED.iter().find_map(|name| std::fs::read_to_string(data.join(name)).ok());
             ensure!(
-                tables.is_none_or(|tables| series(&tables) == server),
-                "its system tables are not those of MariaDB {server}: run mariadb-upgrade on its node"
+                tables.is_none_or(|tables| series(&tables) == Some(server)),
+                "its system tables are not those of MariaDB {}.{}: run mariadb-upgrade on its node",
+                server.0,
+                server.1
             );
             Ok(())
         }))

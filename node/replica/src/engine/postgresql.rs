@@ -380,6 +380,7 @@ impl Engine for Postgresql<'_> {
             streams: std::mem::replace(&mut self.receiver, receiver) == receiver && receiver != 0,
             position: field(&state, "position").into(),
             lag_bytes: number(&state, "lag"),
+            series: None,
             is_stopping: false,
             slots: self.slots.made.clone(),
             concern: concern.map(Into::into).or(unarchived).or(unkept),

@@ -11,16 +11,24 @@ use anyhow::{Context, Result, ensure};
 use nix::sys::signal::Signal;
 use wolfpack_types::NodeId;
 
-use super::{Engine, LOGIN, LOOK, Look, Site, field, number};
+use super::{Engine, Finding, LOGIN, LOOK, Look, Site, field, number, series};
 use crate::cluster::Peer;
 use crate::process::{END, PATIENCE, Session, end, output};
 
 /// A standby that has been silent for so many seconds is no longer good.
 const SILENCE_S: u64 = 3;
+/// Each full copy is a fork of the primary. A server that cannot load one asks again at once, for ever.
+const FULL_COPIES_MAX: u64 = 3;
+/// Keeps a server a standby.
+const NOBODY: &str = "127.0.0.1 0";
 
 pub(super) struct Redis<'a> {
     site: &'a Site<'a>,
     session: Session,
+    /// The primary's count of full copies at the first examination of this attempt to follow.
+    full_copies: Option<u64>,
+    /// Too many have failed since it last followed.
+    cannot_copy: bool,
 }
 
 /// How much of the stream of writes a server has. A snapshot keeps the number; an append-only file does not.
@@ -30,7 +38,7 @@ fn offset(info: &str) -> u64 {
 
 impl<'a> Redis<'a> {
     pub(super) fn new(site: &'a Site<'a>) -> Self {
-        Self { site, session: Session::default() }
+        Self { site, session: Session::default(), full_copies: None, cannot_copy: false }
     }
 
     fn client(&self, host: IpAddr, arguments: &[&str]) -> Command {
@@ -96,7 +104,7 @@ impl Engine for Redis<'_> {
         let Site { properties, password, .. } = self.site;
         self.site.configure(&format!(
             "include \"{}\"\ndir \"{}\"\nport {}\nbind * -::*\ndaemonize no\nsupervised no\npidfile \"\"\n\
-             replicaof 127.0.0.1 0\nreplica-read-only yes\nrepl-diskless-sync-delay 0\nmasteruser {LOGIN}\n\
+             replicaof {NOBODY}\nreplica-read-only yes\nrepl-diskless-sync-delay 0\nmasteruser {LOGIN}\n\
              masterauth {password}\nuser {LOGIN} on >{password} +psync +replconf +ping +info +echo +replicaof\n",
             properties.config.display(),
             properties.data.display(),
@@ -108,7 +116,7 @@ impl Engine for Redis<'_> {
     }
 
     fn look(&mut self, peers: &[Peer]) -> Result<Look> {
-        let state = self.ask("INFO replication persistence")?;
+        let state = self.ask("INFO server replication persistence")?;
         ensure!(!field(&state, "role").is_empty(), "{state}");
         let is_recent = |line: &&str| {
             let silence =
@@ -123,14 +131,27 @@ impl Engine for Redis<'_> {
         let saves = ["rdb_last_bgsave_status", "aof_last_write_status"]
             .iter()
             .all(|name| field(&state, name) != "err");
+        let streams = field(&state, "master_link_status") == "up";
+        if streams {
+            (self.full_copies, self.cannot_copy) = (None, false);
+        }
+        let concern = match saves {
+            false => Some("it cannot save its data: see its log"),
+            true => {
+                self.cannot_copy.then_some("its full copies from the primary fail: see its log")
+            }
+        };
+        // Valkey names a version of Redis too.
+        let version = ["valkey_version", "redis_version"].map(|name| series(field(&state, name)));
         Ok(Look {
+            series: version[0].or(version[1]),
             is_primary: field(&state, "role") == "master",
             standbys: peers.iter().filter(is_attached).map(|peer| peer.id).collect(),
-            streams: field(&state, "master_link_status") == "up",
+            streams,
             position: offset(&state).to_string(),
             lag_bytes: number(&state, "slave_read_repl_offset")
                 .saturating_sub(number(&state, "slave_repl_offset")),
-            concern: (!saves).then(|| "it cannot save its data: see its log".into()),
+            concern: concern.map(Into::into),
             ..Look::default()
         })
     }
@@ -141,6 +162,19 @@ impl Engine for Redis<'_> {
 
     fn follow(&mut self, source: IpAddr) -> Result<()> {
         self.set_source(&format!("{source} {}", self.site.properties.port))
+    }
+
+    fn examine(&mut self, source: IpAddr, _: bool) -> Result<Finding> {
+        if self.cannot_copy && field(&self.ask("INFO replication")?, "master_port") == "0" {
+            self.full_copies = None;
+            return Ok(Finding::Interrupted);
+        }
+        let count = number(&output(self.client(source, &["INFO", "stats"]))?, "sync_full");
+        if count >= *self.full_copies.get_or_insert(count) + FULL_COPIES_MAX {
+            self.cannot_copy = true;
+            self.set_source(NOBODY)?;
+        }
+        Ok(Finding::Unknown)
     }
 
     fn is_behind(&mut self, other: &Peer) -> bool {

@@ -1,5 +1,5 @@
-//! A DBA's work on a replicated PostgreSQL 17: pgBackRest, restores, logical slots and reloads. The commands
-//! are those of `docs/roles/postgresql-replicated.md`.
+//! A DBA's work on replicated databases: backups, restores, logical slots, reloads and newer versions. The
+//! commands are those of the roles' pages.
 
 use std::fs;
 
@@ -149,4 +149,72 @@ fn restore(cluster: &Cluster) -> Result<()> {
     back_up(cluster, 3)?;
     has("15")?;
     cluster.wait_witness()
+}
+
+#[test]
+fn mariadb_and_redis_are_backed_up_and_restored() -> Result<()> {
+    const SET_UP: &str = "mkdir -m 755 /backup; echo 'requirepass secret' >> /etc/redis/redis.conf
+        printf '%s\\n' '[mariadbd]' innodb_log_file_size=8M > /etc/mysql/mariadb.conf.d/80-lab.cnf
+        systemctl restart mariadb redis-server";
+    const CREATE: &str = "mariadb -e 'CREATE DATABASE s; CREATE TABLE s.t (n int) WITH SYSTEM VERSIONING; INSERT INTO s.t VALUES (1); UPDATE s.t SET n = 2'
+        redis-cli -a secret set n 1";
+    const BACK_UP: &str =
+        "mariadb-backup --backup --user=root --target-dir=/backup/shop 2> /tmp/log
+        mariadb-backup --prepare --target-dir=/backup/shop 2> /tmp/log
+        chown -R mysql: /backup/shop; redis-cli -a secret --rdb /backup/shop.rdb";
+    const RESTORES: [&str; 2] = [
+        r#"shop --command 'find "$WOLFPACK_DATA" -mindepth 1 -delete; mariadb-backup --copy-back --target-dir=/backup/shop --datadir="$WOLFPACK_DATA"'"#,
+        r#"cache --command 'cp /backup/shop.rdb "$WOLFPACK_DATA/dump.rdb"'"#,
+    ];
+    let mut options = ClusterOptions::containers().on(&[Debian::Thirteen]);
+    options.lab.packages = vec!["mariadb-backup", "mariadb-server", "redis-server"];
+    with_cluster("restores", options, |cluster| {
+        cluster.make_with_witness()?;
+        cluster.nodes().try_for_each(|node| node.sh(SET_UP).map(drop))?;
+        cluster.shown("a", CREATE)?;
+        cluster
+            .long("a", "role create mariadb-replicated shop --address 10.77.0.60/24 --from a")?;
+        cluster.long("a", "role create redis-replicated cache --address 10.77.0.61/24 --from a")?;
+        cluster.shown("b", BACK_UP)?;
+        cluster.wait_witness()?;
+        add(cluster, "a", 100, "103 101")?;
+        for restore in RESTORES {
+            cluster.long("a", &format!("group restore {restore} --node b --yes"))?;
+        }
+        add(cluster, "b", 10, "13 11")?;
+        cluster.shown("a", "wolfpack group move shop --wait; wolfpack group move cache --wait")?;
+        add(cluster, "a", 10, "23 21")?;
+        cluster.wait_witness()
+    })
+}
+
+/// Adds a number in MariaDB and Redis, and waits until both nodes have these sums.
+fn add(cluster: &Cluster, primary: &str, number: u32, sums: &str) -> Result<()> {
+    let read = "echo $(mariadb -NBe 'SELECT sum(n) FROM s.t FOR SYSTEM_TIME ALL') $(redis-cli -a secret get n 2> /dev/null)";
+    cluster.shown(primary, &format!("mariadb -e 'INSERT INTO s.t VALUES ({number})'; redis-cli -e -a secret incrby n {number}"))?;
+    cluster.nodes().try_for_each(|node| {
+        wait_for(sums, || match node.sh(read) {
+            Ok(found) if found.trim() == sums => Ok(()),
+            other => Err(format!("{other:?}")),
+        })
+    })
+}
+
+#[test]
+fn servers_of_two_versions_are_told_the_order_of_their_upgrade() -> Result<()> {
+    let mut options = ClusterOptions::containers().on(&[Debian::Twelve, Debian::Thirteen]);
+    options.lab.packages = vec!["redis-server"];
+    with_cluster("two-versions", options, |cluster| {
+        cluster.make_with_witness()?;
+        let own = "systemctl disable --now redis-server; echo 'requirepass secret' >> /etc/redis/redis.conf";
+        cluster.nodes().try_for_each(|node| node.sh(own).map(drop))?;
+        cluster.shown("a", "wolfpack group create db --every a,b; wolfpack group create cache --preferred a
+            wolfpack resource create server --group db --type replica --set engine=redis --set first=a
+            wolfpack resource create primary --group cache --type primary --set of=db
+            wolfpack group online db; wolfpack group online cache")?;
+        says(cluster, "a", "status", "and the primary has 7.0: move the primary here")?;
+        says(cluster, "a", "status", "b (standby, may lack")?;
+        cluster.shown("a", "wolfpack group move cache --wait")?;
+        says(cluster, "a", "status", "upgrade this server").map(drop)
+    })
 }
