@@ -134,6 +134,13 @@ static int32_t release(wolfpack_resource *r) {
 
 static int32_t online(wolfpack_resource *r, int32_t mode) {
     (void)mode;
+    if (strcmp(r->sin, "blab") == 0) {
+        char text[64];
+        snprintf(text, sizeof text, "%s is refused", r->where);
+        host_calls->log(r->host, WOLFPACK_LOG_WARNING, text);
+        host_calls->explain(r->host, text);
+        return WOLFPACK_FAILED;
+    }
     return commit(r, "online");
 }
 static int32_t offline(wolfpack_resource *r) { return commit(r, "offline"); }

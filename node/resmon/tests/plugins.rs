@@ -378,6 +378,17 @@ fn a_plugin_gets_a_property_from_a_secret_file() {
 }
 
 #[test]
+fn what_a_plugin_says_is_shown_without_its_secrets() {
+    let Some((lab, _service, monitor)) = setup() else { return };
+    fs::write(lab.path("secret"), "MARKER-in-a-file\n").unwrap();
+    let in_file = format!("secret-file:{}", lab.path("secret").display());
+    let refusal = monitor.online(&sinner(1, "blab", &in_file)).unwrap_err();
+    for said in [refusal, lab.log()] {
+        assert!(said.contains("(hidden) is refused") && !said.contains("MARKER"), "{said}");
+    }
+}
+
+#[test]
 fn other_sins_harm_only_their_monitor() {
     let Some((lab, service, mut monitor)) = setup() else { return };
     // An application in another monitor goes on through all of this.
