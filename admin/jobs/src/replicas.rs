@@ -151,7 +151,7 @@ pub(crate) fn restore(
     let good: Vec<_> = database.nodes(|_, r| r.good).into_iter().filter(is_up).collect();
     let all = database.nodes(|_, _| true);
     let last = database.front.owner.as_ref().filter(|owner| good.contains(owner));
-    let node = order.node.as_ref().or(last).or(good.first().copied()).unwrap_or(&s.node);
+    let node = order.node.as_ref().or(last).or_else(|| good.first().copied()).unwrap_or(&s.node);
     if !all.contains(&node) || !is_up(&node) {
         return Err(format!("node '{node}' is down, or has no server of group '{group}'"));
     }

@@ -168,8 +168,9 @@ impl Database {
         }
         let below = |level| self.functional_level() < level && schema.is_built_in();
         let third = kinds::of_third_level(&properties).filter(|_| below(VersionRange::THIRD));
-        let fourth = kinds::of_fourth_level(&schema.name, &properties);
-        if let Some(new) = third.or(fourth.filter(|_| below(VersionRange::FOURTH))) {
+        let fourth = kinds::of_fourth_level(&schema.name, &properties)
+            .filter(|_| below(VersionRange::FOURTH));
+        if let Some(new) = third.or(fourth) {
             return Err(refuse(format!("property '{new}' {UPGRADE_FIRST}")));
         }
         if self.functional_level() < VersionRange::THIRD

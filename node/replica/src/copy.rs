@@ -206,7 +206,12 @@ impl Site<'_> {
         eprintln!("deleting {}", kept.display());
         let mut command = Command::new("rm");
         let annexes = annex::links(&kept).into_iter().map(|(_, annex)| annex);
-        let annexes = annexes.filter(|annex| annex.extension().is_some_and(|end| end == OUTDATED));
+        // A copy that a person has put back keeps using annexes with this ending.
+        let live = annex::links(&self.properties.data);
+        let annexes = annexes.filter(|annex| {
+            annex.extension().is_some_and(|end| end == OUTDATED)
+                && live.iter().all(|(_, used)| used != annex)
+        });
         command.args(["-rf", "--one-file-system"]).args(annexes).arg(kept);
         Tool::start(command).map(Some)
     }
