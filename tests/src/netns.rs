@@ -83,7 +83,7 @@ impl Netns {
         let mut command = Command::new(program);
         command.env("PATH", search_path());
         sys::spawn_in(&mut command, self.open()?);
-        xtask::with_signals(&mut command);
+        xtask::as_from_a_shell(&mut command);
         Ok(command)
     }
 

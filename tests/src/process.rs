@@ -13,7 +13,7 @@ use nix::sys::signal::{Signal, kill};
 use nix::sys::wait::{Id, WaitPidFlag, waitid};
 use nix::unistd::Pid;
 
-use xtask::with_signals;
+use xtask::as_from_a_shell;
 
 use crate::clock::{now_us, wait_for};
 
@@ -231,7 +231,7 @@ fn supervise(shared: &Shared, starter: &Starter, log: &Path, last: &[i32]) {
 fn start_once(shared: &Shared, starter: &Starter, log: &Path) -> Result<Option<Child>> {
     let mut command = starter()?;
     log_to(&mut command, log)?;
-    with_signals(&mut command);
+    as_from_a_shell(&mut command);
     // The lock is held over the start, so that whoever ends the lab sees the new process.
     let mut state = shared.lock();
     if state.quit || !state.restart {

@@ -8,7 +8,7 @@ use std::process::Command;
 
 use anyhow::{Context, Result};
 use nix::unistd::geteuid;
-use xtask::with_signals;
+use xtask::as_from_a_shell;
 
 use crate::netns;
 
@@ -66,5 +66,5 @@ fn start_again() -> Result<Infallible> {
     ]);
     command.args(["--mount-proc", "sh", "-c", SCRIPT, "sh"]).arg(me);
     command.args(std::env::args_os().skip(1)).env(MARK, "1");
-    Err(with_signals(&mut command).exec()).context("starting 'unshare'")
+    Err(as_from_a_shell(&mut command).exec()).context("starting 'unshare'")
 }

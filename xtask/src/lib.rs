@@ -8,4 +8,4 @@ pub mod signals;
 pub mod step;
 mod sys;
 
-pub use sys::with_signals;
+pub use sys::as_from_a_shell;

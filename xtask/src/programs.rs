@@ -7,8 +7,8 @@ use std::process::Command;
 
 use anyhow::{Context, Result};
 
+use crate::as_from_a_shell;
 use crate::step::Steps;
-use crate::with_signals;
 
 /// Cargo's arguments to build all programs that are shipped: the workspace's default members.
 pub const BUILD: [&str; 2] = ["build", "--bins"];
@@ -56,6 +56,6 @@ pub fn to_measure(steps: &mut Steps, given: Option<&Path>, more: &[&str]) -> Res
 /// # Errors
 /// Returns only if the program cannot be started.
 pub fn continue_as(program: &Path, args: &[impl AsRef<OsStr>]) -> Result<()> {
-    let error = with_signals(Command::new(program).args(args)).exec();
+    let error = as_from_a_shell(Command::new(program).args(args)).exec();
     Err(error).with_context(|| format!("starting {}", program.display()))
 }

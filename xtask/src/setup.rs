@@ -8,7 +8,7 @@ use std::process::Command;
 
 use anyhow::{Context, Result, bail};
 
-use crate::{step, with_signals};
+use crate::{as_from_a_shell, step};
 
 /// A Debian package, and what it is for.
 pub type Package = (&'static str, &'static str);
@@ -333,7 +333,7 @@ fn install(packages: &[Package]) -> Result<()> {
 fn apt(args: &[&str]) -> Result<()> {
     let mut command = Command::new("apt-get");
     command.args(["-q", "-o", "DPkg::Lock::Timeout=120"]).args(args);
-    let status = with_signals(command.env("DEBIAN_FRONTEND", "noninteractive")).status();
+    let status = as_from_a_shell(command.env("DEBIAN_FRONTEND", "noninteractive")).status();
     let status = status.context("starting apt-get")?;
     if !status.success() {
         bail!("`apt-get {}` failed: {status}", args.join(" "));

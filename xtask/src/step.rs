@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
 
-use crate::with_signals;
+use crate::as_from_a_shell;
 
 static RUNNING: AtomicI32 = AtomicI32::new(0);
 
@@ -49,7 +49,7 @@ pub fn output(program: &str, args: &[&str]) -> Result<String> {
     let mut command = Command::new(program);
     command.args(args).current_dir(root()).stderr(std::process::Stdio::inherit());
     let done =
-        with_signals(&mut command).output().with_context(|| format!("starting '{program}'"))?;
+        as_from_a_shell(&mut command).output().with_context(|| format!("starting '{program}'"))?;
     if !done.status.success() {
         bail!("`{program} {}` failed: {}", args.join(" "), done.status);
     }
@@ -107,7 +107,7 @@ pub fn run(program: &str, args: &[&str]) -> Result<()> {
 /// # Errors
 /// It cannot be started.
 pub fn wait_for(command: &mut Command) -> std::io::Result<ExitStatus> {
-    let mut child = with_signals(command).spawn()?;
+    let mut child = as_from_a_shell(command).spawn()?;
     RUNNING.store(i32::try_from(child.id()).unwrap_or(0), Ordering::Relaxed);
     let status = child.wait();
     RUNNING.store(0, Ordering::Relaxed);
@@ -118,5 +118,5 @@ pub fn wait_for(command: &mut Command) -> std::io::Result<ExitStatus> {
 pub fn works(program: &str, args: &[&str]) -> bool {
     let mut command = Command::new(program);
     command.args(args).stdout(std::process::Stdio::null()).stderr(std::process::Stdio::null());
-    with_signals(command.current_dir(root())).status().is_ok_and(|s| s.success())
+    as_from_a_shell(command.current_dir(root())).status().is_ok_and(|s| s.success())
 }

@@ -13,7 +13,7 @@ use std::process::Command;
 use anyhow::{Context, Result, ensure};
 use clap::Args;
 use serde::Serialize;
-use xtask::with_signals;
+use xtask::as_from_a_shell;
 use xtask::{setup, step};
 
 pub(crate) use status::fill;
@@ -94,7 +94,8 @@ fn planner() -> Result<Spread> {
     let mut command = Command::new("cargo");
     command.args(["test", "--quiet", "--release", "-p", "wolfpack-core", "--lib", "--"]);
     command.args(["figures_of_a_lost_node", "--ignored", "--nocapture"]);
-    let out = with_signals(command.current_dir(step::root())).output().context("starting cargo")?;
+    let out =
+        as_from_a_shell(command.current_dir(step::root())).output().context("starting cargo")?;
     let said = String::from_utf8_lossy(&out.stdout);
     let errors = String::from_utf8_lossy(&out.stderr);
     ensure!(out.status.success(), "the planner's figures: {}\n{said}{errors}", out.status);

@@ -8,7 +8,7 @@ use std::path::Path;
 use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
-use xtask::with_signals;
+use xtask::as_from_a_shell;
 
 use super::{GROUPS, LOST, NODES, RESOURCES};
 
@@ -49,7 +49,7 @@ fn in_directory(dir: &Path) -> Result<f64> {
 
 fn simulate(args: &[&str], what: &Path) -> Result<String> {
     let mut command = Command::new("crm_simulate");
-    let out = with_signals(command.args(args).arg(what)).output().context("crm_simulate")?;
+    let out = as_from_a_shell(command.args(args).arg(what)).output().context("crm_simulate")?;
     let errors = String::from_utf8_lossy(&out.stderr);
     ensure!(out.status.success(), "crm_simulate {args:?}: {}: {errors}", out.status);
     Ok(String::from_utf8_lossy(&out.stdout).into_owned())

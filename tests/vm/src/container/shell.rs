@@ -43,7 +43,7 @@ impl Shell {
         shell.args(["-c", ENTER, "enter"]).arg(group.join("shell"));
         shell.arg(init.to_string()).arg(command).env_clear().envs(ENVIRONMENT);
         shell.stdin(stdin).stdout(stdout.try_clone()?).stderr(stderr.try_clone()?);
-        let child = xtask::with_signals(&mut shell).spawn().context("starting /bin/sh")?;
+        let child = xtask::as_from_a_shell(&mut shell).spawn().context("starting /bin/sh")?;
         Ok(Self { child: Mutex::new(child), stdout, stderr })
     }
 

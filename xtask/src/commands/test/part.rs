@@ -9,8 +9,8 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use anyhow::{Context, Result};
+use xtask::as_from_a_shell;
 use xtask::step::root;
-use xtask::with_signals;
 
 /// Runs a program at the lowest priority. Where the kernel shares the processor among sessions, as it does with
 /// autogroups, the priority of a process counts only within its own; so the session gets the lowest too.
@@ -87,7 +87,7 @@ impl Part {
         written.seek_relative(file.metadata()?.len().try_into()?)?;
         let mut command = self.command();
         command.env(wolfpack_skip::FILE_VARIABLE, skips).stderr(file.try_clone()?).stdout(file);
-        let mut child = with_signals(&mut command).spawn().context("starting 'setpriv'")?;
+        let mut child = as_from_a_shell(&mut command).spawn().context("starting 'setpriv'")?;
         let mut line = Vec::new();
         let status = loop {
             let ended = child.try_wait()?;
