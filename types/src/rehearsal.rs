@@ -52,6 +52,9 @@ pub struct Drift {
     pub remedy: String,
     /// The group would probably not work there, so a planned move is refused.
     pub bars: bool,
+    /// That node may convert the data, so a move there cannot be taken back.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_one_way: bool,
 }
 
 /// The codes of the problems.

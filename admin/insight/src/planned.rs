@@ -61,7 +61,9 @@ fn failed(job: &Summary) -> Problem {
     let (Summary { number, title, .. }, why) = (job, job.failure.as_deref().unwrap_or_default());
     let then = match job.drained() {
         Some(node) => format!("node '{node}' stays paused: repair it first, then resume it"),
-        None => format!("repeat the command, or run 'wolfpack problem ack job-failed/{number}'"),
+        None => format!(
+            "if they were undone, repeat the command, or run 'wolfpack problem ack job-failed/{number}'"
+        ),
     };
     let what = format!("job {number} ({title}) has failed: {why}");
     let advice = format!("'wolfpack job show {number}' has its steps; {then}");

@@ -127,6 +127,7 @@ mod tests {
             what: String::new(),
             remedy: String::new(),
             bars: false,
+            is_one_way: false,
         };
         let report = Some(Report { findings: vec![drift], ..Report::default() });
         vec![Rehearsal { group: "web".into(), node: node.into(), is_pending: false, report }]

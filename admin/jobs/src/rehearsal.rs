@@ -7,7 +7,6 @@ use wolfpack_types::api::ClusterStatus;
 use wolfpack_types::rehearsal::{Drift, Rehearsal};
 
 use crate::job::{Action, Job, Step};
-use crate::versions::ONE_WAY;
 
 /// So many findings get a line.
 const SHOWN_MAX: usize = 20;
@@ -41,11 +40,12 @@ impl Occasion {
     }
 
     pub(crate) fn warn_of_one_way(&self, s: &ClusterStatus, job: &mut Job) {
-        let all = self
-            .rehearsals(s)
-            .into_iter()
-            .flat_map(|r| r.open(&s.silences).map(|drift| (&r.group, &drift.what)));
-        for (group, what) in all.filter(|(_, what)| what.contains(ONE_WAY)).take(SHOWN_MAX) {
+        let all = self.rehearsals(s).into_iter().flat_map(|r| {
+            r.open(&s.silences)
+                .filter(|drift| drift.is_one_way)
+                .map(|drift| (&r.group, &drift.what))
+        });
+        for (group, what) in all.take(SHOWN_MAX) {
             job.say(&format!("warning: for group '{group}', {what}"));
         }
     }

@@ -9,9 +9,6 @@ use crate::job::{Action, Job, Step};
 use crate::machine::{Chore, Script};
 use crate::role::{self, Instance};
 
-/// In the finding of a node whose newer release may convert the data.
-pub const ONE_WAY: &str = "a move there cannot be taken back";
-
 /// The numbers of a package's version, after its epoch.
 fn numbers(version: &str) -> Vec<u64> {
     let rest = version.split_once(':').map_or(version, |(_, rest)| rest);

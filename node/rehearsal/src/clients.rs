@@ -72,6 +72,7 @@ impl Clients<'_> {
             what,
             remedy: remedy.into(),
             bars: false,
+            is_one_way: false,
         });
     }
 

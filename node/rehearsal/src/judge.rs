@@ -121,6 +121,7 @@ impl Pair<'_> {
             what,
             remedy,
             bars: need.is_vital,
+            is_one_way: false,
         }
     }
 

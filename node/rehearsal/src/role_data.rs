@@ -3,7 +3,7 @@
 
 use wolfpack_jobs::own_copy;
 use wolfpack_jobs::role::Instance;
-use wolfpack_jobs::versions::{ONE_WAY, series};
+use wolfpack_jobs::versions::series;
 use wolfpack_types::rehearsal::{Drift, DriftCode, Report};
 
 use crate::needs::{Kind, Need, State, aspect};
@@ -29,7 +29,8 @@ pub(crate) fn judge(
             continue;
         };
         if ours > theirs {
-            drift.what += &format!("; once it has converted the data, {ONE_WAY}");
+            drift.what += "; once it has converted the data, a move there cannot be taken back";
+            drift.is_one_way = true;
         } else if ours < theirs {
             drift.what += "; the older release may not read the data";
             // A standby that still follows has read it.
@@ -54,6 +55,6 @@ fn stray(node: &str, path: &str) -> Drift {
         thing: format!("files {path}"),
         what: format!("something has written to {path} on the idle node '{node}', where nobody serves it"),
         remedy: "copy what you need to the owner; then 'wolfpack role check GROUP --repair' sets the files aside".into(),
-        bars: false,
+        bars: false, is_one_way: false,
     }
 }

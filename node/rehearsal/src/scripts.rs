@@ -146,6 +146,7 @@ impl Scripts<'_> {
             what,
             remedy,
             bars,
+            is_one_way: false,
         });
         None
     }

@@ -135,7 +135,7 @@ impl Session {
                 path.to_string_lossy()
             ),
             remedy: "move it to the group's disk ('wolfpack role add GROUP directory'), or to storage that all nodes share".into(),
-            bars: false,
+            bars: false, is_one_way: false,
         }));
         let mut clients = Clients { machine, subject, report: &mut report };
         self.needs.ports = clients.offered(&found.listeners);
@@ -262,6 +262,7 @@ mod tests {
             what: String::new(),
             remedy: String::new(),
             bars: true,
+            is_one_way: false,
         };
         let (well, unwell) =
             (Report::default(), Report { findings: vec![drift], ..Report::default() });

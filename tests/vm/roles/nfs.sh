@@ -1,7 +1,8 @@
-options() { echo "--mirror 16M --on a:vg0,b:vg0"; }
+# The machines' root is an overlay, which cannot be exported after the move out.
+options() { echo "--mirror 16M --on a:vg0,b:vg0 --set directory=/keep/nfs"; }
 before() {
-    install -d -m 777 /srv/nfs /srv/nfs/d
-    cp /etc/passwd /srv/nfs/d/0.first
+    install -d -m 777 /keep/nfs /keep/nfs/d
+    cp /etc/passwd /keep/nfs/d/0.first
 }
 put() {
     nfs-cp /etc/passwd "nfs://$ip/d/$1.$$?version=4"

@@ -185,16 +185,14 @@ impl Driver {
             match output {
                 CheckpointOutput::PutBack { id, path, content } => {
                     let place = kept.join(path.trim_start_matches('/'));
-                    match files::save_replaced(Path::new(&path), &content, &place) {
-                        Ok(false) => {}
-                        Ok(true) => tracing::info!(
+                    let is_kept = files::save_replaced(Path::new(&path), &content, &place).map_err(|why| {
+                        format!("this node's files in {path} cannot be kept ({why}), so they are not replaced: move them away")
+                    })?;
+                    if is_kept {
+                        tracing::info!(
                             "the files that are replaced in {path} are kept in {}",
                             place.display()
-                        ),
-                        Err(why) => tracing::warn!(
-                            "the files that are replaced in {path} cannot be kept: {}",
-                            why.0
-                        ),
+                        );
                     }
                     let result = files::put_back(Path::new(&path), &content).map_err(|f| f.0);
                     self.manager.handle(boottime(), CheckpointInput::PutBack { id, result });
