@@ -14,6 +14,7 @@ use wolfpack_types::{Instant, NodeId, NodeInc, Rules, millis};
 
 use crate::context::context;
 use crate::database::Change;
+use crate::failover::false_alarm;
 use crate::lengths::Needs;
 use crate::networks::tell_delays;
 use crate::resource::{Here, ResourceInput, ResourceOutput, look_after};
@@ -97,6 +98,7 @@ impl Core {
             let judges = self.can_lead() && !self.exiting;
             self.networks.tick(&mut context!(self, now), judges);
             self.mind_interfaces(now);
+            self.let_the_busier_lead(now);
             self.contacts_settle(now);
             self.failover.note_returned(&context!(self, now));
         }
@@ -117,7 +119,12 @@ impl Core {
             watchdog: self.watchdog.is_some(),
             to_witness: self.witness_took(),
         };
+        let could_be_short = self.lengths.could_be_short();
         self.lengths.choose(&mut context!(self, now), needs);
+        if needs.resource && !could_be_short && self.lengths.could_be_short() {
+            self.manage(now, ResourceInput::Deadline);
+            self.drain_loopback(now);
+        }
         self.settle_events(now);
         self.check_invariants();
     }
@@ -229,8 +236,11 @@ impl Core {
                 self.on_heard(now, from, standing, (row, networks));
             }
             HeartbeatNotice::Reach { node, reach, silence } => {
-                let alarm = self.failover.note_reach(&context!(self, now), node, reach, silence);
+                self.failover.silences.note(&context!(self, now), node, reach, silence);
                 self.on_reach(now, node, reach, silence);
+            }
+            HeartbeatNotice::Returned { who, silence, stood_still } => {
+                let alarm = false_alarm(&context!(self, now), who, silence, stood_still);
                 alarm.into_iter().for_each(|update| self.submit(now, update, None));
             }
             HeartbeatNotice::Path { network, node, up, .. } => {
@@ -396,8 +406,16 @@ impl Core {
         let leaving = &self.membership.leaving;
         let (database, rules) = (&self.database, &self.config.rules);
         let long_lease = self.lengths.rests_on_long();
-        let here =
-            Here { long_lease, database, up: &up, leaving, wall_ms: self.wall_ms(now), rules };
+        let could_be_short = self.lengths.could_be_short();
+        let here = Here {
+            long_lease,
+            could_be_short,
+            database,
+            up: &up,
+            leaving,
+            wall_ms: self.wall_ms(now),
+            rules,
+        };
         self.manager.handle(now, &here, input);
         while let Some(output) = self.manager.poll_output() {
             match output {

@@ -14,6 +14,7 @@ mod failback;
 mod figures;
 mod instances;
 mod lead;
+mod learning;
 mod outside;
 #[cfg(test)]
 mod outside_tests;
@@ -47,6 +48,7 @@ pub(crate) use again::{to_returned, unable_then};
 pub(crate) use connected::Badness;
 pub(crate) use failback::{LocalTime, Returned};
 pub(crate) use lead::{Failover, tell_ownership};
+pub(crate) use learning::{PatienceCause, false_alarm};
 pub(crate) use patience::Silences;
 pub(crate) use placement::{Need, Nodes};
 
@@ -63,6 +65,8 @@ pub(crate) struct Situation<'a> {
     /// The same for each lost owner, also when its node is a member again.
     pub(crate) bounds: &'a BTreeMap<NodeInc, Instant>,
     pub(crate) silences: &'a Silences,
+    /// What a long wait adds to both (H15).
+    pub(crate) short_gain: Duration,
     /// Instances of which nothing runs any more, and who proved it.
     pub(crate) dead: &'a BTreeMap<NodeInc, Proof>,
     /// Members that want to leave: their groups go, none comes.
@@ -77,6 +81,14 @@ pub(crate) struct Situation<'a> {
     /// For random placement.
     pub(crate) random: u64,
     pub(crate) rules: &'a Rules,
+}
+
+impl Situation<'_> {
+    /// When a group has ended on a lost owner whose lease is over, with its margin, at `bound`.
+    fn ended_by(&self, group: &Group, bound: Instant) -> Instant {
+        let is_long = self.database.has_long_wait(group) && self.rules.holds(Rule::LongWait);
+        if is_long { bound + self.short_gain } else { bound }
+    }
 }
 
 /// What is to be done now, and when to look again.
@@ -154,7 +166,7 @@ impl<'a> Planner<'a> {
         if s.database.every(group.id).is_some() {
             return self.definition(group);
         }
-        if !group.released && group.owner.is_some_and(|owner| self.awaits_original(owner)) {
+        if !group.released && group.owner.is_some_and(|owner| self.awaits_original(group, owner)) {
             return;
         }
         if let Some(node) = node_of_instance(group) {
@@ -192,7 +204,7 @@ impl<'a> Planner<'a> {
         if self.awaits_owner(group, owner) {
             return;
         }
-        match may_replace(s, owner, outside) {
+        match may_replace(s, group, owner, outside) {
             Ok(cause @ Cause::OwnerRestarted { .. })
                 if outside && s.database.leaves_strays(group.id) =>
             {
@@ -354,7 +366,12 @@ impl<'a> Planner<'a> {
 
 /// P7 for a lost owner: the cause that lets it be replaced, or when its lease is over, if that is known.
 /// `outside`: that what it ran has ended needs a proof beyond that, which is not there.
-fn may_replace(s: &Situation<'_>, owner: NodeInc, outside: bool) -> Result<Cause, Option<Instant>> {
+fn may_replace(
+    s: &Situation<'_>,
+    group: &Group,
+    owner: NodeInc,
+    outside: bool,
+) -> Result<Cause, Option<Instant>> {
     let node = owner.node;
     if let Some(&proof) = s.dead.get(&owner).filter(|_| !outside) {
         return Ok(Cause::OwnerProvenDead { node, proof });
@@ -369,10 +386,9 @@ fn may_replace(s: &Situation<'_>, owner: NodeInc, outside: bool) -> Result<Cause
     {
         return Ok(lost());
     }
-    match s.not_before.get(&node) {
-        Some(&at) if s.now >= at && !outside => Ok(lost()),
-        Some(&at) => Err(Some(at)),
-        None => Err(None),
+    match s.not_before.get(&node).map(|&bound| s.ended_by(group, bound)) {
+        Some(at) if s.now >= at && !outside => Ok(lost()),
+        at => Err(at),
     }
 }
 

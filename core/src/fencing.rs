@@ -24,7 +24,7 @@ use wolfpack_types::{GroupId, Instant, NodeId, NodeInc, Rule};
 
 use crate::Output;
 use crate::context::Context;
-use crate::failover::Plan;
+use crate::failover::{Plan, Silences};
 
 /// A node that was fenced so often within this time is not fenced again.
 const OFTEN: Duration = Duration::from_secs(3600);
@@ -37,6 +37,8 @@ pub(crate) const FENCE_AGAIN: Duration = Duration::from_secs(60);
 pub(crate) struct Fencing {
     /// Instances that were asked for, with what came of it: never asked for again.
     asked: BTreeSet<NodeInc>,
+    /// Lost owners that have not been silent for long enough. They are fenced also if their groups move first.
+    early: BTreeSet<NodeInc>,
     /// Under way, and the instances that the success of the agents proves over.
     running: BTreeMap<NodeId, BTreeSet<NodeInc>>,
     /// When agents were started for a node.
@@ -67,15 +69,36 @@ pub(crate) fn waits_for_proof(node: &str, resource: &str, back: bool) -> String 
 
 impl Fencing {
     /// The plan waits for owners that are lost: those that can be are ended from outside meanwhile.
-    pub(crate) fn seek(&mut self, cx: &mut Context<'_>, plan: &Plan) {
-        let now = cx.now;
+    /// Returns when to call again.
+    pub(crate) fn seek(
+        &mut self,
+        cx: &mut Context<'_>,
+        plan: &Plan,
+        silences: &Silences,
+    ) -> Option<Instant> {
+        let (now, times) = (cx.now, &cx.config.times);
+        // Half a second of silence may move groups, but must not switch a machine off.
+        let due = |who: &NodeInc| {
+            let lost = silences
+                .of
+                .get(&who.node)
+                .filter(|lost| lost.who == *who && lost.over.is_none())?;
+            times.short.map(|_| lost.since + times.detect() + times.probe)
+        };
+        let unproven = std::mem::take(&mut self.early).into_iter();
+        let unproven =
+            unproven.filter(|who| due(who).is_some() && !cx.membership.dead.contains_key(who));
+        let ripe: BTreeSet<NodeInc>;
+        (self.early, ripe) =
+            unproven.chain(plan.lost.iter().copied()).partition(|who| due(who) > Some(now));
+        self.early.retain(|who| cx.config.fencing.contains_key(&who.node));
         // One that this instance has never heard may just be booting.
         let silent = |node: &NodeId| {
             let peer = cx.membership.peers.get(node);
             peer.is_some_and(|p| p.reach == Reach::Unreachable)
         };
         let mut lost: BTreeMap<NodeId, BTreeSet<NodeInc>> = BTreeMap::new();
-        for &who in &plan.lost {
+        for who in ripe {
             let able = cx.config.fencing.contains_key(&who.node);
             let failed = self.failed.get(&who.node);
             let again = failed.is_some_and(|&at| now >= at + FENCE_AGAIN)
@@ -91,6 +114,7 @@ impl Fencing {
                 self.fence(cx, node, instances, plan);
             }
         }
+        self.early.iter().filter_map(due).min()
     }
 
     fn fence(

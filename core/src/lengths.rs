@@ -36,6 +36,7 @@ pub(crate) struct Lengths {
     /// The last choice, and its number.
     chosen: Length,
     choices: u64,
+    could_be_short: bool,
     /// The lease may rest on short grants.
     short_grants: bool,
     /// What each node asks for, this one included, and since when.
@@ -59,6 +60,9 @@ impl Lengths {
             (needs.to_witness > Some(cx.config.times.heartbeat), Length::Distance),
             (!self.guard_can_hold, Length::Guard),
         ];
+        let is_of_resources = |why| matches!(why, Length::Resource | Length::Guard);
+        self.could_be_short = self.allowed.is_short()
+            && reasons.iter().all(|&(applies, why)| !applies || is_of_resources(why));
         let length =
             reasons.into_iter().find(|(applies, _)| *applies).map_or(self.allowed, |(_, why)| why);
         if std::mem::replace(&mut self.chosen, length) != length {
@@ -74,6 +78,11 @@ impl Lengths {
     /// Handles the detector's confirmation. That of an earlier choice says nothing.
     pub(crate) fn long_in_force(&mut self, id: u64) {
         self.short_grants &= id != self.choices;
+    }
+
+    /// Whether only resources speak against a short lease.
+    pub(crate) const fn could_be_short(&self) -> bool {
+        self.could_be_short
     }
 
     /// Whether resources may start that need the long margin.
@@ -105,8 +114,9 @@ fn allowed(cx: &Context<'_>) -> Length {
     if database.functional_level() < VersionRange::THIRD {
         return Length::Long;
     }
-    // Agents start at the detection, and half a second of silence must not switch a machine off.
-    if !cx.config.fencing.is_empty() || database.is_fenced(me.node) {
+    // Earlier releases start agents at the detection, and half a second of silence must not switch a machine off.
+    let is_fenced = !cx.config.fencing.is_empty() || database.is_fenced(me.node);
+    if is_fenced && database.functional_level() < VersionRange::FOURTH {
         return Length::Fencing;
     }
     let mine =

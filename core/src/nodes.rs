@@ -144,6 +144,7 @@ impl Core {
 
     /// An administrator wants this member to lead.
     pub(crate) fn quorum_to(&mut self, now: Instant, to: NodeId) {
+        self.membership.is_appointed = to == self.config.me.node;
         let leader = self.membership.installed.as_ref().map(|v| v.leader());
         if leader == Some(to) {
             return;

@@ -35,6 +35,7 @@ mod retry;
 mod sole;
 #[cfg(test)]
 mod tests;
+mod waits;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
@@ -100,6 +101,8 @@ pub(crate) struct Here<'a> {
     pub(crate) rules: &'a Rules,
     /// The lease rests on long grants (H9).
     pub(crate) long_lease: bool,
+    /// Only resources speak against a short lease.
+    pub(crate) could_be_short: bool,
 }
 
 impl<'a> Here<'a> {
@@ -184,6 +187,8 @@ pub(crate) struct ResourceManager {
     hold: Option<hold::Hold>,
     /// Something runs, or is to run, that needs a long lease.
     needs_long: bool,
+    /// What was last proposed about the wait for each group, and when that may be repeated.
+    recorded: BTreeMap<GroupId, (Instant, wolfpack_types::tree::Transaction)>,
     /// Monitors that have died and do not run again yet.
     monitors_down: BTreeSet<u32>,
     /// Whose the monitors beside the default one are.
@@ -219,6 +224,7 @@ impl ResourceManager {
             ended: false,
             hold: None,
             needs_long: false,
+            recorded: BTreeMap::new(),
             monitors_down: BTreeSet::new(),
             owners: BTreeMap::new(),
             locals: BTreeMap::new(),
@@ -445,6 +451,11 @@ impl ResourceManager {
             MonitorEvent::Adopted { resource, properties } => {
                 self.on_adopted(here, *resource, properties)
             }
+            MonitorEvent::NotHeld { resource } => {
+                self.locals
+                    .entry(*resource)
+                    .and_modify(|l| (l.is_not_held, l.needs_long) = (true, true));
+            }
             MonitorEvent::Restarted { monitor } => self.on_restarted(now, *monitor),
             MonitorEvent::Hung { monitor, blame, ms, evidence } => {
                 self.on_hang(*monitor, blame, *ms, evidence);
@@ -483,6 +494,8 @@ impl ResourceManager {
                 if let Some(local) = self.locals.get_mut(&id) {
                     (local.trial, local.worked) = (false, Some(local.given.clone()));
                     local.online_at = Some(now);
+                    local.start_took =
+                        local.start_began.take().map(|began| now - began).or(local.start_took);
                 }
                 // They may have changed while it started.
                 self.renew(here, id);
@@ -688,6 +701,11 @@ fn spec(
         resolved::add_mirror(&mut properties);
     }
     let group = database.groups.get(&resource.group)?;
+    if wolfpack_types::health::is_lenient(&properties)
+        && matches!(&group.because, Cause::ResourceFailed { resource: name } if *name == resource.name)
+    {
+        properties.insert(resolved::MOVED.into(), String::new());
+    }
     let knows_others =
         schema.traits.first_copy.is_some() || matches!(schema.origin, Origin::Agent { .. });
     if let Some(node) = node_of_instance(group).filter(|_| knows_others) {

@@ -505,6 +505,7 @@ impl Core {
                     || [
                         READINESS_PREFIX,
                         REGISTRY_KEY,
+                        wolfpack_types::policy::POLICIES_KEY,
                         wolfpack_types::replica::KEY,
                         wolfpack_types::guest::KEY,
                     ]

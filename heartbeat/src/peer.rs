@@ -160,10 +160,17 @@ impl Peer {
     ) -> Heard {
         let mut heard = Heard::default();
         let silence = now.since(self.heard_last());
+        // Heartbeats that a dead link has only queued report that link.
+        let mut stood_still =
+            self.instance.as_ref().is_some_and(|i| i.networks == heartbeat.networks);
         self.learn(now, heartbeat, times, &mut heard);
+        let has_returned = self.reach == Some(Reach::Unreachable) && !heard.new_instance;
         if let Some(path) = self.paths.get_mut(&network) {
             let silence = now.since(path.heard);
+            let lost = path.figures.lost;
             path.figures.count(now, heartbeat, silence);
+            // The first ones after a stall leave together, and may overtake each other.
+            stood_still &= path.figures.lost <= lost.saturating_add(2);
             path.heard = now;
             path.excused = Duration::ZERO;
             path.hint = None;
@@ -175,6 +182,10 @@ impl Peer {
         }
         self.next_probe = None;
         self.turn(Reach::Up, silence, &mut heard.notices);
+        if has_returned {
+            let who = NodeInc::new(self.node, heartbeat.inc);
+            heard.notices.push(HeartbeatNotice::Returned { who, silence, stood_still });
+        }
         heard
     }
 

@@ -20,7 +20,7 @@ const DEL_SETELEM: u16 = SUBSYSTEM << 8 | 14;
 
 pub(crate) const F_REQUEST: u16 = 1;
 pub(crate) const F_ACK: u16 = 4;
-const F_DUMP: u16 = 0x300;
+pub(crate) const F_DUMP: u16 = 0x300;
 pub(crate) const F_CREATE: u16 = 0x400;
 
 // Attributes of a list of elements, of an element, and of its data.
@@ -38,9 +38,7 @@ const DATA_VALUE: u16 = 1;
 #[repr(u8)]
 pub(crate) enum Family {
     Inet = 1,
-    Ip = 2,
     Arp = 3,
-    Ip6 = 10,
 }
 
 /// Where an element lives.
@@ -202,7 +200,7 @@ fn elements(w: &mut Writer, place: SetPlace<'_>, element: Option<(&Key, Option<D
     });
 }
 
-fn zero_ended(text: &str) -> Vec<u8> {
+pub(crate) fn zero_ended(text: &str) -> Vec<u8> {
     let mut bytes = text.as_bytes().to_vec();
     bytes.push(0);
     bytes

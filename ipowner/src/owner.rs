@@ -121,6 +121,14 @@ impl IpOwner {
         self.filter.disown(address.ip(), address.interface())
     }
 
+    /// The same for a claim that a saved firewall has brought back.
+    ///
+    /// # Errors
+    /// As [`IpOwner::disown`].
+    pub fn forget(&mut self, claim: &Claim) -> Result<(), IpError> {
+        self.filter.disown(claim.ip, &claim.interface)
+    }
+
     /// Opens an owned address for `remaining` from now, or makes its lease longer. The kernel ends
     /// it by itself. At most [`LEASE_MAX`](crate::LEASE_MAX) is given.
     ///
@@ -268,6 +276,33 @@ impl IpOwner {
         }
         self.remove_from_interface(&claim, true)?;
         Err(IpError::NotOwned { ip })
+    }
+
+    /// Adds an address anew if it has come before the node's own in their subnet. IPv4 takes the first one as the
+    /// source of the node's connections.
+    ///
+    /// # Errors
+    /// As [`IpOwner::add_again`].
+    pub fn step_back(&mut self, address: &Address) -> Result<(), IpError> {
+        let IpAddr::V4(ip) = address.ip() else { return Ok(()) };
+        let network = |ip: std::net::Ipv4Addr| u64::from(ip.to_bits()) >> (32 - address.prefix());
+        let (link, mut all) = (self.route.link(address.interface())?, self.route.addresses()?);
+        all.retain(|a| {
+            (a.interface, a.prefix) == (link.index, address.prefix())
+                && matches!(a.ip, IpAddr::V4(other) if network(other) == network(ip))
+        });
+        if all.first().is_none_or(|first| first.ip != ip) {
+            return Ok(());
+        }
+        let claims = self.claimed()?;
+        // Without promotion, the removal would take the node's address along.
+        if all.iter().all(|a| claims.iter().any(|c| c.ip == a.ip))
+            || !secondaries::are_promoted(&link.name)
+        {
+            return Ok(());
+        }
+        self.withdraw(address)?;
+        self.add_again(address)
     }
 
     /// Makes the coarse lifetime of an added address longer.

@@ -12,13 +12,21 @@ use std::path::Path;
 /// Sees to it, before an IPv4 address is added to the interface or taken from it. What cannot be set is said
 /// and no error: the address itself is not touched by it.
 pub(crate) fn keep(interface: &str) {
-    let path = format!("/proc/sys/net/ipv4/conf/{interface}/promote_secondaries");
+    let path = setting(interface);
     if let Err(e) = switch_on(Path::new(&path)) {
         tracing::warn!(
             "'{path}' cannot be set to 1: when an address is removed from '{interface}', others of \
              its subnet may be removed too: {e}"
         );
     }
+}
+
+pub(crate) fn are_promoted(interface: &str) -> bool {
+    switch_on(Path::new(&setting(interface))).is_ok()
+}
+
+fn setting(interface: &str) -> String {
+    format!("/proc/sys/net/ipv4/conf/{interface}/promote_secondaries")
 }
 
 /// Writes only what differs: each writing empties the kernel's cache of routes.

@@ -60,6 +60,9 @@ pub struct Watch {
     /// By interface index.
     links: BTreeMap<u32, Link>,
     pending: BTreeSet<WatchEvent>,
+    /// The addresses that the kernel has told of, to tell a new one from a renewal.
+    known: BTreeSet<IpAddr>,
+    is_reordered: bool,
 }
 
 #[derive(Debug)]
@@ -105,6 +108,8 @@ impl Watch {
             watched: BTreeMap::new(),
             links: BTreeMap::new(),
             pending: BTreeSet::new(),
+            known: BTreeSet::new(),
+            is_reordered: false,
         };
         watch.read_links()?;
         Ok(watch)
@@ -154,6 +159,11 @@ impl Watch {
         Ok(std::mem::take(&mut self.pending).into_iter().collect())
     }
 
+    /// Whether any address has come or gone since the last call, as far as [`Watch::events`] has read.
+    pub fn take_reordered(&mut self) -> bool {
+        std::mem::take(&mut self.is_reordered)
+    }
+
     fn take_news(&mut self) -> Result<(), IpError> {
         for _ in 0..TAKE_MAX {
             match self.news.recv_from_full() {
@@ -184,6 +194,7 @@ impl Watch {
                 self.links.remove(&index);
             }
             News::Address(assigned) => {
+                self.is_reordered |= self.known.insert(assigned.ip);
                 if let Some(watched) = self.watched.get_mut(&assigned.ip)
                     && watched.index == assigned.interface
                 {
@@ -191,6 +202,7 @@ impl Watch {
                 }
             }
             News::AddressGone(assigned) => {
+                self.is_reordered |= self.known.remove(&assigned.ip);
                 if let Some(watched) = self.watched.get_mut(&assigned.ip)
                     && watched.index == assigned.interface
                     && watched.present
@@ -227,6 +239,7 @@ impl Watch {
     fn compare(&mut self) -> Result<(), IpError> {
         self.read_links()?;
         let assigned = self.route.addresses()?;
+        (self.known, self.is_reordered) = (assigned.iter().map(|a| a.ip).collect(), true);
         let indices: BTreeSet<u32> = self.watched.values().map(|w| w.index).collect();
         for index in indices {
             let up = self.links.get(&index).is_some_and(|l| l.up);

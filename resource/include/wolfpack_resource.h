@@ -41,6 +41,10 @@ typedef struct wolfpack_resource wolfpack_resource;
 #define WOLFPACK_OK 0
 #define WOLFPACK_PENDING 1
 #define WOLFPACK_FAILED 2
+/* Only from looks_alive and is_alive: it answers with an error, or could not be asked. Both only
+ * warn, with the same reason as a failure. Releases before 0.3.0 take them for failures. */
+#define WOLFPACK_UNWELL 3
+#define WOLFPACK_CANNOT_TELL 4
 
 /* Instead of the length of a text. */
 #define WOLFPACK_NONE (-1)    /* there is none */

@@ -9,6 +9,10 @@ use crate::schema::{PropertyError, PropertySchema, ValueKind, optional, typed};
 use crate::secrets::Secret;
 
 pub const CHECK: &str = "check";
+/// Before a check: it asks only whether the application lives. It needs functional level 4.
+pub const ALIVE: &str = "alive:";
+/// Begins the line in which a check says `unwell`, `busy` or `unknown`.
+pub const RESULT: &str = "WOLFPACK_HEALTH=";
 const TIMEOUT: &str = "check_timeout_ms";
 const FAILURES: &str = "check_failures";
 
@@ -17,7 +21,8 @@ pub const SCHEMA: [PropertySchema; 3] = [
     optional(
         CHECK,
         "What shows that it serves: tcp:PORT, tcp:ADDRESS:PORT, an http:// or https:// URL, or a \
-         command. It is online only once this has passed.",
+         command. It is online only once this has passed. With alive: in front, an answer that is \
+         late or an error only warns.",
         None,
     ),
     // A monitor takes a check of 20 s for one that hangs.
@@ -43,6 +48,8 @@ pub struct Check {
     pub probe: Probe,
     pub timeout: Duration,
     pub failures: u32,
+    /// It begins with [`ALIVE`].
+    pub is_lenient: bool,
 }
 
 /// What is asked.
@@ -66,11 +73,25 @@ impl Check {
         let Some(text) = text else { return Ok(None) };
         let number = |name: &str| given.get(name).and_then(|text| text.parse::<u32>().ok());
         Ok(Some(Self {
-            probe: probe(text).map_err(|why| bad(CHECK, why))?,
+            is_lenient: after_alive(text).is_some(),
+            probe: probe(after_alive(text).unwrap_or(text)).map_err(|why| bad(CHECK, why))?,
             timeout: Duration::from_millis(number(TIMEOUT).unwrap_or(10_000).into()),
             failures: number(FAILURES).unwrap_or(3),
         }))
     }
+}
+
+/// The rest of a check that begins with [`ALIVE`].
+#[must_use]
+pub fn after_alive(check: &str) -> Option<&str> {
+    let (first, rest) = check.trim().split_at_checked(ALIVE.len())?;
+    first.eq_ignore_ascii_case(ALIVE).then(|| rest.trim())
+}
+
+/// Whether these properties have such a check.
+#[must_use]
+pub fn is_lenient(given: &BTreeMap<String, String>) -> bool {
+    given.get(CHECK).is_some_and(|check| after_alive(check).is_some())
 }
 
 fn probe(text: &str) -> Result<Probe, String> {
@@ -150,6 +171,16 @@ pub fn command(line: &str) -> Result<(String, Vec<String>), String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn alive_may_precede_any_check() {
+        let read = |text: &str| Check::of(&[(CHECK.into(), text.into())].into());
+        let strict = read("tcp:80").unwrap().unwrap();
+        assert!(!strict.is_lenient);
+        assert_eq!(read(" Alive: tcp:80").unwrap(), Some(Check { is_lenient: true, ..strict }));
+        read("alive:").unwrap_err();
+        read("alive:alive:tcp:80").unwrap_err();
+    }
 
     #[test]
     fn a_check_is_a_port_a_url_or_a_command() {

@@ -184,6 +184,8 @@ pub enum HeartbeatNotice {
     Length { node: NodeId, length: Length },
     /// The lease rests on long grants alone, until a short one is asked for again (H9).
     LongInForce { id: u64 },
+    /// An instance that was unreachable is heard again. It `stood_still` if it has sent nothing meanwhile.
+    Returned { who: NodeInc, silence: Duration, stood_still: bool },
 }
 
 /// What happened to an own interface, as the kernel tells it (rtnetlink), at once.

@@ -57,6 +57,8 @@ pub enum HoldEvent {
     Ended,
     /// The former instance left these resources frozen. It is the first input of an heir.
     Inherited(Vec<HeldResource>),
+    /// These resources are killed, because their groups cannot be held (H14). The hold goes on.
+    Dropped(Vec<ResourceId>),
 }
 
 /// A resource that a former instance left frozen.
@@ -119,6 +121,6 @@ mod tests {
         assert!(!can("generic-application", &[("command", "docker run x"), forced]));
         assert!(!can("ocf:heartbeat:VirtualDomain", &[forced]));
         assert!(!can("generic-script", &[(outside::NAME, "true"), forced]));
-        assert!(!can("generic-service", &[("unit", "backup.timer"), forced]));
+        assert!(!can("generic-service", &[("unit", "backup.socket"), forced]));
     }
 }

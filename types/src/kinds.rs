@@ -85,7 +85,10 @@ pub fn of_third_level(properties: &Given) -> Option<&String> {
 /// The same for functional level 4.
 #[must_use]
 pub fn of_fourth_level<'a>(kind: &str, properties: &'a Given) -> Option<&'a String> {
-    properties.keys().find(|name| kind == replica::NAME && replica::LIVE.contains(&name.as_str()))
+    properties.keys().find(|name| {
+        kind == replica::NAME && replica::LIVE.contains(&name.as_str())
+            || *name == crate::health::CHECK && crate::health::is_lenient(properties)
+    })
 }
 
 /// How long a property may be, if that is longer than others.

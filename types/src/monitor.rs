@@ -115,6 +115,11 @@ pub enum MonitorCommand {
         resource: ResourceId,
         pending_timeout_ms: u32,
     },
+    /// Every leader waits longer for this resource's group, so the guard may do so too (H15). It applies
+    /// until the resource stops, and is not answered.
+    LongWait {
+        resource: ResourceId,
+    },
 }
 
 /// A monitor to the service.
@@ -209,6 +214,10 @@ pub enum MonitorEvent {
     Concerns {
         resource: ResourceId,
         all: Vec<crate::condition::Concern>,
+    },
+    /// It has come online, and cannot be held, for a reason that the database does not show.
+    NotHeld {
+        resource: ResourceId,
     },
 }
 

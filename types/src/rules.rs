@@ -202,11 +202,27 @@ pub enum Rule {
     ReplicaStrict,
     /// A former primary resumes as one only after an own record (P14, R10).
     ReplicaResume,
+    /// What cannot be held ends only its own group (P13, H14).
+    GroupHold,
+    /// A group whose long wait is recorded is given away that much later (P13, H15).
+    LongWait,
+    /// A long wait counts for the owner only once it is committed (P13, H15).
+    LongWaitCommitted,
+    /// An owner that is excluded while it is heard gets patience and time to join (P13, H10).
+    LivingPatience,
+    /// One stall of a node gives all groups patience (P13, H16).
+    StallTeaches,
+    /// Of sets with equal votes, the one that runs more stays (P3).
+    BusierStays,
+    /// Of two members, the one that runs more leads (P3).
+    LeadFollows,
+    /// An instance that must restart is not asked to join (P3).
+    ExcludedNoJoiner,
 }
 
 impl Rule {
     /// All of them, for the simulator's table of mutants.
-    pub const EVERY: [Self; 95] = [
+    pub const EVERY: [Self; 103] = [
         Self::Mask,
         Self::MaskBeforePromise,
         Self::Drift,
@@ -302,6 +318,14 @@ impl Rule {
         Self::AwaitsLong,
         Self::ReplicaStrict,
         Self::ReplicaResume,
+        Self::GroupHold,
+        Self::LongWait,
+        Self::LongWaitCommitted,
+        Self::LivingPatience,
+        Self::StallTeaches,
+        Self::BusierStays,
+        Self::LeadFollows,
+        Self::ExcludedNoJoiner,
     ];
 }
 

@@ -253,6 +253,12 @@ impl Times {
         (self.lease + self.margin).saturating_sub(short.lease + short.margin)
     }
 
+    /// For how long after the lease a group with a long wait is only frozen (H15).
+    #[must_use]
+    pub fn respite(&self) -> Duration {
+        self.lease.saturating_sub(self.shortened().lease)
+    }
+
     /// Silence on all paths that makes a peer suspected, T_detect.
     #[must_use]
     pub fn detect(&self) -> Duration {

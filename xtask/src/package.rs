@@ -7,6 +7,8 @@ mod manual;
 mod rpm;
 mod witness;
 
+pub use bill::PROGRAMS as CRATES;
+
 use std::fs;
 use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::{Path, PathBuf};

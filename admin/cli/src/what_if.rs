@@ -102,7 +102,7 @@ fn told(forecast: &Forecast, what: &WhatIf, story: &Story) -> String {
         let _ = writeln!(out, "BUT {}.", clean(unready));
     }
     if !forecast.not_held.is_empty() {
-        out.push_str("Even a short loss of its lease would stop all resources of that node:\n");
+        out.push_str("Even a short loss of its lease would stop the groups of these resources:\n");
         for why in &forecast.not_held {
             let _ = writeln!(out, "  {}", clean(why));
         }

@@ -18,7 +18,7 @@ impl Database {
         self.schema(resource.kind).is_some_and(|schema| schema.traits.migrates)
     }
 
-    fn guest_of(&self, group: GroupId) -> Option<&Resource> {
+    pub(crate) fn guest_of(&self, group: GroupId) -> Option<&Resource> {
         self.resources_in(group).find(|r| self.is_guest(r))
     }
 

@@ -3,11 +3,9 @@
 //! may become the leader.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use wolfpack_types::event::{Cause, EventKind, Proof, Severity};
 use wolfpack_types::fence::FenceReport;
-use wolfpack_types::heartbeat::Reach;
 use wolfpack_types::update::Update;
 use wolfpack_types::{Instant, NodeId, View};
 
@@ -29,7 +27,7 @@ pub(crate) struct Failover {
     /// Who was a member before a stop of the whole cluster, has not come yet, and since when others
     /// are here.
     expected: BTreeMap<NodeId, Instant>,
-    silences: Silences,
+    pub(crate) silences: Silences,
     pub(crate) succession: Succession,
     fencing: Fencing,
 }
@@ -50,17 +48,6 @@ impl Failover {
         &self.waits
     }
 
-    /// The failure detector reports on a node. Returns what is to be stored about that.
-    pub(crate) fn note_reach(
-        &mut self,
-        cx: &Context<'_>,
-        node: NodeId,
-        reach: Reach,
-        silence: Duration,
-    ) -> Option<Update> {
-        self.silences.note(cx, node, reach, silence)
-    }
-
     /// A view is installed.
     pub(crate) fn view_installed(&mut self, cx: &Context<'_>, view: &View) {
         // No instance of the view before: the whole cluster was down.
@@ -70,7 +57,7 @@ impl Failover {
             self.expected = before.map(|who| (who.node, cx.now)).collect();
         }
         self.expected.retain(|node, _| !view.has_node(*node));
-        self.silences.of.retain(|_, lost| lost.over.is_none() || !view.has(lost.who));
+        self.silences.view_installed(cx, view);
     }
 
     /// Who is to own what, in a view that this node leads.
@@ -85,6 +72,7 @@ impl Failover {
             not_before: &cx.membership.not_before,
             bounds: &self.succession.bounds,
             silences: &self.silences,
+            short_gain: cx.config.times.short_gain(),
             dead: &cx.membership.dead,
             leaving: &cx.membership.leaving,
             returned: &self.returned,
@@ -95,8 +83,8 @@ impl Failover {
         });
         self.note_waits(cx, &plan.waits);
         self.fencing.note_unproven(cx, &plan);
-        self.fencing.seek(cx, &plan);
-        self.due = plan.next;
+        let fence_at = self.fencing.seek(cx, &plan, &self.silences);
+        self.due = plan.next.into_iter().chain(fence_at).min();
         // An assignment counts its loss, so these come first.
         let mut updates = self.silences.shared(cx, view);
         updates.extend(plan.updates);

@@ -2,18 +2,16 @@
 //! depends on this: the wait only adds to `not_before`.
 //!
 //! An owner that was merely silent holds its groups, and continues them when it has joined again.
-//! A node's false alarms are kept in the tree, so that every leader learns from them. So is a loss
-//! that was not its fault, because every member counts losses when it applies an assignment.
+//! [`super::learning`] has the length of the patience. A loss that was not its node's fault is kept
+//! in the tree, because every member counts losses when it applies an assignment.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use wolfpack_types::heartbeat::Reach;
-use wolfpack_types::objects::Group;
-use wolfpack_types::policy::{PATIENCE, POLICIES_KEY};
 use wolfpack_types::tree::{Transaction, TreeOp, TreeValue};
 use wolfpack_types::update::Update;
-use wolfpack_types::{GroupId, Instant, NodeId, NodeInc, Rule, Rules, VersionRange, View, millis};
+use wolfpack_types::{Instant, NodeId, NodeInc, Rule, Rules, VersionRange, View};
 
 use crate::context::Context;
 use crate::database::Database;
@@ -22,13 +20,6 @@ use crate::database::Database;
 const TO_JOIN: Duration = Duration::from_secs(5);
 /// The least patience of a leader that was cut off itself: switch ports do not return together.
 const GRACE: Duration = Duration::from_secs(5);
-/// A longer silence is an outage, not a false alarm.
-const ALARM_MAX: Duration = Duration::from_secs(10);
-const ALARMS_KEPT: Duration = Duration::from_hours(7 * 24);
-/// Of a node's alarms only the longest count, so only so many are stored.
-const ALARMS_MAX: usize = 8;
-/// By the number of each node: its false alarms, each as wall clock and length in milliseconds.
-const ALARMS_KEY: &str = "FalseAlarms";
 /// By the number of each node: its last incarnation that was lost while the leader was cut off too.
 const SHARED_KEY: &str = "SharedLosses";
 
@@ -50,37 +41,39 @@ pub(crate) struct Silences {
     pub(crate) of: BTreeMap<NodeId, Silence>,
     /// When this node last came out of an isolation or a stall of its own.
     pub(crate) doubted: Option<Instant>,
+    /// Of the installed view.
+    members: Vec<NodeInc>,
 }
 
 impl Silences {
-    /// Records a report of the failure detector. Returns the update that stores a false alarm, if
-    /// one has just ended and this node leads.
-    pub(super) fn note(
-        &mut self,
-        cx: &Context<'_>,
-        node: NodeId,
-        reach: Reach,
-        silence: Duration,
-    ) -> Option<Update> {
-        let view = cx.view()?;
+    /// Records a report of the failure detector.
+    pub(crate) fn note(&mut self, cx: &Context<'_>, node: NodeId, reach: Reach, silence: Duration) {
         if reach == Reach::Unreachable
-            && let Some(member) = view.members.get(&node)
+            && let Some(member) = cx.view().and_then(|view| view.members.get(&node))
         {
-            let who = NodeInc::new(node, member.inc);
-            self.of.insert(
-                node,
-                Silence { who, since: cx.now.before(silence), over: None, excused: false },
-            );
+            let (who, since) = (NodeInc::new(node, member.inc), cx.now.before(silence));
+            self.of.insert(node, Silence { who, since, over: None, excused: false });
         }
-        let lost = self.of.get_mut(&node).filter(|s| reach == Reach::Up && s.over.is_none())?;
-        lost.over = Some(cx.now);
-        let length = cx.now.since(lost.since);
-        let same = cx.membership.peers.get(&node).is_some_and(|peer| peer.inc == lost.who.inc);
-        let alone = cx.membership.reprieve.doubted.is_none_or(|at| at < lost.since);
-        let records = view.leader() == cx.config.me.node
-            && cx.database.functional_level() >= VersionRange::THIRD;
-        let alarm = same && alone && !view.has(lost.who) && length <= ALARM_MAX;
-        (alarm && records).then(|| cx.database.with_alarm(node, cx.clock.wall_ms(cx.now), length))
+        if let Some(lost) = self.of.get_mut(&node).filter(|_| reach == Reach::Up) {
+            lost.over.get_or_insert(cx.now);
+        }
+    }
+
+    /// A member that is left out while it is heard, for a slow disk or one broken link, holds its groups like
+    /// one that was silent until now.
+    pub(super) fn view_installed(&mut self, cx: &Context<'_>, view: &View) {
+        self.of.retain(|_, lost| lost.over.is_none() || !view.has(lost.who));
+        let former = std::mem::replace(&mut self.members, view.instances().collect());
+        for who in former.into_iter().filter(|who| !view.has_node(who.node)) {
+            let peer = cx.membership.peers.get(&who.node);
+            let is_heard = peer.is_some_and(|p| p.reach == Reach::Up && p.inc == who.inc);
+            if is_heard && cx.config.rules.holds(Rule::LivingPatience) {
+                self.of.insert(
+                    who.node,
+                    Silence { who, since: cx.now, over: Some(cx.now), excused: false },
+                );
+            }
+        }
     }
 
     /// The updates that keep losses from counting against their nodes, if the leader was cut off too.
@@ -121,48 +114,6 @@ impl Silences {
 }
 
 impl Database {
-    /// The patience that is set for a group, or for the cluster if `group` is none.
-    pub(crate) fn configured_patience(&self, group: Option<GroupId>) -> Option<Duration> {
-        let key = group.map_or_else(|| POLICIES_KEY.into(), |id| format!("{POLICIES_KEY}/{id}"));
-        match self.content(&key, PATIENCE) {
-            Some(TreeValue::Dword(ms)) => Some(Duration::from_millis((*ms).into())),
-            _ => None,
-        }
-    }
-
-    /// For how long after its last heartbeat `node` keeps a group.
-    pub(crate) fn patience(&self, group: &Group, node: NodeId, wall_ms: u64) -> Duration {
-        let set =
-            self.configured_patience(Some(group.id)).or_else(|| self.configured_patience(None));
-        // The second longest: one pulled cable teaches nothing.
-        let learned =
-            || self.alarms(node, wall_ms).get(1).map(|&(ms, _)| Duration::from_millis(ms) * 3 / 2);
-        set.or_else(learned).unwrap_or_default()
-    }
-
-    /// Length and time of a node's recent false alarms, the longest first.
-    fn alarms(&self, node: NodeId, wall_ms: u64) -> Vec<(u64, u64)> {
-        let Some(TreeValue::MultiSz(texts)) = self.content(ALARMS_KEY, &node.to_string()) else {
-            return Vec::new();
-        };
-        let read = |text: &String| {
-            let (at, ms) = text.split_once(' ')?;
-            Some((ms.parse::<u64>().ok()?.min(millis(ALARM_MAX)), at.parse::<u64>().ok()?))
-        };
-        let recent = |&(_, at): &(u64, u64)| wall_ms.abs_diff(at) < millis(ALARMS_KEPT);
-        let mut alarms: Vec<_> = texts.iter().filter_map(read).filter(recent).collect();
-        alarms.sort_unstable_by(|a, b| b.cmp(a));
-        alarms
-    }
-
-    fn with_alarm(&self, node: NodeId, wall_ms: u64, length: Duration) -> Update {
-        let mut alarms = self.alarms(node, wall_ms);
-        alarms.truncate(ALARMS_MAX - 1);
-        alarms.push((millis(length), wall_ms));
-        let texts = alarms.iter().map(|(ms, at)| format!("{at} {ms}")).collect();
-        set(ALARMS_KEY, node, TreeValue::MultiSz(texts))
-    }
-
     /// Whether the loss of this instance counts against no node.
     pub(crate) fn is_shared_loss(&self, who: NodeInc) -> bool {
         self.functional_level() >= VersionRange::THIRD

@@ -438,6 +438,7 @@ impl World {
                 view: &self.view,
                 not_before: &self.not_before,
                 silences: &Silences::default(),
+                short_gain: Duration::ZERO,
                 bounds: &BTreeMap::new(),
                 dead: &self.dead,
                 leaving: &self.leaving,

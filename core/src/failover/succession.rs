@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 
+use wolfpack_types::objects::Group;
 use wolfpack_types::tree::TreeValue;
 use wolfpack_types::update::Update;
 use wolfpack_types::{Incarnation, Instant, NodeInc, Rule, View};
@@ -60,9 +61,10 @@ fn owners(database: &Database) -> impl Iterator<Item = NodeInc> {
 impl Planner<'_> {
     /// Whether an owner whose node is back may still run on another machine. No fencing agent is
     /// asked: it would end the node that has just booted.
-    pub(super) fn awaits_original(&mut self, owner: NodeInc) -> bool {
+    pub(super) fn awaits_original(&mut self, group: &Group, owner: NodeInc) -> bool {
         let s = self.s;
-        let Some(&until) = s.bounds.get(&owner).filter(|&&until| s.now < until) else {
+        let until = s.bounds.get(&owner).map(|&bound| s.ended_by(group, bound));
+        let Some(until) = until.filter(|&until| s.now < until) else {
             return false;
         };
         let vouched = s.database.content(SILENCED_KEY, &owner.node.to_string());

@@ -63,7 +63,7 @@ impl Core {
         rows.insert(me, alive.iter().copied().collect());
         let votes = m.record.accepted.as_ref().map_or(&self.config.votes, |v| &v.votes);
         let leader = m.installed.as_ref().map(View::leader);
-        prune(me, &alive, &rows, votes, leader)
+        prune(me, &alive, &rows, votes, leader, || self.runs())
     }
 
     /// The vote tables in which the next view needs a majority (P6): the newest view's votes, and

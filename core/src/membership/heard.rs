@@ -6,6 +6,7 @@ use wolfpack_types::networks::NetworkRows;
 use wolfpack_types::{Ballot, Instant, NodeInc, NodeSet, StoreId, VersionRange};
 
 use super::Peer;
+use super::attempt::Attempt;
 use crate::Core;
 use crate::communicate::Compatibility;
 
@@ -46,6 +47,10 @@ impl Core {
             self.membership.reprieve.hears_again(from.node);
         }
         if before.is_none() {
+            let mut awaited = self.membership.attempt.iter().flat_map(Attempt::silent);
+            if awaited.any(|who| who.node == from.node && who.inc < from.inc) {
+                self.give_up(now, std::time::Duration::ZERO, "a member has restarted");
+            }
             self.lengths.newest_voter = now;
             self.events.look_at_nodes();
             self.membership.patience.somebody_came();

@@ -89,9 +89,19 @@ impl Core {
         let awaited = |n: NodeId| {
             self.database.groups.values().any(|g| g.owner.is_some_and(|owner| owner.node == n))
         };
+        let is_flaky = |e: &Exits| e.pruned && e.marks.len() >= LOST_OFTEN;
         let ripe =
-            |n: &NodeId| m.exits.get(n).is_none_or(|e| e.ripe(now) || !e.pruned && awaited(*n));
-        self.connected(view).into_iter().filter(ripe).collect()
+            |n: &NodeId| m.exits.get(n).is_none_or(|e| e.ripe(now) || !is_flaky(e) && awaited(*n));
+        // It is told to restart, and would leave the attempt waiting.
+        let is_excluded = |n: &NodeId| {
+            m.peers
+                .get(n)
+                .and_then(|p| p.standing.accepted)
+                .is_some_and(|accepted| accepted < view.ballot)
+                && self.config.rules.holds(Rule::ExcludedNoJoiner)
+                && self.config.rules.holds(Rule::StayOut)
+        };
+        self.connected(view).into_iter().filter(|n| ripe(n) && !is_excluded(n)).collect()
     }
 
     /// Nodes outside the view with two-way links to all its members.

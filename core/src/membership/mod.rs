@@ -24,6 +24,7 @@
 
 mod accepting;
 pub(crate) mod attempt;
+mod busier;
 mod candidates;
 pub(crate) mod choose;
 mod coordinator;
@@ -100,6 +101,10 @@ pub(crate) struct Membership {
     /// Past failures and their back-offs.
     pub(crate) patience: Patience,
     pub(crate) reprieve: Reprieve,
+    /// When this leader asks a member that runs more to lead.
+    yields_at: Option<Instant>,
+    /// An administrator has given this node the lead, so it does not yield.
+    pub(crate) is_appointed: bool,
     /// Highest counter ever seen in a ballot.
     pub(crate) counter_seen: u64,
     /// The ballot for the next attempt, if it was written before this node's turn.
@@ -189,6 +194,8 @@ impl Membership {
             late_creation: None,
             patience: Patience::new(now),
             reprieve: Reprieve::default(),
+            yields_at: None,
+            is_appointed: false,
             counter_seen,
             early_ballot: None,
             peers: BTreeMap::new(),

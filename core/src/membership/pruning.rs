@@ -6,6 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use wolfpack_types::{NodeId, NodeSet, VoteTable};
 
+use super::busier::Runs;
+
 /// The connectivity matrix: a node's row is the set of peers whose heartbeats it receives.
 pub(crate) type Rows = BTreeMap<NodeId, NodeSet>;
 
@@ -25,15 +27,23 @@ fn bits<'a>(nodes: impl IntoIterator<Item = &'a NodeId>) -> Bits {
     nodes.into_iter().fold(0, |all, &n| all | bit(n))
 }
 
-/// The order of sets: by votes, then by containing the leader, then by size, then by lowest IDs.
-type Rank = (u32, bool, u32, Bits);
+/// The order of sets: by votes, then by groups, then by containing the leader, then by size, then by
+/// lowest IDs.
+type Rank = (u32, u32, bool, u32, Bits);
+
+/// Numbers as bit planes: plane `k` holds the nodes whose number has bit `k` set. Those of a set can
+/// then be summed with eight population counts.
+fn planes(numbers: &BTreeMap<NodeId, u8>) -> [Bits; 8] {
+    std::array::from_fn(|k| {
+        bits(numbers.iter().filter(|&(_, number)| number >> k & 1 == 1).map(|(node, _)| node))
+    })
+}
 
 struct Search {
     /// Per node: the nodes with which it has two-way links.
     links: [Bits; 64],
-    /// Votes as bit planes: `votes[k]` holds the nodes whose number of votes has bit `k` set. A
-    /// set's votes can then be summed with eight population counts.
     votes: [Bits; 8],
+    runs: [Bits; 8],
     leader: Bits,
     /// The nodes that may be in the set, in the order in which they are tried.
     candidates: Vec<NodeId>,
@@ -48,18 +58,28 @@ impl Search {
         votes: &VoteTable,
         leader: Option<NodeId>,
     ) -> Self {
-        let digit = |k: usize| {
-            let with = votes.nodes.iter().filter(|&(_, votes)| votes >> k & 1 == 1);
-            bits(with.map(|(node, _)| node))
-        };
-        let votes = std::array::from_fn(digit);
-        Self { links, votes, leader: bits(&leader), candidates, best: 0, steps: 0 }
+        Self {
+            links,
+            votes: planes(&votes.nodes),
+            runs: [0; 8],
+            leader: bits(&leader),
+            candidates,
+            best: 0,
+            steps: 0,
+        }
     }
 
     fn rank(&self, set: Bits) -> Rank {
-        let digits = self.votes.iter().zip(0..);
-        let votes = digits.map(|(with, k)| (set & with).count_ones() << k).sum();
-        (votes, set & self.leader != 0, set.count_ones(), set.reverse_bits())
+        let sum = |planes: &[Bits; 8]| {
+            planes.iter().zip(0..).map(|(with, k)| (set & with).count_ones() << k).sum()
+        };
+        (
+            sum(&self.votes),
+            sum(&self.runs),
+            set & self.leader != 0,
+            set.count_ones(),
+            set.reverse_bits(),
+        )
     }
 
     fn is_better(&self, set: Bits) -> bool {
@@ -122,6 +142,7 @@ pub(crate) fn prune(
     rows: &Rows,
     votes: &VoteTable,
     leader: Option<NodeId>,
+    runs: impl FnOnce() -> Runs,
 ) -> BTreeSet<NodeId> {
     let links = links(rows);
     let mut candidates: Vec<NodeId> =
@@ -136,7 +157,8 @@ pub(crate) fn prune(
     // Try the best-connected nodes first: good sets are found early, and the bound cuts the rest.
     let degree = |n: NodeId| (links[n.index()] & among).count_ones();
     candidates.sort_by_key(|&n| (Some(n) != leader, std::cmp::Reverse(degree(n)), n));
-    let mut search = Search::new(links, candidates, votes, leader);
+    let mut search =
+        Search { runs: planes(&runs()), ..Search::new(links, candidates, votes, leader) };
     search.greedy(me);
     search.extend(bit(me), among);
     let best = search.best;
@@ -170,7 +192,7 @@ mod tests {
     #[test]
     fn a_full_mesh_is_kept_whole() {
         let ids = [1, 2, 3, 4];
-        let got = prune(n(3), &set(&ids), &full(&ids), &one_vote(&ids), None);
+        let got = prune(n(3), &set(&ids), &full(&ids), &one_vote(&ids), None, Runs::new);
         assert_eq!(got, set(&ids));
     }
 
@@ -179,10 +201,13 @@ mod tests {
         let ids = [1, 2, 3];
         let mut rows = full(&ids);
         rows.get_mut(&n(2)).unwrap().remove(n(3));
-        let got = prune(n(1), &set(&ids), &rows, &one_vote(&ids), Some(n(3)));
+        let got = prune(n(1), &set(&ids), &rows, &one_vote(&ids), Some(n(3)), Runs::new);
         assert_eq!(got, set(&[1, 3]), "the leader breaks the tie");
-        let got = prune(n(1), &set(&ids), &rows, &one_vote(&ids), None);
+        let got = prune(n(1), &set(&ids), &rows, &one_vote(&ids), None, Runs::new);
         assert_eq!(got, set(&[1, 2]), "then the lowest ids");
+        let got =
+            prune(n(1), &set(&ids), &rows, &one_vote(&ids), Some(n(3)), || [(n(2), 1)].into());
+        assert_eq!(got, set(&[1, 2]), "groups come before the leader");
     }
 
     #[test]
@@ -192,7 +217,7 @@ mod tests {
         for i in 5..=10 {
             rows.get_mut(&n(4)).unwrap().remove(n(i));
         }
-        let got = prune(n(1), &set(&ids), &rows, &one_vote(&ids), None);
+        let got = prune(n(1), &set(&ids), &rows, &one_vote(&ids), None, Runs::new);
         assert_eq!(got, set(&[1, 2, 3, 5, 6, 7, 8, 9, 10]));
     }
 
@@ -206,7 +231,7 @@ mod tests {
             let b = u8::try_from(random.next() % 64).unwrap() + 1;
             rows.get_mut(&n(a)).unwrap().remove(n(b));
         }
-        let got = prune(n(1), &set(&ids), &rows, &one_vote(&ids), None);
+        let got = prune(n(1), &set(&ids), &rows, &one_vote(&ids), None, Runs::new);
         assert!(got.contains(&n(1)) && got.len() > 5);
         for &a in &got {
             for &b in &got {
@@ -220,7 +245,7 @@ mod tests {
         let has_leader = leader.is_some_and(|l| set.contains(&l));
         let low = set.iter().fold(0, |low, n| low | 1 << (63 - n.index()));
         let size = u32::try_from(set.len()).unwrap();
-        (votes.sum(set.iter().copied(), false), has_leader, size, low)
+        (votes.sum(set.iter().copied(), false), 0, has_leader, size, low)
     }
 
     /// Finds the best set by exhaustive search.
@@ -260,7 +285,7 @@ mod tests {
             let mut votes = one_vote(&ids);
             votes.nodes.insert(n(7), 3);
             let leader = Some(n(5));
-            let got = prune(n(2), &set(&ids), &rows, &votes, leader);
+            let got = prune(n(2), &set(&ids), &rows, &votes, leader, Runs::new);
             assert_eq!(got, by_exhaustion(n(2), &ids, &rows, &votes, leader), "round {round}");
         }
     }
@@ -281,7 +306,7 @@ mod tests {
         assert!(search.steps <= STEPS_MAX, "{}", search.steps);
         // The result is still maximal: one node of each pair, and the two that have all their
         // links.
-        let got = prune(n(1), &set(&ids), &rows, &votes, None);
+        let got = prune(n(1), &set(&ids), &rows, &votes, None, Runs::new);
         assert_eq!(got.len(), 33);
     }
 }

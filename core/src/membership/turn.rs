@@ -1,5 +1,6 @@
 //! Decides which node coordinates the next view, and when (P3: Activate, and turns by rank).
 
+use std::cmp::Ordering;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -59,7 +60,11 @@ impl Core {
             due = due.max(now + tick);
         }
         let needs_witness = self.needs_witness(&set);
-        let mut turn = self.rank(&set, reason);
+        let mut turn = match self.against_rivals(&set, reason) {
+            Ordering::Greater => 0,
+            Ordering::Equal => self.rank(&set, reason),
+            Ordering::Less => self.rank(&set, reason).max(1),
+        };
         if needs_witness && m.patience.lets_others_ask_witness() && set.len() > 1 {
             turn += u32::try_from(set.len()).unwrap_or(u32::MAX);
         }

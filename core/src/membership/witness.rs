@@ -670,6 +670,11 @@ impl Core {
         true
     }
 
+    /// Whether the lead has lately moved because of a trouble.
+    pub(super) fn has_just_resigned(&self, now: Instant) -> bool {
+        self.witness.resigned.is_some_and(|at| now - at < RESIGN_PERIOD)
+    }
+
     /// Keeps this node from resigning for a while, after an administrator has moved the leadership.
     pub(crate) fn witness_rests(&mut self, now: Instant) {
         self.witness.resigned = Some(now);
@@ -678,7 +683,10 @@ impl Core {
     pub(crate) fn on_resign(&mut self, now: Instant, from: NodeInc, ballot: Ballot) {
         let installed = self.membership.installed.as_ref();
         if installed.is_some_and(|v| v.ballot == ballot && v.leader() == from.node) {
-            self.witness.resigned = Some(now);
+            // A lead that only follows the groups may do so again at once.
+            if self.busier_member() != Some(self.config.me.node) {
+                self.witness.resigned = Some(now);
+            }
             self.membership.requested = Some(RegroupRequest::TakeOver);
         }
     }

@@ -78,8 +78,9 @@ impl ResourceManager {
         local.needs_long = needed
             || needs_long_lease(here.database, resource).is_some()
                 && here.rules.holds(Rule::AsksLong);
-        self.needs_long |= local.needs_long;
-        local.needs_long && !here.long_lease && here.rules.holds(Rule::AwaitsLong)
+        let needs_long = local.needs_long && !Self::is_covered(here, local.group);
+        self.needs_long |= needs_long;
+        needs_long && !here.long_lease && here.rules.holds(Rule::AwaitsLong)
     }
 
     /// Since when resources are frozen here.
@@ -87,10 +88,19 @@ impl ResourceManager {
         self.hold.as_ref().map(|hold| hold.since)
     }
 
-    /// Why what runs here cannot be held, as a clause.
+    /// Why the end of the lease ends this instance, as a clause: no group could be held (H14), or one needs the
+    /// proof of that end.
     pub(crate) fn hold_obstacle(&self, database: &Database) -> Option<String> {
-        let running = self.locals.iter().filter(|(_, local)| !local.phase.is_down());
-        running.filter_map(|(id, _)| database.resources.get(id)).find_map(|resource| {
+        let running = || {
+            let locals = self.locals.iter().filter(|(_, local)| !local.phase.is_down());
+            locals.filter_map(|(id, _)| database.resources.get(id))
+        };
+        let ending = running().filter(|r| obstacle(database, r).is_some()).map(|r| r.group);
+        let ending: BTreeSet<_> = ending
+            .filter(|id| !database.groups.get(id).is_some_and(|g| database.has_long_wait(g)))
+            .collect();
+        let all_end = running().all(|r| ending.contains(&r.group));
+        running().filter(|r| all_end || database.runs_outside(r.id)).find_map(|resource| {
             let why = obstacle(database, resource)?;
             Some(format!("resource '{}' cannot be held: {why}", resource.name))
         })
@@ -120,10 +130,17 @@ impl ResourceManager {
                 self.hold = Some(Hold { since: now, stage });
             }
             // The guard carries out `End` whatever it did before.
-            HoldEvent::Thawed if self.ends_hold() => {}
+            HoldEvent::Thawed | HoldEvent::Dropped(_) if self.ends_hold() => {}
+            // Their monitors read this after the thaw.
+            HoldEvent::Dropped(all) => {
+                let why = "the lease has ended, and its group cannot be held";
+                all.iter().for_each(|&id| self.clean_up(now, here, id, why));
+            }
             HoldEvent::Thawed => match self.hold.take() {
                 Some(Hold { stage: Stage::Decided { dropped }, .. }) => {
-                    dropped.into_iter().for_each(|id| self.clean_up(now, here, id));
+                    dropped.into_iter().for_each(|id| {
+                        self.clean_up(now, here, id, "it was held here, and cannot continue")
+                    });
                 }
                 Some(Hold { since, .. }) => self.thawed(now.since(since), here),
                 None => {}
@@ -142,6 +159,7 @@ impl ResourceManager {
         let mut groups = BTreeSet::new();
         for local in self.locals.values_mut().filter(|local| !local.phase.is_down()) {
             groups.insert(local.group);
+            local.start_began = None;
             if let Phase::Starting { by, .. }
             | Phase::Stopping { by, .. }
             | Phase::Terminating { by, .. } = &mut local.phase
@@ -151,6 +169,11 @@ impl ResourceManager {
             if let Some(Ignored::Decides { by, .. }) = &mut local.ignored {
                 *by += span;
             }
+        }
+        for local in
+            self.locals.values().filter(|local| matches!(local.phase, Phase::Terminating { .. }))
+        {
+            groups.remove(&local.group);
         }
         self.on_view(here);
         let how = format!("after a hold of {} ms", millis(span));
@@ -231,7 +254,7 @@ impl ResourceManager {
     }
 
     /// Has a monitor remove what is left of a resource whose processes the guard has killed.
-    fn clean_up(&mut self, now: Instant, here: &Here<'_>, id: ResourceId) {
+    fn clean_up(&mut self, now: Instant, here: &Here<'_>, id: ResourceId, why: &str) {
         let Some(resource) = here.database.resources.get(&id) else {
             let command = MonitorCommand::Terminate { call: NO_CALL, resource: id };
             return self
@@ -239,6 +262,6 @@ impl ResourceManager {
                 .push_back(ResourceOutput::Monitor { monitor: DEFAULT_MONITOR, command });
         };
         self.locals.entry(id).or_insert_with(|| Local::new(resource));
-        self.terminate(now, id, false, "it was held here, and cannot continue".into());
+        self.terminate(now, id, false, why.into());
     }
 }

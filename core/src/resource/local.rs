@@ -118,6 +118,13 @@ pub(super) struct Local {
     pub(super) unfit: bool,
     /// Its last start needed a long lease (H9).
     pub(super) needs_long: bool,
+    /// Its monitor has said since its last start that it cannot be held.
+    pub(super) is_not_held: bool,
+    /// Its monitor was told since then that its group has a long wait (H15).
+    pub(super) knows_long_wait: bool,
+    /// Of the start under way, if its time says what a failover costs.
+    pub(super) start_began: Option<Instant>,
+    pub(super) start_took: Option<Duration>,
     /// When to propose (again) what becomes of the group.
     pub(super) escalate_at: Instant,
     pub(super) told: Option<ReportedState>,
@@ -192,6 +199,10 @@ impl Local {
             exhausted: false,
             unfit: false,
             needs_long: false,
+            is_not_held: false,
+            knows_long_wait: false,
+            start_began: None,
+            start_took: None,
             escalate_at: Instant::ZERO,
             told: None,
             restart_threshold: 0,

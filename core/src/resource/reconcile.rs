@@ -58,8 +58,9 @@ impl ResourceManager {
         self.end(now, here, &desired);
         self.mind_copies(now, here);
         self.retry(now, here);
-        self.needs_long = self.locals.values().any(|l| l.needs_long && !l.phase.is_down());
+        self.needs_long = false;
         self.start(now, here, &desired);
+        self.mind_waits(now, here);
         self.escalate(now, here);
         self.offer(now, here);
         self.tell_groups(here);
@@ -269,6 +270,7 @@ impl ResourceManager {
                 leaves.clone_from(&resource);
             }
             self.command(id, MonitorCommand::Online { call, resource, mode });
+            self.note_start(now, here, id);
             self.set(id, Phase::Starting { call, by }, why);
             if let Some(local) = self.locals.get_mut(&id) {
                 local.given = given.unwrap_or_default();

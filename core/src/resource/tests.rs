@@ -85,6 +85,7 @@ impl Rig {
     pub(super) fn feed(&mut self, input: ResourceInput<'_>) -> Vec<String> {
         let here = Here {
             long_lease: true,
+            could_be_short: false,
             database: &self.db,
             up: &self.up,
             leaving: &BTreeSet::new(),
@@ -157,7 +158,8 @@ impl Rig {
                     MonitorCommand::Hello { .. }
                     | MonitorCommand::Control { .. }
                     | MonitorCommand::Regroup { .. }
-                    | MonitorCommand::Thawed,
+                    | MonitorCommand::Thawed
+                    | MonitorCommand::LongWait { .. },
                 ..
             }
             | ResourceOutput::GiveUp(_)
@@ -482,6 +484,7 @@ fn group_states_are_events() {
         let none = BTreeSet::new();
         let here = Here {
             long_lease: true,
+            could_be_short: false,
             database: &db,
             up: &none,
             leaving: &none,

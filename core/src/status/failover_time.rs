@@ -9,6 +9,7 @@ use wolfpack_types::{NodeId, Rule, Times, VersionRange, millis};
 
 use super::Facts;
 use crate::database::Database;
+use crate::failover::PatienceCause;
 use crate::resource::hold::needs_long_lease;
 
 /// The wait for the leases of a node.
@@ -51,8 +52,24 @@ pub(super) fn of_group(
     node: NodeId,
     mut time: FailoverTime,
 ) -> FailoverTime {
-    let patience = database.patience(group, node, facts.wall_ms);
-    prolong(&mut time, patience, "it has that much patience with its owner");
+    if database.has_long_wait(group) {
+        let because = long_resource(database, group)
+            .unwrap_or_else(|| "it ran a resource that cannot be held".into());
+        time = FailoverTime { ms: time.ms + millis(facts.times.short_gain()), because };
+    }
+    if let Some((patience, cause)) = database.patience_with_cause(group, node, facts.wall_ms) {
+        let because = match cause {
+            PatienceCause::Setting => "it has that much patience with its owner".into(),
+            PatienceCause::Silences => "its owner was silent twice within a week; 'wolfpack cluster set --patience' overrides that".into(),
+            PatienceCause::Stall(node) => format!(
+                "node '{}' once stood still for {} ms; 'wolfpack cluster set --patience' overrides that",
+                facts.name(node),
+                millis(patience * 2 / 3)
+            ),
+            PatienceCause::CostlyStart => "a new start would take longer; 'wolfpack group set --patience' overrides that".into(),
+        };
+        prolong(&mut time, patience, &because);
+    }
     time
 }
 
@@ -63,9 +80,14 @@ fn prolong(time: &mut FailoverTime, wait: Duration, because: &str) {
 }
 
 fn resource(database: &Database, node: NodeId) -> Option<String> {
-    let groups = database.groups.values().filter(|g| g.owner.is_some_and(|o| o.node == node));
-    let mut running = groups
-        .flat_map(|g| database.resources_in(g.id))
-        .filter(|r| r.state != ResourceState::Offline);
-    running.find_map(|r| Some(format!("resource '{}' {}", r.name, needs_long_lease(database, r)?)))
+    let mut groups = database.groups.values().filter(|g| g.owner.is_some_and(|o| o.node == node));
+    groups.find_map(|group| long_resource(database, group))
+}
+
+fn long_resource(database: &Database, group: &Group) -> Option<String> {
+    let known =
+        database.resources_in(group.id).filter_map(|r| Some((r, needs_long_lease(database, r)?)));
+    let mut all = known.chain(database.not_held(group).map(|(r, _)| (r, "cannot be held")));
+    all.find(|(r, _)| r.state != ResourceState::Offline)
+        .map(|(r, why)| format!("resource '{}' {why}", r.name))
 }

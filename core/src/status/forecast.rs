@@ -74,6 +74,7 @@ pub(super) fn node_fails(facts: &Facts<'_>, database: &Database, node: NodeId) -
         view: &view,
         not_before: &over,
         silences: &Silences::default(),
+        short_gain: std::time::Duration::ZERO,
         bounds: &BTreeMap::new(),
         dead: &dead,
         leaving: &BTreeSet::new(),

@@ -5,7 +5,6 @@ use wolfpack_types::objects::Wanted;
 
 use super::{Facts, failover_time};
 use crate::database::Database;
-use crate::resource::hold::obstacle;
 
 /// More resources that cannot be held are not named.
 const NAMED_MAX: usize = 5;
@@ -25,11 +24,10 @@ pub(crate) fn add(
         let time = failover_time::of_group(facts, database, group, node, of_node.clone());
         forecast.wait_ms = forecast.wait_ms.max(time.ms);
         forecast.failover.insert(group.name.clone(), time);
-        let running = database.resources_in(group.id).filter(|r| r.wanted == Wanted::Online);
-        forecast.not_held.extend(running.filter_map(|resource| {
-            let why = obstacle(database, resource)?;
-            Some(format!("resource '{}' cannot be held: {why}", resource.name))
-        }));
+        let named = database
+            .not_held(group)
+            .map(|(r, why)| format!("resource '{}' cannot be held: {why}", r.name));
+        forecast.not_held.extend(named);
     }
     forecast.not_held.truncate(NAMED_MAX);
     forecast

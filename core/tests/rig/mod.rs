@@ -571,6 +571,7 @@ impl Rig {
             | MonitorCommand::Control { .. }
             | MonitorCommand::Regroup { .. }
             | MonitorCommand::Thawed
+            | MonitorCommand::LongWait { .. }
             | MonitorCommand::Forget { .. } => return,
         };
         self.input(id, Input::Monitor(MonitorEvent::Done { call, resource, outcome: Ok(()) }));

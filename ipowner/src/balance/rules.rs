@@ -14,7 +14,7 @@ use super::buckets::{BUCKETS, fill};
 /// Of each server. Further connections go by their buckets.
 const REMEMBERED_MAX: u32 = 1 << 18;
 
-pub(super) fn is_v6(addresses: &[IpAddr]) -> bool {
+fn is_v6(addresses: &[IpAddr]) -> bool {
     addresses.iter().any(IpAddr::is_ipv6)
 }
 
@@ -71,7 +71,8 @@ pub(super) fn table(
         .collect::<Vec<_>>()
         .concat();
     format!(
-        "add table {ip} {table}\nflush table {ip} {table}\ntable {ip} {table} {{
+        "add table {ip} {table}\nflush table {ip} {table}
+add set {ip} {table} addresses {{ type {kind}; }}\nflush set {ip} {table} addresses\ntable {ip} {table} {{
 set addresses {{ type {kind}; elements = {{ {addresses} }}; }}
 chain pick {{ {pick}; }}\n{chains}}}\n{forgotten}"
     )

@@ -1,12 +1,16 @@
 //! `wolfpack-probe`: one health check of a port or a URL, which is in `WOLFPACK_CHECK`. It prints why
 //! the check fails. A resource monitor starts it, and ends it if it takes too long.
+//!
+//! With `WOLFPACK_LATE_MS` the check is lenient: a server that answers later, or with an error, is only unwell.
 
 #![forbid(unsafe_code)]
 
+use std::io::{ErrorKind, Read, Write};
 use std::net::{IpAddr, SocketAddr, TcpStream};
 use std::process::ExitCode;
 use std::sync::{Arc, mpsc};
 use std::thread;
+use std::time::Duration;
 
 use ureq::tls::TlsConfig;
 
@@ -48,7 +52,7 @@ fn local_port(port: u16) -> Result<(), String> {
             done.send(TcpStream::connect(SocketAddr::new(address, port)).is_ok())
         });
         // Loopback comes first, and mostly answers: the server then sees one connection.
-        if results.recv_timeout(std::time::Duration::from_millis(10)) == Ok(true) {
+        if results.recv_timeout(Duration::from_millis(10)) == Ok(true) {
             return Ok(());
         }
     }
@@ -67,12 +71,39 @@ fn get(url: &str) -> Result<(), String> {
         .unversioned_rustls_crypto_provider(provider)
         .disable_verification(true);
     let config = ureq::Agent::config_builder().tls_config(tls.build()).max_redirects(0).proxy(None);
-    match config.user_agent("wolfpack-probe").build().new_agent().get(url).call() {
+    let late = std::env::var("WOLFPACK_LATE_MS")
+        .ok()
+        .and_then(|ms| ms.parse().ok())
+        .map(Duration::from_millis);
+    let agent = config.user_agent("wolfpack-probe").timeout_recv_response(late).build().new_agent();
+    let answer = agent.get(url).call();
+    let lives = late.is_some()
+        && match &answer {
+            Err(ureq::Error::StatusCode(_)) => true,
+            Err(ureq::Error::Io(e)) if e.kind() == ErrorKind::ConnectionRefused => false,
+            Err(_) => answers_itself(url).is_some(),
+            Ok(_) => false,
+        };
+    if lives {
+        println!("WOLFPACK_HEALTH=unwell");
+    }
+    match answer {
         Ok(_) => Ok(()),
+        Err(ureq::Error::Timeout(_)) => Err("the page does not come in time".into()),
         Err(ureq::Error::StatusCode(status)) => Err(format!("HTTP status {status}")),
         Err(ureq::Error::Io(e)) => Err(e.to_string()),
         // Its text quotes the URL.
         Err(ureq::Error::BadUri(_)) => Err("the URL is not valid".into()),
         Err(e) => Err(e.to_string()),
     }
+}
+
+/// A proxy refuses a request without a host by itself, also if its backend hangs, and also on a port for TLS.
+fn answers_itself(url: &str) -> Option<()> {
+    let uri: ureq::http::Uri = url.parse().ok()?;
+    let port = uri.port_u16().unwrap_or(if uri.scheme_str()? == "https" { 443 } else { 80 });
+    let mut stream = TcpStream::connect(format!("{}:{port}", uri.host()?)).ok()?;
+    stream.write_all(b"OPTIONS * HTTP/1.1\r\n\r\n").ok()?;
+    // One that is full, or expects another protocol, closes the connection.
+    stream.read(&mut [0]).err().is_none_or(|e| e.kind() == ErrorKind::ConnectionReset).then_some(())
 }

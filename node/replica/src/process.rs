@@ -117,6 +117,25 @@ pub(crate) fn output(command: Command) -> Result<String> {
     })
 }
 
+/// In the error of a login that has got no answer at all.
+#[derive(Debug)]
+pub(crate) struct LoginHangs;
+
+impl std::fmt::Display for LoginHangs {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "no answer within {PATIENCE:?}")
+    }
+}
+
+/// The same for a client that logs in to the server.
+pub(crate) fn output_of_login(command: Command) -> Result<String> {
+    let mut time = Stopwatch::default();
+    Tool::start(command)?.finish(|_| {
+        ensure!(time.elapsed() < PATIENCE, LoginHangs);
+        Ok(())
+    })
+}
+
 /// None: it still runs after that time.
 pub(crate) fn wait(child: &mut Child, limit: Duration) -> Result<Option<ExitStatus>> {
     let mut time = Stopwatch::default();

@@ -12,7 +12,7 @@ use wolfpack_resource::kind::Fault;
 use crate::ledger::{Entry, Held};
 
 /// One name for all processes of a node; another node is another network namespace.
-const TABLE: &str = "wolfpack";
+pub(crate) const TABLE: &str = "wolfpack";
 
 /// A request that took longer has waited for somebody else's.
 const QUICK: Duration = Duration::from_millis(20);

@@ -54,6 +54,12 @@ pub(crate) struct Entry {
     pub(crate) at_lease_end: AtLeaseEnd,
     #[serde(default)]
     pub(crate) footprint: Footprint,
+    /// Its name at the resource's start.
+    #[serde(default)]
+    pub(crate) group: String,
+    /// Every leader waits for its group as for a long lease (H15).
+    #[serde(default)]
+    pub(crate) has_long_wait: bool,
 }
 
 /// What the guard may do with a resource when the lease ends (P13).
@@ -150,6 +156,8 @@ impl Entry {
             own_processes: false,
             at_lease_end: AtLeaseEnd::Kill,
             footprint: Footprint::default(),
+            group: String::new(),
+            has_long_wait: false,
         }
     }
 

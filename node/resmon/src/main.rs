@@ -66,7 +66,7 @@ enum Mode {
     Describe { plug_in: PathBuf },
     Validate { agent: String },
     Identify { device: String },
-    Clear { ledger: PathBuf },
+    Clear { ledger: PathBuf, only: Vec<String> },
     StopUnit { unit: String },
     TakeBack { what: Vec<String> },
     Help,
@@ -101,7 +101,7 @@ fn parse(args: impl Iterator<Item = String>) -> Result<Mode, String> {
             }
             "--clear" => {
                 let ledger = args.next().ok_or("--clear needs a directory")?.into();
-                return Ok(Mode::Clear { ledger });
+                return Ok(Mode::Clear { ledger, only: args.collect() });
             }
             "--stop-unit" => {
                 return Ok(Mode::StopUnit { unit: args.next().ok_or("--stop-unit needs a unit")? });
@@ -158,10 +158,18 @@ fn main() -> ExitCode {
                 ExitCode::FAILURE
             }
         },
-        Mode::Clear { ledger } => {
+        Mode::Clear { ledger, only } => {
             log::start();
-            let cleared = guard::clear(&ledger).inspect_err(|e| say(e));
+            let cleared = if only.is_empty() {
+                guard::clear(&ledger).map(|()| false)
+            } else {
+                guard::clear_some(&ledger, &only)
+            };
+            let cleared = cleared.inspect_err(|e| say(e));
             log::flush();
+            if matches!(cleared, Ok(true)) {
+                println!();
+            }
             if cleared.is_ok() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
         }
         Mode::StopUnit { unit } => ended(wolfpack_resmon::stop_unit(&unit)),

@@ -180,6 +180,13 @@ pub(crate) fn describe(p: &Process) -> String {
     format!("process {} ({}{why})", p.id.pid, p.name)
 }
 
+/// Whether one of its threads runs, waits for a processor, or waits for a disk.
+pub(crate) fn is_at_work(pid: i32) -> bool {
+    let threads = fs::read_dir(format!("/proc/{pid}/task")).into_iter().flatten().flatten();
+    let mut all = threads.flat_map(|thread| fs::read_to_string(thread.path().join("stat")));
+    all.any(|stat| stat.rsplit_once(") ").is_some_and(|(_, rest)| rest.starts_with(['R', 'D'])))
+}
+
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;

@@ -26,13 +26,13 @@ pub(crate) struct Pulse {
 impl Pulse {
     /// Starts the thread. Without systemd there is nobody to talk to and no thread. `timer`: what the machine's
     /// watchdog timer counts.
-    pub(crate) fn start(timer: Option<Duration>) -> Self {
+    pub(crate) fn start(timer: Option<Duration>, lease: Duration) -> Self {
         let pulse = Self::default();
         if std::env::var_os("NOTIFY_SOCKET").is_none() {
             return pulse;
         }
         let limit = sd_notify::watchdog_enabled();
-        if let Some(longer) = limit.and_then(|limit| longer(limit, timer?)) {
+        if let Some(longer) = limit.and_then(|limit| longer(limit, timer, lease)) {
             tell(&[NotifyState::WatchdogUsec(longer)]);
         }
         let period = limit.map(|limit| limit / 4);
@@ -52,10 +52,12 @@ impl Pulse {
     }
 }
 
-/// How long PID 1 is to wait instead, in microseconds, if it would be faster than the timer.
-fn longer(limit: Duration, timer: Duration) -> Option<u32> {
+/// How long PID 1 is to wait instead, in microseconds, if it would be faster than the timer, or would end
+/// everything for a stall that the lease outlasts.
+fn longer(limit: Duration, timer: Option<Duration>, lease: Duration) -> Option<u32> {
     // The timer may have been fed some time after the loop last went round.
-    let wanted = timer + AFTER_TIMER;
+    let wanted =
+        timer.map_or_else(|| lease.saturating_sub(AFTER_TIMER), |timer| timer + AFTER_TIMER);
     (wanted > limit).then(|| u32::try_from(wanted.as_micros()).unwrap_or(u32::MAX))
 }
 
@@ -94,7 +96,8 @@ mod tests {
     #[test]
     fn pid_1_is_slower_than_the_timer_of_the_machine() {
         let s = Duration::from_secs;
-        assert_eq!(longer(s(5), s(2)), None);
-        assert_eq!(longer(s(5), s(10)), Some(13_000_000));
+        assert_eq!(longer(s(5), Some(s(2)), s(2)), None);
+        assert_eq!(longer(s(5), Some(s(10)), s(9)), Some(13_000_000));
+        assert_eq!((longer(s(5), None, s(2)), longer(s(5), None, s(20))), (None, Some(17_000_000)));
     }
 }

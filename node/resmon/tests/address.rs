@@ -129,7 +129,7 @@ fn an_address_outlasts_its_link_and_is_announced_when_that_returns() {
 
 /// What systemd-networkd and NetworkManager do when they set an interface up anew.
 #[test]
-fn an_address_that_somebody_removes_comes_back_unless_he_goes_on() {
+fn an_address_that_somebody_removes_comes_back_behind_the_nodes_own() {
     let Some((lab, _service, monitor, mut address)) = setup() else { return };
     (address.policy.looks_alive_ms, address.policy.is_alive_ms) = (0, 0);
     // Its neighbour of the same subnet was there first: it does not take this one along.
@@ -138,19 +138,25 @@ fn an_address_that_somebody_removes_comes_back_unless_he_goes_on() {
     monitor.online(&address).unwrap();
     lab.in_node(&["ip", "addr", "del", "10.77.0.1/24", "dev", "v0"]);
     assert!(lab.has_address(IP) && answers(&lab));
-    for _ in 0..3 {
+    for _ in 0..6 {
         lab.in_node(&["ip", "addr", "del", "10.77.0.9/24", "dev", "v0"]);
         eventually("it is added again", || lab.has_address(IP));
         eventually("and answers", || answers(&lab));
     }
-    lab.in_node(&["ip", "addr", "del", "10.77.0.9/24", "dev", "v0"]);
-    let MonitorEvent::Failed { why, .. } = monitor.event() else { panic!() };
-    assert!(why.contains("keeps removing") && why.contains("KeepConfiguration"), "{why}");
-    assert!(!lab.has_address(IP));
-    // The next start begins with a clean slate.
-    monitor.online(&address).unwrap();
-    lab.in_node(&["ip", "addr", "del", "10.77.0.9/24", "dev", "v0"]);
-    eventually("it is added again", || lab.has_address(IP));
+    loop {
+        match monitor.event() {
+            MonitorEvent::Remark { .. } => {}
+            MonitorEvent::Concerns { all, .. } if all[0].what.contains("KeepConfiguration") => {
+                break;
+            }
+            other => panic!("{other:?}"),
+        }
+    }
+    lab.in_node(&["ip", "addr", "add", "10.77.0.1/24", "dev", "v0"]);
+    eventually("the node's own address is the source again", || {
+        lab.in_node(&["ip", "route", "get", "10.77.0.2"]).contains("src 10.77.0.1 ")
+            && answers(&lab)
+    });
     monitor.offline(&address).unwrap();
     assert!(!lab.has_address(IP) && !lab.has_lease(IP));
 }

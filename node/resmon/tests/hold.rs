@@ -204,7 +204,7 @@ fn a_new_guard_kills_what_its_predecessor_held() {
 }
 
 #[test]
-fn one_resource_that_cannot_be_held_ends_all() {
+fn everything_ends_if_no_group_can_be_held() {
     if !lab::can_run() {
         return;
     }
@@ -216,6 +216,41 @@ fn one_resource_that_cannot_be_held_ends_all() {
     service.stop_lease();
     ends_because(&service, "resource 'r2' cannot be held");
     assert!(!runs(counter.pid));
+}
+
+#[test]
+fn a_group_that_cannot_be_held_ends_alone_and_its_script_cleans_up() {
+    if !lab::can_run() {
+        return;
+    }
+    let lab = Lab::new();
+    let mut service = Service::with_lease(&lab, 1);
+    let monitor = service.start_monitor(1);
+    let counter = Counter::start(&lab, &monitor, 63_001);
+    let (script, mount) = (lab.path("script"), lab.path("mount"));
+    let verbs =
+        format!("case $1 in online) touch {0};; terminate) rm -f {0};; esac", mount.display());
+    lab.in_node(&[
+        "sh",
+        "-c",
+        "printf '#!/bin/sh\\n%s' \"$1\" > $0; chmod +x $0",
+        script.to_str().unwrap(),
+        &verbs,
+    ]);
+    let other = [
+        spec(63_002, "generic-script", &[("script", script.to_str().unwrap())]),
+        holdable(lab.application(63_003, "echo $$ > other; exec sleep 1000")),
+    ];
+    for spec in other {
+        monitor.online(&ResourceSpec { group: "other".into(), ..spec }).unwrap();
+    }
+    let pid = lab.pid_in("other");
+    hold(&mut service);
+    assert!(matches!(next(&service), GuardEvent::Hold(HoldEvent::Dropped(all)) if all.len() == 2));
+    eventually("that group has ended", || !runs(pid) && !mount.exists());
+    counter.is_frozen();
+    thaw(&mut service);
+    counter.counts();
 }
 
 #[test]

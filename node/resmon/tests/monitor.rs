@@ -453,3 +453,18 @@ fn the_load_of_an_application_is_measured_at_its_control_group() {
         other => panic!("{other:?}"),
     });
 }
+
+#[test]
+fn a_terminated_application_leaves_no_zombie() {
+    if !lab::can_run() {
+        return;
+    }
+    let lab = Lab::new();
+    let service = Service::with_lease(&lab, 1);
+    let monitor = service.start_monitor(1);
+    let application = lab.application(63_004, "echo $$ > pid; exec sleep 1000");
+    monitor.online(&application).unwrap();
+    let pid = lab.pid_in("pid");
+    monitor.begin_terminate(&application);
+    eventually("it is reaped", || !fs::exists(format!("/proc/{pid}")).unwrap());
+}

@@ -97,9 +97,9 @@ fn an_nfs_export_is_there_as_long_as_its_resource_is_online() {
     assert_eq!(exports(&lab).matches(&id).count(), 2, "{}", exports(&lab));
     // A start of the server does this.
     fs::write(lab.path("var/lib/nfs/etab"), "").unwrap();
-    let MonitorEvent::Failed { why, .. } = monitor.event() else { panic!("no failure") };
-    assert!(why.contains("is no longer exported to"), "{why}");
-    monitor.online(&share).unwrap();
+    let MonitorEvent::Remark { text, .. } = monitor.event() else { panic!("no repair") };
+    assert!(text.contains("is no longer exported to"), "{text}");
+    assert_eq!(exports(&lab).matches(&id).count(), 2, "{}", exports(&lab));
     monitor.offline(&share).unwrap();
     assert_eq!(exports(&lab), "");
     assert_eq!(unlocked(&server), path);

@@ -159,6 +159,7 @@ impl Service {
             driver: self.effects.driver.pulse(),
             store: self.effects.store.pulse(),
             patience: self.effects.config.times.hang_timeout,
+            lease: self.effects.config.times.lease,
         }
     }
 

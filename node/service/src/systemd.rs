@@ -69,7 +69,11 @@ pub(crate) struct Chain {
     pub(crate) store: StorePulse,
     /// A part that stands still for longer hangs.
     pub(crate) patience: Duration,
+    pub(crate) lease: Duration,
 }
+
+/// A restart would end all applications, and not thaw a disk that a backup has frozen.
+const FROZEN_DISK: Duration = Duration::from_mins(10);
 
 impl Chain {
     /// Which part hangs, in words.
@@ -84,7 +88,7 @@ impl Chain {
                 driver.as_millis()
             ));
         }
-        (store > self.patience).then(|| {
+        (store > self.patience.max(FROZEN_DISK)).then(|| {
             format!("the database has been waiting for the disk for {} ms", store.as_millis())
         })
     }
@@ -93,6 +97,12 @@ impl Chain {
 /// Starts to feed the watchdog, if systemd wants it.
 pub(crate) fn watch(chain: Chain) -> std::io::Result<()> {
     let Some(limit) = sd_notify::watchdog_enabled() else { return Ok(()) };
+    // A stall that the lease outlasts is no reason to end the instance.
+    if chain.lease > limit {
+        tell(&[NotifyState::WatchdogUsec(
+            u32::try_from(chain.lease.as_micros()).unwrap_or(u32::MAX),
+        )]);
+    }
     let period = (limit / 4).max(Duration::from_millis(10));
     thread::Builder::new().name("wolfpack-watchd".into()).stack_size(128 * 1024).spawn(
         move || {
@@ -162,6 +172,7 @@ mod tests {
             core: Pulse::default(),
             driver: driver.pulse(),
             store: StorePulse::default(),
+            lease: Duration::ZERO,
             patience: Duration::from_secs(5),
         };
         assert_eq!(chain.hangs(true), None);

@@ -10,6 +10,8 @@ pub const ABI: u32 = 1;
 pub const OK: i32 = 0;
 pub const PENDING: i32 = 1;
 pub const FAILED: i32 = 2;
+pub const UNWELL: i32 = 3;
+pub const CANNOT_TELL: i32 = 4;
 
 pub const NONE: i32 = -1;
 pub const UNKNOWN: i32 = -2;

@@ -31,6 +31,15 @@ pub enum Progress {
     Pending,
 }
 
+/// What a check has found short of a failure, with the reason. `wolfpack status` shows it.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Warning {
+    /// It answers, but with an error or late.
+    Unwell(String),
+    /// It could not be asked.
+    Unknown(String),
+}
+
 /// How online is meant.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Mode {
@@ -168,6 +177,11 @@ pub trait Resource: Send + Sync + Sized + 'static {
     /// # Errors
     /// Why it is not alive: it has failed.
     fn is_alive(&self) -> Result<(), String>;
+
+    /// Asked after each check that has passed.
+    fn warning(&self) -> Option<Warning> {
+        None
+    }
 
     /// The members of the cluster have changed: say to the world again that it is here.
     fn announce(&self) {}

@@ -206,14 +206,29 @@ unsafe extern "C" fn terminate<T: Resource>(handle: Handle) -> i32 {
     unsafe { act::<T>(handle, |r| r.terminate().map(|()| abi::OK)) }
 }
 
+unsafe fn check<T: Resource>(handle: Handle, check: fn(&T) -> Result<(), String>) -> i32 {
+    // SAFETY: as in `act`.
+    let opened = unsafe { &*handle.cast::<Opened<T>>() };
+    guarded(opened.host, || {
+        check(&opened.resource)?;
+        let (code, why) = match opened.resource.warning() {
+            None => return Ok(abi::OK),
+            Some(crate::Warning::Unwell(why)) => (abi::UNWELL, why),
+            Some(crate::Warning::Unknown(why)) => (abi::CANNOT_TELL, why),
+        };
+        explain(opened.host, &why);
+        Ok(code)
+    })
+}
+
 unsafe extern "C" fn looks_alive<T: Resource>(handle: Handle) -> i32 {
     // SAFETY: the caller's promise (header).
-    unsafe { act::<T>(handle, |r| r.looks_alive().map(|()| abi::OK)) }
+    unsafe { check(handle, T::looks_alive) }
 }
 
 unsafe extern "C" fn is_alive<T: Resource>(handle: Handle) -> i32 {
     // SAFETY: the caller's promise (header).
-    unsafe { act::<T>(handle, |r| r.is_alive().map(|()| abi::OK)) }
+    unsafe { check(handle, T::is_alive) }
 }
 
 unsafe extern "C" fn control<T: Resource>(

@@ -1,26 +1,17 @@
-//! `cargo xtask bench alarms`: whether a machine under stress, with networks that lose packets, raises false
-//! alarms at default settings.
+//! `cargo xtask bench alarms`: whether real roles restart or move at default settings, while their owner is
+//! overloaded and its networks lose packets. The story is in `tests/vm/stories/overload.sh`.
 
 use std::path::PathBuf;
-use std::process::Command;
-use std::time::Duration;
 
-use anyhow::{Result, ensure};
+use anyhow::Result;
 use clap::Args;
-use wolfpack_lab::clock::now_us;
-use wolfpack_lab::lab::LabOptions;
 use wolfpack_lab::network::Wire;
-use wolfpack_lab::scenarios::Stage;
 use wolfpack_types::config::CLUSTER_PORT;
-use wolfpack_types::event::EventKind;
-use wolfpack_types::heartbeat::Reach;
+use wolfpack_vmlab::guide::tell;
+use wolfpack_vmlab::{Cluster, Debian, packages, roles};
 use xtask::{setup, step};
 
 use crate::failover::machine;
-use crate::net::lab::Program;
-
-const STRESS: &str = "--cpu 4 --vm 2 --vm-bytes 25% --hdd 1 --hdd-bytes 256M";
-const SAMPLES_A_MINUTE: u32 = 6;
 
 #[derive(Args, Debug)]
 pub(crate) struct Options {
@@ -36,52 +27,25 @@ pub(crate) fn run(options: &Options) -> Result<()> {
     let mut steps = step::Steps::new(3);
     steps.announce("set-up");
     setup::run()?;
-    setup::peers()?;
-    let programs = xtask::programs::to_measure(&mut steps, options.binaries.as_deref(), &[])?;
-    steps.announce(&format!("{} minutes of stress-ng {STRESS}, with 1 % loss", options.minutes));
-    let mut say = |_: &str| {};
-    let mut stage =
-        Stage::new(LabOptions { binaries: Some(programs), ..LabOptions::default() }, &mut say)?;
-    stage.make_cluster()?;
-    stage.rest();
-    let lab = &stage.lab;
+    let programs = xtask::programs::to_measure(
+        &mut steps,
+        options.binaries.as_deref(),
+        &[&xtask::package::CRATES[..], &["wolfpack-witness"]].concat(),
+    )?;
+    steps.announce(&format!("{} minutes of stress-ng, with 1 % loss", options.minutes));
+    let mut cluster = roles::containers(Debian::Thirteen);
+    cluster.lab.packages = vec!["nginx", "postgresql", "redis-server", "stress-ng"];
+    cluster.first_packages = packages::of_programs(&programs)?;
+    cluster.lab.binaries = Some(programs);
+    let mut cluster = Cluster::new(cluster)?;
+    cluster.make_with_witness()?;
+    tell(&cluster, "overload", &[("a b", "protect_redis"), ("a", "create_roles; overload")])?;
     for wire in [Wire::Private, Wire::Public] {
-        lab.switch.lose(wire, CLUSTER_PORT, 1)?;
+        cluster.lab.switch.lose(wire, CLUSTER_PORT, 1)?;
     }
-    let application = || lab.node("a").find(&["wolfpack-demo-app"]);
-    let (first, begun) = (application()?, now_us());
-    let mut command = Command::new("stress-ng");
-    command
-        .args(STRESS.split(' '))
-        .args(["--timeout", &format!("{}m", options.minutes)])
-        .current_dir(lab.dir());
-    let _stress = Program::start("stress-ng", command, &lab.dir().join("stress"))?;
-    let (samples, mut short) = (options.minutes * SAMPLES_A_MINUTE, 0_u32);
-    for sample in 1..=samples {
-        let due = Duration::from_secs(60) * sample / SAMPLES_A_MINUTE;
-        stage.let_pass(due.saturating_sub(Duration::from_micros(now_us() - begun)));
-        ensure!(
-            application()? == first,
-            "the application has restarted or moved within {due:?}: {}",
-            stage.keep_logs("alarms")
-        );
-        let time = lab.status("b").ok().and_then(|mut status| status.groups.pop()?.failover);
-        short += u32::from(time.is_some_and(|time| time.ms < 1000));
+    for _ in 0..options.minutes {
+        tell(&cluster, "overload", &[("a", "sleep 60; is_undisturbed")])?;
     }
-    let count = |is: fn(&EventKind) -> bool| {
-        let events = lab.nodes.iter().flat_map(|node| node.events());
-        events.filter(|e| e.boot_us >= begun && is(&e.event.kind)).count()
-    };
-    println!("\n{}. The application has neither restarted nor moved.\n", machine());
-    println!("the owner had a short lease in {short} of {samples} samples");
-    println!(
-        "suspected: {}",
-        count(|e| matches!(e, EventKind::NodeReach { reach: Reach::Suspected, .. }))
-    );
-    println!(
-        "unreachable: {}",
-        count(|e| matches!(e, EventKind::NodeReach { reach: Reach::Unreachable, .. }))
-    );
-    println!("holds: {}", count(|e| matches!(e, EventKind::LeaseEnded)));
-    lab.check_watchers()
+    println!("\n{}. No application has restarted or moved.\n", machine());
+    tell(&cluster, "overload", &[("a", "report")])
 }

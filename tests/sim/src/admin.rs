@@ -73,6 +73,9 @@ fn create(resource: String, group: &str, params: &Params) -> Request {
     if params.outside.is_some() {
         properties.insert(outside::NAME.into(), "true".into());
     }
+    if params.mixed && group == "g2" {
+        properties.insert(wolfpack_types::hold::PROPERTY.into(), "false".into());
+    }
     let (group, kind) = (group.to_owned(), kind.to_owned());
     Request::ResourceCreate { resource, group, kind, properties, depends_on: Vec::new() }
 }

@@ -390,7 +390,8 @@ impl Cluster {
         }
         let machine = &self.node(id).machine;
         let early = machine.hold.is_some() && !self.rules.holds(Rule::HeirWaits);
-        if !machine.is_clear() && !early {
+        // A start writes its incarnation first.
+        if !machine.is_clear() && !early || self.now < self.node(id).store.stalled_until {
             self.node_mut(id).starting = true;
             self.after(Duration::from_millis(10), Event::Start(id));
             return;

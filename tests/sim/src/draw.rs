@@ -15,7 +15,7 @@ use wolfpack_types::membership::{
 use wolfpack_types::properties::outside::Outside;
 use wolfpack_types::register::Exclusion;
 use wolfpack_types::times::Profile;
-use wolfpack_types::{Times, micros, nanos};
+use wolfpack_types::{Times, VersionRange, micros, nanos};
 
 use crate::node::CLUSTER;
 
@@ -118,6 +118,9 @@ pub const PASSING_FROM: u64 = 1 << 52;
 /// Of the seeds from here on, two in three have short leases too.
 pub const SHORT_FROM: u64 = 1 << 53;
 
+/// From this seed on, some clusters are [mixed](Params::mixed), and some have functional level 3.
+pub const MIXED_FROM: u64 = 1 << 54;
+
 const DAEMONS: [Option<Outside>; 4] =
     [None, Some(Outside::Stopped), Some(Outside::Stopped), Some(Outside::Unseen)];
 
@@ -165,6 +168,10 @@ pub struct Params {
     /// Requests about nodes and quorum among those of administrators, in a thousand.
     pub cluster_requests: u32,
     pub groups: u8,
+    /// The second group cannot be held.
+    pub mixed: bool,
+    /// The highest version of the protocol that the nodes speak.
+    pub level: u16,
     /// With other witnesses and servers of shares that fail, too.
     pub wide: bool,
     /// Witnesses that come later are sealed, and somebody else writes to them.
@@ -251,7 +258,14 @@ impl Params {
         };
         let exclusion = if dice.permille(500) { Exclusion::Reserve } else { Exclusion::None };
         let profile = if dice.permille(250) { Profile::Standard } else { Profile::Fast };
-        Self::of(seed, nodes, quorum, exclusion, profile, &mut dice)
+        let mut params = Self::of(seed, nodes, quorum, exclusion, profile, &mut dice);
+        if seed >= MIXED_FROM && params.outside.is_none() && dice.permille(400) {
+            (params.mixed, params.groups) = (true, 2);
+        }
+        if seed >= MIXED_FROM && dice.permille(150) {
+            params.level = VersionRange::THIRD;
+        }
+        params
     }
 
     fn of(
@@ -331,6 +345,8 @@ impl Params {
                 && exclusion == Exclusion::None
                 && dice.permille(600),
             passing: false,
+            mixed: false,
+            level: VersionRange::OWN.max,
         }
     }
 

@@ -18,7 +18,8 @@ impl Cluster {
     /// The time that a guard may take: a hold fits the short margin, a stop only the long one (A6).
     pub(crate) fn margin(&self, id: NodeId) -> Duration {
         let holds = !self.params.hold.is_zero()
-            && self.node(id).machine.runs().all(|run| run.fingerprint.is_some());
+            && (self.params.mixed
+                || self.node(id).machine.runs().all(|run| run.fingerprint.is_some()));
         self.params.times.shortened_if(holds).margin
     }
 

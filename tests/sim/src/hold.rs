@@ -45,18 +45,29 @@ impl Hold {
 /// A step of a hold.
 #[derive(Clone, Debug)]
 pub enum Step {
-    Freeze { since: Time },
+    Freeze {
+        since: Time,
+    },
+    /// What cannot be held has ended (H14).
+    Drop {
+        since: Time,
+    },
     Thaw,
-    Limit { since: Time },
+    Limit {
+        since: Time,
+    },
     Command(NodeInc, HoldCommand),
 }
 
 impl Cluster {
-    /// Begins a hold that is complete at `at`, if all that runs can be held. Returns whether it did.
+    /// Begins a hold that is complete at `at`, unless all that runs must end at once. Returns whether it did.
     pub(crate) fn begin_hold(&mut self, id: NodeId, at: Time) -> bool {
         let (since, limit) = (self.now, self.params.hold);
         let machine = &mut self.nodes[id.index()].machine;
-        let holdable = machine.runs().all(|run| run.fingerprint.is_some());
+        let is_partial = machine.runs().any(|run| run.fingerprint.is_none());
+        let holdable = !is_partial
+            || machine.runs().any(|run| run.fingerprint.is_some() || run.long_wait)
+                && self.rules.holds(Rule::GroupHold);
         if limit.is_zero() || !holdable || machine.runs().next().is_none() {
             return false;
         }
@@ -65,6 +76,14 @@ impl Cluster {
             Some(Hold { since, at, complete: false, undecided: false, bequeathed: false, waiting });
         self.agenda.plan(at, Event::Hold(id, Step::Freeze { since }));
         self.after(limit, Event::Hold(id, Step::Limit { since }));
+        if is_partial {
+            let (node, times) = (self.node(id), self.params.times);
+            let waits = node.machine.runs().all(|run| run.fingerprint.is_some() || run.long_wait);
+            let respite = if waits { times.respite() } else { Duration::ZERO };
+            let ended =
+                node.clock.when(node.machine.guard.lease_end + respite + times.margin * 9 / 10);
+            self.agenda.plan(ended.max(at), Event::Hold(id, Step::Drop { since }));
+        }
         true
     }
 
@@ -79,12 +98,17 @@ impl Cluster {
                 self.oracle.tenures.excuse(id);
                 self.end_everything(who, self.now);
             }
+            Step::Drop { since: of } if since == Some(of) => self.drop_runs(who),
             Step::Thaw if self.may_thaw(id) => self.thaw_runs(who),
             Step::Command(from, HoldCommand::End) if from == who => self.end_hold(who),
             Step::Command(from, HoldCommand::Inherit { keep }) if from == who => {
                 self.inherit(who, &keep)
             }
-            Step::Freeze { .. } | Step::Limit { .. } | Step::Thaw | Step::Command(..) => {}
+            Step::Freeze { .. }
+            | Step::Drop { .. }
+            | Step::Limit { .. }
+            | Step::Thaw
+            | Step::Command(..) => {}
         }
     }
 
@@ -95,7 +119,7 @@ impl Cluster {
         let machine = &mut self.nodes[who.node.index()].machine;
         machine.hold.iter_mut().for_each(|hold| hold.complete = true);
         let silent = self.rules.holds(Rule::HoldIsSilent);
-        for run in machine.runs_mut().filter(|_| silent) {
+        for run in machine.runs_mut().filter(|run| silent && run.fingerprint.is_some()) {
             run.frozen = true;
             self.oracle.run_ends(run.instance, &run.group);
         }
@@ -107,6 +131,21 @@ impl Cluster {
             self.proclaim(who);
         }
         self.consider_thaw(who.node);
+    }
+
+    /// Until now they have acted, whether their processes were frozen or not.
+    fn drop_runs(&mut self, who: NodeInc) {
+        let of = |is_held| {
+            let all = self.node(who.node).machine.held();
+            Vec::from_iter(all.filter(|r| r.fingerprint.is_some() == is_held).map(|r| r.id))
+        };
+        let (keep, dropped) = (of(true), of(false));
+        if keep.is_empty() {
+            return self.end_everything(who, self.now);
+        }
+        self.say(who, || "what cannot be held has ended".into());
+        self.kill_held(who.node, &keep);
+        self.to_core(who, Queue::MonitorToCore, CoreInput::Hold(HoldEvent::Dropped(dropped)));
     }
 
     fn may_thaw(&self, id: NodeId) -> bool {

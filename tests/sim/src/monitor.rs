@@ -33,6 +33,8 @@ pub struct Run {
     pub disk: Option<String>,
     /// None: it cannot be held.
     pub fingerprint: Option<u32>,
+    /// The core has said that its group has a long wait (H15).
+    pub long_wait: bool,
     /// When it was started, in true time.
     pub began: Time,
     /// It is held, and the oracle counts it as not running.
@@ -118,7 +120,7 @@ impl Machine {
     #[must_use]
     pub fn is_clear(&self) -> bool {
         let silent = self.hold.as_ref().map_or(self.runs.is_empty(), |hold| hold.complete);
-        silent && !self.guard.ending
+        silent && !self.guard.ending && self.runs().all(|run| run.fingerprint.is_some())
     }
 
     /// A service of this instance attaches.
@@ -153,6 +155,7 @@ impl Machine {
                     // A new monitor attaches to what runs.
                     began: self.runs.get(&resource.id).map_or(true_time, |run| run.began),
                     frozen: false,
+                    long_wait: false,
                     phase: Phase::Starting,
                     call,
                 };
@@ -167,6 +170,10 @@ impl Machine {
                     run.call = call;
                 }
                 self.later(dice, call, resource, CallKind::End)
+            }
+            MonitorCommand::LongWait { resource } => {
+                self.runs.entry(resource).and_modify(|run| run.long_wait = true);
+                Taken::Ignored
             }
             _ => Taken::Ignored,
         }

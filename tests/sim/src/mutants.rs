@@ -148,11 +148,19 @@ const OF_HOLDS: [(&str, Rule, Found); 16] = [
     ("BlamesNode", Rule::SharedLoss, Found::Scene("last-port-three-times")),
 ];
 
-const OF_LENGTHS: [(&str, Rule, Found); 4] = [
+const OF_LENGTHS: [(&str, Rule, Found); 12] = [
     ("ShortCountsLong", Rule::ShortGrant, Found::Scene("short-and-cut-off")),
     ("NewestGrant", Rule::LongestGrant, Found::Scene("long-then-short")),
     ("AlwaysShort", Rule::AsksLong, Found::Scene("cannot-be-held")),
     ("StartsUnderShort", Rule::AwaitsLong, Found::Scene("cannot-be-held")),
+    ("OneEndsAll", Rule::GroupHold, Found::Scene("mixed-blip")),
+    ("NoLongWait", Rule::LongWait, Found::Scene("mixed-cut-off")),
+    ("UnrecordedWait", Rule::LongWaitCommitted, Found::Scene("mixed-cut-off")),
+    ("HeardIsLost", Rule::LivingPatience, Found::Scene("slow-owner")),
+    ("StallsForgotten", Rule::StallTeaches, Found::Scene("one-stall-teaches")),
+    ("LeaderStays", Rule::BusierStays, Found::Scene("one-link")),
+    ("IdleLeader", Rule::LeadFollows, Found::Scene("standby-dies")),
+    ("ExcludedJoins", Rule::ExcludedNoJoiner, Found::Scene("standby-returns")),
 ];
 
 const OF_COPIES: [(&str, Rule, Found); 2] = [

@@ -232,7 +232,10 @@ impl Node {
             fencing: params.fencing.map_or_else(BTreeMap::new, |_| {
                 ids().filter(|&n| n != self.id).map(|n| (n, vec!["agent".into()])).collect()
             }),
-            versions: wolfpack_types::VersionRange::OWN,
+            versions: wolfpack_types::VersionRange {
+                max: params.level,
+                ..wolfpack_types::VersionRange::OWN
+            },
         };
         let header = Header {
             version: env!("CARGO_PKG_VERSION").into(),

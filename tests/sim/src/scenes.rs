@@ -34,6 +34,7 @@ mod forged;
 mod leaving;
 mod lengths;
 mod lost;
+mod owners;
 mod ports;
 mod troubles;
 mod votes;
@@ -83,7 +84,7 @@ pub(crate) fn pass_through(cluster: &mut Cluster) {
 
 /// All scenes.
 pub fn all() -> impl Iterator<Item = &'static Scene> {
-    ALL.iter().chain(blips::ALL).chain(lengths::ALL).chain(copies::ALL)
+    ALL.iter().chain(blips::ALL).chain(lengths::ALL).chain(copies::ALL).chain(owners::ALL)
 }
 
 const ALL: &[Scene] = &[
@@ -395,6 +396,7 @@ impl Scene {
             Rule::FenceSucceeded => params.fencing = Some(false),
             Rule::ProvenEnd => params.outside = Some(Outside::Unseen),
             Rule::GiveOnce | Rule::StartOnce => (params.disks, params.groups) = (true, 2),
+            Rule::GroupHold | Rule::LongWait => (params.mixed, params.groups) = (true, 2),
             Rule::Reconsider => params.disks = true,
             Rule::WitnessMemory => params.away = true,
             Rule::RestGoesOn => params.away = self.quorum.has_witness(),

@@ -53,6 +53,8 @@ pub struct Store {
     log: Vec<LogEntry>,
     waiting: VecDeque<(u64, Persist)>,
     last_due: Time,
+    /// No step is durable before this time, also of a later instance.
+    pub stalled_until: Time,
     /// Not to be trusted any more: the next instance begins with a new one.
     retired: bool,
     /// Rows of a copy that has not come to its end.
@@ -70,6 +72,7 @@ impl Store {
             log: Vec::new(),
             waiting: VecDeque::new(),
             last_due: 0,
+            stalled_until: 0,
             retired: false,
             copy: BTreeMap::new(),
         }
@@ -117,7 +120,7 @@ impl Store {
         id: u64,
         step: Persist,
     ) -> Time {
-        self.last_due = self.last_due.max(now) + nanos(delays.draw(dice));
+        self.last_due = self.last_due.max(now).max(self.stalled_until) + nanos(delays.draw(dice));
         self.waiting.push_back((id, step));
         self.last_due
     }

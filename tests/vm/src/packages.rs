@@ -20,18 +20,31 @@ const SOURCES: &str =
 /// # Errors
 /// It cannot be built.
 pub fn of_nodes() -> Result<PathBuf> {
-    get("nodes", package::build)
+    get(Binaries::find()?.directory(), "nodes", package::build)
 }
 
 /// # Errors
 /// It cannot be built.
 pub fn of_witness() -> Result<PathBuf> {
-    get("witness", package::build_witness)
+    get(Binaries::find()?.directory(), "witness", package::build_witness)
 }
 
-fn get(name: &str, build: fn(Parts<'_>, &Path, Packing) -> Result<PathBuf>) -> Result<PathBuf> {
-    let programs = Binaries::find()?;
-    let programs = programs.directory();
+/// Both packages, of other programs.
+///
+/// # Errors
+/// They cannot be built.
+pub fn of_programs(programs: &Path) -> Result<Vec<PathBuf>> {
+    Ok(vec![
+        get(programs, "nodes", package::build)?,
+        get(programs, "witness", package::build_witness)?,
+    ])
+}
+
+fn get(
+    programs: &Path,
+    name: &str,
+    build: fn(Parts<'_>, &Path, Packing) -> Result<PathBuf>,
+) -> Result<PathBuf> {
     let list =
         format!("find \"$0\"/wolfpack* {SOURCES} -type f ! -name '*.d' -printf '%p %s %T@\\n'");
     let files = output("sh", &["-c", &list, &programs.to_string_lossy()])?;

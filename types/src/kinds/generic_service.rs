@@ -55,9 +55,8 @@ pub fn read(given: &BTreeMap<String, String>) -> Result<ServiceProperties, Prope
 }
 
 fn held(given: &BTreeMap<String, String>) -> Held {
-    let activates = |unit: &String| unit.ends_with(".timer") || unit.ends_with(".socket");
-    match given.get("unit").is_some_and(activates) {
-        true => Held::Never("systemd would start its service during a hold"),
+    match given.get("unit").is_some_and(|unit| unit.ends_with(".socket")) {
+        true => Held::Never("systemd would accept its connections during a hold"),
         false => Held::Yes,
     }
 }

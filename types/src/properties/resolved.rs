@@ -21,11 +21,14 @@ pub const INSTANCES: &str = "wolfpack_instances";
 pub const DEFINITION: &str = "wolfpack_definition";
 /// Of an address: the TCP ports whose connections end at other servers, separated by blanks.
 pub const BALANCED_PORTS: &str = "wolfpack_balanced_ports";
+/// Of a resource with a lenient check: its group has come to this node because that resource failed.
+pub const MOVED: &str = "wolfpack_moved";
 
 /// Whether the core adds a property of this name; it is in no schema.
 #[must_use]
 pub fn is_resolved(name: &str) -> bool {
     [
+        MOVED,
         DISK_SPEC,
         DISK_ID,
         DISK_EXCLUSION,

@@ -61,8 +61,8 @@ fn seeds(first: u64, count: u64) -> String {
     format!("{first}..{}", first.saturating_add(count))
 }
 
-/// From here on the simulator plays all that it can (`SHORT_FROM` in tests/sim/src/draw.rs).
-const LATE: u64 = 1 << 53;
+/// From here on the simulator plays all that it can (`MIXED_FROM` in tests/sim/src/draw.rs).
+const LATE: u64 = 1 << 54;
 
 fn first_seed() -> Result<u64> {
     let number = commit_number().context("give the first seed with --first N")?;

@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use crate::step::output;
 
 /// The packages whose programs are installed.
-const PROGRAMS: [&str; 12] = [
+pub const PROGRAMS: [&str; 12] = [
     "wolfpack-service",
     "wolfpack-resmon",
     "wolfpack-mirror",

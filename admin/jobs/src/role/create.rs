@@ -42,6 +42,9 @@ pub(crate) fn open(
         .chain(parts)
         .collect::<Result<_, _>>()?;
     let Some(mut all) = draft::expand(drafts, &owners(s, new)?, job)? else { return Ok(()) };
+    if s.protocol < wolfpack_types::VersionRange::FOURTH {
+        all.iter_mut().for_each(Instance::make_checks_strict);
+    }
     let mut role = all.remove(0);
     role.parts = all;
     role.found.ignored.extend(new.ignore.clone());

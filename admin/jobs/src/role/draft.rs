@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use wolfpack_types::api::Request;
+use wolfpack_types::health::{CHECK, after_alive};
 use wolfpack_types::jobs::{NewRole, Storage};
 use wolfpack_types::secrets::Secret;
 
@@ -98,6 +100,17 @@ impl Instance {
         self.values.get(name).map_or("", String::as_str)
     }
 
+    /// Nodes below functional level 4 know no lenient checks.
+    pub(super) fn make_checks_strict(&mut self) {
+        for request in &mut self.requests {
+            if let Request::ResourceCreate { properties, .. } = request
+                && let Some(strict) = properties.get(CHECK).and_then(|check| after_alive(check))
+            {
+                properties.insert(CHECK.into(), strict.into());
+            }
+        }
+    }
+
     /// With its prefix length.
     pub(super) fn address(&self) -> String {
         self.value("subnet")
@@ -126,10 +139,21 @@ impl Instance {
                 replace_address(&value, &format!("//{}", self.value("host")), &format!("//{host}"));
             replace_address(&value, self.value("address"), &ip)
         };
+        // In 0.2.0 the default checks were strict.
+        let is_former_default = |name: &str, value: &String| {
+            let default =
+                file.parameter.get(name).and_then(|p| after_alive(p.default.as_ref()?.get_ref()));
+            self.later.is_none()
+                && default.is_some_and(|text| {
+                    super::text::substitute(text, &self.values).as_ref() == Ok(value)
+                })
+        };
         let kept: Values = self
             .values
             .iter()
-            .filter(|(name, _)| file.parameter.contains_key(name.as_str()))
+            .filter(|(name, value)| {
+                file.parameter.contains_key(name.as_str()) && !is_former_default(name, value)
+            })
             .map(|(name, value)| (name.clone(), follow(value)))
             .collect();
         let parameters =

@@ -14,7 +14,7 @@ use wolfpack_types::replica::Record;
 use super::Driver;
 use crate::copy::age::Ageing;
 use crate::engine::{Finding, LOOK, Look};
-use crate::process::{Stopwatch, Tool};
+use crate::process::{LoginHangs, Stopwatch, Tool};
 
 /// A server that has not answered for so long has failed.
 const SILENCE: Duration = Duration::from_mins(1);
@@ -28,6 +28,8 @@ const GAP_FINDINGS: u32 = 5;
 /// A standby that stops or starts has a keeper, and usually does not follow for less than this.
 const STOP_OR_START: Duration = Duration::from_secs(15);
 const AUDIT: Duration = Duration::from_secs(10);
+/// A server that answers only its open sessions has failed after so many audits in a row.
+const HUNG_LOGINS_MAX: u32 = 3;
 
 /// What is known of the server since its start.
 #[derive(Debug, Default)]
@@ -56,6 +58,7 @@ pub(super) struct Run {
     deletion: Option<Tool>,
     /// The audit under way, and the time since the last one began.
     audit: (Option<JoinHandle<Result<()>>>, Stopwatch),
+    hung_logins: u32,
     /// What the last audit has found.
     pub(super) audited: Option<String>,
 }
@@ -121,6 +124,7 @@ impl Driver<'_> {
         }
         self.watch_restarted(record);
         self.audit();
+        ensure!(self.run.hung_logins < HUNG_LOGINS_MAX, "the server answers no new connection");
         self.send_files();
         self.delete_outdated()
     }
@@ -176,9 +180,15 @@ impl Driver<'_> {
     }
 
     fn audit(&mut self) {
-        let Run { audit: (thread, since), audited, look, .. } = &mut self.run;
+        let Run { audit: (thread, since), audited, look, hung_logins, .. } = &mut self.run;
         if let Some(ended) = thread.take_if(|thread| thread.is_finished()) {
-            *audited = ended.join().ok().and_then(Result::err).map(|e| format!("{e:#}"));
+            let error = ended.join().ok().and_then(Result::err);
+            *hung_logins = if error.as_ref().is_some_and(anyhow::Error::is::<LoginHangs>) {
+                *hung_logins + 1
+            } else {
+                0
+            };
+            *audited = error.map(|e| format!("{e:#}"));
         }
         // Until a promotion, the server may lack the cluster's login.
         let is_due =

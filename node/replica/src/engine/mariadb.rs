@@ -14,7 +14,7 @@ use wolfpack_types::NodeId;
 use self::progress::Progress;
 use super::{Audit, Engine, Finding, LOGIN, LOOK, Look, Site, field, number, series};
 use crate::cluster::Peer;
-use crate::process::{END, PATIENCE, Session, Stopwatch, end, output, wait};
+use crate::process::{END, PATIENCE, Session, Stopwatch, end, output, output_of_login, wait};
 
 /// By itself the primary would stop waiting after 10 s (R3). A server that starts as a semi-synchronous
 /// standby may cut its log, although it may have acknowledged those commits alone.
@@ -220,7 +220,7 @@ impl Engine for Mariadb<'_> {
         let (mut login, data) = (self.local(), self.site.properties.data.clone());
         login.args(["-e", "SELECT @@version AS version"]);
         Some(Box::new(move || {
-            let row = output(login).context("the cluster cannot log in again as root")?;
+            let row = output_of_login(login).context("the cluster cannot log in again as root")?;
             let server = series(field(&row, "version")).unwrap_or_default();
             let tables =
                 UPGRADED.iter().find_map(|name| std::fs::read_to_string(data.join(name)).ok());

@@ -8,18 +8,24 @@
 //! another daemon. Other nodes wait only for the lease and its margin, so agents are told to use
 //! force at once.
 
+use std::io::Read;
+use std::os::fd::OwnedFd;
+use std::os::unix::net::UnixStream;
 use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::{Command, Stdio};
 use std::thread;
 use std::time::Duration;
 
-use wolfpack_types::Instant;
+use nix::sys::signal::Signal;
+use wolfpack_os::boottime;
+use wolfpack_types::{Instant, ResourceId};
 
 use crate::cgroup::Base;
 use crate::kinds;
 use crate::ledger::{Entry, Held, Ledger, LedgerError};
 use crate::sys;
+use crate::tree::{self, ProcessId};
 
 /// How long one attempt may take, and the pause before the next.
 const ATTEMPT: Duration = Duration::from_secs(30);
@@ -59,13 +65,121 @@ impl Clearing {
     }
 }
 
+/// The same for the groups that end during a hold (H14). Its process runs outside the node's frozen control group.
+#[derive(Debug, Default)]
+pub(super) struct PartialClearing {
+    /// Those that no process has been started for, or whose process has failed.
+    waiting: Vec<ResourceId>,
+    attempts: Vec<Attempt>,
+    next_retry: Instant,
+}
+
+#[derive(Debug)]
+struct Attempt {
+    resources: Vec<ResourceId>,
+    process: Option<ProcessId>,
+    /// The guard reaps all its children alike, so success is a byte here.
+    output: UnixStream,
+}
+
+/// A late stop must not hit the resource's next start.
+impl Drop for Attempt {
+    fn drop(&mut self) {
+        if let Some(id) = self.process.filter(|&id| tree::signal(id, Signal::SIGSTOP)) {
+            for process in tree::with_descendants(&tree::snapshot(), &[id.pid].into()) {
+                let _ = tree::signal(process.id, Signal::SIGKILL);
+            }
+        }
+    }
+}
+
+impl Attempt {
+    fn start(ledger: &Ledger, resources: Vec<ResourceId>) -> std::io::Result<Self> {
+        let (output, theirs) = UnixStream::pair()?;
+        output.set_nonblocking(true)?;
+        let mut command = command(ledger.dir(), None);
+        let child = command
+            .args(resources.iter().map(ToString::to_string))
+            .stdout(OwnedFd::from(theirs))
+            .spawn()?;
+        Ok(Self {
+            resources,
+            process: tree::process(child.id().cast_signed()).map(|p| p.id),
+            output,
+        })
+    }
+}
+
+impl PartialClearing {
+    pub(super) fn add(&mut self, resources: &[ResourceId]) {
+        self.waiting.extend(resources);
+        self.next_retry = Instant::ZERO;
+    }
+
+    pub(super) const fn is_done(&self) -> bool {
+        self.waiting.is_empty() && self.attempts.is_empty()
+    }
+
+    pub(super) fn step(&mut self, ledger: &Ledger) {
+        self.attempts.retain_mut(|attempt| {
+            let read = attempt.output.read(&mut [0]);
+            if matches!(read, Ok(0)) {
+                self.waiting.append(&mut attempt.resources);
+            }
+            read.is_err()
+        });
+        if self.waiting.is_empty() || boottime() < self.next_retry {
+            return;
+        }
+        self.next_retry = boottime() + PAUSE;
+        match Attempt::start(ledger, self.waiting.clone()) {
+            Ok(attempt) => {
+                self.waiting.clear();
+                self.attempts.push(attempt);
+            }
+            Err(e) => tracing::error!("cannot start the clean-up: {e}"),
+        }
+    }
+}
+
+fn command(ledger: &Path, cgroup: Option<&OwnedFd>) -> Command {
+    let mut command = Command::new("/proc/self/exe");
+    command.arg0("wolfpack-resmon").arg("--clear").arg(ledger).stdin(Stdio::null());
+    sys::prepare_monitor(&mut command, &[], cgroup);
+    command
+}
+
 /// Starts the process. The guard reaps it with all others.
 fn start(ledger: &Path, cgroups: Option<&Base>) -> std::io::Result<()> {
     let cgroup = cgroups.and_then(|base| base.sub("clearing").ok()?.procs_file().ok());
-    let mut command = Command::new("/proc/self/exe");
-    command.arg0("wolfpack-resmon").arg("--clear").arg(ledger).stdin(Stdio::null());
-    sys::prepare_monitor(&mut command, &[], cgroup.as_ref());
-    command.spawn().map(drop)
+    command(ledger, cgroup.as_ref()).spawn().map(drop)
+}
+
+/// The process of a [`PartialClearing`]. Returns whether these resources have ended. The guard closes their gates.
+///
+/// # Errors
+/// The ledger cannot be read.
+pub fn clear_some(ledger: &Path, resources: &[String]) -> Result<bool, LedgerError> {
+    let (mut entries, _) = Ledger::at(ledger).all()?;
+    entries.retain(|e| {
+        resources.contains(&e.resource.to_string()) && !matches!(e.what, Held::Disk { .. })
+    });
+    let clear = |mut entry: Entry| {
+        if let Held::Program { end, .. } = &mut entry.what {
+            end.inside = false;
+        }
+        let ended = kinds::clearer_of(&entry).terminate();
+        ended
+            .inspect_err(|fault| {
+                tracing::error!(resource = entry.name, "it is not cleaned up: {fault}")
+            })
+            .is_ok()
+    };
+    Ok(thread::scope(|scope| {
+        let threads =
+            Vec::from_iter(entries.into_iter().map(|entry| scope.spawn(move || clear(entry))));
+        threads.into_iter().all(|thread| thread.join().unwrap_or(false))
+    }))
 }
 
 /// Carries it out: the part of the process.

@@ -181,7 +181,8 @@ impl Ending {
             for unit in &self.units {
                 kill(unit, "a unit");
             }
-            self.next_step = now + if self.units.is_empty() { LATER } else { SOON };
+            self.next_step =
+                now + if self.units.is_empty() || now >= self.until { LATER } else { SOON };
             return vec!["the remains of agents and scripts".into()];
         }
         let mut left = Vec::new();

@@ -5,6 +5,7 @@
 //!  begin     freeze the node's cgroup; suspend the permits; freeze units, and follow what has left
 //!            them; filter their packets; withdraw the addresses; suspend the gates
 //!  step      verify that all is still frozen (see `custody`)
+//!  drop      end the groups that cannot be held, when their time has come
 //!  thaw      abort the sockets of the dead; reinstate the addresses; remove the filter; thaw.
 //!            Monitors resume the gates
 //!  bequeath  kill the monitors, and freeze each resource by itself, so that new monitors can run
@@ -20,6 +21,7 @@ use std::os::fd::{AsFd, BorrowedFd};
 use std::sync::Arc;
 use std::time::Duration;
 
+use nix::sys::signal::Signal;
 use wolfpack_ipowner::Address;
 use wolfpack_os::boottime;
 use wolfpack_resource::section::LeaseReader;
@@ -27,13 +29,14 @@ use wolfpack_types::hold::{HeldResource, INHERITED_MAX};
 use wolfpack_types::{Instant, ResourceId};
 
 use super::Guard;
+use super::clearing::PartialClearing;
 use super::custody::Custody;
 use super::silencer::{Order, Progress, Silencer};
 use super::suspension::Suspension;
 use crate::addresses::address_of;
 use crate::cgroup::Cgroup;
 use crate::footprint::Footprint;
-use crate::ledger::{AtLeaseEnd, Entry, Ledger};
+use crate::ledger::{AtLeaseEnd, Entry, Held, Ledger};
 use crate::netns::{self, Netns};
 use crate::systemd::permits::Permits;
 use crate::{tag, tree};
@@ -76,8 +79,9 @@ pub(super) struct Hold {
     owner: Owner,
     phase: Phase,
     entries: Vec<Entry>,
-    /// Resources that the heir does not keep.
+    /// Resources that are killed: their groups cannot be held, or the heir does not keep them.
     dropped: BTreeSet<ResourceId>,
+    clearing: PartialClearing,
     whole: Cgroup,
     /// The control groups below it that were frozen one by one.
     frozen: BTreeSet<Cgroup>,
@@ -119,6 +123,7 @@ impl Hold {
             phase: Phase::Silent { by: now + guard.margin() },
             entries,
             dropped: BTreeSet::new(),
+            clearing: PartialClearing::default(),
             whole,
             frozen: BTreeSet::new(),
             custody,
@@ -218,6 +223,49 @@ impl Hold {
         self.phase != Phase::Thawing
             && silencer.progress() == Progress::Done
             && self.gates.is_quiet()
+            && (self.owner == Owner::Heir || self.gates.has_closed())
+            && self.not_held().next().is_none()
+            && self.clearing.is_done()
+    }
+
+    /// What still has to end. An address that is withdrawn has.
+    fn not_held(&self) -> impl Iterator<Item = &Entry> {
+        let is_left = |e: &&Entry| !self.dropped.contains(&e.resource) && address_of(e).is_none();
+        self.entries.iter().filter(|e| e.at_lease_end == AtLeaseEnd::Kill).filter(is_left)
+    }
+
+    /// Ends the groups that cannot be held (H14); those with a long wait only after their respite (H15). Returns
+    /// the resources that it has killed. Their entries stay, because a monitor may be frozen in their start.
+    ///
+    /// # Errors
+    /// Why everything must end instead, as a clause.
+    pub(super) fn drop_groups(
+        &mut self,
+        has_respite: bool,
+        ledger: &Ledger,
+    ) -> Result<Vec<ResourceId>, String> {
+        let due = Vec::from_iter(self.not_held().filter(|e| !(has_respite && e.has_long_wait)));
+        let mut doomed = Vec::new();
+        if let Some(first) = due.first() {
+            let groups = BTreeSet::from_iter(due.iter().map(|e| &e.group));
+            let living = self.entries.iter().filter(|e| !self.dropped.contains(&e.resource));
+            let (ending, rest): (Vec<_>, Vec<_>) = living.partition(|e| groups.contains(&e.group));
+            if rest.is_empty() {
+                return Err(cannot_be_held(first));
+            }
+            for entry in &due {
+                tracing::warn!("group '{}' is stopped: {}", entry.group, cannot_be_held(entry));
+            }
+            // A plug-in ends only with its monitor. A new one attaches to the other resources.
+            for entry in ending.iter().filter(|e| matches!(e.what, Held::Plugin { .. })) {
+                let _ = tree::signal(entry.monitor, Signal::SIGKILL);
+            }
+            doomed.extend(ending.iter().filter(|e| address_of(e).is_none()).map(|e| e.resource));
+            self.kill(&doomed.iter().copied().collect())?;
+            self.clearing.add(&doomed);
+        }
+        self.clearing.step(ledger);
+        Ok(doomed)
     }
 
     /// Advances the hold. `lease` is that of the attached instance while it is valid.
@@ -272,8 +320,14 @@ impl Hold {
     /// # Errors
     /// Why something is still frozen.
     pub(super) fn thaw(self, ledger: &Ledger) -> Result<(), String> {
+        // From here on the monitors clean up.
+        drop(self.clearing);
         // Their leases must not be renewed.
-        for entry in self.dropped().filter(|entry| address_of(entry).is_some()) {
+        for entry in self
+            .entries
+            .iter()
+            .filter(|e| self.dropped.contains(&e.resource) && address_of(e).is_some())
+        {
             ledger.remove(entry.resource).map_err(|e| e.to_string())?;
         }
         drop(self.gates);
@@ -301,7 +355,11 @@ impl Hold {
         let failed = |e| format!("the resources cannot be frozen one by one: {e}");
         for child in self.whole.children().map_err(failed)? {
             let kept = self.frozen.contains(&child);
-            if kept { child.freeze() } else { child.kill() }.map_err(failed)?;
+            match if kept { child.freeze() } else { child.kill() } {
+                // The clean-up of a dropped resource has removed it.
+                Err(_) if child.inode().is_none() => {}
+                done => done.map_err(failed)?,
+            }
         }
         self.whole.thaw().map_err(failed)
     }
@@ -316,7 +374,9 @@ impl Hold {
         let held = |entry: &Entry| HeldResource {
             id: entry.resource,
             fingerprint: match entry.at_lease_end {
-                AtLeaseEnd::Bequeath(fingerprint) => Some(fingerprint),
+                AtLeaseEnd::Bequeath(fingerprint) => {
+                    (!self.dropped.contains(&entry.resource)).then_some(fingerprint)
+                }
                 AtLeaseEnd::Hold | AtLeaseEnd::Kill => None,
             },
         };
@@ -332,7 +392,20 @@ impl Hold {
             return Ok(());
         }
         let keep: BTreeSet<&ResourceId> = keep.iter().collect();
-        for entry in self.entries.iter().filter(|entry| !keep.contains(&entry.resource)) {
+        self.kill(
+            &self
+                .entries
+                .iter()
+                .map(|entry| entry.resource)
+                .filter(|id| !keep.contains(id))
+                .collect(),
+        )?;
+        self.owner = Owner::Heir;
+        Ok(())
+    }
+
+    fn kill(&mut self, resources: &BTreeSet<ResourceId>) -> Result<(), String> {
+        for entry in self.entries.iter().filter(|entry| resources.contains(&entry.resource)) {
             self.dropped.insert(entry.resource);
             let withdrawn = entry.units().try_for_each(|unit| self.permits.withdraw(unit));
             let killed =
@@ -341,7 +414,6 @@ impl Hold {
         }
         self.custody.kill(&self.dropped).map_err(|e| format!("a cgroup cannot be killed: {e}"))?;
         self.gates.close(self.dropped.clone());
-        self.owner = Owner::Heir;
         Ok(())
     }
 }
@@ -362,14 +434,20 @@ pub(super) fn outside(
     parts.filter(|(_, part)| !part.is_within(whole))
 }
 
-/// All entries of the ledger, if all can be held.
+fn cannot_be_held(entry: &Entry) -> String {
+    format!("resource '{}' cannot be held", entry.name)
+}
+
+/// All entries of the ledger, unless no group would stay, or the end of one could not be proven.
 fn holdable(ledger: &Ledger) -> Result<Vec<Entry>, String> {
     let (entries, unreadable) = ledger.all().map_err(|e| e.to_string())?;
     if let Some(e) = unreadable.first() {
         return Err(e.to_string());
     }
-    match entries.iter().find(|entry| entry.at_lease_end == AtLeaseEnd::Kill) {
-        Some(entry) => Err(format!("resource '{}' cannot be held", entry.name)),
-        None => Ok(entries),
-    }
+    let ending =
+        || entries.iter().filter(|e| e.at_lease_end == AtLeaseEnd::Kill && !e.has_long_wait);
+    let groups = BTreeSet::from_iter(ending().map(|e| &e.group));
+    let all_end = entries.iter().all(|e| groups.contains(&e.group));
+    let obstacle = ending().find(|e| all_end || e.elsewhere().is_some()).map(cannot_be_held);
+    obstacle.map_or(Ok(entries), Err)
 }

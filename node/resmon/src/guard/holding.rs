@@ -3,7 +3,7 @@
 
 use wolfpack_os::boottime;
 use wolfpack_types::Instant;
-use wolfpack_types::hold::{HoldCommand, HoldEvent};
+use wolfpack_types::hold::{HoldCommand, HoldEvent, INHERITED_MAX};
 use wolfpack_types::monitor::GuardEvent;
 
 use super::ending::Ending;
@@ -27,7 +27,23 @@ impl Guard {
         }
     }
 
+    fn drop_groups(&mut self, now: Instant) {
+        let Some(hold) = &mut self.hold else { return };
+        let respite = self.node.config.times.respite();
+        let has_respite =
+            matches!(&self.state, State::Attached(section) if now < section.lease_end() + respite);
+        match hold.drop_groups(has_respite, &self.ledger) {
+            Ok(dropped) => {
+                for part in dropped.chunks(INHERITED_MAX) {
+                    self.tell(&GuardEvent::Hold(HoldEvent::Dropped(part.into())));
+                }
+            }
+            Err(obstacle) => self.end(&format!("the lease has expired, and {obstacle}"), now),
+        }
+    }
+
     pub(super) fn step_hold(&mut self, now: Instant) {
+        self.drop_groups(now);
         let (limit, times) = (self.node.config.hold, (now, self.margin()));
         let Some(hold) = &mut self.hold else { return };
         let lease = self.lease.as_ref().filter(|lease| lease.remaining(now).is_some());

@@ -58,7 +58,7 @@ use wolfpack_types::monitor::{GuardEvent, MONITORS_MAX};
 use wolfpack_types::{Instant, NodeInc};
 
 use self::all_terminated::Announcer;
-pub use self::clearing::clear;
+pub use self::clearing::{clear, clear_some};
 use self::ending::{Ending, Hands};
 use self::hold::Hold;
 use self::monitors::{Ended, Monitors};
@@ -173,7 +173,7 @@ struct Guard {
     lease: Option<Arc<LeaseReader>>,
     /// The ledger of which they are: thousands of entries are not read at each renewal.
     claims_of: Option<SystemTime>,
-    /// All entries of that ledger can be held.
+    /// All entries of that ledger can be held, or have a long wait.
     holdable: bool,
     /// Its control groups outside the node's, which a hold freezes before it reads the ledger.
     units: Vec<Cgroup>,
@@ -279,7 +279,10 @@ impl Guard {
 
     fn run(mut self) -> Result<(), GuardError> {
         tracing::info!(node = self.node.config.name, "the guard has started");
-        let pulse = Pulse::start(self.node.config.watchdog.as_ref().map(|w| w.timeout));
+        let pulse = Pulse::start(
+            self.node.config.watchdog.as_ref().map(|w| w.timeout),
+            self.node.config.times.lease,
+        );
         loop {
             self.work()?;
             pulse.beat();
@@ -571,7 +574,9 @@ impl Guard {
             match self.ledger.all() {
                 Ok((entries, unreadable)) => {
                     self.holdable = unreadable.is_empty()
-                        && entries.iter().all(|e| e.at_lease_end != AtLeaseEnd::Kill);
+                        && entries
+                            .iter()
+                            .all(|e| e.at_lease_end != AtLeaseEnd::Kill || e.has_long_wait);
                     let whole = self.cgroups.as_ref().map(Base::whole);
                     let units = whole.iter().flat_map(|whole| hold::outside(&entries, whole));
                     self.units = units.map(|(_, cgroup)| cgroup).collect();

@@ -17,6 +17,7 @@ use wolfpack_os::boottime;
 use wolfpack_resource::kind::{Authority, Fault, ResourceType, Terminator};
 use wolfpack_types::Instant;
 use wolfpack_types::access::CLUSTER_ADDRESS;
+use wolfpack_types::condition::{Concern, ConcernKind};
 use wolfpack_types::kinds::ip_address;
 use wolfpack_types::monitor::{Obstacle, OnlineMode, ResourceSpec};
 use wolfpack_types::properties::resolved::BALANCED_PORTS;
@@ -35,10 +36,13 @@ const LINGER: Duration = Duration::from_millis(500);
 /// A second foreign claim within this time is not defended against (RFC 5227 section 2.4, DEFEND_INTERVAL).
 const DEFEND_INTERVAL: Duration = Duration::from_secs(10);
 
-/// An address that somebody removes is added again so often within [`RESTORED_WITHIN`]; then it counts as
-/// his will, or as a quarrel that a move may end. One restart of a network service may take it more than once.
+/// An address that another program removes more often than this within [`RESTORED_WITHIN`] is a concern, and is
+/// put back only after a pause. One restart of a network service may take it more than once.
 const RESTORED_MAX: usize = 3;
 const RESTORED_WITHIN: Duration = Duration::from_secs(60);
+const RESTORE_PAUSE: Duration = Duration::from_millis(100);
+/// An address that cannot be put back for so long has failed.
+const MISSING_MAX: Duration = Duration::from_secs(10);
 
 /// Opens a resource.
 ///
@@ -63,12 +67,15 @@ pub(super) struct IpAddress {
     /// When it was added again, lately.
     restored: Vec<Instant>,
     trouble: Trouble,
+    news: Vec<String>,
 }
 
 /// What the kernel and the wire have said against the address.
 #[derive(Default)]
 struct Trouble {
     removed: bool,
+    /// Since when it cannot be put back, and why.
+    missing: Option<(Instant, Fault)>,
     /// The link was down, and has not been seen up since.
     link_down: bool,
     disputed: Option<Fault>,
@@ -136,6 +143,7 @@ impl IpAddress {
             defended: None,
             restored: Vec::new(),
             trouble: Trouble::default(),
+            news: Vec::new(),
         })
     }
 
@@ -233,52 +241,77 @@ impl IpAddress {
     /// know whenever they set an interface up anew. While lease and claim hold, the address is added again
     /// and announced; connections outlive that.
     fn restore(&mut self) -> Result<(), Fault> {
-        // The guard withdraws it for a hold, and puts it back before the thaw.
-        let present = lock(&self.end.addresses).owner().and_then(|o| o.present(&self.address));
-        if present.is_ok_and(|present| present) && self.context.recovering() {
-            self.trouble.removed = false;
-            return Ok(());
-        }
         let now = boottime();
-        self.restored.retain(|&then| now.since(then) < RESTORED_WITHIN);
-        if self.restored.len() == RESTORED_MAX {
-            return Err(Fault(format!(
-                "another program keeps removing {}; if it is systemd-networkd, set \
-                 'KeepConfiguration=yes' for this interface",
-                self.address
-            )));
+        if self.is_fought_over() {
+            std::thread::sleep(RESTORE_PAUSE);
         }
-        let removed = |e: &IpError| {
-            Fault(format!(
-                "another program has removed {}, and it cannot be added again: {e}",
-                self.address
-            ))
+        let has_lapsed = match self.put_back() {
+            Ok(has_lapsed) => has_lapsed,
+            Err(e) => {
+                let fault =
+                    Fault(format!("{} is gone, and cannot be added again: {e}", self.address));
+                let (since, _) = self.trouble.missing.get_or_insert_with(|| (now, fault.clone()));
+                return if now.since(*since) < MISSING_MAX { Ok(()) } else { Err(fault) };
+            }
         };
-        lock(&self.end.addresses)
-            .owner()
-            .and_then(|o| o.add_again(&self.address))
-            .map_err(|e| removed(&e))?;
-        // Anew, because the interface may be another one of the same name.
-        if let Some(watch) = &mut self.watch {
-            watch.unwatch(self.address.ip());
-            watch.watch(&self.address).map_err(|e| removed(&e))?;
+        (self.trouble.removed, self.trouble.missing) = (false, None);
+        let Some(has_lapsed) = has_lapsed else { return Ok(()) };
+        if !self.is_fought_over() {
+            self.news.push(match has_lapsed {
+                true => "the kernel has not taken its renewals in time, as while a large firewall is loaded: added again".into(),
+                false => "another program has removed the address: added again".into(),
+            });
         }
-        tracing::warn!(address = %self.address,
-            "another program has removed the address: added again");
-        self.restored.push(now);
-        self.trouble.removed = false;
+        self.restored.retain(|&then| now.since(then) < RESTORED_WITHIN);
+        self.restored.extend((!has_lapsed).then_some(now));
         self.announce();
         Ok(())
+    }
+
+    /// Returns whether its lease had lapsed, or none if nothing was to do: the guard withdraws it for a hold, and
+    /// puts it back before the thaw.
+    fn put_back(&mut self) -> Result<Option<bool>, IpError> {
+        let mut addresses = lock(&self.end.addresses);
+        let (owner, ip) = (addresses.owner()?, self.address.ip());
+        if owner.present(&self.address)? || !self.end.recorded.load(Ordering::Acquire) {
+            return Ok(None);
+        }
+        let has_lapsed = matches!(owner.lease_left(ip), Ok(None));
+        let remaining = || self.context.lease.remaining(boottime());
+        remaining().ok_or(IpError::NotLeased { ip })?;
+        addresses.reinstate(&self.address, &remaining)?;
+        // Anew, because the interface may be another one of the same name.
+        if let Some(watch) = &mut self.watch {
+            watch.unwatch(ip);
+            watch.watch(&self.address)?;
+        }
+        Ok(Some(has_lapsed))
+    }
+
+    fn is_fought_over(&self) -> bool {
+        self.restored.iter().filter(|&&then| boottime().since(then) < RESTORED_WITHIN).count()
+            > RESTORED_MAX
+    }
+
+    /// Keeps the node's own connections off this address, which may move away.
+    fn step_back(&self) {
+        let mut addresses = lock(&self.end.addresses);
+        if let Err(e) = addresses.owner().and_then(|owner| owner.step_back(&self.address)) {
+            tracing::warn!(address = %self.address, "it may be the node's source address: {e}");
+        }
     }
 
     /// The address may have gone with the link, which is no sign of a quarrel. Neighbours may have
     /// missed announcements.
     fn link_back(&mut self) -> Result<(), Fault> {
         self.trouble.link_down = false;
-        self.restored.clear();
+        (self.restored, self.trouble.missing) = Default::default();
         let present = lock(&self.end.addresses).owner().and_then(|o| o.present(&self.address));
         self.trouble.removed = !present.map_err(|e| Fault::of(&e))?;
-        if !self.trouble.removed {
+        if self.trouble.removed {
+            self.restore()?;
+            self.news.clear();
+        } else {
             self.announce();
         }
         Ok(())
@@ -341,6 +374,9 @@ impl ResourceType for IpAddress {
         if self.trouble.removed {
             self.restore()?;
         }
+        if self.watch.as_mut().is_some_and(Watch::take_reordered) {
+            self.step_back();
+        }
         self.trouble.disputed.clone().map_or(Ok(()), Err)
     }
 
@@ -349,6 +385,25 @@ impl ResourceType for IpAddress {
         let present = lock(&self.end.addresses).owner().and_then(|o| o.present(&self.address));
         self.trouble.removed = !present.map_err(|e| Fault::of(&e))?;
         self.looks_alive()
+    }
+
+    fn concerns(&self) -> Vec<Concern> {
+        let fought = self.is_fought_over().then(|| {
+            format!(
+                "another program keeps removing {}; if it is systemd-networkd, set 'KeepConfiguration=yes' for this interface",
+                self.address
+            )
+        });
+        ConcernKind::Other.of(self
+            .trouble
+            .missing
+            .as_ref()
+            .map(|(_, fault)| fault.0.clone())
+            .or(fought))
+    }
+
+    fn news(&mut self) -> Vec<String> {
+        std::mem::take(&mut self.news)
     }
 
     fn obstacle(&self) -> Option<Obstacle> {

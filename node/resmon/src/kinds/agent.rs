@@ -13,11 +13,14 @@ use std::time::Duration;
 
 use wolfpack_replica::control::{AgentSetup, Kept};
 use wolfpack_resource::kind::{Authority, Fault, ResourceType, Terminator};
+use wolfpack_types::condition::Concern;
 use wolfpack_types::monitor::{OnlineMode, ResourceSpec};
 use wolfpack_types::properties::{ProcessProperties, resolved};
 
 use super::Context;
+use super::miss::{Miss, Warnings};
 use super::program::End;
+use crate::action::{Action, Outcome};
 use crate::agent::{Agent, Instance, PROMOTED, Verdict};
 use crate::launch;
 use crate::ledger::Held;
@@ -36,6 +39,7 @@ pub(super) struct AgentResource {
     promoted: bool,
     unfit: bool,
     load: Cell<Option<u32>>,
+    warnings: Warnings,
 }
 
 impl AgentResource {
@@ -55,7 +59,18 @@ impl AgentResource {
         // Only what is ours: a parameter of the agent may have the same name.
         let (end, load) = (Arc::new(End::new(spec.id)), Cell::new(None));
         let (promoted, unfit) = (agent.is_promoted(&spec.properties), false);
-        Ok(Self { spec, agent, context, end, state_dir, check_level, promoted, unfit, load })
+        Ok(Self {
+            spec,
+            agent,
+            context,
+            end,
+            state_dir,
+            check_level,
+            promoted,
+            unfit,
+            load,
+            warnings: Warnings::default(),
+        })
     }
 
     /// Gives an instance of a promotable agent to a keeper.
@@ -87,7 +102,7 @@ impl AgentResource {
         Duration::from_millis(text.and_then(|t| t.parse().ok()).unwrap_or(20_000))
     }
 
-    fn action(&self, action: &str, timeout: Duration, interval_ms: u32) -> crate::action::Action {
+    fn action(&self, action: &str, timeout: Duration, interval_ms: u32) -> Action {
         let instance = Instance {
             resource: &self.spec.name,
             node: &self.context.setup.config.name,
@@ -110,26 +125,35 @@ impl AgentResource {
         Ok(Verdict::of(name, &outcome))
     }
 
-    fn monitor(&self, level: &str, interval_ms: u32) -> Result<Verdict, Fault> {
+    fn monitor(&self, level: &str, interval_ms: u32) -> Action {
         let timeout = self.time("monitor_timeout_ms").min(MONITOR_MAX);
         let mut action = self.action("monitor", timeout, interval_ms);
         action.environment.insert("OCF_CHECK_LEVEL".into(), level.into());
-        let outcome = self.end.act(&action, &|| Ok(()))?;
+        action
+    }
+
+    fn verdict(&self, outcome: &Outcome) -> Verdict {
         self.load.set(outcome.load().or_else(|| self.load.get()));
         let promoted = matches!(outcome.status, Some(8 | 191));
-        Ok(match Verdict::of("monitor", &outcome) {
+        match Verdict::of("monitor", outcome) {
             Verdict::Success if self.promoted && !promoted => {
                 Verdict::Failed("the agent reports that it runs, but is not promoted".into())
             }
             other => other,
-        })
+        }
     }
 
-    fn check(&self, level: &str, interval_ms: u32) -> Result<(), Fault> {
-        match self.monitor(level, interval_ms)? {
+    fn check(&self, level: &str, interval_ms: u32) -> Result<(), Miss> {
+        let outcome =
+            Miss::of(&self.monitor(level, interval_ms), |action| self.end.act(action, &|| Ok(())))?;
+        match self.verdict(&outcome) {
+            // OCF_DEGRADED, in both roles.
+            Verdict::Success if matches!(outcome.status, Some(190 | 191)) => {
+                Err(Miss::Unwell(outcome.line()))
+            }
             Verdict::Success => Ok(()),
-            Verdict::NotRunning => Err("the agent reports that it has stopped".into()),
-            Verdict::Failed(fault) | Verdict::Unfit(fault) => Err(fault),
+            Verdict::NotRunning => Err(Miss::Dead("the agent reports that it has stopped".into())),
+            Verdict::Failed(fault) | Verdict::Unfit(fault) => Err(Miss::Dead(fault.0)),
         }
     }
 
@@ -231,7 +255,7 @@ impl ResourceType for AgentResource {
             // It runs, whatever the agent says of it.
             self.end.touch();
         }
-        match self.monitor("0", 0)? {
+        match self.verdict(&self.end.act(&self.monitor("0", 0), &|| Ok(()))?) {
             Verdict::Success if mode == OnlineMode::Restore => {
                 self.end.look(&self.context, &self.spec);
                 return authority.remaining().map(drop);
@@ -278,11 +302,18 @@ impl ResourceType for AgentResource {
     }
 
     fn looks_alive(&mut self) -> Result<(), Fault> {
-        self.check("0", self.spec.policy.looks_alive_ms)
+        let result = self.check("0", self.spec.policy.looks_alive_ms);
+        self.warnings.quick.judge(result)?;
+        if self.warnings.needs_thorough() { self.is_alive() } else { Ok(()) }
     }
 
     fn is_alive(&mut self) -> Result<(), Fault> {
-        self.check(&self.check_level, self.spec.policy.is_alive_ms)
+        let result = self.check(&self.check_level, self.spec.policy.is_alive_ms);
+        self.warnings.thorough.judge(result)
+    }
+
+    fn concerns(&self) -> Vec<Concern> {
+        self.warnings.concerns()
     }
 
     fn load(&self) -> Option<u32> {

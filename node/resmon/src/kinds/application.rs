@@ -130,6 +130,10 @@ impl Terminator for End {
 }
 
 impl GenericApplication {
+    pub(super) fn is_at_work(&self) -> bool {
+        self.context.is_at_work(self.spec.id)
+    }
+
     pub(super) fn new(
         spec: ResourceSpec,
         properties: ApplicationProperties,
@@ -350,6 +354,10 @@ impl ResourceType for GenericApplication {
     }
 
     fn close(&mut self) {
+        // After a terminate it is a zombie, which would keep its removed control group in the kernel.
+        if let Some(mut child) = self.running.take().and_then(|running| running.child) {
+            let _ = child.try_wait();
+        }
         self.output.take().into_iter().for_each(Output::remove);
     }
 

@@ -41,6 +41,7 @@ pub(super) fn open(
         failures: Failures::new(),
         written: Servers::new(),
         trouble: None,
+        outdated: None,
         announced: Vec::new(),
     });
     let shared = Arc::new(Shared { end: End::new(spec.id), spec, context, state });
@@ -70,6 +71,7 @@ struct State {
     /// What the kernel has.
     written: Servers,
     trouble: Option<String>,
+    outdated: Option<String>,
     /// The states that the event log has.
     announced: Vec<ServerStatus>,
 }
@@ -143,7 +145,7 @@ impl Shared {
         state.wake.as_ref().ok_or("it is not online")?;
         let (p, servers) = (&state.properties, self.servers(state));
         let (shown, used) = health::judge(p, &servers, &state.failures);
-        if always || used != state.written || !state.table.exists(p) {
+        if always || used != state.written || !state.table.is_as_written() {
             state.table.write(p, &used, &state.written).map_err(|e| Fault::of(&e))?;
             for (gone, _) in state
                 .written
@@ -284,13 +286,23 @@ impl ResourceType for LoadBalancer {
             .servers(&state)
             .is_empty()
             .then(|| "its group of instances gives it no server".into());
-        ConcernKind::Other.of(state.trouble.clone().or(empty).or(stuck))
+        ConcernKind::Other.of(state
+            .outdated
+            .clone()
+            .or_else(|| state.trouble.clone())
+            .or(empty)
+            .or(stuck))
     }
 
     fn looks_alive(&mut self) -> Result<(), Fault> {
         let mut state = lock(&self.shared.state);
         lacks_forwarding(&state.properties).map_or(Ok(()), Err)?;
-        self.shared.apply(&mut state, false).map(drop)
+        let applied = self.shared.apply(&mut state, false);
+        // Rules that are still in force serve the clients, if no `nft` can be started to change them.
+        let serves = applied.is_ok() || state.table.is_as_written();
+        state.outdated =
+            applied.as_ref().err().map(|fault| format!("its rules cannot be changed: {fault}"));
+        if serves { Ok(()) } else { applied.map(drop) }
     }
 
     fn is_alive(&mut self) -> Result<(), Fault> {

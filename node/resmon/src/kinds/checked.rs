@@ -9,33 +9,47 @@ use std::os::fd::BorrowedFd;
 use std::sync::Arc;
 use std::time::Duration;
 
-use wolfpack_os::boottime;
+use wolfpack_os::{boottime, lock};
 use wolfpack_resource::kind::{Authority, Fault, Progress, ResourceType, Terminator};
-use wolfpack_types::Instant;
 use wolfpack_types::condition::{Concern, ConcernKind};
 use wolfpack_types::health::{Check, Probe};
 use wolfpack_types::monitor::{OnlineMode, ResourceSpec};
-use wolfpack_types::properties::ProcessProperties;
+use wolfpack_types::properties::{ProcessProperties, resolved};
+use wolfpack_types::{Instant, ResourceId};
 
 use super::Context;
+use super::miss::{Miss, Warning};
 use crate::action::{Action, Keep, PATH};
 use crate::launch;
 
 /// During a start the pause between checks is a tenth of the time so far, within these bounds.
 const PAUSE: (Duration, Duration) = (Duration::from_millis(20), Duration::from_secs(1));
 
+/// A lenient check is awaited for twice its timeout, to tell a late answer from none. The monitor takes a longer
+/// one for a hang.
+const LENIENT_MAX: Duration = Duration::from_secs(19);
+/// The least time for a cure to work.
+const CURE: Duration = Duration::from_secs(30);
+
 /// The action that carries out a resource's check.
 pub(super) struct HealthCheck {
     action: Action,
     limit: u32,
+    /// Of a lenient check: an answer is late after this time.
+    late: Option<Duration>,
+    resource: ResourceId,
+    /// Its group has come here because of it.
+    has_moved: bool,
     context: Arc<Context>,
 }
 
-/// Why a check has not passed.
-pub(super) enum Miss {
-    Failed(String),
-    /// This says nothing about the application.
-    NotRun(Fault),
+/// What has been tried against a lenient check that fails.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Cure {
+    /// The check must pass within this time of the start.
+    Restart(Duration),
+    /// The restart has not helped, so the group has moved or has been tried again. The process then stays.
+    Last,
 }
 
 impl HealthCheck {
@@ -46,11 +60,12 @@ impl HealthCheck {
         context: &Arc<Context>,
         environment: &[(String, String)],
     ) -> Self {
+        let late = check.is_lenient.then_some(check.timeout);
         let mut action = Action {
             program: std::env::current_exe().unwrap_or_default().with_file_name("wolfpack-probe"),
             arguments: Vec::new(),
             environment: BTreeMap::from([("PATH".into(), PATH.into())]),
-            timeout: check.timeout,
+            timeout: late.map_or(check.timeout, |late| LENIENT_MAX.min(late * 2)),
             inside: false,
             process: ProcessProperties::default(),
         };
@@ -58,6 +73,9 @@ impl HealthCheck {
             Probe::Network(target) => {
                 // Every user can read arguments, and a URL may have a password.
                 action.environment.insert("WOLFPACK_CHECK".into(), target.expose().into());
+                action.environment.extend(
+                    late.map(|late| ("WOLFPACK_LATE_MS".into(), late.as_millis().to_string())),
+                );
             }
             Probe::Command { program, arguments } => {
                 action.program = program.into();
@@ -67,25 +85,50 @@ impl HealthCheck {
             }
         }
         action.environment.extend(context.marks(spec));
-        Self { action, limit: check.failures, context: Arc::clone(context) }
+        let has_moved = spec.properties.contains_key(resolved::MOVED);
+        Self {
+            action,
+            late,
+            resource: spec.id,
+            has_moved,
+            limit: check.failures,
+            context: Arc::clone(context),
+        }
     }
 
     pub(super) fn run(&self) -> Result<(), Miss> {
-        let (began, timeout) = (boottime(), self.action.timeout);
-        match self.action.run(None, Keep::End, &|| Ok(())) {
-            Ok(outcome) if outcome.status == Some(0) => Ok(()),
-            Ok(mut outcome) => Err(Miss::Failed(match outcome.status {
-                Some(status) if outcome.words.is_empty() => format!("exit status {status}"),
-                _ => {
-                    outcome.secrets.add_arguments(&self.action.arguments);
-                    outcome.line()
-                }
-            })),
-            Err(_) if boottime() >= began + timeout => {
-                Err(Miss::Failed(format!("no answer within {} ms", timeout.as_millis())))
+        let began = boottime();
+        let run = |action: &Action| {
+            let mut outcome = action.run(None, Keep::End, &|| Ok(()))?;
+            outcome.secrets.add_arguments(&action.arguments);
+            Ok(outcome)
+        };
+        let outcome = match Miss::of(&self.action, run) {
+            Err(Miss::Silent(_)) => {
+                let why = format!("no answer within {} ms", self.action.timeout.as_millis());
+                let is_busy = self.late.is_some() && self.context.is_at_work(self.resource);
+                return Err(if is_busy { Miss::Busy(why) } else { Miss::Silent(why) });
             }
-            Err(fault) => Err(Miss::NotRun(fault.while_doing("its check cannot run"))),
+            other => other?,
+        };
+        match (outcome.status, self.late) {
+            (Some(0), Some(late)) if boottime() > began + late => {
+                Err(Miss::Unwell(format!("its answer takes more than {} ms", late.as_millis())))
+            }
+            (Some(0), _) => Ok(()),
+            // The check was killed, or a shell has not found its program.
+            (None | Some(126 | 127), Some(_)) => Err(Miss::Unknown(outcome.line())),
+            (Some(status), _) if outcome.words.is_empty() => {
+                Err(Miss::Dead(format!("exit status {status}")))
+            }
+            _ => Err(Miss::Dead(outcome.line())),
         }
+    }
+
+    fn note(&self, cure: Option<Cure>) {
+        let mut all = lock(&self.context.cures);
+        all.remove(&self.resource);
+        all.extend(self.late.and(cure).map(|cure| (self.resource, cure)));
     }
 }
 
@@ -99,7 +142,9 @@ pub(super) fn with(
         check,
         starting: None,
         failures: 0,
-        concern: None,
+        warning: Warning::default(),
+        cure: None,
+        start_took: Duration::ZERO,
         verdict: None,
         unfit: false,
     })
@@ -112,15 +157,32 @@ struct Checked {
     starting: Option<Instant>,
     /// In a row.
     failures: u32,
-    concern: Option<String>,
+    warning: Warning,
+    /// The one that this start is, until the check has passed.
+    cure: Option<Cure>,
+    start_took: Duration,
     /// Of a `looks_alive` that has failed, for the `is_alive` that follows at once.
     verdict: Option<Fault>,
     unfit: bool,
 }
 
+impl Checked {
+    fn has_answered(&mut self, result: Result<(), Miss>) -> Result<(), Fault> {
+        (self.failures, self.cure) = (0, None);
+        self.check.note(None);
+        self.warning.judge(result)
+    }
+}
+
+fn stays(why: &str) -> String {
+    format!("its check fails, and no restart has cured that, so it is left running: {why}")
+}
+
 impl ResourceType for Checked {
     fn online(&mut self, mode: OnlineMode, authority: &dyn Authority) -> Result<(), Fault> {
-        (self.starting, self.failures, self.concern, self.verdict) = (None, 0, None, None);
+        (self.starting, self.failures, self.warning, self.verdict) = Default::default();
+        let tried = lock(&self.check.context.cures).get(&self.check.resource).copied();
+        self.cure = tried.or_else(|| self.check.has_moved.then_some(Cure::Last));
         let usable = launch::startable(&launch::place(&self.check.action.program));
         // What runs already is not stopped for the sake of its check.
         self.unfit = usable.is_err() && mode != OnlineMode::Restore;
@@ -135,12 +197,29 @@ impl ResourceType for Checked {
     fn proceed(&mut self, _: &dyn Authority) -> Result<Progress, Fault> {
         let Some(since) = self.starting else { return Ok(Progress::Done) };
         self.inner.looks_alive()?;
-        let Err(Miss::Failed(why) | Miss::NotRun(Fault(why))) = self.check.run() else {
-            (self.starting, self.concern) = (None, None);
-            return Ok(Progress::Done);
+        let (result, waited) = (self.check.run(), boottime().since(since));
+        let miss = match result {
+            Ok(()) | Err(Miss::Unwell(_)) => {
+                (self.starting, self.start_took) = (None, waited);
+                return self.has_answered(result).map(|()| Progress::Done);
+            }
+            Err(miss) => miss,
         };
-        let waited = boottime().since(since);
-        self.concern = (waited >= PAUSE.1).then(|| format!("its check has not passed yet: {why}"));
+        let cure = self.cure.filter(|_| matches!(miss, Miss::Dead(_) | Miss::Silent(_)));
+        let why = miss.into_reason();
+        match cure {
+            Some(Cure::Restart(limit)) if waited >= limit => {
+                self.check.note(Some(Cure::Last));
+                return Err(Fault(format!("a restart has not cured its check: {why}")));
+            }
+            Some(Cure::Last) if waited >= CURE => {
+                (self.starting, self.warning.text) = (None, Some(stays(&why)));
+                return Ok(Progress::Done);
+            }
+            _ => {}
+        }
+        self.warning.text =
+            (waited >= PAUSE.1).then(|| format!("its check has not passed yet: {why}"));
         Ok(Progress::Pending { again: (waited / 10).clamp(PAUSE.0, PAUSE.1) })
     }
 
@@ -153,27 +232,32 @@ impl ResourceType for Checked {
         self.verdict = None;
         self.inner.looks_alive()?;
         if self.inner.is_interrupted() {
-            (self.failures, self.concern) = (0, None);
+            (self.failures, self.warning) = Default::default();
             return Ok(());
         }
-        let (began, context) = (boottime(), &self.check.context);
-        match self.check.run() {
-            Ok(()) => (self.failures, self.concern) = (0, None),
-            Err(Miss::NotRun(fault)) => self.concern = Some(fault.0),
-            Err(Miss::Failed(why)) => {
-                self.concern = Some(format!("its check fails: {why}"));
-                // A hold freezes the application, and its storage may be slow to return.
-                if context.interrupted(began) || context.recovering() {
-                    return Ok(());
-                }
-                self.failures = self.failures.saturating_add(1);
-                if self.failures >= self.check.limit {
-                    let fault = Fault(format!("its check keeps failing: {why}"));
-                    return Err(self.verdict.insert(fault).clone());
-                }
-            }
+        let (began, result) = (boottime(), self.check.run());
+        if matches!(result, Ok(()) | Err(Miss::Unwell(_))) {
+            return self.has_answered(result);
         }
-        Ok(())
+        // It was awaited for twice as long.
+        let weight =
+            if self.check.late.is_some() && matches!(result, Err(Miss::Silent(_))) { 2 } else { 1 };
+        let Err(Fault(why)) = self.warning.judge(result) else { return Ok(()) };
+        if self.cure == Some(Cure::Last) {
+            self.warning.text = Some(stays(&why));
+            return Ok(());
+        }
+        self.warning.text = Some(format!("its check fails: {why}"));
+        // A hold freezes the application, and its storage may be slow to return.
+        if self.check.context.interrupted(began) || self.check.context.recovering() {
+            return Ok(());
+        }
+        self.failures = self.failures.saturating_add(weight);
+        if self.failures < self.check.limit {
+            return Ok(());
+        }
+        self.check.note(Some(Cure::Restart(CURE.max(self.start_took * 3))));
+        Err(self.verdict.insert(Fault(format!("its check keeps failing: {why}"))).clone())
     }
 
     /// Checks count only at the pace of `looks_alive`. But one that has failed must pass again.
@@ -185,7 +269,7 @@ impl ResourceType for Checked {
     }
 
     fn concerns(&self) -> Vec<Concern> {
-        [ConcernKind::Check.of(self.concern.clone()), self.inner.concerns()].concat()
+        [ConcernKind::Check.of(self.warning.text.clone()), self.inner.concerns()].concat()
     }
 
     fn is_interrupted(&self) -> bool {

@@ -9,6 +9,7 @@ mod balancer;
 mod checked;
 mod disk;
 mod guest;
+mod miss;
 mod name;
 mod plugin;
 mod program;
@@ -85,6 +86,8 @@ pub(crate) struct Context {
     pub(crate) plugins: Plugins,
     /// Agents that were asked what they are.
     pub(crate) agents: Agents,
+    /// What was tried for resources whose lenient check has failed. It outlasts their restarts.
+    pub(crate) cures: Mutex<BTreeMap<ResourceId, checked::Cure>>,
 }
 
 impl Context {
@@ -102,6 +105,7 @@ impl Context {
     pub(crate) fn record(&self, spec: &ResourceSpec, what: Held) -> Result<(), Fault> {
         let mut entry = Entry::new(self.setup.instance, spec.id, &spec.name, what);
         entry.at_lease_end = entry.what.at_lease_end(spec.hold, false);
+        entry.group.clone_from(&spec.group);
         if let Ok(Some(former)) = self.ledger.get(spec.id) {
             entry.footprint = former.footprint;
         }
@@ -131,10 +135,12 @@ impl Context {
         resource: ResourceId,
         fingerprint: Option<u32>,
         steady: bool,
+        has_long_wait: bool,
     ) -> Result<(), LedgerError> {
         let Some(former) = self.ledger.get(resource)? else { return Ok(()) };
         let mut entry = former.clone();
         entry.at_lease_end = entry.what.at_lease_end(fingerprint, steady);
+        entry.has_long_wait = has_long_wait;
         if let Some(cgroup) = entry.what.cgroup() {
             entry.footprint.note(cgroup);
             // Only before a stop, because this reads all of /proc.
@@ -154,6 +160,14 @@ impl Context {
             entry.footprint.silence(LAST_DATA).map_err(|e| Fault::of(&e))?;
         }
         self.ledger.remove(resource).map_err(|e| Fault::of(&e))
+    }
+
+    /// Whether a process of the resource waits for a processor or a disk. One that hangs sleeps.
+    fn is_at_work(&self, resource: ResourceId) -> bool {
+        let entry = self.ledger.get(resource).ok().flatten();
+        entry.is_some_and(|entry| {
+            entry.what.cgroup().into_iter().flat_map(Cgroup::processes).any(crate::tree::is_at_work)
+        })
     }
 
     /// Whether a hold has interrupted what began at `since`, or is about to.
@@ -274,6 +288,20 @@ pub(crate) fn open(
             }
         },
     }
+}
+
+/// Whether a check that does not return says something about the resource. Those of these types only wait for
+/// systemd, a lock of the kernel or the system disk.
+pub(crate) fn hang_is_evidence(spec: &ResourceSpec) -> bool {
+    let own = [
+        generic_application::NAME,
+        generic_service::NAME,
+        ip_address::NAME,
+        network_name::NAME,
+        kinds::load_balancer::NAME,
+        kinds::virtual_machine::NAME,
+    ];
+    spec.origin != Origin::BuiltIn || !own.contains(&spec.kind.name())
 }
 
 /// Removes what a deleted resource has left while it was offline. Only the log can say how that ended.

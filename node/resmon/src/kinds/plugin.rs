@@ -8,10 +8,12 @@ use std::time::Duration;
 use wolfpack_os::boottime;
 use wolfpack_plugin::abi;
 use wolfpack_resource::kind::{Authority, Fault, Progress, ResourceType, Terminator};
+use wolfpack_types::condition::Concern;
 use wolfpack_types::monitor::{CONTROL_BYTES_MAX, OnlineMode, ResourceSpec};
 use wolfpack_types::properties::resolved;
 use wolfpack_types::redaction::Secrets;
 
+use super::miss::{Miss, Warnings};
 use super::{Context, lock};
 use crate::ledger::Held;
 use crate::plugin::{Functions, Handle, Host, HostSpec, Library};
@@ -29,6 +31,7 @@ pub(super) struct PluginResource {
     pending: bool,
     /// That was its offline: what it has taken exclusively is released at the end.
     going: bool,
+    warnings: Warnings,
 }
 
 /// The plug-in's own part, which terminate shares with the calls that it overtakes.
@@ -51,6 +54,15 @@ impl Hand {
             abi::PENDING => Ok(true),
             abi::FAILED => Err(self.host.reason(entry_point)),
             other => Err(Fault(format!("its {entry_point} returned an invalid value {other}"))),
+        }
+    }
+
+    /// The same, of a check.
+    fn checked(&self, entry_point: &str, code: i32) -> Result<(), Miss> {
+        match code {
+            abi::UNWELL => Err(Miss::Unwell(self.host.reason(entry_point).0)),
+            abi::CANNOT_TELL => Err(Miss::Unknown(self.host.reason(entry_point).0)),
+            _ => self.done(entry_point, code).map_err(|fault| Miss::Dead(fault.0)),
         }
     }
 
@@ -116,7 +128,15 @@ impl PluginResource {
             wolfpack_types::schema::Origin::Library { file, .. } => file.clone(),
             _ => String::new(),
         };
-        Ok(Self { spec, file, context, hand, pending: false, going: false })
+        Ok(Self {
+            spec,
+            file,
+            context,
+            hand,
+            pending: false,
+            going: false,
+            warnings: Warnings::default(),
+        })
     }
 
     fn release(&self, handle: &Handle) -> Result<(), Fault> {
@@ -193,13 +213,21 @@ impl ResourceType for PluginResource {
         if let Some(Err(why)) = self.hand.host.take_status() {
             return Err(Fault(why));
         }
-        let handle = self.hand.handle()?;
-        self.hand.done("looks_alive", self.hand.functions.looks_alive(&handle))
+        let result = self
+            .hand
+            .checked("looks_alive", self.hand.functions.looks_alive(&*self.hand.handle()?));
+        self.warnings.quick.judge(result)?;
+        if self.warnings.needs_thorough() { self.is_alive() } else { Ok(()) }
     }
 
     fn is_alive(&mut self) -> Result<(), Fault> {
-        let handle = self.hand.handle()?;
-        self.hand.done("is_alive", self.hand.functions.is_alive(&handle))
+        let result =
+            self.hand.checked("is_alive", self.hand.functions.is_alive(&*self.hand.handle()?));
+        self.warnings.thorough.judge(result)
+    }
+
+    fn concerns(&self) -> Vec<Concern> {
+        self.warnings.concerns()
     }
 
     fn load(&self) -> Option<u32> {

@@ -21,6 +21,7 @@ use wolfpack_types::record::encode;
 
 use super::Context;
 use super::application::GenericApplication;
+use super::miss::{Miss, Warning};
 
 /// While it is pending, the pause between two questions is a twentieth of the time so far, within these bounds.
 const PAUSE: (Duration, Duration) = (Duration::from_millis(5), Duration::from_secs(1));
@@ -95,6 +96,7 @@ struct Replicated {
     /// When its last start or stop began.
     began: Instant,
     concern: Option<String>,
+    warning: Warning,
 }
 
 impl Replicated {
@@ -110,6 +112,7 @@ impl Replicated {
             stops: false,
             began: Instant::ZERO,
             concern: None,
+            warning: Warning::default(),
         })
     }
 
@@ -174,12 +177,21 @@ impl ResourceType for Replicated {
 
     fn looks_alive(&mut self) -> Result<(), Fault> {
         self.application.looks_alive()?;
-        let health = self.ask(Ask::Health).map_err(|e| silent(&e))?;
-        if self.is_primary && !health.serves {
-            Err("the server is no longer the primary".into())
-        } else {
-            Ok(())
-        }
+        let result = match self.ask(Ask::Health) {
+            Ok(health) if self.is_primary && !health.serves => {
+                Err(Miss::Dead("the server is no longer the primary".into()))
+            }
+            Ok(_) => Ok(()),
+            // The keeper's own resource judges that, and takes this one along.
+            Err(e) if self.is_primary && e.kind() == ErrorKind::WouldBlock => {
+                Err(Miss::Unknown(silent(&e).0))
+            }
+            Err(e) if e.kind() == ErrorKind::WouldBlock && self.application.is_at_work() => {
+                Err(Miss::Busy(silent(&e).0))
+            }
+            Err(e) => Err(Miss::Dead(silent(&e).0)),
+        };
+        self.warning.judge(result)
     }
 
     fn is_alive(&mut self) -> Result<(), Fault> {
@@ -187,7 +199,7 @@ impl ResourceType for Replicated {
     }
 
     fn concerns(&self) -> Vec<Concern> {
-        ConcernKind::Other.of(self.concern.clone())
+        ConcernKind::Other.of(self.warning.text.clone().or_else(|| self.concern.clone()))
     }
 
     fn last_output(&self) -> Option<String> {

@@ -5,10 +5,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use wolfpack_resource::kind::{Authority, Fault, ResourceType, Terminator};
+use wolfpack_types::condition::Concern;
 use wolfpack_types::kinds::generic_script::{self, ScriptProperties};
 use wolfpack_types::monitor::{OnlineMode, ResourceSpec};
 
 use super::Context;
+use super::miss::{Miss, Warnings};
 use super::program::End;
 use crate::action::{Action, Outcome, PATH};
 use crate::launch;
@@ -39,12 +41,21 @@ pub(super) struct GenericScript {
     end: Arc<End>,
     unfit: bool,
     load: Option<u32>,
+    warnings: Warnings,
 }
 
 impl GenericScript {
     fn new(spec: ResourceSpec, properties: ScriptProperties, context: Arc<Context>) -> Self {
         let end = Arc::new(End::new(spec.id));
-        Self { spec, properties, context, end, unfit: false, load: None }
+        Self {
+            spec,
+            properties,
+            context,
+            end,
+            unfit: false,
+            load: None,
+            warnings: Warnings::default(),
+        }
     }
 
     fn action(&self, verb: &str, timeout: Duration) -> Action {
@@ -71,19 +82,26 @@ impl GenericScript {
         go_on: &dyn Fn() -> Result<(), Fault>,
     ) -> Result<Outcome, Fault> {
         runnable(&self.properties.script)?;
-        let outcome = self.end.act(&self.action(verb, timeout), go_on)?;
-        let said = outcome.line();
-        match outcome.status {
-            Some(0) => Ok(outcome),
-            Some(status) => Err(Fault(format!("its {verb} failed with status {status}: {said}"))),
-            None => Err(Fault(format!("its {verb} was killed by a signal: {said}"))),
-        }
+        succeeded(verb, self.end.act(&self.action(verb, timeout), go_on)?)
     }
 
-    fn check(&mut self, verb: &str) -> Result<(), Fault> {
-        let outcome = self.act(verb, CHECK_MAX, &|| Ok(()))?;
-        self.load = outcome.load().or(self.load);
+    fn check(&mut self, verb: &str) -> Result<(), Miss> {
+        let run = |action: &Action| {
+            runnable(&action.program).and_then(|()| self.end.act(action, &|| Ok(())))
+        };
+        let outcome = Miss::of(&self.action(verb, CHECK_MAX), run)?;
+        self.load =
+            succeeded(verb, outcome).map_err(|fault| Miss::Dead(fault.0))?.load().or(self.load);
         Ok(())
+    }
+}
+
+fn succeeded(verb: &str, outcome: Outcome) -> Result<Outcome, Fault> {
+    let said = outcome.line();
+    match outcome.status {
+        Some(0) => Ok(outcome),
+        Some(status) => Err(Fault(format!("its {verb} failed with status {status}: {said}"))),
+        None => Err(Fault(format!("its {verb} was killed by a signal: {said}"))),
     }
 }
 
@@ -149,11 +167,18 @@ impl ResourceType for GenericScript {
     }
 
     fn looks_alive(&mut self) -> Result<(), Fault> {
-        self.check("looks-alive")
+        let result = self.check("looks-alive");
+        self.warnings.quick.judge(result)?;
+        if self.warnings.needs_thorough() { self.is_alive() } else { Ok(()) }
     }
 
     fn is_alive(&mut self) -> Result<(), Fault> {
-        self.check("is-alive")
+        let result = self.check("is-alive");
+        self.warnings.thorough.judge(result)
+    }
+
+    fn concerns(&self) -> Vec<Concern> {
+        self.warnings.concerns()
     }
 
     fn load(&self) -> Option<u32> {

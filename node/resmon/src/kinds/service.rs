@@ -75,6 +75,8 @@ pub(super) struct GenericService {
     is_outside: bool,
     /// At the last look its work was in processes, which systemd would not start again.
     freezable: bool,
+    /// What a timer starts leaves work behind that only a stop command ends.
+    job_remains: bool,
     /// When it was last brought online, in seconds since 1970.
     online_s: u64,
     /// systemd has not answered the last check.
@@ -100,6 +102,7 @@ impl GenericService {
             cgroup: None,
             is_outside: false,
             freezable: false,
+            job_remains: false,
             online_s: 0,
             is_unchecked: false,
         }
@@ -253,7 +256,11 @@ impl GenericService {
     }
 
     fn watch_main(&mut self, state: &State) {
-        self.freezable = state.main_pid > 0 && state.restart == "no" && !self.is_outside;
+        // A stop of these ends nothing but processes either, and without a permit a timer starts none.
+        let is_inert = systemd::is_trigger(&self.name) && !self.job_remains
+            || state.remains && !state.has_stop_command && state.components.is_empty();
+        let is_frozen_whole = state.main_pid > 0 && state.restart == "no";
+        self.freezable = (is_frozen_whole || is_inert) && !self.is_outside;
         let pid = i32::try_from(state.main_pid).unwrap_or(0);
         // Gone already: the next look says so.
         self.main = (pid > 0).then(|| sys::pidfd_open(pid).ok()).flatten().map(|fd| (pid, fd));
@@ -295,6 +302,7 @@ impl ResourceType for GenericService {
         let started = patiently(&wait, || self.started_by(&state));
         self.unfit = started.is_err();
         let started = started?;
+        self.job_remains = started.as_ref().is_some_and(|job| job.remains && job.has_stop_command);
         let mut service = started.clone().unwrap_or_else(|| state.clone());
         self.is_outside = self.declare_outside(delegation::of_service(&service), authority)?;
         let components = patiently(&wait, || systemd::components_of(&service))?;
@@ -370,7 +378,7 @@ impl ResourceType for GenericService {
         let known = self.interruption.take();
         let asked = Unit::load(&self.name).and_then(|unit| unit.state());
         // A reload of systemd says nothing about the unit.
-        self.is_unchecked = asked.is_err() && self.main_runs();
+        self.is_unchecked = asked.is_err() && (self.main.is_none() || self.main_runs());
         if self.is_unchecked {
             return Ok(());
         }

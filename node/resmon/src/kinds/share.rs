@@ -39,6 +39,7 @@ pub(super) struct FileShare {
     end: Arc<End>,
     /// To whom it is exported, as the server's table has them.
     clients: Vec<String>,
+    news: Vec<String>,
 }
 
 impl FileShare {
@@ -56,7 +57,7 @@ impl FileShare {
         };
         let end = Arc::new(End::new(spec.id));
         let clients = Vec::new();
-        Self { spec, path, protocol, published, context, end, clients }
+        Self { spec, path, protocol, published, context, end, clients, news: Vec::new() }
     }
 
     fn there(&self) -> Result<(), Fault> {
@@ -80,6 +81,20 @@ impl FileShare {
             }
             _ => Err("its record does not match its share type".into()),
         }
+    }
+
+    /// A restart of the server, or a reload, drops what is not in its own files.
+    fn repair_unless(&mut self, check: impl Fn(&Self) -> Result<(), Fault>) -> Result<(), Fault> {
+        let Err(lost) = check(self) else { return Ok(()) };
+        let (context, in_time) = (Arc::clone(&self.context), within(CHECK_MAX));
+        // A terminate that has overtaken this check must find something to take back when it is repeated.
+        let published =
+            self.publish(&|| if context.authority() { in_time() } else { Err(lost.clone()) });
+        self.end.touch();
+        published.map_err(|_| lost.clone())?;
+        check(self)?;
+        self.news.push(format!("it was published again: {lost}"));
+        Ok(())
     }
 
     fn exported(&self) -> Result<(), Fault> {
@@ -121,15 +136,21 @@ impl ResourceType for FileShare {
 
     fn looks_alive(&mut self) -> Result<(), Fault> {
         self.there()?;
-        self.exported()
+        self.repair_unless(Self::exported)
     }
 
     fn is_alive(&mut self) -> Result<(), Fault> {
         self.looks_alive()?;
-        match &self.published {
-            Published::Smb { share, path } => smb::check(share, path, &within(CHECK_MAX)),
+        match self.published.clone() {
+            Published::Smb { share, path } => {
+                self.repair_unless(|_| smb::check(&share, &path, &within(CHECK_MAX)))
+            }
             _ => Ok(()),
         }
+    }
+
+    fn news(&mut self) -> Vec<String> {
+        std::mem::take(&mut self.news)
     }
 
     fn terminator(&self) -> Arc<dyn Terminator> {

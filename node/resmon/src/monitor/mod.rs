@@ -196,6 +196,7 @@ pub fn run(number: u32) -> Result<(), MonitorError> {
         poke,
         disks: std::sync::Mutex::default(),
         pauses: Pauses::default(),
+        cures: std::sync::Mutex::default(),
     });
     sys::allow_many_descriptors();
     let (notes, inbox) = mpsc::channel();
@@ -422,6 +423,7 @@ impl Supervisor {
             MonitorCommand::Extend { resource, pending_timeout_ms: ms } => {
                 self.extend(resource, ms)
             }
+            MonitorCommand::LongWait { resource } => self.pass(resource, Job::LongWait),
             MonitorCommand::Copy { resource } => self.pass(resource, Job::Copy),
             MonitorCommand::Forget { resource } => {
                 let act = move |_: &mut pool::CallSite<'_>| kinds::forget(&resource);
@@ -641,7 +643,7 @@ impl Supervisor {
         }
     }
 
-    /// A check that does not return says as much as one that fails; any call that does not return
+    /// A check that does not return may say as much as one that fails; any call that does not return
     /// within the deadlock timeout holds its thread for ever.
     fn look_at_calls(&mut self, now: Instant) {
         let mut hung = Vec::new();
@@ -665,12 +667,17 @@ impl Supervisor {
             let patience = CHECK_HANG.min(hand.deadlock_timeout);
             if check && age >= patience && hand.hung_check != Some(call.since) {
                 hand.hung_check = Some(call.since);
-                hung.push(call);
+                hung.push((call, kinds::hang_is_evidence(&hand.spec)));
             }
         }
-        for call in hung {
+        for (call, is_evidence) in hung {
             let seconds = now.since(call.since).as_secs();
             let why = format!("its {:?} has not returned for {seconds} s", call.entry_point);
+            if !is_evidence {
+                let text = format!("{why}; it stays online ({})", evidence::of_thread(call.thread));
+                self.tell(&MonitorEvent::Remark { resource: call.resource, trouble: true, text });
+                continue;
+            }
             tracing::error!(resource = %call.resource, "failed: {why}");
             self.tell_hang(&call, now);
             self.tell(&MonitorEvent::Failed { resource: call.resource, why });

@@ -62,6 +62,8 @@ pub(super) enum Job {
         code: u32,
         input: String,
     },
+    /// Its group has a long wait (H15).
+    LongWait,
     /// Copy its checkpoints now.
     Copy,
     /// Other properties: what can be is taken over while it runs.
@@ -87,6 +89,7 @@ pub(super) struct Worker {
     held: bool,
     /// The fingerprint that the ledger has while it is online; none if it cannot be held.
     holdable: Option<u32>,
+    has_long_wait: bool,
     /// Jobs that wait for what is pending.
     deferred: VecDeque<Job>,
     /// As the service knows it.
@@ -141,6 +144,7 @@ impl Worker {
             state,
             held,
             holdable: None,
+            has_long_wait: false,
             concerns: Vec::new(),
             deferred,
         }
@@ -205,6 +209,10 @@ impl Worker {
             }
             Job::Check { call } => self.check(call, site),
             Job::Control { request, code, input } => self.control(request, code, &input, site),
+            Job::LongWait => {
+                self.has_long_wait = true;
+                self.record_hold(matches!(self.state, State::On { .. }));
+            }
             Job::Copy => self.keeper.iter().for_each(CheckpointWatcher::copy),
             Job::Renew(spec) => self.renew(&spec, site),
             Job::Change(spec) => self.change(*spec, site),
@@ -321,7 +329,9 @@ impl Worker {
     /// Lets the guard know whether it can be held. `steady`: it is neither starting nor stopping.
     fn record_hold(&mut self, steady: bool) {
         self.holdable = self.fingerprint();
-        if let Err(e) = self.shared.context.record_hold(self.spec.id, self.holdable, steady) {
+        if let Err(e) =
+            self.shared.context.record_hold(self.spec.id, self.holdable, steady, self.has_long_wait)
+        {
             tracing::warn!(resource = self.spec.name, "cannot record whether it can be held: {e}");
         }
     }
@@ -406,6 +416,7 @@ impl Worker {
             return self.done(call, Ok(()));
         }
         self.concerns.clear();
+        self.has_long_wait = false;
         // Refused before anything is counted, so that the guard is not alarmed for nothing.
         let opened = self.authority.remaining().map(drop).and_then(|()| self.open(actor, site));
         if let Err(fault) = opened {
@@ -437,6 +448,9 @@ impl Worker {
                 self.concerns.clear();
                 self.meter = self.new_meter();
                 self.record_hold(true);
+                if self.holdable != self.spec.hold {
+                    self.report(MonitorEvent::NotHeld { resource: self.spec.id });
+                }
                 self.state = State::On {
                     // Resources that came online together are not asked together for ever.
                     looks_at: spread(now, policy.looks_alive_ms, self.spec.id.0.0),

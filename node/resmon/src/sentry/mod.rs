@@ -1,5 +1,5 @@
 //! The sentry runs on every node, also where no resource does. It keeps others from starting the
-//! cluster's units and guests, reports strays, and notices work that another daemon does.
+//! cluster's units and guests, reports strays, repairs its packet filter, and notices work that another daemon does.
 //!
 //! It is an ordinary client of the local socket. No lease depends on it, so it may hang in D-Bus,
 //! Docker or a file system.
@@ -8,6 +8,7 @@ mod by_hand;
 mod callers;
 mod docker;
 mod guests;
+mod rules;
 mod units;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -90,7 +91,11 @@ struct Sentry {
 pub fn run(config: &Path) -> Result<(), NodeError> {
     let config = Node::load(config)?.config;
     let (mut sentry, callers) = (Sentry::default(), Callers::listen(&config.run_dir));
+    let mut rules = rules::Rules::default();
     for round in (0..THOROUGH).cycle() {
+        if let (Err(e), 0) = (rules.repair(&config.run_dir), round) {
+            tracing::warn!("cannot verify the packet filter: {e}");
+        }
         let all = resources(&config);
         let count = all.iter().flatten().map(Vec::len).sum::<usize>();
         let pause = LOOK + EACH * u32::try_from(count).unwrap_or_default();

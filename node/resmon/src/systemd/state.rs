@@ -52,6 +52,7 @@ pub(crate) struct State {
     pub(crate) is_oneshot: bool,
     /// It stays active without a process.
     pub(crate) remains: bool,
+    pub(crate) has_stop_command: bool,
     /// The units that it has started with it.
     pub(crate) needs: Vec<String>,
     /// Its *components*: the services that start with it, and are `PartOf=` it or bound to it.
@@ -122,6 +123,9 @@ impl State {
                 .join(all.take::<String>("WorkingDirectory").trim_start_matches('!')),
             is_oneshot: kind == "oneshot",
             remains,
+            has_stop_command: ["ExecStop", "ExecStopPost"]
+                .iter()
+                .any(|name| !all.take::<Vec<Command>>(name).is_empty()),
             needs,
             components,
             work_slice,

@@ -4,6 +4,7 @@
 //! the same time in their own namespaces, because all of them only wait for their timers.
 
 mod clusters;
+mod props;
 mod site;
 
 use std::path::{Path, PathBuf};
@@ -31,7 +32,7 @@ pub(crate) struct Options {
 type Trouble = (Fault, Duration);
 type Play = fn(&Path, Trouble) -> Result<Cost>;
 
-const TROUBLES: [(&str, Fault, u64); 10] = [
+const TROUBLES: [(&str, Fault, u64); 15] = [
     ("the switches pass nothing for 3 s", Fault::Silence, 3000),
     ("the switches pass nothing for 30 s", Fault::Silence, 30_000),
     ("no port has a carrier for 3 s", Fault::NoCarrier, 3000),
@@ -42,6 +43,11 @@ const TROUBLES: [(&str, Fault, u64); 10] = [
     ("each client cable in turn is out for 8 s", Fault::CablesInTurn, 8000),
     ("all machines stall for 10 s", Fault::AllStall, 10_000),
     ("the owner stalls for 10 s", Fault::OwnerStalls, 10_000),
+    ("the owner stalls for 3 s", Fault::OwnerStalls, 3000),
+    ("the owner stalls for 1 s", Fault::OwnerStalls, 1000),
+    ("the owner's system disk is frozen for 8 s, during a change", Fault::FrozenDisk, 8000),
+    ("the owner and one idle node lose each other for 10 s", Fault::OneLink, 10_000),
+    ("the checked page answers 502 for 30 s", Fault::Backend, 30_000),
 ];
 
 pub(crate) fn run(options: &Options) -> Result<()> {

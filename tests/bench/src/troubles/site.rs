@@ -13,6 +13,7 @@ use wolfpack_lab::netns::Netns;
 use wolfpack_lab::watch::client::Client;
 
 use super::Trouble;
+use super::props::Props;
 
 /// A longer time between two answers is an outage: the client asks every 5 ms.
 const GAP_US: u64 = 100_000;
@@ -30,6 +31,9 @@ pub(super) enum Fault {
     CablesInTurn,
     AllStall,
     OwnerStalls,
+    FrozenDisk,
+    OneLink,
+    Backend,
     /// The owner is cut off from everything, and does not return.
     OwnerLost,
 }
@@ -40,6 +44,7 @@ pub(super) struct Machine {
     pub(super) ns: Netns,
     /// The switch's ends of its private and its public cable.
     pub(super) ports: [String; 2],
+    pub(super) props: Props,
 }
 
 /// A cluster that serves its client.
@@ -48,6 +53,8 @@ pub(super) struct Site<'a> {
     pub(super) switch: &'a Netns,
     pub(super) machines: Vec<Machine>,
     pub(super) client: &'a Client,
+    /// Changes the cluster's configuration, from an idle machine.
+    pub(super) change: &'a dyn Fn(usize) -> Result<()>,
 }
 
 #[derive(Debug)]
@@ -125,6 +132,27 @@ impl Site<'_> {
                 .each_ref()
                 .map(|port| format!("link set {port} down"))
                 .join("\n")),
+            Fault::FrozenDisk => std::thread::scope(|scope| {
+                let frozen = scope.spawn(all[owner].props.freezer(span));
+                sleep(Duration::from_millis(300));
+                (self.change)((owner + 1) % all.len())?;
+                frozen.join().expect("it does not panic")
+            }),
+            Fault::OneLink => {
+                let ports = [&all[owner], &all[usize::from(owner == 0)]]
+                    .map(|m| m.ports.join(", "))
+                    .join(", ");
+                self.switch.nft(&format!(
+                    "table bridge link {{ chain cut {{ type filter hook forward priority 0; iifname {{ {ports} }} oifname {{ {ports} }} drop; }}; }}"
+                ))?;
+                sleep(span);
+                self.switch.nft("delete table bridge link")
+            }
+            Fault::Backend => {
+                all.iter().try_for_each(|m| m.props.answer("502 Bad Gateway"))?;
+                sleep(span);
+                all.iter().try_for_each(|m| m.props.answer("200 OK"))
+            }
             Fault::AllStall => stall(all, span),
             Fault::OwnerStalls => stall(&all[owner..=owner], span),
         }

@@ -73,7 +73,7 @@ pub(super) fn isolate(cluster: &mut Cluster, id: NodeId) {
     }
 }
 
-fn isolate_all(cluster: &mut Cluster) {
+pub(super) fn isolate_all(cluster: &mut Cluster) {
     cluster.ids().into_iter().for_each(|id| isolate(cluster, id));
     reach_witness(cluster, false);
 }
@@ -291,18 +291,21 @@ fn patient_group(cluster: &mut Cluster) {
     moves_from(cluster, id);
 }
 
-/// Two false alarms of a node cost its group a move each. The third one does not.
+/// Two pulled cables of a node cost its group a move each. The third one does not.
 fn patience_is_learned(cluster: &mut Cluster) {
     let id = begin(cluster);
     for _ in 0..2 {
-        cluster.freeze(id, ms(4000), true);
+        isolate(cluster, id);
+        cluster.run_for(ms(4000));
+        heal(cluster);
         moves_from(cluster, id);
         calm(cluster);
         move_to(cluster, id);
     }
     cluster.tally.moves = 0;
-    cluster.freeze(id, ms(5000), true);
-    cluster.run_for(ms(5100));
+    isolate(cluster, id);
+    cluster.run_for(ms(5000));
+    heal(cluster);
     is_kept(cluster, id);
 }
 

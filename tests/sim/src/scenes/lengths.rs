@@ -6,21 +6,26 @@ use wolfpack_core::Input;
 use wolfpack_types::api::Request;
 use wolfpack_types::membership::QuorumType;
 use wolfpack_types::register::Exclusion;
-use wolfpack_types::{Rule, hold};
+use wolfpack_types::{NodeId, Rule, hold};
 
 use super::blips::{
-    ask, begin, calm, heal, is_kept, isolate, moves_from, others, owner, random_blips, set,
+    ask, begin, calm, heal, is_kept, isolate, isolate_all, moves_from, others, owner, random_blips,
+    set,
 };
 use super::{Scene, Start, ms, must};
 use crate::cluster::{Cluster, End};
 use crate::node::name_of;
 
-const fn scene(name: &'static str, about: Rule, play: fn(&mut Cluster)) -> Scene {
+pub(super) const fn scene(name: &'static str, about: Rule, play: fn(&mut Cluster)) -> Scene {
     let (quorum, exclusion) = (QuorumType::Majority, Exclusion::None);
     Scene { name, about, nodes: 3, quorum, exclusion, start: Start::SettledShort, play }
 }
 
-const fn of_two(name: &'static str, exclusion: Exclusion, play: fn(&mut Cluster)) -> Scene {
+pub(super) const fn of_two(
+    name: &'static str,
+    exclusion: Exclusion,
+    play: fn(&mut Cluster),
+) -> Scene {
     Scene {
         nodes: 2,
         quorum: QuorumType::NodeAndDisk,
@@ -36,6 +41,8 @@ pub(super) const ALL: &[Scene] = &[
     scene("short-and-cut-off", Rule::ShortGrant, cut_off),
     scene("long-then-short", Rule::LongestGrant, long_then_short),
     scene("cannot-be-held", Rule::AwaitsLong, cannot_be_held),
+    scene("mixed-blip", Rule::GroupHold, mixed_blip),
+    scene("mixed-cut-off", Rule::LongWait, mixed_cut_off),
     scene("short-blips", Rule::ShortGrant, |cluster| random_blips(cluster, 30)),
     of_two("short-blips-of-two", Exclusion::Reserve, |cluster| random_blips(cluster, 30)),
 ];
@@ -92,4 +99,48 @@ fn cannot_be_held(cluster: &mut Cluster) {
     cluster.run_for(ms(750));
     heal(cluster);
     is_kept(cluster, to);
+}
+
+/// Brings g2, which cannot be held, to the owner of g1.
+fn together(cluster: &mut Cluster) -> NodeId {
+    cluster.only_asked();
+    let id = owner(cluster).expect("a settled cluster runs its group");
+    ask(
+        cluster,
+        id,
+        Request::GroupMove { group: "g2".into(), to: Some(name_of(id)), force: false },
+    );
+    calm(cluster);
+    cluster.run_for(ms(3000));
+    id
+}
+
+/// Both groups outlast what a long lease would, and a longer blip costs only g2.
+fn mixed_blip(cluster: &mut Cluster) {
+    let id = together(cluster);
+    let before = cluster.now;
+    for (blip, kept) in [(1500, 2), (5000, 1)] {
+        isolate_all(cluster);
+        cluster.run_for(ms(blip));
+        heal(cluster);
+        calm(cluster);
+        must(cluster, ms(1), "only what must end has restarted", |c| {
+            c.node(id).machine.runs().filter(|run| run.began < before).count() == kept
+        });
+    }
+}
+
+/// P10.1 sees that g2 waits.
+fn mixed_cut_off(cluster: &mut Cluster) {
+    let id = together(cluster);
+    isolate(cluster, id);
+    for (group, span) in [("g1", 950), ("g2", 1750)] {
+        must(cluster, ms(span), "the group starts elsewhere", |c| {
+            c.nodes
+                .iter()
+                .any(|node| node.id != id && node.machine.runs().any(|run| run.group == group))
+        });
+    }
+    heal(cluster);
+    calm(cluster);
 }

@@ -6,18 +6,20 @@ use wolfpack_vmlab::role_disk::RoleDisk;
 use wolfpack_vmlab::scenario::with_cluster;
 use wolfpack_vmlab::{Debian, roles, wiki};
 
+pub(crate) const PACKAGES: [&str; 8] = [
+    "acl",
+    "busybox-static",
+    "certbot",
+    "cron",
+    "mariadb-server",
+    "nginx",
+    "pebble",
+    "redis-server",
+];
+
 fn play(name: &str, story: &str, steps: &[(&str, &str)]) -> Result<()> {
     let mut options = roles::containers(Debian::Thirteen);
-    options.lab.packages = vec![
-        "acl",
-        "busybox-static",
-        "certbot",
-        "cron",
-        "mariadb-server",
-        "nginx",
-        "pebble",
-        "redis-server",
-    ];
+    options.lab.packages = PACKAGES.into();
     with_cluster(name, options, |cluster| {
         let _disk = RoleDisk::attach(&mut cluster.lab)?;
         cluster.make_with_witness()?;

@@ -2,11 +2,11 @@
 
 use std::net::Ipv4Addr;
 
-use anyhow::{Context, bail, ensure};
+use anyhow::{Context, anyhow, bail, ensure};
 
 use super::Postgresql;
 use crate::engine::Audit;
-use crate::process::output;
+use crate::process::{LoginHangs, output, output_of_login};
 
 /// Begins each row, because the server's warnings are in the output too.
 const FOUND: &str = "found: ";
@@ -43,8 +43,12 @@ impl Postgresql<'_> {
             output(configuration).context(
                 "its configuration has an error, so commits may hang when the standby is lost",
             )?;
-            let rows = output(local).context("the cluster cannot log in again")?;
-            output(standby).context("no standby could log in")?;
+            // A lock could hold up the first alone, and a firewall the second.
+            let (rows, login) = (output(local), output_of_login(standby));
+            let hangs = login.as_ref().is_err_and(anyhow::Error::is::<LoginHangs>);
+            let rows = rows.map_err(|e| if hangs { anyhow!(LoginHangs) } else { e });
+            let rows = rows.context("the cluster cannot log in again")?;
+            login.map_err(|e| anyhow!("no standby could log in: {e:#}"))?;
             ensure!(
                 !unarchived.exists(),
                 "archive_command has refused the files in {}: archive them, and delete that directory",

@@ -16,7 +16,8 @@ use wolfpack_types::monitor::ResourceSpec;
 use wolfpack_types::objects::GroupState;
 
 use crate::kinds::Context;
-use crate::kinds::checked::{HealthCheck, Miss};
+use crate::kinds::checked::HealthCheck;
+use crate::kinds::miss::Miss;
 
 /// Of each server that has been checked: its failures in a row, and why the last one failed.
 pub(super) type Failures = BTreeMap<SocketAddr, (u32, String)>;
@@ -97,11 +98,16 @@ fn ask(
     let Some((scheme, path)) = &check.http else {
         return TcpStream::connect_timeout(&place, p.timeout)
             .map(drop)
-            .map_err(|e| Miss::Failed(e.kind().to_string()));
+            .map_err(|e| Miss::Dead(e.kind().to_string()));
     };
     let probe = Probe::Network(format!("{scheme}://{place}{path}").into());
-    HealthCheck::new(Check { probe, timeout: p.timeout, failures: p.failures }, spec, context, &[])
-        .run()
+    HealthCheck::new(
+        Check { probe, timeout: p.timeout, failures: p.failures, is_lenient: false },
+        spec,
+        context,
+        &[],
+    )
+    .run()
 }
 
 /// Checks all at once. Also returns why a check could not run, which says nothing about its server.
@@ -124,19 +130,20 @@ pub(super) fn round(
         for (address, check) in checks {
             let outcome = check.ok().and_then(|check| check.join().ok());
             let entry = match (
-                outcome.unwrap_or_else(|| Err(Miss::NotRun("its check has no thread".into()))),
+                outcome.unwrap_or_else(|| Err(Miss::Unknown("there is no thread for it".into()))),
                 former.get(&address),
             ) {
                 (Ok(()), _) => (0, String::new()),
-                // The first reason stays, because each new one is written to the database.
-                (Err(Miss::Failed(_)), Some(down)) if down.0 >= p.failures => down.clone(),
-                (Err(Miss::Failed(why)), known) => {
-                    (known.map_or(u32::MAX, |(count, _)| count + 1), format!("{why:.200}"))
-                }
-                (Err(Miss::NotRun(fault)), known) => {
-                    trouble = Some(fault.0);
+                (Err(Miss::Unknown(why)), known) => {
+                    trouble = Some(format!("its check cannot run: {why}"));
                     known.cloned().unwrap_or_default()
                 }
+                // The first reason stays, because each new one is written to the database.
+                (Err(_), Some(down)) if down.0 >= p.failures => down.clone(),
+                (Err(miss), known) => (
+                    known.map_or(u32::MAX, |(count, _)| count + 1),
+                    format!("{:.200}", miss.into_reason()),
+                ),
             };
             all.insert(address, entry);
         }

@@ -1,0 +1,126 @@
+//! How much patience a group has (P13, H16): what is set, or else what false alarms and the cost of its
+//! start suggest. False alarms are kept in the tree, so that every leader learns from them.
+
+use std::time::Duration;
+
+use wolfpack_types::objects::Group;
+use wolfpack_types::policy::{PATIENCE, POLICIES_KEY};
+use wolfpack_types::tree::TreeValue;
+use wolfpack_types::update::Update;
+use wolfpack_types::{GroupId, NodeId, NodeInc, Rule, VersionRange, millis};
+
+use super::patience::set;
+use crate::context::Context;
+use crate::database::Database;
+
+/// A longer silence is an outage, not a false alarm.
+const ALARM_MAX: Duration = Duration::from_secs(10);
+/// Of a node's alarms only the longest count, so only so many are stored.
+const ALARMS_MAX: usize = 8;
+/// A start that takes this long, like the boot of a guest, earns the patience of [`ALARM_MAX`].
+const COSTLY_START: Duration = Duration::from_mins(1);
+
+/// A key that has, by the number of each node, its alarms as wall clock and length in milliseconds.
+#[derive(Clone, Copy)]
+struct Alarms {
+    key: &'static str,
+    kept: Duration,
+}
+
+const SILENCES: Alarms = Alarms { key: "FalseAlarms", kept: Duration::from_hours(7 * 24) };
+/// Hosts may be updated only once a quarter.
+const STALLS: Alarms = Alarms { key: "Stalls", kept: Duration::from_hours(100 * 24) };
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(crate) enum PatienceCause {
+    Setting,
+    Silences,
+    Stall(NodeId),
+    CostlyStart,
+}
+
+/// The update that stores a false alarm, if the return of `who` ends one and this node leads.
+pub(crate) fn false_alarm(
+    cx: &Context<'_>,
+    who: NodeInc,
+    length: Duration,
+    stood_still: bool,
+) -> Option<Update> {
+    let (view, level) = (cx.view()?, cx.database.functional_level());
+    let alone = cx.membership.reprieve.doubted.is_none_or(|at| at < cx.now.before(length));
+    let records = view.leader() == cx.config.me.node && level >= VersionRange::THIRD;
+    if !alone || !records || view.has(who) || length > ALARM_MAX {
+        return None;
+    }
+    let is_stall =
+        stood_still && level >= VersionRange::FOURTH && cx.config.rules.holds(Rule::StallTeaches);
+    let (kind, wall_ms) = (if is_stall { STALLS } else { SILENCES }, cx.clock.wall_ms(cx.now));
+    let mut alarms = cx.database.alarms(kind, who.node, wall_ms);
+    alarms.truncate(ALARMS_MAX - 1);
+    alarms.push((millis(length), wall_ms));
+    let texts = alarms.iter().map(|(ms, at)| format!("{at} {ms}")).collect();
+    Some(set(kind.key, who.node, TreeValue::MultiSz(texts)))
+}
+
+impl Database {
+    /// The patience that is set for a group, or for the cluster if `group` is none.
+    pub(crate) fn configured_patience(&self, group: Option<GroupId>) -> Option<Duration> {
+        let key = group.map_or_else(|| POLICIES_KEY.into(), |id| format!("{POLICIES_KEY}/{id}"));
+        match self.content(&key, PATIENCE) {
+            Some(TreeValue::Dword(ms)) => Some(Duration::from_millis((*ms).into())),
+            _ => None,
+        }
+    }
+
+    /// For how long after its last heartbeat `node` keeps a group.
+    pub(crate) fn patience(&self, group: &Group, node: NodeId, wall_ms: u64) -> Duration {
+        self.patience_with_cause(group, node, wall_ms)
+            .map_or(Duration::ZERO, |(patience, _)| patience)
+    }
+
+    pub(crate) fn patience_with_cause(
+        &self,
+        group: &Group,
+        node: NodeId,
+        wall_ms: u64,
+    ) -> Option<(Duration, PatienceCause)> {
+        if let Some(set) =
+            self.configured_patience(Some(group.id)).or_else(|| self.configured_patience(None))
+        {
+            return Some((set, PatienceCause::Setting));
+        }
+        let learned = |kind, node, rank: usize| {
+            self.alarms(kind, node, wall_ms)
+                .get(rank)
+                .map(|&(ms, _)| Duration::from_millis(ms) * 3 / 2)
+        };
+        // The second longest: one pulled cable teaches nothing.
+        let silences = learned(SILENCES, node, 1).map(|span| (span, PatienceCause::Silences));
+        if self.functional_level() < VersionRange::FOURTH {
+            return silences;
+        }
+        let stalls = self
+            .active_nodes()
+            .filter_map(|n| Some((learned(STALLS, n.id, 0)?, PatienceCause::Stall(n.id))));
+        let start =
+            self.guest_of(group.id).map(|_| COSTLY_START).or_else(|| self.slow_start(group.id));
+        let cost = start.map(|start| (start.min(COSTLY_START) / 6, PatienceCause::CostlyStart));
+        // No wait would save a group that cannot be held.
+        silences.max(stalls.chain(cost).max().filter(|_| self.not_held(group).next().is_none()))
+    }
+
+    /// Length and time of a node's recent false alarms, the longest first.
+    fn alarms(&self, kind: Alarms, node: NodeId, wall_ms: u64) -> Vec<(u64, u64)> {
+        let Some(TreeValue::MultiSz(texts)) = self.content(kind.key, &node.to_string()) else {
+            return Vec::new();
+        };
+        let read = |text: &String| {
+            let (at, ms) = text.split_once(' ')?;
+            Some((ms.parse::<u64>().ok()?.min(millis(ALARM_MAX)), at.parse::<u64>().ok()?))
+        };
+        let recent = |&(_, at): &(u64, u64)| wall_ms.abs_diff(at) < millis(kind.kept);
+        let mut alarms: Vec<_> = texts.iter().filter_map(read).filter(recent).collect();
+        alarms.sort_unstable_by(|a, b| b.cmp(a));
+        alarms
+    }
+}
