@@ -2,11 +2,11 @@
 
 use std::net::Ipv4Addr;
 
-use anyhow::{Context, anyhow, bail, ensure};
+use anyhow::{Context, bail, ensure};
 
 use super::Postgresql;
 use crate::engine::Audit;
-use crate::process::{LoginHangs, output, output_of_login};
+use crate::process::{output, output_of_login};
 
 /// Begins each row, because the server's warnings are in the output too.
 const FOUND: &str = "found: ";
@@ -43,12 +43,11 @@ impl Postgresql<'_> {
             output(configuration).context(
                 "its configuration has an error, so commits may hang when the standby is lost",
             )?;
-            // A lock could hold up the first alone, and a firewall the second.
-            let (rows, login) = (output(local), output_of_login(standby));
-            let hangs = login.as_ref().is_err_and(anyhow::Error::is::<LoginHangs>);
-            let rows = rows.map_err(|e| if hangs { anyhow!(LoginHangs) } else { e });
+            let login = output(standby);
+            // If a standby gets in, only the query hangs, perhaps for a lock.
+            let rows = if login.is_ok() { output(local) } else { output_of_login(local) };
             let rows = rows.context("the cluster cannot log in again")?;
-            login.map_err(|e| anyhow!("no standby could log in: {e:#}"))?;
+            login.context("no standby could log in")?;
             ensure!(
                 !unarchived.exists(),
                 "archive_command has refused the files in {}: archive them, and delete that directory",
