@@ -106,6 +106,8 @@ fn witness_machine(stage: &mut Stage<'_>) -> Result<f64> {
 }
 
 fn lose_standby(stage: &mut Stage<'_>, owner: &str, standby: &str) -> Result<f64> {
+    // Otherwise the lead would follow the group.
+    stage.command("a", &["quorum", "move", "--to", "a"])?;
     if owner != "a" {
         stage.move_group(owner)?;
     }
