@@ -68,13 +68,15 @@ for lock; do if [ "$(sed -n 2p "$lock" 2> /dev/null)" -ef . ]; then release "$lo
 /// standby.
 const REWIND: &str = r#"cd "$PGDATA"; rm -f standby.signal recovery.signal; exec "$@""#;
 /// A standby that has diverged streams the end of the common history again and again, which does not count.
+/// The replay's position is read first: read later, it could overtake the receiver's on a healthy standby.
 const STATE: &str = "SELECT concat_ws(E'\\n', 'standby:' || pg_is_in_recovery(), \
     'waits:' || current_setting('synchronous_standby_names'), 'commit:' || current_setting('synchronous_commit'), \
-    'position:' || CASE WHEN pg_is_in_recovery() THEN pg_last_wal_replay_lsn() ELSE pg_current_wal_flush_lsn() END, \
+    'position:' || CASE WHEN pg_is_in_recovery() THEN replayed ELSE pg_current_wal_flush_lsn() END, \
     CASE WHEN pg_is_in_recovery() THEN 'paused:' || pg_is_wal_replay_paused() END, \
-    (SELECT 'receiver:' || pid || E'\\nlag:' || greatest(latest_end_lsn - pg_last_wal_replay_lsn(), 0) \
-        FROM pg_stat_wal_receiver WHERE status = 'streaming' AND latest_end_lsn < pg_last_wal_replay_lsn() IS NOT TRUE), \
-    (SELECT string_agg(application_name || ':' || state, E'\\n') FROM pg_stat_replication WHERE state = 'streaming'))";
+    (SELECT 'receiver:' || pid || E'\\nlag:' || greatest(latest_end_lsn - replayed, 0) \
+        FROM pg_stat_wal_receiver WHERE status = 'streaming' AND latest_end_lsn < replayed IS NOT TRUE), \
+    (SELECT string_agg(application_name || ':' || state, E'\\n') FROM pg_stat_replication WHERE state = 'streaming')) \
+    FROM pg_last_wal_replay_lsn() AS replayed";
 /// Between two looks at the settings and slots, unless the wishes have changed.
 const UPKEEP: Duration = Duration::from_secs(2);
 /// A reader whose lock holds up the replay holds up the promotion.
