@@ -121,6 +121,12 @@ fn allowed(cx: &Context<'_>) -> Length {
     }
     let mine =
         database.groups.values().filter(|g| g.owner == Some(me) && g.wanted == Wanted::Online);
+    // Only a long lease takes such a group through the next stall.
+    if database.after_stalls(cx.clock.wall_ms(cx.now)).is_some()
+        && mine.clone().any(|g| database.not_held(g).next().is_some())
+    {
+        return Length::Resource;
+    }
     let mut patience =
         mine.map(|g| database.patience(g, me.node, cx.clock.wall_ms(cx.now))).peekable();
     let long = cx.config.times.lease + cx.config.times.margin;

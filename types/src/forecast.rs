@@ -38,7 +38,7 @@ pub struct Forecast {
     /// Groups that would go offline to make room, each with the group that needs it.
     #[serde(default)]
     pub preempted: BTreeMap<String, String>,
-    /// Why the node would stop all its resources, not hold them, if it only lost its lease for a
+    /// Why the node would stop some groups, not hold them, if it only lost its lease for a
     /// moment: one clause for each resource.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub not_held: Vec<String>,

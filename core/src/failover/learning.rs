@@ -84,29 +84,45 @@ impl Database {
         node: NodeId,
         wall_ms: u64,
     ) -> Option<(Duration, PatienceCause)> {
-        if let Some(set) =
-            self.configured_patience(Some(group.id)).or_else(|| self.configured_patience(None))
-        {
-            return Some((set, PatienceCause::Setting));
+        let own = self.patience_with_networks(group, node, wall_ms);
+        let is_set = matches!(own, Some((_, PatienceCause::Setting)));
+        if is_set || self.functional_level() < VersionRange::FOURTH {
+            return own;
         }
-        let learned = |kind, node, rank: usize| {
-            self.alarms(kind, node, wall_ms)
-                .get(rank)
-                .map(|&(ms, _)| Duration::from_millis(ms) * 3 / 2)
-        };
-        // The second longest: one pulled cable teaches nothing.
-        let silences = learned(SILENCES, node, 1).map(|span| (span, PatienceCause::Silences));
-        if self.functional_level() < VersionRange::FOURTH {
-            return silences;
-        }
-        let stalls = self
-            .active_nodes()
-            .filter_map(|n| Some((learned(STALLS, n.id, 0)?, PatienceCause::Stall(n.id))));
         let start =
             self.guest_of(group.id).map(|_| COSTLY_START).or_else(|| self.slow_start(group.id));
         let cost = start.map(|start| (start.min(COSTLY_START) / 6, PatienceCause::CostlyStart));
         // No wait would save a group that cannot be held.
-        silences.max(stalls.chain(cost).max().filter(|_| self.not_held(group).next().is_none()))
+        own.max(
+            self.after_stalls(wall_ms).max(cost).filter(|_| self.not_held(group).next().is_none()),
+        )
+    }
+
+    /// The part of a group's patience that also applies while its clients' network is lost.
+    pub(crate) fn patience_with_networks(
+        &self,
+        group: &Group,
+        node: NodeId,
+        wall_ms: u64,
+    ) -> Option<(Duration, PatienceCause)> {
+        let set =
+            self.configured_patience(Some(group.id)).or_else(|| self.configured_patience(None));
+        // The second longest: one pulled cable teaches nothing.
+        set.map(|set| (set, PatienceCause::Setting))
+            .or_else(|| Some((self.learned(SILENCES, node, 1, wall_ms)?, PatienceCause::Silences)))
+    }
+
+    /// The patience that the stalls of all nodes suggest.
+    pub(crate) fn after_stalls(&self, wall_ms: u64) -> Option<(Duration, PatienceCause)> {
+        self.active_nodes()
+            .filter_map(|n| {
+                Some((self.learned(STALLS, n.id, 0, wall_ms)?, PatienceCause::Stall(n.id)))
+            })
+            .max()
+    }
+
+    fn learned(&self, kind: Alarms, node: NodeId, rank: usize, wall_ms: u64) -> Option<Duration> {
+        self.alarms(kind, node, wall_ms).get(rank).map(|&(ms, _)| Duration::from_millis(ms) * 3 / 2)
     }
 
     /// Length and time of a node's recent false alarms, the longest first.

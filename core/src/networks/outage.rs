@@ -136,7 +136,9 @@ impl Outages {
         networks.first()?;
         let random = random_for(cx.now.0, group.id);
         let (to, decision) = nodes.choose(group, Need::Loss { from }, random).ok()?;
-        let patience = database.patience(group, from, cx.clock.wall_ms(cx.now));
+        let patience = database
+            .patience_with_networks(group, from, cx.clock.wall_ms(cx.now))
+            .map_or(Duration::ZERO, |(patience, _)| patience);
         let is_over = |o: &Outage| cx.now >= o.begun + patience && o.may_leave_for(to, cx.now);
         let helps = |name: &String| self.all.get(name).is_some_and(is_over);
         let network =

@@ -30,6 +30,8 @@ const PAUSE: (Duration, Duration) = (Duration::from_millis(20), Duration::from_s
 const LENIENT_MAX: Duration = Duration::from_secs(19);
 /// The least time for a cure to work.
 const CURE: Duration = Duration::from_secs(30);
+/// A later start has another cause than the check that failed here.
+const CURE_KEPT: Duration = Duration::from_hours(2);
 
 /// The action that carries out a resource's check.
 pub(super) struct HealthCheck {
@@ -128,7 +130,14 @@ impl HealthCheck {
     fn note(&self, cure: Option<Cure>) {
         let mut all = lock(&self.context.cures);
         all.remove(&self.resource);
-        all.extend(self.late.and(cure).map(|cure| (self.resource, cure)));
+        all.extend(self.late.and(cure).map(|cure| (self.resource, (cure, boottime()))));
+    }
+
+    /// The cure that a start at this moment is.
+    fn due_cure(&self) -> Option<Cure> {
+        let noted = lock(&self.context.cures).get(&self.resource).copied();
+        let recent = noted.filter(|&(_, at)| boottime() < at + CURE_KEPT).map(|(cure, _)| cure);
+        recent.or_else(|| self.has_moved.then_some(Cure::Last))
     }
 }
 
@@ -141,6 +150,7 @@ pub(super) fn with(
         inner,
         check,
         starting: None,
+        was_running: false,
         failures: 0,
         warning: Warning::default(),
         cure: None,
@@ -155,6 +165,8 @@ struct Checked {
     check: HealthCheck,
     /// Since when its first pass is awaited.
     starting: Option<Instant>,
+    /// The start only attaches to the application.
+    was_running: bool,
     /// In a row.
     failures: u32,
     warning: Warning,
@@ -181,8 +193,7 @@ fn stays(why: &str) -> String {
 impl ResourceType for Checked {
     fn online(&mut self, mode: OnlineMode, authority: &dyn Authority) -> Result<(), Fault> {
         (self.starting, self.failures, self.warning, self.verdict) = Default::default();
-        let tried = lock(&self.check.context.cures).get(&self.check.resource).copied();
-        self.cure = tried.or_else(|| self.check.has_moved.then_some(Cure::Last));
+        (self.cure, self.was_running) = (self.check.due_cure(), mode == OnlineMode::Restore);
         let usable = launch::startable(&launch::place(&self.check.action.program));
         // What runs already is not stopped for the sake of its check.
         self.unfit = usable.is_err() && mode != OnlineMode::Restore;
@@ -202,6 +213,11 @@ impl ResourceType for Checked {
             Ok(()) | Err(Miss::Unwell(_)) => {
                 (self.starting, self.start_took) = (None, waited);
                 return self.has_answered(result).map(|()| Progress::Done);
+            }
+            // The pending timeout would end an application against which nothing speaks.
+            Err(Miss::Unknown(_) | Miss::Busy(_)) if self.was_running => {
+                self.starting = None;
+                return self.warning.judge(result).map(|()| Progress::Done);
             }
             Err(miss) => miss,
         };

@@ -87,7 +87,7 @@ pub(crate) struct Context {
     /// Agents that were asked what they are.
     pub(crate) agents: Agents,
     /// What was tried for resources whose lenient check has failed. It outlasts their restarts.
-    pub(crate) cures: Mutex<BTreeMap<ResourceId, checked::Cure>>,
+    pub(crate) cures: Mutex<BTreeMap<ResourceId, (checked::Cure, Instant)>>,
 }
 
 impl Context {
