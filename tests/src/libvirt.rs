@@ -15,12 +15,14 @@ use crate::process::Background;
 use crate::replicated::run;
 use crate::scenarios::Stage;
 
-/// `$0` is the node's directory, and `$1` its number. libvirt waits until an ended QEMU is reaped, which the
-/// first process of a container may do only after seconds.
-const LIBVIRTD: &str = r#"for dir in /etc/libvirt /var/lib/libvirt /var/cache/libvirt /var/log/libvirt; do
+/// `$0` is the node's directory.
+const MOUNTS: &str = "mount --bind $0/root/run /run
+for dir in /etc/libvirt /var/lib/libvirt /var/cache/libvirt /var/log/libvirt /var/backups; do
   mkdir -p $dir $0/libvirt$dir; mount --bind $0/libvirt$dir $dir
-done
-(cat /etc/passwd; echo libvirt-qemu:x:64055:64055::/:/bin/false) > /run/passwd; mount --bind /run/passwd /etc/passwd
+done";
+/// `$1` is the node's number. libvirt waits until an ended QEMU is reaped, which the first process of a container
+/// may do only after seconds.
+const LIBVIRTD: &str = r#"(cat /etc/passwd; echo libvirt-qemu:x:64055:64055::/:/bin/false) > /run/passwd; mount --bind /run/passwd /etc/passwd
 (cat /etc/group; echo libvirt-qemu:x:64055:) > /run/group; mount --bind /run/group /etc/group
 printf '%s\n' 'security_driver="none"' 'user="root"' 'group="root"' remember_owner=0 'cgroup_controllers=[]' \
   'namespaces=[]' 'stdio_handler="file"' > /etc/libvirt/qemu.conf
@@ -121,9 +123,7 @@ impl Hosts {
         let (node, script) =
             (lab.node(name), if program == "libvirtd" { LIBVIRTD } else { "exec $2 --config $3" });
         let mut command = node.netns()?.command("unshare")?;
-        command
-            .args(["-mu", "sh", "-ec", &format!("mount --bind $0/root/run /run\n{script}")])
-            .arg(node.dir());
+        command.args(["-mu", "sh", "-ec", &format!("{MOUNTS}\n{script}")]).arg(node.dir());
         command
             .arg(node.host().to_string())
             .arg(lab.binaries.directory().join(program))

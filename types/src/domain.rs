@@ -39,6 +39,8 @@ pub struct Domain {
 pub struct Disk {
     /// None: QEMU reaches it over the network.
     pub path: Option<String>,
+    /// Such as `vda`.
+    pub target: String,
     pub format: String,
     /// The host keeps its blocks in memory.
     pub is_cached: bool,
@@ -62,8 +64,12 @@ fn wrong(node: Node<'_, '_>, why: &str) -> String {
 
 impl Domain {
     /// # Errors
-    /// What is wrong, and in which line.
-    pub fn parse(text: &str) -> Result<Self, String> {
+    /// The text is no XML, or too large.
+    pub fn check_form(text: &str) -> Result<(), String> {
+        Self::document(text).map(drop)
+    }
+
+    fn document(text: &str) -> Result<Document<'_>, String> {
         if !text.trim_start_matches('\u{feff}').trim_start().starts_with('<') {
             return Err("expected the XML itself, as 'virsh dumpxml --inactive' prints it".into());
         }
@@ -75,7 +81,13 @@ impl Domain {
                 BYTES_MAX >> 10
             ));
         }
-        let document = Document::parse(text).map_err(|e| e.to_string())?;
+        Document::parse(text).map_err(|e| e.to_string())
+    }
+
+    /// # Errors
+    /// What is wrong, and in which line.
+    pub fn parse(text: &str) -> Result<Self, String> {
+        let document = Self::document(text)?;
         let root = document.root_element();
         let hypervisor = root
             .attribute("type")
@@ -83,8 +95,12 @@ impl Domain {
         let hypervisor =
             hypervisor.ok_or_else(|| wrong(root, "expected <domain type='kvm'> or type='qemu'"))?;
         let name = child(root, "name").filter(|name| name.text().is_some_and(valid_name));
-        let name = name
-            .ok_or_else(|| wrong(root, "it needs a <name> of letters, digits, '-', '_' and '.'"))?;
+        let name = name.ok_or_else(|| {
+            wrong(
+                root,
+                "it needs a <name> of letters, digits, '-', '_' and '.'; see 'virsh domrename'",
+            )
+        })?;
         let os = child(root, "os").ok_or_else(|| wrong(root, "it needs <os>"))?;
         let mut domain = Self {
             text: text.into(),
@@ -141,12 +157,14 @@ impl Domain {
             {
                 let tuning =
                     child(device, "driver").into_iter().flat_map(|driver| driver.attributes());
-                let tuning = tuning.filter(|a| !["name", "type", "cache"].contains(&a.name()));
+                let tuning = tuning
+                    .filter(|a| !["name", "type", "cache", "copy_on_read"].contains(&a.name()));
                 let rest = device.children().filter(|n| {
                     !["driver", "source", "backingStore", "auth"].contains(&n.tag_name().name())
                 });
                 self.disks.push(Disk {
                     path,
+                    target: setting(device, "target", "dev").unwrap_or_default().into(),
                     format: setting(device, "driver", "type").unwrap_or("raw").into(),
                     is_cached: !matches!(
                         setting(device, "driver", "cache"),
@@ -159,7 +177,7 @@ impl Domain {
             }
             ("disk", _) => {
                 return Err(
-                    "the disk needs the type file or block with an absolute path, or network",
+                    "the disk needs the type file or block with an absolute path, or network; 'virsh vol-path' prints that of a volume",
                 );
             }
             _ => {}

@@ -14,6 +14,10 @@ pub const RECORD_VALUE: &str = "Record";
 pub const PROGRESS_VALUE: &str = "Progress";
 /// What the running guest needs of another node. Only `wolfpack-guests` reads it.
 pub const NEEDS_VALUE: &str = "Needs";
+/// The [`Pace`] of a migration.
+pub const PACE_VALUE: &str = "Pace";
+/// Why another node would not start the guest as it runs now, or null.
+pub const TROUBLE_VALUE: &str = "Trouble";
 
 #[must_use]
 pub fn key(resource: impl fmt::Display) -> String {
@@ -83,12 +87,26 @@ impl fmt::Display for Way {
     }
 }
 
+/// How hard a migration must work to catch up with its guest.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize, JsonSchema)]
+pub struct Pace {
+    /// Each round copies the memory that has changed during the one before.
+    pub round: u32,
+    /// How much of the guest's processor time is withheld, in percent.
+    pub throttle: u32,
+}
+
 /// The virtual machine of a group.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct GuestStatus {
     pub resource: String,
     /// During a migration: how much of its memory is copied, in percent.
     pub progress: Option<u8>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pace: Option<Pace>,
+    /// Why another node would not start the guest as it runs now.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub trouble: Option<String>,
     /// Why its last migration has failed.
     pub failure: Option<String>,
     /// The move under way was requested, and is not the cluster's own idea.

@@ -16,7 +16,7 @@ pub const KEY: &str = "ClusterJobs";
 pub const ORDER_VALUE: &str = "Order";
 /// The number of a job that is to stop.
 pub const CANCEL_VALUE: &str = "Cancel";
-pub const ORDER_BYTES_MAX: usize = 16 << 10;
+pub const ORDER_BYTES_MAX: usize = 48 << 10;
 /// With a job's number: its [`Summary`], from its failure until somebody acts.
 pub const FAILED_PREFIX: &str = "Failed-";
 /// In a job's key: its steps. Only `wolfpack-jobs` reads them.

@@ -87,6 +87,8 @@ pub fn of_third_level(properties: &Given) -> Option<&String> {
 pub fn of_fourth_level<'a>(kind: &str, properties: &'a Given) -> Option<&'a String> {
     properties.keys().find(|name| {
         kind == replica::NAME && replica::LIVE.contains(&name.as_str())
+            || kind == virtual_machine::NAME
+                && virtual_machine::OF_FOURTH_LEVEL.contains(&name.as_str())
             || *name == crate::health::CHECK && crate::health::is_lenient(properties)
     })
 }

@@ -190,6 +190,12 @@ pub enum Rule {
     GuestOwn,
     /// A planned move waits for the guest (P15, V4).
     GuestWaits,
+    /// Saved memory goes back only if the guest has not run since (P15, V5).
+    GuestReturns,
+    /// An image that was replaced under the running guest is never booted (P15, V6).
+    GuestImages,
+    /// Nothing is booted while the record announces a change of images (P15, V6).
+    GuestSwitch,
     /// A grant has the length of the heartbeat that it acknowledges (P13, H8).
     ShortGrant,
     /// A voter remembers the grant that ends last, not the newest one (P13, H8).
@@ -222,7 +228,7 @@ pub enum Rule {
 
 impl Rule {
     /// All of them, for the simulator's table of mutants.
-    pub const EVERY: [Self; 103] = [
+    pub const EVERY: [Self; 106] = [
         Self::Mask,
         Self::MaskBeforePromise,
         Self::Drift,
@@ -312,6 +318,9 @@ impl Rule {
         Self::GuestSent,
         Self::GuestOwn,
         Self::GuestWaits,
+        Self::GuestReturns,
+        Self::GuestImages,
+        Self::GuestSwitch,
         Self::ShortGrant,
         Self::LongestGrant,
         Self::AsksLong,

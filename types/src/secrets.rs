@@ -82,6 +82,7 @@ fn is_private_key(key: &str, name: &str) -> bool {
 pub fn is_secret_value(key: &str, name: &str) -> bool {
     is_private_key(key, name)
         || (key.starts_with(crate::replica::KEY) && name == crate::replica::PASSWORD_VALUE)
+        || key.starts_with(crate::guest::KEY)
         || (key.starts_with(MIRRORS_KEY) && name == PLAN_VALUE)
         || (key.starts_with(notify::KEY)
             && [notify::CHANNEL_VALUE, notify::OPTIONS_VALUE].contains(&name))

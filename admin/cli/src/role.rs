@@ -78,8 +78,8 @@ pub(crate) struct Create {
     /// A free address for its clients
     #[arg(long, value_name = "IP/PREFIX")]
     address: Option<String>,
-    /// Of a virtual machine: its definition, as 'virsh dumpxml --inactive' prints it
-    #[arg(long, value_name = "FILE")]
+    /// Of a virtual machine: its name in libvirt, or a file with its definition; default: the group's name
+    #[arg(long, value_name = "NAME|FILE")]
     domain: Option<PathBuf>,
     /// The network of that address; default: the one whose subnet has it
     #[arg(long)]
@@ -216,9 +216,15 @@ impl Moving {
 impl Create {
     fn order(&self) -> Result<NewRole, Failure> {
         let mut order = self.moving.order()?;
-        if let Some(file) = &self.domain {
+        let name =
+            self.domain.as_ref().filter(|given| !given.is_file()).and_then(|given| given.to_str());
+        if let Some(name) =
+            name.filter(|name| !name.contains('/') && !name.to_lowercase().ends_with(".xml"))
+        {
+            order.parameters.insert("domain".into(), name.into());
+        } else if let Some(file) = &self.domain {
             let text = text_file::read(file)?;
-            Domain::parse(&text).map_err(|why| {
+            Domain::check_form(&text).map_err(|why| {
                 Failure::new(Exit::Invalid, format!("{}: {}", file.display(), clean(&why)), "")
             })?;
             order.parameters.insert("domain".into(), text.into());

@@ -1,14 +1,19 @@
 //! What keeps a virtual machine from moving, and how far its migration is.
 
 use wolfpack_types::api::GroupStatus;
-use wolfpack_types::guest::Way;
+use wolfpack_types::guest::{Pace, Way};
 
 use crate::problems::{Code, Problem};
 
 /// None: it is not migrating.
 #[must_use]
 pub fn progress(g: &GroupStatus) -> Option<String> {
-    Some(format!("{} % of its memory is copied", g.guest.as_ref()?.progress?))
+    let guest = g.guest.as_ref()?;
+    let mut text = format!("{} % of its memory is copied", guest.progress?);
+    let Pace { round, throttle } = guest.pace.unwrap_or_default();
+    text.extend((round > 1).then(|| format!(" in round {round}")));
+    text.extend((throttle > 0).then(|| format!(", and it is slowed down by {throttle} %")));
+    Some(text)
 }
 
 /// Why a move that is still wanted has not happened.
@@ -19,20 +24,33 @@ pub fn stuck(g: &GroupStatus) -> Option<String> {
 }
 
 pub(crate) fn problems(g: &GroupStatus) -> impl Iterator<Item = Problem> {
-    let unfit = g.guest.iter().flat_map(|guest| &guest.ways).filter_map(|(node, way)| {
-        let Way::Impossible(why) = way else { return None };
-        let what = format!("node {node} cannot take the guest of group '{}': {why}", g.name);
-        Some(
-            Code::GuestUnfit
-                .warning(
-                    &[&g.name, node],
-                    what,
-                    "correct it there; that is noticed within a minute",
-                )
-                .explained_by(node),
+    let unprotected = g.guest.iter().flat_map(|guest| &guest.trouble).map(|why| {
+        let what = format!("the guest of group '{}' could not fail over as it runs: {why}", g.name);
+        Code::GuestUnprotected.error(
+            &[&g.name],
+            what,
+            "correct that on its owner; the guest keeps running",
         )
     });
-    unfit.chain(stuck(g).map(|what| {
+    let unfit = g
+        .guest
+        .iter()
+        .filter(|guest| guest.trouble.is_none())
+        .flat_map(|guest| &guest.ways)
+        .filter_map(|(node, way)| {
+            let Way::Impossible(why) = way else { return None };
+            let what = format!("node {node} cannot take the guest of group '{}': {why}", g.name);
+            Some(
+                Code::GuestUnfit
+                    .warning(
+                        &[&g.name, node],
+                        what,
+                        "correct it there; that is noticed within a minute",
+                    )
+                    .explained_by(node),
+            )
+        });
+    unprotected.chain(unfit).chain(stuck(g).map(|what| {
         Code::GuestStuck.warning(
             &[&g.name],
             what,

@@ -41,6 +41,19 @@ pub(crate) enum Script {
     Database(Task),
     /// From functional level 4.
     Role(Chore),
+    Guest(GuestTask),
+}
+
+/// The tasks of `wolfpack-guests job`.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) enum GuestTask {
+    Describe,
+    Copy,
+    Stop,
+    CheckOut,
+    CopyOut,
+    GiveBack,
 }
 
 /// The functions of `scripts/role.sh`.
@@ -106,13 +119,17 @@ impl Script {
             Self::Update => include_str!("scripts/update.sh"),
             Self::Install => "reload_units",
             Self::Database(task) => &task.text(),
+            Self::Guest(task) => &format!("guest_task {}", serde_json::json!(task)),
             Self::Role(chore) => &[include_str!("scripts/role.sh"), chore.function()].concat(),
         };
         [include_str!("scripts/common.sh"), include_str!("scripts/pass.sh"), own].concat()
     }
 
     pub(crate) const fn prints_facts(self) -> bool {
-        matches!(self, Self::Inspect | Self::Role(Chore::Versions))
+        matches!(
+            self,
+            Self::Inspect | Self::Role(Chore::Versions) | Self::Guest(GuestTask::Describe)
+        )
     }
 
     /// What it works on: all of the job's role, or what enters or leaves the group on this node.
@@ -144,6 +161,7 @@ impl Script {
             | Self::FinishCopy
             | Self::CopyImage
             | Self::Download
+            | Self::Guest(GuestTask::Describe | GuestTask::Copy | GuestTask::Stop)
             | Self::Role(Chore::CopyOut) => true,
             Self::Database(task) => task.may_be_killed(),
             _ => false,

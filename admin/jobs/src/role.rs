@@ -11,6 +11,7 @@ mod draft;
 mod expand;
 pub mod file;
 mod fitness;
+mod guest;
 mod moving;
 mod neighbours;
 mod parts;
@@ -67,7 +68,7 @@ pub struct Instance {
     #[serde(default)]
     read_address: String,
     #[serde(default)]
-    is_guest: bool,
+    pub(crate) is_guest: bool,
     /// Content by path, for every node.
     pub files: BTreeMap<String, String>,
     pub(crate) scripts: Scripts,
@@ -280,6 +281,7 @@ pub(crate) fn decide(s: &ClusterStatus, job: &mut Job) -> Result<(), String> {
     let entering = role.beyond(job.former.as_ref());
     let mut problems = fitness::differences(&role.whole(), &job.facts);
     problems.extend(disk::problems(s, &entering, &wish, &job.facts));
+    problems.extend(guest::problems(s, &entering, &wish, &job.facts));
     problems.extend(neighbours::problems(s, &entering, &wish, job));
     if !problems.is_empty() {
         return Err(format!("nothing was changed:\n{}", problems.join("\n")));

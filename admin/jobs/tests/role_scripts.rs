@@ -179,7 +179,7 @@ fn samba_gets_a_share_only_if_it_has_none() {
 #[test]
 fn the_advice_to_undefine_a_guest_keeps_its_tpm() {
     let refusal = run("virtual-machine", "verify", "guest=erp; virsh() { :; }").unwrap_err();
-    let page = fs::read_to_string(roles().join("../docs/virtual-machines.md")).unwrap();
+    let page = fs::read_to_string(roles().join("../docs/install.md")).unwrap();
     for text in [refusal, page] {
         assert!(text.contains("virsh undefine --keep-nvram --keep-tpm erp"), "{text}");
     }

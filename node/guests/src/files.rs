@@ -4,7 +4,10 @@ use std::fs::{self, DirBuilder, File, TryLockError};
 use std::io;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
 use wolfpack_diskarb::gate::stand_in;
 use wolfpack_os::replace_file;
 use wolfpack_types::domain::Domain;
@@ -13,6 +16,17 @@ use wolfpack_types::domain::Domain;
 pub const DAEMON: &str = "daemon";
 /// The ending of the file that says why a migration has just failed. The monitor makes a warning of it.
 pub const FAILURE: &str = "failure";
+/// The ending of the file that exists from the end of a receipt until the guest runs.
+pub const UNRESUMED: &str = "unresumed";
+/// Its ending from then until the next start.
+pub const RESUMED: &str = "resumed";
+/// The ending of the file with the path of the saved memory, and of the one that exists if that is another node's.
+pub const MEMORY: &str = "memory";
+pub const FOREIGN: &str = "foreign";
+/// The ending of the file that exists while QEMU waits for a record of its images.
+const HALTED: &str = "halted";
+/// For how long it waits at most.
+pub const HALT_MAX: Duration = Duration::from_secs(10);
 
 #[derive(Clone, Debug)]
 pub struct Files {
@@ -63,6 +77,36 @@ impl Files {
         match file.try_lock() {
             Err(TryLockError::WouldBlock) => Ok(None),
             locked => Ok(locked.map(|()| Some(file))?),
+        }
+    }
+
+    /// Waits for a further lock.
+    ///
+    /// # Errors
+    /// The file cannot be made.
+    pub fn turn(&self, ending: &str) -> io::Result<File> {
+        let file = File::create(self.path(ending))?;
+        file.lock().map(|()| file)
+    }
+
+    /// Stops QEMU's process until [`Self::release`].
+    ///
+    /// # Errors
+    /// It has ended.
+    pub fn halt(&self, qemu: i32) -> io::Result<()> {
+        File::create(self.path(HALTED))?;
+        Ok(kill(Pid::from_raw(qemu), Signal::SIGSTOP)?)
+    }
+
+    /// Ends a halt that has lasted so long.
+    pub fn release(&self, after: Duration) {
+        let Ok(since) = fs::metadata(self.path(HALTED)).and_then(|about| about.modified()) else {
+            return;
+        };
+        if since.elapsed().unwrap_or(after) >= after {
+            // It may end at any time.
+            let _ = self.qemu().map(|pid| kill(Pid::from_raw(pid), Signal::SIGCONT));
+            self.forget(HALTED);
         }
     }
 

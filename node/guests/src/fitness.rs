@@ -11,10 +11,11 @@ use wolfpack_guests::files::Files;
 use wolfpack_guests::storage;
 use wolfpack_types::domain::Domain;
 use wolfpack_types::guest::Way;
-use wolfpack_types::kinds::virtual_machine;
 
 use crate::guest::Guest;
-use crate::virsh;
+use crate::subject::{MEDIA, Subject};
+use crate::xml::Xml;
+use crate::{state, virsh};
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct Needs {
@@ -64,28 +65,36 @@ impl HostProcessor {
     }
 }
 
+pub(crate) fn has_interface(name: &str) -> bool {
+    let all = fs::read_to_string("/proc/net/dev").unwrap_or_default();
+    all.lines().any(|line| line.trim_start().starts_with(&format!("{name}:")))
+}
+
 impl Needs {
     /// Also returns the domain as it runs.
     pub(crate) fn of(guest: &Guest<'_>) -> Result<(Self, Domain)> {
         let name = guest.files.domain().context("it does not run")?;
-        let live = virsh::run(&["dumpxml", &name])
-            .and_then(|text| Domain::parse(&text))
-            .map_err(Error::msg)?;
-        let defined = virtual_machine::read(&guest.resource.properties)?.domain;
+        let live = Domain::parse(&virsh::live(&name)?).map_err(Error::msg)?;
+        let defined = &guest.subject.properties.domain;
+        let backing =
+            Vec::from_iter(Xml::parse(&live.text)?.backing().filter(|name| name.starts_with('/')));
         let own = |index| stand_in::path(&guest.files.id, index);
         let (mut stand_ins, mut paths, mut way) =
             (Vec::new(), live.media.clone(), storage::way(&live));
-        for path in live.disks.iter().flat_map(|disk| &disk.path) {
+        for path in live.disks.iter().flat_map(|disk| &disk.path).chain(&backing) {
             match (0..live.disks.len().max(defined.disks.len()))
                 .find(|&index| own(index) == Path::new(path))
             {
                 Some(index) => stand_ins.push((index, stand_in::sectors(&own(index))?)),
-                None => paths.extend((way == Way::Live).then(|| path.clone())),
+                None => paths.push(path.clone()),
             }
         }
         paths.retain(|path| !storage::is_gated(path));
-        if !guest.files.has_disks_of(&defined) {
+        if !guest.files.has_disks_of(defined) {
             way = Way::Restarted("its disks were changed in its definition".into());
+        }
+        if let Some(image) = guest.subject.bound_by(&live.text)? {
+            way = Way::Impossible(format!("only its owner has {image}"));
         }
         let needs = Self {
             name,
@@ -102,20 +111,22 @@ impl Needs {
         Ok((needs, live))
     }
 
-    pub(crate) fn way_here(&self, files: &Files) -> Way {
+    pub(crate) fn way_here(&self, subject: &Subject) -> Way {
+        let media = subject.stored.get(MEDIA).ok().flatten().unwrap_or_default();
+        if let Err(e) = state::install(&media, false) {
+            return Way::Impossible(format!("{e:#}"));
+        }
         match (self.could_run(), &self.way) {
             (Err(why), _) => Way::Impossible(why),
-            (_, Way::Restarted(_)) => self.way.clone(),
-            _ => self.could_continue(files).map_or_else(Way::Restarted, |()| self.way.clone()),
+            (_, Way::Restarted(_) | Way::Impossible(_)) => self.way.clone(),
+            _ => self
+                .could_continue(&subject.files)
+                .map_or_else(Way::Restarted, |()| self.way.clone()),
         }
     }
 
     fn could_run(&self) -> Result<(), String> {
-        let interfaces = fs::read_to_string("/proc/net/dev").unwrap_or_default();
-        let has = |name: &str| {
-            interfaces.lines().any(|line| line.trim_start().starts_with(&format!("{name}:")))
-        };
-        if let Some(name) = self.interfaces.iter().find(|name| !has(name)) {
+        if let Some(name) = self.interfaces.iter().find(|name| !has_interface(name)) {
             return Err(format!("there is no interface '{name}'"));
         }
         if let Some(path) = self.paths.iter().find(|path| !Path::new(path).exists()) {

@@ -1,8 +1,9 @@
 //! The thread of one guest: it finds out what this node has to do for it.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::mpsc::Receiver;
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime};
 
 use anyhow::{Context, Result, bail};
 use wolfpack_guests::files::Files;
@@ -12,7 +13,10 @@ use wolfpack_types::config::Config;
 use wolfpack_types::guest::{NEEDS_VALUE, Stage, way_value};
 use wolfpack_types::objects::{ResourceState, Wanted};
 
+use crate::bell::Bell;
 use crate::fitness::Needs;
+use crate::follow::Follower;
+use crate::subject::Subject;
 use crate::{receive, send};
 
 /// Between two looks during a move.
@@ -26,8 +30,9 @@ pub(crate) struct Guest<'a> {
     pub(crate) config: &'a Config,
     /// As it was when this was made.
     pub(crate) resource: ResourceStatus,
-    pub(crate) files: Files,
-    pub(crate) stored: Stored,
+    pub(crate) subject: &'a Subject,
+    pub(crate) files: &'a Files,
+    pub(crate) stored: &'a Stored,
 }
 
 fn resource(config: &Config, name: &str) -> Result<ResourceStatus> {
@@ -85,8 +90,9 @@ fn is_news<T: PartialEq>(seen: &Seen<T>, now: &T) -> bool {
 
 #[derive(Default)]
 struct Memory {
-    /// The QEMU and the definition whose needs are stored. Devices can be plugged in at any time.
-    described: Seen<(i32, BTreeMap<String, String>)>,
+    follower: Option<Arc<Follower>>,
+    /// The time of libvirt's status file and the properties whose needs are stored.
+    described: Seen<(SystemTime, BTreeMap<String, String>)>,
     /// The needs for which this node's way is stored.
     tested: Seen<Needs>,
     /// When the last migration ended.
@@ -94,7 +100,7 @@ struct Memory {
 }
 
 /// Returns when the group has no guest any more.
-pub(crate) fn watch(config: &Config, news: &Receiver<GroupStatus>) {
+pub(crate) fn watch(config: &Config, bell: &Arc<Bell>, news: &Receiver<GroupStatus>) {
     let (mut memory, mut known, mut trouble) =
         (Memory::default(), None::<(GroupStatus, Instant)>, None);
     for group in news {
@@ -103,7 +109,7 @@ pub(crate) fn watch(config: &Config, news: &Receiver<GroupStatus>) {
         {
             continue;
         }
-        let failure = tend(config, &group, &mut memory).err().map(|e| format!("{e:#}"));
+        let failure = tend(config, bell, &group, &mut memory).err().map(|e| format!("{e:#}"));
         failure
             .iter()
             .filter(|_| failure != trouble)
@@ -112,19 +118,37 @@ pub(crate) fn watch(config: &Config, news: &Receiver<GroupStatus>) {
     }
 }
 
-fn tend(config: &Config, group: &GroupStatus, memory: &mut Memory) -> Result<()> {
+fn tend(config: &Config, bell: &Arc<Bell>, group: &GroupStatus, memory: &mut Memory) -> Result<()> {
     let status = group.guest.as_ref().context("it has no guest")?;
     let resource = resource(config, &status.resource)?;
-    let (files, stored) =
-        (Files::new(&config.run_dir, &resource.id), Stored::new(&config.run_dir, &resource.id));
-    let guest = Guest { config, resource, files, stored };
+    let subject = Arc::new(Subject::of(&config.run_dir, &config.name, &resource)?);
+    memory
+        .follower
+        .get_or_insert_with(|| Follower::start(Arc::clone(&subject), bell))
+        .update(Arc::clone(&subject));
+    let guest = Guest {
+        config,
+        resource,
+        subject: &subject,
+        files: &subject.files,
+        stored: &subject.stored,
+    };
     let record = guest.stored.record()?;
     if !guest.is_online_here()? {
         if matches!(&record.stage, Stage::Sends { to, .. } if *to == config.name) {
             return receive::run(&guest, &record);
         }
-        receive::tidy(&guest.files, &guest.stored, group.wanted == Wanted::Online)?;
+        receive::tidy(guest.files, guest.stored, group.wanted == Wanted::Online)?;
+        if group.moving_to.is_none()
+            && let Err(e) = subject.undefine()
+        {
+            guest.say(&format!("its outdated definition stays in libvirt: {e:#}"));
+        }
     } else {
+        // A monitor of 0.2.0 has started it.
+        if !subject.is_host()? && subject.qemu().is_some() {
+            guest.stored.replace(&record, &record, &config.name)?;
+        }
         let has_rested = memory.sent.is_none_or(|at| at.elapsed() > AGAIN);
         let is_due = status.by_request || record.stage == Stage::Runs || has_rested;
         match (&record.stage, &group.moving_to) {
@@ -140,7 +164,9 @@ fn tend(config: &Config, group: &GroupStatus, memory: &mut Memory) -> Result<()>
             (Stage::Stops, None) => send::withdraw(&guest, &record)?,
             _ => {}
         }
-        let now = guest.files.qemu().map(|pid| (pid, guest.resource.properties.clone()));
+        let changed =
+            subject.qemu().and_then(|_| subject.status_file().metadata().ok()?.modified().ok());
+        let now = changed.map(|time| (time, guest.resource.properties.clone()));
         if let Some(now) = now.filter(|now| is_news(&memory.described, now)) {
             guest.stored.put(NEEDS_VALUE, &Needs::of(&guest)?.0)?;
             memory.described = Some((now, Instant::now()));
@@ -155,7 +181,7 @@ fn tend(config: &Config, group: &GroupStatus, memory: &mut Memory) -> Result<()>
         return Ok(());
     };
     if is_news(&memory.tested, &needs) {
-        guest.stored.put(&way_value(&config.name), &needs.way_here(&guest.files))?;
+        guest.stored.put(&way_value(&config.name), &needs.way_here(&subject))?;
         memory.tested = Some((needs, Instant::now()));
     }
     Ok(())

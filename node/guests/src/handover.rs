@@ -40,6 +40,13 @@ pub fn start(rules: &Rules, record: &Record, receipt: Option<u64>) -> Vec<Step> 
     .concat()
 }
 
+/// V5: whether a start that has failed at this step may record the saved memory again, for its source.
+#[must_use]
+pub fn may_return(rules: &Rules, record: &Record, failed: Step) -> bool {
+    let has_not_run = matches!(failed, Step::Discard | Step::Connect | Step::Restore);
+    record.stage == Stage::Saved && has_not_run || !rules.holds(Rule::GuestReturns)
+}
+
 /// What the source does when libvirt has ended a migration, or may have.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Ending {

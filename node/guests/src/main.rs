@@ -1,17 +1,32 @@
-//! `wolfpack-guests`: migrates the virtual machines of a node, receives those of others, and says
-//! beforehand how each could move. Guests run and fail over without it.
+//! `wolfpack-guests`: records what changes in the virtual machines of a node, migrates them, receives those of
+//! others, and says beforehand how each could move. Guests run and fail over without the daemon.
 
 #![forbid(unsafe_code)]
 
+mod bell;
+mod boot;
+mod command;
+mod evacuate;
 mod fitness;
+mod follow;
+mod followed;
 mod guest;
+mod job;
+mod overlays;
+mod packed;
 mod receive;
+mod record;
 mod send;
+mod snapshots;
+mod state;
+mod subject;
 mod tunnel;
 mod virsh;
+mod xml;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
+use std::process::ExitCode;
 use std::sync::Arc;
 use std::sync::mpsc::{SyncSender, sync_channel};
 use std::thread;
@@ -26,25 +41,32 @@ use wolfpack_types::config::Config;
 use wolfpack_types::guest::KEY;
 use wolfpack_types::programs::GUESTS;
 
+use crate::bell::Bell;
+
 /// Between two looks at the groups, and in a cluster without guests.
 const LOOK: Duration = Duration::from_millis(500);
 const IDLE: Duration = Duration::from_secs(2);
 /// Without a look for so long, this program counts as hung.
 const SILENCE: Duration = Duration::from_mins(1);
 
-/// Migrates the virtual machines of a Wolfpack cluster. systemd starts it where libvirt is installed.
+/// Follows and migrates the virtual machines of a Wolfpack cluster. systemd starts it where libvirt is installed.
 #[derive(Parser, Debug)]
 #[command(name = "wolfpack-guests", version)]
 struct Args {
     /// The node's configuration, the same as wolfpackd's
-    #[arg(long, value_name = "FILE")]
+    #[arg(long, value_name = "FILE", default_value = "/etc/wolfpack/wolfpack.toml")]
     config: PathBuf,
+    /// The monitor gives this instead
+    #[arg(long, hide = true)]
+    run_dir: Option<PathBuf>,
+    #[command(subcommand)]
+    command: Option<command::Command>,
 }
 
 /// The thread of each guest, by the identity of its group.
 type Workers = BTreeMap<String, SyncSender<GroupStatus>>;
 
-fn look(config: &Arc<Config>, workers: &mut Workers) -> Result<()> {
+fn look(config: &Arc<Config>, bell: &Arc<Bell>, workers: &mut Workers) -> Result<()> {
     let run_dir = &config.run_dir;
     for files in Files::with_receipts(run_dir) {
         // What cannot be ended now is found again.
@@ -61,8 +83,9 @@ fn look(config: &Arc<Config>, workers: &mut Workers) -> Result<()> {
     workers.retain(|id, _| groups.iter().any(|group| group.id == *id));
     for group in groups.into_iter().filter(|group| group.unknown.is_none()) {
         let worker = workers.entry(group.id.clone()).or_insert_with(|| {
-            let ((worker, news), config) = (sync_channel(0), Arc::clone(config));
-            thread::spawn(move || guest::watch(&config, &news));
+            let ((worker, news), config, bell) =
+                (sync_channel(0), Arc::clone(config), Arc::clone(bell));
+            thread::spawn(move || guest::watch(&config, &bell, &news));
             worker
         });
         // One that is busy looks for itself.
@@ -71,8 +94,23 @@ fn look(config: &Arc<Config>, workers: &mut Workers) -> Result<()> {
     Ok(())
 }
 
-fn main() -> Result<()> {
-    let config = Arc::new(wolfpack_os::load_config(&Args::parse().config)?);
+fn main() -> ExitCode {
+    let Err(error) = run(Args::parse()) else { return ExitCode::SUCCESS };
+    eprintln!("{error:#}");
+    if error.is::<boot::Unfit>() { wolfpack_guests::UNFIT.into() } else { ExitCode::FAILURE }
+}
+
+fn run(args: Args) -> Result<()> {
+    let config = || wolfpack_os::load_config(&args.config);
+    match (args.command, args.run_dir) {
+        (Some(command), Some(run_dir)) => command.run(&run_dir),
+        (Some(command), None) => command.run(&config()?.run_dir),
+        (None, _) => serve(&Arc::new(config()?)),
+    }
+}
+
+fn serve(config: &Arc<Config>) -> Result<()> {
+    let bell = Bell::new()?;
     // A monitor takes the lock for a moment to see whether this runs.
     let files = Files::new(&config.run_dir, DAEMON);
     let _alive = loop {
@@ -84,6 +122,6 @@ fn main() -> Result<()> {
     let mut workers = Workers::new();
     loop {
         wolfpack_os::beat::promise(&config.run_dir.join(GUESTS.beat_file), SILENCE);
-        thread::sleep(if look(&config, &mut workers).is_ok() { LOOK } else { IDLE });
+        thread::sleep(if look(config, &bell, &mut workers).is_ok() { LOOK } else { IDLE });
     }
 }

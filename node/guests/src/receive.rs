@@ -13,8 +13,8 @@ use wolfpack_guests::stored::Stored;
 use wolfpack_os::lock;
 use wolfpack_types::config::{Config, Role};
 use wolfpack_types::guest::{NEEDS_VALUE, Record, Stage, Way, way_value};
-use wolfpack_types::kinds::virtual_machine;
 
+use crate::evacuate::LEAVING;
 use crate::fitness::Needs;
 use crate::guest::{Guest, LOOK};
 use crate::tunnel::{Identity, Tunnel};
@@ -72,12 +72,15 @@ pub(crate) fn run(guest: &Guest<'_>, record: &Record) -> Result<()> {
         return Ok(());
     }
     let needs: Needs = stored.get(NEEDS_VALUE)?.context("the source has not described it")?;
-    let (way, identity, addresses) = (needs.way_here(files), Identity::new()?, addresses(config));
+    let (way, identity, addresses) =
+        (needs.way_here(guest.subject), Identity::new()?, addresses(config));
     stored.put(&way_value(&config.name), &way)?;
+    let is_leaving = Files::new(&config.run_dir, LEAVING).is_locked();
+    let way = if is_leaving { Way::Impossible("that node is shutting down".into()) } else { way };
     let prepare = || -> Result<Tunnel> {
         files.discard(virsh::run)?;
         files.expect(&needs.name, record.number)?;
-        files.note_disks(&virtual_machine::read(&guest.resource.properties)?.domain)?;
+        files.note_disks(&guest.subject.properties.domain)?;
         needs
             .stand_ins
             .iter()

@@ -1,6 +1,7 @@
 //! The source of a move. The core keeps the group online until the record says that the guest has left.
 
 use std::fs::{self, File};
+use std::io::{Read, Seek, SeekFrom};
 use std::sync::Mutex;
 use std::thread;
 use std::time::{Duration, Instant};
@@ -13,8 +14,7 @@ use wolfpack_guests::stored::new_record;
 use wolfpack_os::lock;
 use wolfpack_types::Rules;
 use wolfpack_types::domain::Domain;
-use wolfpack_types::guest::{NEEDS_VALUE, PROGRESS_VALUE, Record, Stage, Way};
-use wolfpack_types::kinds::virtual_machine;
+use wolfpack_types::guest::{NEEDS_VALUE, PACE_VALUE, PROGRESS_VALUE, Pace, Record, Stage, Way};
 
 use crate::fitness::Needs;
 use crate::guest::{Guest, LOOK};
@@ -24,8 +24,10 @@ use crate::virsh;
 
 /// For the target's answer, for libvirt to give up, and for the group to stop.
 const PATIENCE: Duration = Duration::from_mins(1);
-/// The guest is paused while the end of `virsh` goes unnoticed.
+/// The guest is paused while the end of its migration goes unnoticed.
 const GLANCE: Duration = Duration::from_millis(2);
+/// The ending of the file with the output of `virsh`.
+const LOG: &str = "log";
 /// Several at once would each take longer, and might never catch up with their guests.
 static TURN: Mutex<()> = Mutex::new(());
 
@@ -37,18 +39,29 @@ pub(crate) fn run(guest: &Guest<'_>, former: &Record, to: &str) -> Result<()> {
     else {
         return Ok(());
     };
-    let (described, identity) = (Needs::of(guest), Identity::new()?);
+    let (described, identity) = (describe(guest), Identity::new()?);
     described.iter().try_for_each(|(needs, _)| guest.stored.put(NEEDS_VALUE, needs))?;
     guest.stored.put(PROGRESS_VALUE, &0)?;
+    guest.stored.put(PACE_VALUE, &Pace::default())?;
     let record =
         new_record(Stage::Sends { to: to.into(), certificate: identity.certificate.clone() })?;
     if !commit(guest, former, &record) {
         return Ok(());
     }
     guest.files.forget(FAILURE);
+    guest.files.forget(LOG);
     let outcome =
-        described.and_then(|(_, domain)| transfer(guest, (&domain, &identity), record.number, to));
+        described.and_then(|(_, domain)| transfer(guest, (&domain, &identity), &record, to));
     finish(guest, &record, to, outcome)
+}
+
+/// The target takes everything but the memory from the records.
+fn describe(guest: &Guest<'_>) -> Result<(Needs, Domain)> {
+    guest.subject.record_state()?;
+    match guest.subject.record_definition(true)? {
+        Some(trouble) => bail!(trouble),
+        None => Needs::of(guest),
+    }
 }
 
 /// Ends the migration of a former process, whose tunnel has ended with it.
@@ -60,13 +73,16 @@ pub(crate) fn recover(guest: &Guest<'_>, record: &Record, to: &str) -> Result<()
 /// Clears what a move that is over has left, so that the next one is not judged by it.
 pub(crate) fn withdraw(guest: &Guest<'_>, record: &Record) -> Result<()> {
     guest.files.forget(FAILURE);
-    Ok(guest.stored.replace(record, &Record { stage: Stage::Runs, ..*record }).map(drop)?)
+    Ok(guest
+        .stored
+        .replace(record, &Record { stage: Stage::Runs, ..*record }, &guest.config.name)
+        .map(drop)?)
 }
 
 /// Waits out a regroup. False: another record has come first.
 fn commit(guest: &Guest<'_>, former: &Record, new: &Record) -> bool {
     loop {
-        match guest.stored.replace(former, new) {
+        match guest.stored.replace(former, new, &guest.config.name) {
             Ok(replaced) => return replaced,
             Err(_) => thread::sleep(LOOK),
         }
@@ -87,13 +103,13 @@ fn is_wanted(guest: &Guest<'_>, to: &str) -> Result<()> {
 fn transfer(
     guest: &Guest<'_>,
     (domain, identity): (&Domain, &Identity),
-    number: u64,
+    record: &Record,
     to: &str,
 ) -> Result<Stage> {
-    let (began, properties) = (Instant::now(), virtual_machine::read(&guest.resource.properties)?);
+    let (began, properties) = (Instant::now(), &guest.subject.properties);
     let answer = loop {
         if let Ok(Some(answer)) = guest.stored.get::<Answer>(ANSWER_VALUE)
-            && answer.number == number
+            && answer.number == record.number
         {
             break answer;
         }
@@ -106,6 +122,11 @@ fn transfer(
         thread::sleep(LOOK);
     };
     guest.say(&format!("it moves to node {to}: {:?}", answer.way));
+    // A backup may have begun meanwhile. A guest that is shut down or saved would cut it short.
+    let live = virsh::live(&domain.name)?;
+    let is_idle =
+        !live.contains("<mirror ") && virsh::ask(&["domjobinfo", &domain.name])?.contains("None");
+    ensure!(is_idle, "a backup or block job is under way");
     let limit = properties.migration_timeout;
     match answer.way {
         Way::Live => {
@@ -128,7 +149,13 @@ fn transfer(
                 "--abort-on-error",
             ];
             arguments.extend(rate.as_deref());
-            follow(guest, &arguments, to, limit).map(|()| Stage::Sent { to: to.into() })
+            virsh::ask(&[
+                "migrate-setmaxdowntime",
+                &domain.name,
+                &properties.migration_pause.as_millis().to_string(),
+            ])?;
+            guest.subject.unsettle()?;
+            migrate(guest, &arguments, record, to)
         }
         Way::Saved(_) => {
             let file = saved_memory(domain).context("it has no image file")?;
@@ -141,6 +168,42 @@ fn transfer(
     }
 }
 
+/// `virsh` ends 0.2 s after QEMU, for which libvirt sleeps. But libvirt logs the success before it ends QEMU.
+fn migrate(guest: &Guest<'_>, arguments: &[&str], record: &Record, to: &str) -> Result<Stage> {
+    let sent = Record { stage: Stage::Sent { to: to.into() }, ..*record };
+    let log = File::open(format!("/var/log/libvirt/qemu/{}.log", arguments[1]));
+    let mut log = log.and_then(|mut log| log.seek(SeekFrom::End(0)).map(|_| log)).ok();
+    let mut has_succeeded = || {
+        let mut news = String::new();
+        log.take().is_some_and(|mut log| log.read_to_string(&mut news).is_ok())
+            && news.contains(": shutting down, reason=migrated\n")
+    };
+    thread::scope(|scope| {
+        let command = scope
+            .spawn(|| follow(guest, arguments, to, guest.subject.properties.migration_timeout));
+        while !command.is_finished() {
+            if guest.files.qemu().is_none() && has_succeeded() {
+                commit(guest, record, &sent);
+                return Ok(sent.stage);
+            }
+            thread::sleep(GLANCE);
+        }
+        command.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)).map(|()| sent.stage)
+    })
+}
+
+fn store_progress(guest: &Guest<'_>, name: &str, said: &str) -> Result<()> {
+    percent(said).iter().try_for_each(|done| guest.stored.put(PROGRESS_VALUE, done))?;
+    let job = virsh::ask(&["domjobinfo", name])?;
+    let number = |label| {
+        job.lines().find_map(|line| line.strip_prefix(label)?.trim().parse().ok()).unwrap_or(0)
+    };
+    Ok(guest.stored.put(
+        PACE_VALUE,
+        &Pace { round: number("Iteration:"), throttle: number("Auto converge throttle:") },
+    )?)
+}
+
 /// The last figure of `Migration: [ 45 %]`, which newer releases give with decimals.
 fn percent(said: &str) -> Option<u8> {
     said.rsplit_once('[')?.1.trim_start().split([' ', '.']).next()?.parse().ok()
@@ -148,7 +211,7 @@ fn percent(said: &str) -> Option<u8> {
 
 /// Runs a long command of `virsh`, and stores its progress.
 fn follow(guest: &Guest<'_>, arguments: &[&str], to: &str, limit: Duration) -> Result<()> {
-    let log = guest.files.path("log");
+    let log = guest.files.path(LOG);
     let mut child =
         virsh::command(arguments).arg("--verbose").stderr(File::create(&log)?).spawn()?;
     let (began, said) = (Instant::now(), || fs::read_to_string(&log).unwrap_or_default());
@@ -174,9 +237,7 @@ fn follow(guest: &Guest<'_>, arguments: &[&str], to: &str, limit: Duration) -> R
                         child.kill()?
                     }
                     Some(_) => drop(virsh::run(&["domjobabort", arguments[1]])),
-                    None => percent(&said())
-                        .iter()
-                        .for_each(|done| drop(guest.stored.put(PROGRESS_VALUE, done))),
+                    None => drop(store_progress(guest, arguments[1], &said())),
                 }
                 looked = Instant::now();
             }
@@ -208,13 +269,15 @@ fn finish(guest: &Guest<'_>, record: &Record, to: &str, outcome: Result<Stage>) 
         guest.files.qemu().is_some(),
         guest.files.receipt(),
     );
+    // Otherwise the job that libvirt has is somebody's backup.
+    let has_begun = guest.files.path(LOG).exists();
     let stage = match outcome {
         Ok(stage) if ending == Ending::Left || stage == Stage::Stops => stage,
         outcome => {
             let why =
                 outcome.err().map_or_else(|| "its QEMU has not ended".into(), |e| format!("{e:#}"));
             guest.say(&format!("it stays here: {why}"));
-            if ending == Ending::Resume {
+            if ending == Ending::Resume && has_begun {
                 resume(guest)?;
             }
             guest.files.write(FAILURE, &format!("it could not migrate to node {to}: {why}"))?;

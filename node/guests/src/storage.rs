@@ -8,10 +8,14 @@ use wolfpack_os::DeviceNumber;
 use wolfpack_os::mountinfo::{self, Mount};
 use wolfpack_types::domain::{Disk, Domain};
 use wolfpack_types::guest::Way;
+use wolfpack_types::kinds::virtual_machine::GuestProperties;
 
 /// File systems that several nodes can mount at once.
 const SHARED: [&str; 8] =
     ["nfs", "nfs4", "cifs", "smb3", "ceph", "fuse.glusterfs", "gfs2", "ocfs2"];
+
+/// What the path of every stand-in begins with.
+pub const STAND_INS: &str = "/dev/mapper/guest-";
 
 fn device(disk: &Disk) -> Option<DeviceNumber> {
     gate::number_of(disk.path.as_ref()?.as_ref()).ok()
@@ -46,10 +50,27 @@ pub fn is_gated(path: &str) -> bool {
         .any(|number| Some(number) == below)
 }
 
-/// A disk whose writes no gate would end.
+/// Whether a file is on a file system that several nodes can mount.
 #[must_use]
-pub fn without_gate(domain: &Domain) -> Option<&String> {
-    domain.disks.iter().flat_map(|disk| &disk.path).find(|path| !is_gated(path))
+pub fn is_on_server(path: &str) -> bool {
+    mount(path).is_some_and(|mount| SHARED.contains(&&*mount.kind))
+}
+
+#[must_use]
+pub fn is_on_root(path: &str) -> bool {
+    mount(path).is_some_and(|mount| mount.point.parent().is_none())
+}
+
+/// Whether the next owner would have this image. With `storage=shared`, the places of the defined disks count.
+#[must_use]
+pub fn travels(path: &str, guest: &GuestProperties) -> bool {
+    let point = |path: &str| mount(path).map(|mount| mount.point);
+    let defined = guest.domain.disks.iter().flat_map(|disk| &disk.path);
+    let mut places = defined
+        .filter_map(|path| Path::new(path).ancestors().find_map(|above| point(above.to_str()?)));
+    let is_declared = point(path).is_some_and(|own| places.any(|place| place == own));
+    guest.is_shared && (is_declared || is_on_server(path) || !path.starts_with('/'))
+        || is_gated(path)
 }
 
 /// Where its memory is saved: beside its first image file.
@@ -79,6 +100,14 @@ pub fn way(domain: &Domain) -> Way {
         let why = match (device(disk), disk.path.as_deref().and_then(mount)) {
             (Some(_), _) if disk.format != "raw" => "is not raw",
             (Some(device), _) if has_large_sectors(device) => "has sectors of more than 512 bytes",
+            (Some(_), _)
+                if disk
+                    .path
+                    .as_ref()
+                    .is_some_and(|path| !path.starts_with(STAND_INS) && is_gated(path)) =>
+            {
+                "is not in the property 'domain'"
+            }
             (None, Some(mount)) if !SHARED.contains(&&*mount.kind) => {
                 "is a file that only one node can open"
             }

@@ -9,8 +9,11 @@ use wolfpack_client::{ClientError, Service};
 use wolfpack_os::lock;
 use wolfpack_types::api::{Reply, Request};
 use wolfpack_types::guest::{self, RECORD_VALUE, Record, Stage};
-use wolfpack_types::record::{decode, if_readable, set};
-use wolfpack_types::tree::{Precondition, TreeValue};
+use wolfpack_types::record::{decode, encode, if_readable, set};
+use wolfpack_types::tree::{Precondition, TreeOp, TreeValue};
+
+/// The node whose observations of the guest count: the last one that has claimed it.
+pub const HOST_VALUE: &str = "Host";
 
 /// The service has few connections.
 static TURN: Mutex<()> = Mutex::new(());
@@ -59,14 +62,39 @@ impl Stored {
         Ok(self.get(RECORD_VALUE)?.unwrap_or_default())
     }
 
-    fn write(
+    fn write(&self, condition: Precondition, ops: Vec<TreeOp>) -> Result<(), ClientError> {
+        let _turn = lock(&TURN);
+        self.service.apply(vec![condition], ops)
+    }
+
+    fn put_if<T: Serialize + DeserializeOwned + PartialEq>(
         &self,
         condition: Precondition,
         name: &str,
-        content: &impl Serialize,
+        content: &T,
     ) -> Result<(), ClientError> {
-        let _turn = lock(&TURN);
-        self.service.apply(vec![condition], vec![set(self.key.clone(), name, content)])
+        if if_readable(self.value(name)?.as_ref()).as_ref() == Some(content) {
+            return Ok(());
+        }
+        self.write(condition, vec![set(self.key.clone(), name, content)])
+    }
+
+    /// As [`Self::put`], unless another node has claimed the guest.
+    ///
+    /// # Errors
+    /// As [`ask`].
+    pub fn put_as<T: Serialize + DeserializeOwned + PartialEq>(
+        &self,
+        host: &str,
+        name: &str,
+        content: &T,
+    ) -> Result<(), ClientError> {
+        let (key, value) = (self.key.clone(), TreeValue::Sz(encode(&host)));
+        self.put_if(
+            Precondition::ValueEquals { key, name: HOST_VALUE.into(), value },
+            name,
+            content,
+        )
     }
 
     /// Writes a value unless it is so already.
@@ -78,17 +106,14 @@ impl Stored {
         name: &str,
         content: &T,
     ) -> Result<(), ClientError> {
-        if if_readable(self.value(name)?.as_ref()).as_ref() == Some(content) {
-            return Ok(());
-        }
-        self.write(Precondition::KeyExists { key: self.key.clone() }, name, content)
+        self.put_if(Precondition::KeyExists { key: self.key.clone() }, name, content)
     }
 
-    /// Compare-and-swap. False: the record is neither of the two.
+    /// Compare-and-swap by the node `host`. False: the record is neither of the two.
     ///
     /// # Errors
     /// The outcome is not known, and the call may be repeated.
-    pub fn replace(&self, former: &Record, new: &Record) -> Result<bool, ClientError> {
+    pub fn replace(&self, former: &Record, new: &Record, host: &str) -> Result<bool, ClientError> {
         let (value, key, name) = (self.value(RECORD_VALUE)?, self.key.clone(), RECORD_VALUE.into());
         let present: Record = decode(&key, RECORD_VALUE, value.as_ref())?.unwrap_or_default();
         if present != *former {
@@ -98,6 +123,13 @@ impl Stored {
             Some(value) => Precondition::ValueEquals { key, name, value },
             None => Precondition::ValueAbsent { key, name },
         };
-        self.write(unchanged, RECORD_VALUE, new).map(|()| true)
+        self.write(
+            unchanged,
+            vec![
+                set(self.key.clone(), RECORD_VALUE, new),
+                set(self.key.clone(), HOST_VALUE, &host),
+            ],
+        )
+        .map(|()| true)
     }
 }

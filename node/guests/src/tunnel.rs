@@ -26,7 +26,6 @@ const HANDSHAKE: Duration = Duration::from_secs(5);
 const WAITING_MAX: usize = 32;
 /// The size of libvirt's messages.
 const BUFFER: usize = 256 << 10;
-const LIBVIRT: [&str; 2] = ["/run/libvirt/virtqemud-sock", "/run/libvirt/libvirt-sock"];
 
 pub(crate) struct Identity {
     pub(crate) certificate: String,
@@ -99,11 +98,7 @@ async fn serve(listener: TcpListener, acceptor: TlsAcceptor) -> Result<()> {
             stream.set_nodelay(true)?;
             let node = timeout(HANDSHAKE, acceptor.accept(stream)).await??;
             drop(place);
-            let socket = LIBVIRT
-                .iter()
-                .find(|path| Path::new(path).exists())
-                .context("libvirt has no socket")?;
-            join(node, UnixStream::connect(socket).await?).await
+            join(node, UnixStream::connect(wolfpack_guests::socket::path()).await?).await
         });
     }
 }

@@ -1,8 +1,12 @@
 //! Runs `virsh`.
 
+use std::io::Write;
 use std::process::{Command, Stdio};
 
+use anyhow::{Error, Result};
 use wolfpack_guests::VIRSH_OPTIONS;
+
+use crate::xml::Xml;
 
 /// The last line of what it has said, without its prefix.
 pub(crate) fn complaint(said: &str) -> String {
@@ -21,9 +25,43 @@ pub(crate) fn command(arguments: &[&str]) -> Command {
 
 /// A command that takes no long time. Returns its output.
 pub(crate) fn run(arguments: &[&str]) -> Result<String, String> {
+    run_with(arguments, "")
+}
+
+pub(crate) fn ask(arguments: &[&str]) -> Result<String> {
+    run(arguments).map_err(Error::msg)
+}
+
+/// A command whose last argument is a file with this text.
+pub(crate) fn feed(arguments: &[&str], text: &str) -> Result<String> {
+    run_with(&[arguments, &["/dev/stdin"]].concat(), text).map_err(Error::msg)
+}
+
+pub(crate) fn without_volumes(text: &str) -> Result<String> {
+    Xml::parse(text)?
+        .without_volumes(|pool, volume| ask(&["vol-path", "--pool", pool, "--vol", volume]))
+}
+
+/// The guest as it runs.
+pub(crate) fn live(name: &str) -> Result<String> {
+    without_volumes(&ask(&["dumpxml", "--security-info", name])?)
+}
+
+/// The guest as libvirt would boot it.
+pub(crate) fn inactive(name: &str) -> Result<String> {
+    without_volumes(&ask(&["dumpxml", "--security-info", "--inactive", name])?)
+}
+
+fn run_with(arguments: &[&str], input: &str) -> Result<String, String> {
     let mut limited = Command::new("timeout");
     limited.args(["120", "virsh"]).args(VIRSH_OPTIONS).args(arguments).env("LC_ALL", "C");
-    let output = limited.output().map_err(|e| format!("cannot run virsh: {e}"))?;
+    let child = limited.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn();
+    let output = child.and_then(|mut child| {
+        // A command that fails early does not read it.
+        let _ = child.stdin.take().map(|mut pipe| pipe.write_all(input.as_bytes()));
+        child.wait_with_output()
+    });
+    let output = output.map_err(|e| format!("cannot run virsh: {e}"))?;
     match output.status.success() {
         true => Ok(String::from_utf8_lossy(&output.stdout).into()),
         false => Err(complaint(&String::from_utf8_lossy(&output.stderr))),

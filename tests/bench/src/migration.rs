@@ -50,7 +50,7 @@ pub(crate) fn run(options: &Options) -> Result<()> {
     let lab = LabOptions { binaries: Some(binaries), ..LabOptions::default() };
     let mut say = |_: &str| ();
     let mut stage = Stage::new(lab, &mut say)?;
-    let (hosts, lab) = (Hosts::create(&mut stage)?, &stage.lab);
+    let (mut hosts, lab) = (Hosts::create(&mut stage)?, &stage.lab);
     let wolfpack = |line: &str| replicated::run(lab, line).map(drop);
     println!("| | pause in seconds |\n|---|---|");
     wolfpack("group online erp --wait")?;
@@ -58,6 +58,11 @@ pub(crate) fn run(options: &Options) -> Result<()> {
         wolfpack(&format!("group move erp --to {to} --wait"))
     })?;
     wolfpack("group offline erp --wait")?;
+    for node in ["a", "b"] {
+        hosts.stop(node, "wolfpack-guests");
+        // Only the last owner is sure to have it.
+        let _ = netns::run("virsh", &["-c", &uri(lab, node), "undefine", "erp"], None);
+    }
     // libvirt forgets the former domain a moment after its QEMU has ended.
     wait_for("a guest outside the cluster", PATIENCE, || {
         netns::run("virsh", &["-c", &uri(lab, "a"), "create", "/dev/stdin"], Some(&domain(lab)))

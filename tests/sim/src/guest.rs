@@ -1,6 +1,8 @@
 //! Virtual machines (P15): the real rules of the hand-over against models of libvirt, of the programs that
 //! drive it, and of the core, of which only P7 and V4 are left. A fault can come between any two steps.
 
+mod images;
+
 use std::collections::VecDeque;
 
 use wolfpack_guests::handover::{self, Ending, Step};
@@ -62,6 +64,7 @@ struct World {
 /// An invariant is broken.
 pub fn run(seed: u64, rules: &Rules) -> Result<(), Violation> {
     let (mut world, dice) = (World::default(), &mut Dice::new(seed, 0));
+    images::run(rules, &mut Dice::new(seed, 1))?;
     (0..3000).try_for_each(|_| world.step(rules, dice, true))?;
     (0..1000).try_for_each(|_| world.step(rules, dice, false))?;
     (world.boots, world.moves) = (0, 0);
@@ -80,6 +83,7 @@ impl World {
         match dice.index(5) {
             _ if is_faulty && dice.permille(25) => self.fault(n, dice),
             0 => self.decide(rules, n),
+            1 if is_faulty && dice.permille(30) => self.fail_start(rules),
             1 => self.start(rules, dice),
             2 | 3 => self.migrate(rules, n, dice),
             _ => {
@@ -139,6 +143,15 @@ impl World {
             None if n != self.owner => self.moving = Some(n),
             _ => {}
         }
+    }
+
+    /// The next step of a start fails.
+    fn fail_start(&mut self, rules: &Rules) {
+        let Some((read, steps)) = self.nodes[self.owner].start.take() else { return };
+        if steps.front().is_some_and(|&step| handover::may_return(rules, &read, step)) {
+            self.late.push((self.record.clone(), Record { stage: Stage::Saved, ..self.record }));
+        }
+        self.give_to((self.owner + 1) % NODES);
     }
 
     fn start(&mut self, rules: &Rules, dice: &mut Dice) {

@@ -204,12 +204,15 @@ const OF_REPLICAS: [(&str, Rule, Found); 9] = [
     ("ResumedUnrecorded", Rule::ReplicaResume, Found::Replicas),
 ];
 
-const OF_GUESTS: [(&str, Rule, Found); 5] = [
+const OF_GUESTS: [(&str, Rule, Found); 8] = [
     ("RunsUnclaimed", Rule::GuestClaim, Found::Guests),
     ("AnyMemoryResumed", Rule::GuestReceipt, Found::Guests),
     ("SentUnfinished", Rule::GuestSent, Found::Guests),
     ("SourceResumesReceiver", Rule::GuestOwn, Found::Guests),
     ("MoveDoesNotWait", Rule::GuestWaits, Found::Guests),
+    ("ReturnsAnyMemory", Rule::GuestReturns, Found::Guests),
+    ("BootsDefinedImage", Rule::GuestImages, Found::Guests),
+    ("BootsDuringSwitch", Rule::GuestSwitch, Found::Guests),
 ];
 
 /// The table, as it stands in `docs/internals/testing.md`.

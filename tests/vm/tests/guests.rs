@@ -113,6 +113,37 @@ fn a_guest_on_a_mirror_migrates_and_fails_over() -> Result<()> {
 }
 
 #[test]
+fn a_running_guest_with_two_disks_moves_onto_mirrors_and_out() -> Result<()> {
+    with_libvirt("guest-two-mirrors", |cluster| {
+        volume_groups(cluster)?;
+        define(cluster, "/var/lib/libvirt/images")?;
+        on(
+            cluster,
+            "a",
+            "cd /var/lib/libvirt/images; echo second > second.img; truncate -s 1M second.img
+            virsh \"define /erp.xml; attach-disk erp $PWD/second.img hdb --config; start erp\"",
+        )?;
+        let writer = Writer::start(&cluster.client_ns, Duration::from_millis(500))?;
+        writer.look()?;
+        on(
+            cluster,
+            "a",
+            "wolfpack role create virtual-machine erp --mirror 16M --on a:vg0,b:vg0
+            ! wolfpack job show | grep interrupted",
+        )?;
+        writer.look()?;
+        says(cluster, "a", "what-if move erp", "migrate live")?;
+        on(
+            cluster,
+            "b",
+            "wolfpack role remove erp --to b --yes; grep -q second /var/lib/libvirt/images/erp-hdb-*.qcow2",
+        )?;
+        ensure!(writer.look()?.boots == 3);
+        Ok(())
+    })
+}
+
+#[test]
 fn a_guest_moves_on_a_shared_disk_a_file_system_and_nfs() -> Result<()> {
     with_libvirt("guest-storage", |cluster| {
         cluster
@@ -142,7 +173,7 @@ fn a_guest_moves_on_a_shared_disk_a_file_system_and_nfs() -> Result<()> {
             wolfpack resource online erp-guest --wait=300",
         )?;
         moves(cluster, "saved and restored")?;
-        on(cluster, "a", "wolfpack role remove erp --yes")?;
+        on(cluster, "a", "wolfpack role remove erp --yes; virsh undefine erp")?;
 
         on(cluster, "a", EXPORT)?;
         ["a", "b"].iter().try_for_each(|node| {

@@ -8,13 +8,23 @@ use crate::equipment::Equipment;
 use crate::hold::Held;
 use crate::policy::Policy;
 use crate::properties::bad;
-use crate::schema::{PropertyError, Traits, TypeSchema, ValueKind, parse_bytes, required, typed};
+use crate::schema::{
+    PropertyError, PropertySchema, Traits, TypeSchema, ValueKind, parse_bytes, required, typed,
+};
 use crate::sole::Sole;
 
 /// Its name.
 pub const NAME: &str = "virtual-machine";
 /// The property with its definition.
 pub const DOMAIN: &str = "domain";
+/// The property with the raw devices that replace its disks after the first.
+pub const OTHER_DISKS: &str = "other_disks";
+const ON_SHUTDOWN: &str = "on_shutdown";
+const PAUSE: &str = "migration_pause_ms";
+pub(super) const OF_FOURTH_LEVEL: [&str; 3] = [OTHER_DISKS, ON_SHUTDOWN, PAUSE];
+/// The properties that need no boot.
+const LIVE: [&str; 5] =
+    [ON_SHUTDOWN, PAUSE, "stop_timeout_ms", "migration_timeout_ms", "migration_rate"];
 
 pub(super) const TYPE: BuiltIn = BuiltIn {
     held: |_| Held::Yes,
@@ -30,13 +40,15 @@ pub(super) const TYPE: BuiltIn = BuiltIn {
     }),
 };
 
-fn schema() -> TypeSchema {
+fn properties() -> Vec<PropertySchema> {
     let time = |name, default, doc| {
         typed(name, ValueKind::Integer { min: 1000, max: 86_400_000 }, false, Some(default), doc)
     };
     let storage = ValueKind::Choice(["group", "shared"].map(Into::into).into());
     let rate = ValueKind::Bytes { min: 1 << 20, max: 1 << 40 };
-    let properties = vec![
+    let pause = ValueKind::Integer { min: 1, max: 2_000_000 };
+    let shutdown = ValueKind::Choice(["restart", "stay-off"].map(Into::into).into());
+    vec![
         required(DOMAIN, "Its definition, as 'virsh dumpxml --inactive' prints it."),
         typed(
             "first_disk",
@@ -69,12 +81,37 @@ fn schema() -> TypeSchema {
             None,
             "Bytes a second that a migration sends at most.",
         ),
-    ];
+        typed(
+            PAUSE,
+            pause,
+            false,
+            Some("300"),
+            "Milliseconds for which a migration may pause it to copy the rest.",
+        ),
+        typed(
+            ON_SHUTDOWN,
+            shutdown,
+            false,
+            Some("restart"),
+            "What follows when it shuts itself down.",
+        ),
+        typed(
+            OTHER_DISKS,
+            ValueKind::Text,
+            false,
+            None,
+            "Raw block devices that replace its next disks, separated by commas.",
+        ),
+    ]
+}
+
+fn schema() -> TypeSchema {
     TypeSchema {
         traits: Traits {
             migrates: true,
             stops_outside: true,
             secret: vec![DOMAIN.into()],
+            live: LIVE.map(Into::into).into(),
             ..Traits::default()
         },
         // A start may read all its memory from a file.
@@ -82,7 +119,7 @@ fn schema() -> TypeSchema {
         ..described(
             NAME,
             "A guest of libvirt and QEMU, which keeps running while it moves.",
-            properties,
+            properties(),
         )
     }
 }
@@ -95,6 +132,9 @@ pub struct GuestProperties {
     pub stop_timeout: Duration,
     pub migration_timeout: Duration,
     pub migration_rate: Option<u64>,
+    pub migration_pause: Duration,
+    /// After a shutdown that the cluster has not asked for.
+    pub stays_off: bool,
 }
 
 /// No gate ends the writes to such storage.
@@ -118,6 +158,16 @@ pub fn read(given: &Given) -> Result<GuestProperties, PropertyError> {
         domain = Domain::parse(&domain.with_devices(&[(0, device.clone())], None))
             .map_err(|why| bad("first_disk", why))?;
     }
+    let others = get(OTHER_DISKS).split(',').map(str::trim).filter(|path| !path.is_empty());
+    let others = Vec::from_iter((1..).zip(others.map(String::from)));
+    if !others.is_empty() {
+        domain
+            .disks
+            .get(others.len())
+            .ok_or_else(|| bad(OTHER_DISKS, "the domain has fewer disks"))?;
+        domain = Domain::parse(&domain.with_devices(&others, None))
+            .map_err(|why| bad(OTHER_DISKS, why))?;
+    }
     let is_shared = has_shared_storage(given);
     if !is_shared && domain.disks.iter().any(|disk| disk.path.is_none()) {
         return Err(bad("storage", "a disk on the network needs storage=shared"));
@@ -127,6 +177,8 @@ pub fn read(given: &Given) -> Result<GuestProperties, PropertyError> {
         is_shared,
         stop_timeout: time("stop_timeout_ms"),
         migration_timeout: time("migration_timeout_ms"),
+        migration_pause: time(PAUSE),
+        stays_off: get(ON_SHUTDOWN) == "stay-off",
         migration_rate: parse_bytes(get("migration_rate")),
     })
 }

@@ -77,6 +77,7 @@ codes! {
     CommitsWait "commits-wait/GROUP" ["why group GROUP"];
     SingleCopy "single-copy/GROUP" ["why group GROUP"];
     GuestUnfit "guest-unfit/GROUP/NODE" [];
+    GuestUnprotected "guest-unprotected/GROUP" [];
     GuestStuck "guest-stuck/GROUP" [];
     ServerDown "server-down/GROUP/RESOURCE/SERVER" [];
     NoServer "no-server/GROUP/RESOURCE" ["resource status RESOURCE"];

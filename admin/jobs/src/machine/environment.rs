@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use wolfpack_types::VersionRange;
 use wolfpack_types::api::ClusterStatus;
 use wolfpack_types::jobs::{ExistingData, Order, Storage};
 
@@ -144,6 +145,15 @@ fn of_role(role: &Instance, job: &Job, s: &ClusterStatus) -> Variables {
         ("CONFIGURATION", lines(role.configuration())),
         ("REPLICATED", lines(&role.replicated)),
         ("GROUP", role.name.clone()),
+        (
+            "GUEST",
+            if role.is_guest && s.protocol >= VersionRange::FOURTH {
+                role.group_name(s)
+            } else {
+                ""
+            }
+            .into(),
+        ),
         ("ROLE", role.role.clone()),
         ("MOUNT", role.mount_point()),
         ("DEVICE", format!("/dev/wolfpack/{}", role.resource("data"))),

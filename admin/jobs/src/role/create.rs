@@ -12,10 +12,9 @@ use super::draft::{self, Draft};
 use super::file::RoleFile;
 use super::fitness::number;
 use super::moving::Moving;
-use super::{Instance, OWNERS, READ, SERVERS, disk, set, together};
+use super::{Instance, READ, SERVERS, disk, guest, together};
 use crate::goal::Goal;
 use crate::job::{Action, Job, Step};
-use crate::machine::Script;
 use crate::rehearsal::Occasion;
 
 /// Checks all that needs no look at the machines. After each detection it is called again.
@@ -34,6 +33,9 @@ pub(crate) fn open(
     }
     if file.guest && !new.with.is_empty() {
         return Err("a guest has its group to itself; leave out --with".into());
+    }
+    if file.guest {
+        return guest::open(s, others, file, new, job);
     }
     let order = NewRole { parameters: draft::parameters_of(&new.parameters, ""), ..new.clone() };
     let parts = new.with.iter().map(|word| Draft::part(word, None, new));
@@ -57,7 +59,7 @@ pub(crate) fn open(
 }
 
 /// The node with the data first.
-fn owners(s: &ClusterStatus, new: &NewRole) -> Result<Vec<String>, String> {
+pub(super) fn owners(s: &ClusterStatus, new: &NewRole) -> Result<Vec<String>, String> {
     let mirror = s.mirrors.iter().find(|m| Some(&m.name) == disk::name(new));
     let mut nodes: Vec<String> = match (&new.storage, mirror) {
         (Some(Storage::Mirror { on, .. }), _) => on.iter().map(|copy| copy.node.clone()).collect(),
@@ -92,7 +94,7 @@ pub(super) fn decide(s: &ClusterStatus, role: &Instance, new: &NewRole, job: &mu
     let role = &role.whole();
     let plan = Plan { role, new, source: &role.nodes[0], moving: Moving::new(s, role) };
     let moves_in = new.existing_data != Some(ExistingData::Keep);
-    let mut steps = if role.is_guest { plan.guest(s, moves_in) } else { plan.group() };
+    let mut steps = if role.is_guest { guest::move_in(s, role, new) } else { plan.group() };
     if !role.is_guest {
         steps.extend(plan.read_group());
         steps.extend(disk::steps(s, role, new));
@@ -186,46 +188,6 @@ impl Plan<'_> {
             self.moving.online(says, requests).undone_by(Step::silent(Action::DeleteGroup)),
             Step::silent(Action::Remember).undone_by(Step::silent(Action::Forget)),
         ]
-    }
-
-    /// The whole plan for a virtual machine.
-    fn guest(&self, s: &ClusterStatus, moves_in: bool) -> Vec<Step> {
-        let Self { role, source, .. } = self;
-        let (name, nodes) = (&role.name, role.nodes.join(", "));
-        let create = Request::GroupCreate {
-            group: name.clone(),
-            preferred: role.nodes.clone(),
-            every: None,
-        };
-        let mut steps = vec![
-            Step::new(
-                format!("create group '{name}' for nodes {nodes}"),
-                Action::Change(vec![create], None),
-            )
-            .undone_by(self.deletion()),
-            Step::silent(Action::Remember).undone_by(Step::silent(Action::Forget)),
-        ];
-        steps.extend(
-            role.nodes
-                .iter()
-                .map(|node| Step::run(node, "prepare for migrations", Script::Prepare)),
-        );
-        steps.extend(disk::steps(s, role, self.new));
-        if self.new.storage.is_some() {
-            let says = format!("copy {} to it; the original stays", role.values["image"]);
-            steps.extend(moves_in.then(|| Step::run(source, says, Script::CopyImage)));
-        }
-        let owners =
-            role.created().map(|(resource, ..)| set(resource, OWNERS, &role.nodes.join(",")));
-        steps.extend([
-            self.moving.online(
-                "start the guest",
-                self.start(role.requests.iter().cloned().chain(owners).collect()),
-            ),
-            Step::silent(Action::Commit),
-            Step::silent(Action::Say(format!("Group '{name}' is online. {}", role.note))),
-        ]);
-        steps
     }
 
     /// `bytes`: of the data that is copied; none if the disk's own is kept.

@@ -104,7 +104,7 @@ pub(super) fn binding(
 }
 
 /// Its size. That of a former attempt is used again.
-fn new_mirror(s: &ClusterStatus, new: &NewRole) -> Option<u64> {
+pub(super) fn new_mirror(s: &ClusterStatus, new: &NewRole) -> Option<u64> {
     let Some(Storage::Mirror { bytes, .. }) = new.storage else { return None };
     s.mirrors.iter().all(|m| m.name != new.group).then_some(bytes)
 }
@@ -132,7 +132,7 @@ pub(super) fn problems(
     .collect()
 }
 
-fn mirror(s: &ClusterStatus, role: &Instance, new: &NewRole) -> Option<Step> {
+pub(super) fn mirror(s: &ClusterStatus, role: &Instance, new: &NewRole) -> Option<Step> {
     let Some(Storage::Mirror { mut on, .. }) = new.storage.clone() else { return None };
     on.sort_by_key(|copy| copy.node != role.nodes[0]);
     let (disk, bytes) = (&new.group, new_mirror(s, new)?);
@@ -172,7 +172,6 @@ pub(super) fn steps(s: &ClusterStatus, role: &Instance, new: &NewRole) -> Vec<St
     let says = format!("mount disk '{disk}' at {}", role.mount_point());
     let mut steps = Vec::from_iter(mirror(s, role, new));
     match new.storage {
-        _ if role.is_guest => steps.push(moving.online(format!("bring disk '{disk}' online"), raw)),
         Some(Storage::Disk { format: true, .. }) => steps.extend([
             moving.online("", raw),
             Step::run(

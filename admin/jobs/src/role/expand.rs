@@ -61,12 +61,22 @@ pub(super) fn with_ending(unit: &str) -> String {
 fn of_guest(new: &NewRole) -> Result<[String; 5], String> {
     let text = new.parameters.get(DOMAIN).map_or("", |text| text.expose());
     let domain = Domain::parse(text).map_err(|why| format!("--domain: {why}"))?;
-    let (image, format, device, storage) = match (&new.storage, &domain.disks[..]) {
-        (None, _) => ("", "", String::new(), "shared"),
-        (Some(Storage::Disk { format: true, .. }), _) => return Err("a guest needs no file system; leave out --format".into()),
-        (Some(_), [Disk { path: Some(image), format, .. }]) => (&**image, &**format, format!("/dev/wolfpack/{}-data", new.group), "group"),
-        (Some(_), _) => return Err("one disk moves in, so the domain must have exactly one, a file or device; add others later".into()),
-    };
+    let (image, format, device, storage) =
+        match (&new.storage, &domain.disks[..]) {
+            (None, _) => ("", "", String::new(), "shared"),
+            (Some(Storage::Disk { format: true, .. }), _) => {
+                return Err("a guest needs no file system; leave out --format".into());
+            }
+            (Some(_), [Disk { path: Some(image), format, .. }, rest @ ..])
+                if rest.iter().all(|disk| disk.path.is_some()) =>
+            {
+                (&**image, &**format, format!("/dev/wolfpack/{}-data", new.group), "group")
+            }
+            (Some(_), _) => return Err(
+                "only disks that are files or devices can be copied; leave out --mirror and --disk"
+                    .into(),
+            ),
+        };
     Ok([&domain.name, image, format, &device, storage].map(Into::into))
 }
 
@@ -253,7 +263,7 @@ impl RoleFile {
                 (Some(given), _) => given.expose().to_owned(),
                 (None, Some(default)) => self.fill(Some(default), &all)?,
                 (None, None) if self.guest && name == DOMAIN => {
-                    return Err("add --domain FILE".into());
+                    return Err("add --domain FILE; a name needs functional level 4".into());
                 }
                 (None, None) => {
                     return Err(format!("add --set {prefix}{name}=VALUE: {}", parameter.about));

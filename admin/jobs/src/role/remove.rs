@@ -6,7 +6,7 @@ use wolfpack_types::objects::GroupState;
 use wolfpack_types::replica::Role;
 
 use super::moving::Moving;
-use super::{CHECKPOINTS, Instance, change, check_members};
+use super::{CHECKPOINTS, Instance, change, check_members, guest};
 use crate::goal::{Goal, resources};
 use crate::job::{Action, Duty, Job, Step};
 
@@ -33,7 +33,9 @@ pub(crate) fn open(
     role.nodes.sort_by_key(|node| Some(node) != order.to.as_ref().or_else(|| owners.first()));
     let whole = role.whole();
     if let Some(to) = &order.to {
-        change::as_it_is(s, &role)?;
+        if !role.is_guest {
+            change::as_it_is(s, &role)?;
+        }
         if !owners.contains(to) {
             return Err(format!(
                 "node '{to}' is no possible owner; those are {}",
@@ -48,7 +50,11 @@ pub(crate) fn open(
         }
     }
     job.role = Some(role);
-    job.plan(if order.to.is_some() { move_out(s, &whole, order) } else { removal(s, &whole) });
+    job.plan(match order.to {
+        Some(_) if whole.is_guest => guest::move_out(s, &whole, order)?,
+        Some(_) => move_out(s, &whole, order),
+        None => removal(s, &whole),
+    });
     Ok(())
 }
 
@@ -73,7 +79,7 @@ fn remove_part(
     Ok(())
 }
 
-fn deletion(s: &ClusterStatus, role: &Instance) -> Option<Step> {
+pub(super) fn deletion(s: &ClusterStatus, role: &Instance) -> Option<Step> {
     let groups = role.groups(s);
     let all = Vec::from_iter(
         groups.iter().flat_map(|group| resources(s, group)).map(|r| r.name.as_str()),
@@ -154,8 +160,11 @@ fn removal(s: &ClusterStatus, role: &Instance) -> Vec<Step> {
             .flat_map(|node| moving.release(node, role, true))
             .map(|step| step.with(Duty::Vital)),
     );
-    let stays =
-        if role.is_guest { "The guest's disk stays as it is" } else { "Its units stay disabled" };
+    let stays = if role.is_guest {
+        "The guest's disks stay as they are, and its last owner keeps its definition, TPM and UEFI variables"
+    } else {
+        "Its units stay disabled"
+    };
     let mut end = format!("The role is removed. {stays}.");
     if !role.data.is_empty() {
         let older = role.data.join(", ");

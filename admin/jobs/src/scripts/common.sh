@@ -51,6 +51,10 @@ own_copy() {
     "$WOLFPACK_JOBS" own-copy "$@"
 }
 
+guest_task() {
+    "${WOLFPACK_JOBS%/*}/wolfpack-guests" job "$1"
+}
+
 fact() {
     printf 'fact %s=%s\n' "$1" "$2"
 }

@@ -71,6 +71,7 @@ case $WOLFPACK_VOLUME in
 esac
 
 own_copy inspect
+[ -z "$WOLFPACK_GUEST" ] || [ -z "$WOLFPACK_SURVEY" ] || guest_task try
 [ -z "$WOLFPACK_SURVEY" ] || "$WOLFPACK_JOBS" survey
 file=$(naming_address)
 [ -z "$file" ] || [ -z "$WOLFPACK_FIRST" ] || fact "warning address" "$file still names $WOLFPACK_ENDING_ADDRESS"

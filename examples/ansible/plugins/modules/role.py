@@ -123,7 +123,7 @@ def differences(node: Node, made: dict[str, Any]) -> list[str]:
     resources = {r["name"]: r["properties"] for r in node.ask("resource", "status")["resources"]}
     for option, resource in (("address", "address"), ("network", "address"), ("disk", "data")):
         has = resources.get(f"{made['values']['name']}-{resource}", {}).get(option)
-        if p[option] and has and spelt(p[option]) != spelt(has):
+        if p[option] and has and spelt(p[option].partition(",")[0]) != spelt(has):
             found.append(f"{option} is {has}, not {p[option]}")
     if p["nodes"] and set(p["nodes"]) != set(made["nodes"]):
         found.append(f"it was made for the nodes {', '.join(made['nodes'])}")
@@ -131,7 +131,8 @@ def differences(node: Node, made: dict[str, Any]) -> list[str]:
     for name, _, value in (pair.partition("=") for pair in pairs(p["parameters"], "=")):
         part, _, key = name.rpartition(".")
         is_coming = part not in values and part in map(part_name, p["parts"] or [])
-        if not is_coming and values.get(part, {}).get(key, "").strip() != value.strip():
+        names_guest = name == "domain" and value.strip() == made["values"].get("guest")
+        if not is_coming and not names_guest and values.get(part, {}).get(key, "").strip() != value.strip():
             found.append(f"it was made with another value of '{name}'")
     return found
 

@@ -1,4 +1,4 @@
-//! Virtual Machine: a transient domain of libvirt. It is made paused, and runs only once the ledger has
+//! Virtual Machine: a domain of libvirt. It is made paused, and runs only once the ledger has
 //! its control group. So the guard freezes or kills it like a unit, also while libvirt hangs.
 
 use std::fs::{self, File};
@@ -8,14 +8,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use wolfpack_diskarb::gate::stand_in;
-use wolfpack_guests::files::{DAEMON, FAILURE, Files};
+use wolfpack_guests::files::{
+    DAEMON, FAILURE, FOREIGN, Files, HALT_MAX, MEMORY, RESUMED, UNRESUMED,
+};
 use wolfpack_guests::handover::{self, Step};
-use wolfpack_guests::stored::{Stored, new_record};
-use wolfpack_guests::{VIRSH_OPTIONS, storage};
+use wolfpack_guests::stored::{Stored, ask, new_record};
+use wolfpack_guests::{UNFIT, VIRSH_OPTIONS, socket, storage};
 use wolfpack_os::boottime;
 use wolfpack_resource::kind::{Authority, Fault, Progress, ResourceType, Terminator};
+use wolfpack_types::api::{NodeState, Reply, Request};
 use wolfpack_types::condition::{Concern, ConcernKind};
-use wolfpack_types::guest::Stage;
+use wolfpack_types::guest::{Record, Stage};
 use wolfpack_types::kinds::virtual_machine::{self, GuestProperties};
 use wolfpack_types::monitor::{Obstacle, OnlineMode, ResourceSpec};
 use wolfpack_types::{Instant, Rules};
@@ -28,8 +31,6 @@ use crate::ledger::Held;
 use crate::{sys, tree};
 
 const LOOK: Duration = Duration::from_millis(20);
-/// The ending of the file that exists from the end of a receipt until the guest runs.
-const UNRESUMED: &str = "unresumed";
 /// For a question to libvirt.
 const BRIEF: Duration = Duration::from_secs(10);
 /// A guest that is still booting misses the power button.
@@ -49,6 +50,8 @@ pub(super) fn open(
         qemu: None,
         stop_by: None,
         is_blocked: false,
+        is_unfit: false,
+        ending: None,
         state: None,
         failure: None,
     }))
@@ -64,10 +67,22 @@ struct VirtualMachine {
     stop_by: Option<Instant>,
     /// A file server still has the locks of a lost node.
     is_blocked: bool,
+    is_unfit: bool,
+    /// Of a QEMU that has ended by itself.
+    ending: Option<Ending>,
     /// What is wrong with its state in libvirt.
     state: Option<String>,
     /// Of its last migration, while that is recent.
     failure: Option<String>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Ending {
+    Crash,
+    /// From inside, or by libvirt's tools.
+    Shutdown,
+    /// The same, and its group is about to be taken offline.
+    StaysOff(Instant),
 }
 
 struct End {
@@ -137,7 +152,7 @@ impl VirtualMachine {
                 own
             }
         };
-        // Killing the control group is all: libvirt forgets a transient domain by itself.
+        // Killing the control group is all: libvirt cleans up by itself.
         let end = Action::tool("true", &[], BRIEF);
         self.end.processes.set(end.clone(), Some(cgroup.clone()));
         self.context.record(&self.spec, Held::Program { end, cgroup: Some(cgroup) })?;
@@ -156,66 +171,173 @@ impl VirtualMachine {
         Ok(())
     }
 
-    fn start(&mut self, authority: &dyn Authority) -> Result<(), Fault> {
-        let (files, domain) = (self.files.clone(), self.properties.domain.clone());
-        if let Some(path) = storage::without_gate(&domain).filter(|_| !self.properties.is_shared) {
-            return Err(format!("{path} is missing, or on no disk of the cluster; if all nodes share it, set storage=shared").into());
+    /// Runs a command of `wolfpack-guests`, which keeps that work out of the guard's locked memory.
+    fn helper(
+        &mut self,
+        command: &str,
+        timeout: Duration,
+        go_on: &dyn Fn() -> Result<(), Fault>,
+    ) -> Result<(), Fault> {
+        let program = std::env::current_exe().map_err(fault)?.with_file_name("wolfpack-guests");
+        let arguments = [
+            "--run-dir",
+            &self.context.setup.config.run_dir.to_string_lossy(),
+            command,
+            &self.files.id,
+        ];
+        let outcome = Action::tool(&program.to_string_lossy(), &arguments, timeout).run(
+            None,
+            Keep::End,
+            go_on,
+        )?;
+        self.is_unfit = outcome.status == Some(UNFIT.into());
+        if outcome.status == Some(0) { Ok(()) } else { Err(Fault(outcome.line())) }
+    }
+
+    /// The next owner must get what the guest has last written. But a stop needs neither quorum nor libvirt.
+    fn record(&mut self) {
+        if let Err(why) = self.helper("record", BRIEF, &|| Ok(())) {
+            tracing::warn!(
+                resource = self.spec.name,
+                "its last changes may not be recorded: {why}"
+            );
         }
-        let timeout = Duration::from_millis(self.spec.policy.pending_timeout_ms.into());
-        let virsh =
-            |arguments: &[&str]| virsh(arguments, timeout, &|| authority.remaining().map(drop));
+    }
+
+    /// Reads the properties that need no boot. Without an answer, those of the start apply.
+    fn refresh(&mut self) {
+        let asked = Request::ResourceStatus { resource: Some(self.spec.name.clone()) };
+        if let Ok(Reply::Resources { mut resources }) =
+            ask(&self.context.setup.config.run_dir, &asked)
+            && let Some(own) = resources.pop().filter(|own| own.id == self.files.id)
+            && let Ok(new) = virtual_machine::read(&own.properties)
+        {
+            (self.properties.stop_timeout, self.properties.stays_off, self.spec.group) =
+                (new.stop_timeout, new.stays_off, own.group);
+        }
+    }
+
+    fn replace(
+        &self,
+        authority: &dyn Authority,
+        former: &Record,
+        new: &Record,
+    ) -> Result<(), Fault> {
+        let config = &self.context.setup.config;
+        let stored = Stored::new(&config.run_dir, &self.files.id);
+        let is_replaced =
+            patiently(authority, || Ok(stored.replace(former, new, &config.name).ok()))?;
+        Ok(is_replaced.then_some(()).ok_or("another node has changed its record meanwhile")?)
+    }
+
+    /// Whether the memory was saved by another node, which could take it back.
+    fn has_source(&self) -> bool {
+        let source = self.files.read(FOREIGN);
+        matches!(ask(&self.context.setup.config.run_dir, &Request::NodeStatus),
+            Ok(Reply::Nodes { nodes }) if nodes.iter().any(|n| Some(&n.name) == source.as_ref() && n.state == NodeState::Up))
+    }
+
+    fn start(&mut self, authority: &dyn Authority) -> Result<(), Fault> {
+        let files = self.files.clone();
         let _lock = patiently(authority, || files.lock().map_err(fault))?;
         let stored = Stored::new(&self.context.setup.config.run_dir, &files.id);
         let (record, claim) = (
             patiently(authority, || Ok(stored.record().ok()))?,
             new_record(Stage::Runs).map_err(fault)?,
         );
-        let receipt =
-            files.receipt().filter(|_| files.qemu().is_some() && files.has_disks_of(&domain));
-        let saved = storage::saved_memory(&domain).unwrap_or_default();
+        let receipt = files
+            .receipt()
+            .filter(|_| files.qemu().is_some() && files.has_disks_of(&self.properties.domain));
+        [FOREIGN, MEMORY, RESUMED].into_iter().for_each(|ending| files.forget(ending));
         for step in handover::start(&Rules::ALL, &record, receipt) {
             authority.remaining()?;
             tracing::info!(resource = self.spec.name, "start: {step:?}");
-            match step {
-                Step::Claim => {
-                    let claimed =
-                        patiently(authority, || Ok(stored.replace(&record, &claim).ok()))?;
-                    claimed.then_some(()).ok_or("another node has changed its record meanwhile")?;
+            let Err(why) = self.take(step, (&record, &claim), authority) else { continue };
+            if handover::may_return(&Rules::ALL, &record, step) && self.has_source() {
+                self.replace(authority, &claim, &Record { stage: Stage::Saved, ..claim })?;
+                self.is_unfit = true;
+            }
+            return Err(why);
+        }
+        Ok(())
+    }
+
+    fn take(
+        &mut self,
+        step: Step,
+        (record, claim): (&Record, &Record),
+        authority: &dyn Authority,
+    ) -> Result<(), Fault> {
+        let (files, domain) = (self.files.clone(), &self.properties.domain);
+        let timeout = Duration::from_millis(self.spec.policy.pending_timeout_ms.into());
+        let go_on = || authority.remaining().map(drop);
+        let virsh = |arguments: &[&str]| virsh(arguments, timeout, &go_on);
+        match step {
+            Step::Claim => self.replace(authority, record, claim)?,
+            Step::Discard => {
+                files.discard(|arguments| virsh(arguments).map_err(|e| e.0)).map_err(fault)?;
+                files
+                    .expect(&domain.name, claim.number)
+                    .and_then(|()| files.note_disks(domain))
+                    .map_err(fault)?;
+                // libvirt may not have noticed yet that a former one was killed.
+                let _ = virsh(&["destroy", &domain.name]);
+            }
+            Step::Connect => storage::raw_devices(domain)
+                .try_for_each(|(n, disk)| stand_in::connect(&files.id, n, disk))
+                .map_err(fault)?,
+            Step::Create => {
+                self.helper("prepare-boot", timeout, &go_on)?;
+                virsh(&["start", "--paused", "--force-boot", &self.name()])?;
+            }
+            Step::Restore => {
+                self.helper("prepare-restore", timeout, &go_on)?;
+                virsh(&["restore", "--paused", &files.read(MEMORY).unwrap_or_default()])?;
+            }
+            Step::Enlist => {
+                self.enlist()?;
+                files.forget(FAILURE);
+                files.write(UNRESUMED, "").map_err(fault)?;
+                fs::remove_file(files.path("receipt")).map_err(fault)?;
+                // Mostly there is none.
+                let _ = files.read(MEMORY).map(fs::remove_file);
+            }
+            Step::Resume => {
+                let name = self.name();
+                if socket::resume(&name).is_err()
+                    && let Err(why) = virsh(&["resume", &name])
+                    && !virsh(&["domstate", &name])?.starts_with("running")
+                {
+                    return Err(why);
                 }
-                Step::Discard => {
-                    files.discard(|arguments| virsh(arguments).map_err(|e| e.0)).map_err(fault)?;
-                    files
-                        .expect(&domain.name, claim.number)
-                        .and_then(|()| files.note_disks(&domain))
-                        .map_err(fault)?;
-                    // libvirt may not have noticed yet that a former one was killed.
-                    let _ = virsh(&["destroy", &domain.name]);
-                }
-                Step::Connect => storage::raw_devices(&domain)
-                    .try_for_each(|(n, disk)| stand_in::connect(&files.id, n, disk))
-                    .map_err(fault)?,
-                Step::Create => {
-                    let devices = storage::raw_devices(&domain)
-                        .map(|(n, _)| (n, stand_in::path(&files.id, n).display().to_string()));
-                    let text =
-                        domain.with_devices(&Vec::from_iter(devices), Some(self.spec.id.0.0));
-                    virsh(&["create", "--paused", &files.write("xml", &text).map_err(fault)?])?;
-                }
-                Step::Restore => drop(virsh(&["restore", "--paused", &saved])?),
-                Step::Enlist => {
-                    self.enlist()?;
-                    files.forget(FAILURE);
-                    files.write(UNRESUMED, "").map_err(fault)?;
-                    fs::remove_file(files.path("receipt")).map_err(fault)?;
-                    // Mostly there is none.
-                    let _ = fs::remove_file(&saved);
-                }
-                Step::Resume => {
-                    virsh(&["resume", &self.name()]).map(|_| files.forget(UNRESUMED))?
-                }
+                fs::rename(files.path(UNRESUMED), files.path(RESUMED)).map_err(fault)?;
             }
         }
         Ok(())
+    }
+
+    /// Asks libvirt why QEMU has ended, which it knows a moment later.
+    fn find_ending(&mut self) -> Ending {
+        let until = boottime() + BRIEF / 2;
+        let state = loop {
+            match virsh(&["domstate", "--reason", &self.name()], BRIEF / 2, &|| Ok(())) {
+                Ok(state) if !state.starts_with("shut off") && boottime() < until => {
+                    std::thread::sleep(LOOK)
+                }
+                state => break state.unwrap_or_default(),
+            }
+        };
+        self.record();
+        if !["shut off (shutdown)", "shut off (destroyed)"].contains(&state.trim()) {
+            return Ending::Crash;
+        }
+        self.refresh();
+        let offline = Request::GroupOffline { group: self.spec.group.clone() };
+        match self.properties.stays_off && ask(&self.context.setup.config.run_dir, &offline).is_ok()
+        {
+            true => Ending::StaysOff(boottime() + BRIEF),
+            false => Ending::Shutdown,
+        }
     }
 
     fn runs(&mut self) -> bool {
@@ -226,7 +348,7 @@ impl VirtualMachine {
 
 impl ResourceType for VirtualMachine {
     fn online(&mut self, mode: OnlineMode, authority: &dyn Authority) -> Result<(), Fault> {
-        (self.stop_by, self.state) = (None, None);
+        (self.stop_by, self.state, self.ending, self.is_unfit) = Default::default();
         let is_there = mode == OnlineMode::Restore
             && self.files.receipt().is_none()
             && self.files.qemu().is_some();
@@ -236,11 +358,23 @@ impl ResourceType for VirtualMachine {
         outcome.and_then(|()| authority.remaining().map(drop))
     }
 
+    fn unfit(&self) -> bool {
+        self.is_unfit
+    }
+
+    fn is_interrupted(&self) -> bool {
+        self.ending.is_some_and(|ending| ending != Ending::Crash)
+    }
+
     fn obstacle(&self) -> Option<Obstacle> {
         self.is_blocked.then_some(Obstacle::Everywhere)
     }
 
     fn offline(&mut self, _: &dyn Authority) -> Result<(), Fault> {
+        if self.runs() {
+            self.refresh();
+            self.record();
+        }
         self.stop_by = Some(boottime() + self.properties.stop_timeout);
         Ok(())
     }
@@ -263,16 +397,28 @@ impl ResourceType for VirtualMachine {
                 "it has not shut down within its stop_timeout_ms, and is switched off"
             );
         }
-        self.end.terminate().map(|()| Progress::Done)
+        self.end.terminate()?;
+        // A migration has taken everything along, and the guest is paused until this returns.
+        if !self.files.is_locked() {
+            self.record();
+        }
+        Ok(Progress::Done)
     }
 
     fn looks_alive(&mut self) -> Result<(), Fault> {
+        // `wolfpack-guests` may have died or hung while it had QEMU wait.
+        self.files.release(HALT_MAX);
         if !self.runs() && !self.files.is_locked() {
-            return Err(format!(
-                "its QEMU has ended; see /var/log/libvirt/qemu/{}.log",
-                self.name()
-            )
-            .into());
+            let ending = self.ending.unwrap_or_else(|| self.find_ending());
+            return match *self.ending.insert(ending) {
+                Ending::StaysOff(until) if boottime() < until => Ok(()),
+                Ending::Crash => Err(format!(
+                    "its QEMU has ended; see /var/log/libvirt/qemu/{}.log",
+                    self.name()
+                )
+                .into()),
+                _ => Err("the guest was shut down".into()),
+            };
         }
         if self.state.is_some() { self.is_alive() } else { Ok(()) }
     }
@@ -282,7 +428,7 @@ impl ResourceType for VirtualMachine {
         self.state = None;
         self.looks_alive()?;
         match virsh(&["domstate", "--reason", &self.name()], BRIEF, &|| Ok(())) {
-            _ if self.files.is_locked() => {}
+            _ if self.files.is_locked() || !self.runs() => {}
             Ok(state) if state.starts_with("running") => {}
             Ok(state) if state.starts_with("crashed") => {
                 return Err(format!("the guest has {state}").into());
@@ -303,7 +449,7 @@ impl ResourceType for VirtualMachine {
     fn concerns(&self) -> Vec<Concern> {
         let is_alone = !Files::new(&self.context.setup.config.run_dir, DAEMON).is_locked();
         ConcernKind::Other.of(self.state.clone().or_else(|| self.failure.clone()).or_else(|| {
-            is_alone.then(|| "wolfpack-guests does not run, so a planned move would wait".into())
+            is_alone.then(|| "wolfpack-guests does not run, so changes are not recorded and a planned move would wait".into())
         }))
     }
 

@@ -43,9 +43,7 @@ const NO_SERVERS: &str = include_str!("../../guest/no-servers.sh");
 const ON_MACHINES: &str =
     concat!(include_str!("../../guest/no-servers.sh"), include_str!("../../guest/keep-etc.sh"));
 /// libvirt does without what a container lacks.
-const LIBVIRT: &str = r#"printf '%s\n' 'security_driver="none"' remember_owner=0 'cgroup_controllers=[]' 'namespaces=[]' \
-    max_core=0 >> /etc/libvirt/qemu.conf
-echo 'host_uuid_source="machine-id"' >> /etc/libvirt/libvirtd.conf"#;
+const LIBVIRT: &str = include_str!("../../guest/libvirt.sh");
 
 /// Two containers with the applications of all roles. No server starts at boot.
 #[must_use]

@@ -17,8 +17,10 @@ fn a_guest_migrates_and_fails_over_on_debian_13() -> Result<()> {
     with_cluster("guest", options(Debian::Thirteen), |cluster| {
         outlives(cluster, |cluster| {
             let former = cluster.wait_online("a", "erp")?;
-            // As 'virsh edit' does, this leaves a definition behind.
-            cluster.shown(&former, "virsh dumpxml erp > /tmp/erp.xml; virsh define /tmp/erp.xml; wolfpack group move erp --wait")?;
+            cluster.shown(
+                &former,
+                "virsh dumpxml erp > /tmp/erp.xml; wolfpack group move erp --wait",
+            )?;
             no_second_guest(cluster, &former)
         })
     })
@@ -27,9 +29,9 @@ fn a_guest_migrates_and_fails_over_on_debian_13() -> Result<()> {
 fn no_second_guest(cluster: &Cluster, idle: &str) -> Result<()> {
     cluster.shown(
         idle,
-        "virsh start --paused erp 2>&1 | grep 'belongs to the cluster'
+        "virsh create --paused /tmp/erp.xml 2>&1 | grep 'belongs to the cluster'
         systemctl stop wolfpack-sentry; rm /etc/libvirt/hooks/qemu.d/wolfpack
-        virsh start --paused erp; systemctl start wolfpack-sentry",
+        virsh create --paused /tmp/erp.xml; systemctl start wolfpack-sentry",
     )?;
     says(cluster, idle, "status", "virsh destroy erp")?;
     cluster.shown(idle, "virsh destroy erp").map(drop)
@@ -60,6 +62,24 @@ pub(crate) fn outlives(
     Ok(())
 }
 
+/// Gives a node the small guest's kernel, and its bridge if it has none.
+pub(crate) fn connect(cluster: &Cluster, node: &str) -> Result<()> {
+    cluster.shown(node, "[ ! -e /share/guest ] || cp /share/guest /var/lib/libvirt/boot")?;
+    if cluster.lab.machine(node).sh("ip link show guests").is_ok() {
+        return Ok(());
+    }
+    let (machine, port) =
+        (format!("{}-{node}", cluster.lab.prefix()), wolfpack_lab::clock::now_us() % 1_000_000_000);
+    cluster
+        .lab
+        .switch
+        .netns()
+        .ip(&format!("link add g{port} master public up type veth peer uplink netns {machine}"))?;
+    cluster
+        .shown(node, "ip link add guests up type bridge; ip link set uplink master guests up")
+        .map(drop)
+}
+
 fn create(cluster: &mut Cluster) -> Result<()> {
     let share = cluster.lab.share_dir();
     guest::build(&share.join("guest"))?;
@@ -73,18 +93,7 @@ fn create(cluster: &mut Cluster) -> Result<()> {
         WITNESS,
         "truncate -s 4M /erp.img; qemu-nbd --fork --persistent --shared=0 --format=raw /erp.img",
     )?;
-    for node in ["a", "b"] {
-        cluster.shown(
-            node,
-            "cp /share/guest /var/lib/libvirt/boot; ip link add guests up type bridge",
-        )?;
-        let machine = format!("{}-{node}", cluster.lab.prefix());
-        let cable = format!(
-            "link add {node}-guests master public up type veth peer uplink netns {machine}"
-        );
-        cluster.lab.switch.netns().ip(&cable)?;
-        cluster.shown(node, "ip link set uplink master guests up")?;
-    }
+    ["a", "b"].into_iter().try_for_each(|node| connect(cluster, node))?;
     // Containers have no watchdog, but their power cut ends all writes.
     cluster.shown(
         "a",

@@ -7,6 +7,7 @@ mod debian_upgrade;
 mod docker;
 mod evidence;
 mod guest;
+mod guest_life;
 mod interrupted;
 mod lab;
 mod major_upgrade;

@@ -1,0 +1,75 @@
+//! The commands of `wolfpack-guests`: two for people, and those of the monitor, of jobs and of systemd.
+
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result};
+use clap::Subcommand;
+use wolfpack_client::ClientError;
+
+use crate::guest::LOOK;
+use crate::subject::Subject;
+use crate::{evacuate, job};
+
+/// For a regroup.
+const PATIENCE: Duration = Duration::from_secs(20);
+
+#[derive(Subcommand, Debug)]
+pub(crate) enum Command {
+    /// Print the definition with which a guest would boot, with its passwords
+    Definition { group: String },
+    /// Say which images have the newest data of a guest that is not running
+    Choose {
+        group: String,
+        /// Such as vda=/srv/images/erp.qcow2. The other disks keep their recorded images
+        #[arg(value_name = "TARGET=FILE")]
+        images: Vec<String>,
+    },
+    #[command(hide = true)]
+    PrepareBoot { resource: String },
+    #[command(hide = true)]
+    PrepareRestore { resource: String },
+    #[command(hide = true)]
+    Record { resource: String },
+    #[command(hide = true)]
+    Evacuate,
+    #[command(hide = true)]
+    Job { task: job::Task },
+}
+
+impl Command {
+    pub(crate) fn run(&self, run_dir: &Path) -> Result<()> {
+        let find = |word: &str| {
+            Subject::find(run_dir, word)?
+                .with_context(|| format!("no group '{word}' has a guest; see 'wolfpack status'"))
+        };
+        let patiently = |resource: &str, work: fn(&Subject) -> Result<()>| {
+            let began = Instant::now();
+            loop {
+                match find(resource).and_then(|subject| work(&subject)) {
+                    Err(e) if e.is::<ClientError>() && began.elapsed() < PATIENCE => {
+                        std::thread::sleep(LOOK)
+                    }
+                    outcome => return outcome,
+                }
+            }
+        };
+        match self {
+            Self::Definition { group } => {
+                println!("{}", find(group)?.next_boot()?.0.for_people().trim())
+            }
+            Self::Choose { group, images } => {
+                find(group)?.choose(images)?;
+                println!("The choice is recorded; now run 'wolfpack group online {group}'.");
+            }
+            Self::PrepareBoot { resource } => patiently(resource, Subject::prepare_boot)?,
+            Self::PrepareRestore { resource } => patiently(resource, Subject::prepare_restore)?,
+            Self::Record { resource } => patiently(resource, |subject| {
+                subject.record_state().and_then(|()| subject.record_definition(false)).map(drop)
+            })?,
+            Self::Evacuate => evacuate::run(run_dir)?,
+            Self::Job { task } => task.run(run_dir)?,
+        }
+        Ok(())
+    }
+}
