@@ -303,7 +303,7 @@ impl<'a> Planner<'a> {
     /// Where it was sent and why, if that node can (still) take it.
     fn destination(&mut self, group: &'a Group) -> Option<((NodeId, Decision), Cause)> {
         let moving = group.moving.as_ref()?;
-        self.nodes().bars(group, moving.to).is_none().then(|| {
+        self.nodes().bars_arrival(group, moving.to).is_none().then(|| {
             let chosen = (moving.to, moving.decision.clone());
             (chosen, moving.cause.clone())
         })

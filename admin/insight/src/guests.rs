@@ -2,6 +2,7 @@
 
 use wolfpack_types::api::GroupStatus;
 use wolfpack_types::guest::{Pace, Way};
+use wolfpack_types::objects::GroupState;
 
 use crate::problems::{Code, Problem};
 
@@ -19,7 +20,9 @@ pub fn progress(g: &GroupStatus) -> Option<String> {
 /// Why a move that is still wanted has not happened.
 #[must_use]
 pub fn stuck(g: &GroupStatus) -> Option<String> {
-    let guest = g.guest.as_ref().filter(|guest| g.moving_to.is_some() && !guest.by_request)?;
+    let guest = g.guest.as_ref().filter(|guest| {
+        g.moving_to.is_some() && g.state != GroupState::Pending && !guest.by_request
+    })?;
     Some(format!("group '{}' cannot move: {}", g.name, guest.failure.as_ref()?))
 }
 

@@ -41,6 +41,12 @@ impl Database {
         self.guest_of(group.id).filter(|r| is_planned && !self.stage_of(r).lets_go())
     }
 
+    /// Whether the group's guest is paused on this node.
+    pub(crate) fn has_migrated(&self, group: GroupId, node: NodeId) -> bool {
+        self.guest_of(group)
+            .is_some_and(|r| self.stage_of(r) == Stage::Sent { to: self.node_name(node) })
+    }
+
     /// None: the group has no guest that has run.
     pub(crate) fn way_to(&self, group: GroupId, node: NodeId) -> Option<Way> {
         let key = guest::key(self.guest_of(group).filter(|r| r.state == ResourceState::Online)?.id);

@@ -194,6 +194,22 @@ impl<'a> Nodes<'a> {
         if marks.is_some_and(|n| n.policy.maintenance) {
             return Some(Rejection::Maintenance);
         }
+        self.cannot_run(group, node)
+    }
+
+    /// As [`Self::bars`], for the target of a move. A pause comes too late once that has the guest's only memory.
+    pub(crate) fn bars_arrival(&self, group: &Group, node: NodeId) -> Option<Rejection> {
+        match self.bars(group, node)? {
+            Rejection::Paused | Rejection::Maintenance
+                if self.database.has_migrated(group.id, node) =>
+            {
+                self.cannot_run(group, node)
+            }
+            why => Some(why),
+        }
+    }
+
+    fn cannot_run(&self, group: &Group, node: NodeId) -> Option<Rejection> {
         self.not_possible(group, node)
             .or_else(|| self.database.copy_bars(group.id, node))
             .or_else(|| self.database.need_bars(group, node))

@@ -166,7 +166,11 @@ impl Subject {
     /// `choices`: each is `TARGET=FILE`.
     pub(crate) fn choose(&self, choices: &[String]) -> Result<()> {
         let is_down = matches!(self.state, ResourceState::Offline | ResourceState::Failed);
-        ensure!(is_down, "the guest runs; first use 'wolfpack group offline {}'", self.group);
+        ensure!(
+            is_down,
+            "the guest runs or is being started; first use 'wolfpack group offline {}'",
+            self.group
+        );
         let stand_ins = self.stored.get::<Followed>(FOLLOWED)?.unwrap_or_default().stand_ins;
         let images = self.images_after(|now| {
             let mut disks = now.disks.clone();

@@ -1,4 +1,4 @@
-//! The commands of `wolfpack-guests`: two for people, and those of the monitor, of jobs and of systemd.
+//! The commands of `wolfpack-guests`: three for people, and those of the monitor, of jobs and of systemd.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -9,7 +9,7 @@ use wolfpack_client::ClientError;
 
 use crate::guest::LOOK;
 use crate::subject::Subject;
-use crate::{evacuate, job};
+use crate::{evacuate, job, revert};
 
 /// For a regroup.
 const PATIENCE: Duration = Duration::from_secs(20);
@@ -25,6 +25,8 @@ pub(crate) enum Command {
         #[arg(value_name = "TARGET=FILE")]
         images: Vec<String>,
     },
+    /// Take a guest that runs on this node back to a snapshot; all that it has written since is lost
+    Revert { group: String, snapshot: String },
     #[command(hide = true)]
     PrepareBoot { resource: String },
     #[command(hide = true)]
@@ -67,6 +69,7 @@ impl Command {
             Self::Record { resource } => patiently(resource, |subject| {
                 subject.record_state().and_then(|()| subject.record_definition(false)).map(drop)
             })?,
+            Self::Revert { group, snapshot } => revert::run(&find(group)?, snapshot)?,
             Self::Evacuate => evacuate::run(run_dir)?,
             Self::Job { task } => task.run(run_dir)?,
         }

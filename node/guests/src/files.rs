@@ -23,6 +23,10 @@ pub const RESUMED: &str = "resumed";
 /// The ending of the file with the path of the saved memory, and of the one that exists if that is another node's.
 pub const MEMORY: &str = "memory";
 pub const FOREIGN: &str = "foreign";
+/// The ending of the file with the snapshot that the next start goes back to, and of the one with its error. The
+/// former counts only while it is locked.
+pub const REVERT: &str = "revert";
+pub const REVERTED: &str = "reverted";
 /// The ending of the file that exists while QEMU waits for a record of its images.
 const HALTED: &str = "halted";
 /// For how long it waits at most.
@@ -80,7 +84,7 @@ impl Files {
         }
     }
 
-    /// Waits for a further lock.
+    /// Waits for the lock with this ending.
     ///
     /// # Errors
     /// The file cannot be made.
@@ -112,7 +116,12 @@ impl Files {
 
     #[must_use]
     pub fn is_locked(&self) -> bool {
-        File::open(self.path("lock"))
+        self.is_taken("lock")
+    }
+
+    #[must_use]
+    pub fn is_taken(&self, ending: &str) -> bool {
+        File::open(self.path(ending))
             .is_ok_and(|file| matches!(file.try_lock_shared(), Err(TryLockError::WouldBlock)))
     }
 

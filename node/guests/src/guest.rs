@@ -56,6 +56,16 @@ impl Guest<'_> {
         Ok(groups.pop().and_then(|group| group.moving_to))
     }
 
+    /// Whether the node was paused, or is no possible owner any more.
+    pub(crate) fn is_barred(&self, node: &str) -> bool {
+        let owners = resource(self.config, &self.resource.name)
+            .ok()
+            .and_then(|mut own| own.policy.remove("possible_owners"));
+        owners.is_some_and(|list| !list.is_empty() && list.split(',').all(|owner| owner != node))
+            || matches!(ask(&self.config.run_dir, &Request::NodeStatus),
+                Ok(Reply::Nodes { nodes }) if nodes.iter().any(|n| n.name == node && n.state == NodeState::Paused))
+    }
+
     pub(crate) fn is_down(&self, node: &str) -> bool {
         let Ok(Reply::Nodes { nodes }) = ask(&self.config.run_dir, &Request::NodeStatus) else {
             return false;

@@ -39,7 +39,7 @@ impl Task {
             Self::Stop => move_in::stop()?,
             Self::CheckOut => move_out::check(run_dir)?,
             Self::CopyOut => move_out::copy(run_dir)?,
-            Self::GiveBack => move_out::give_back()?,
+            Self::GiveBack => move_out::give_back(run_dir)?,
         }
         Ok(())
     }

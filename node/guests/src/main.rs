@@ -16,6 +16,7 @@ mod overlays;
 mod packed;
 mod receive;
 mod record;
+mod revert;
 mod send;
 mod snapshots;
 mod state;

@@ -34,8 +34,10 @@ static TURN: Mutex<()> = Mutex::new(());
 pub(crate) fn run(guest: &Guest<'_>, former: &Record, to: &str) -> Result<()> {
     let _turn = lock(&TURN);
     // While this is held, the monitor does not take the end of QEMU for a failure.
-    let Some(_lock) =
-        guest.files.lock()?.filter(|_| is_wanted(guest, to).is_ok() || guest.is_down(to))
+    let Some(_lock) = guest
+        .files
+        .lock()?
+        .filter(|_| is_wanted(guest, to).is_ok() || guest.is_down(to) || guest.is_barred(to))
     else {
         return Ok(());
     };
@@ -92,6 +94,7 @@ fn commit(guest: &Guest<'_>, former: &Record, new: &Record) -> bool {
 /// What cannot be found out now is no reason to give up.
 fn is_wanted(guest: &Guest<'_>, to: &str) -> Result<()> {
     ensure!(!guest.is_down(to), "that node is down");
+    ensure!(!guest.is_barred(to), "that node may no longer take it");
     ensure!(guest.is_online_here().unwrap_or(true), "the guest was stopped");
     ensure!(
         !guest.moving_to().is_ok_and(|now| now.as_deref() != Some(to)),

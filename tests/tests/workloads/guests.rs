@@ -159,6 +159,25 @@ fn a_failed_migration_leaves_the_guest_where_it_was() -> Result<()> {
     })
 }
 
+#[test]
+fn a_pause_of_the_target_never_costs_the_memory() -> Result<()> {
+    on_stage(2, NEEDS, |stage| {
+        let (hosts, lab) = (Hosts::create(stage)?, &stage.lab);
+        start_with_slow_disk(lab)?;
+        let first = hosts.writer.look()?;
+        for (_, moment) in &STEPS[1..3] {
+            let target = lab.other(&lab.wait_online("a", "erp")?).name();
+            run(lab, "group move erp")?;
+            reach(lab, *moment)?;
+            run(lab, &format!("node pause {target}"))?;
+            reach(lab, |s| s.groups[0].moving_to.is_none())?;
+            is_undisturbed(&hosts, first)?;
+            run(lab, &format!("node resume {target}"))?;
+        }
+        Ok(())
+    })
+}
+
 type Moment = fn(&ClusterStatus) -> bool;
 
 /// The resource `slow` stands for the guest's disk.
@@ -175,6 +194,18 @@ const STEPS: [(&str, Moment); 5] = [
         s.groups[0].moving_to.is_none() && s.resources[0].state != ResourceState::Offline
     }),
 ];
+
+fn start_with_slow_disk(lab: &Lab) -> Result<()> {
+    slow_down(lab, 3)?;
+    run_all(
+        lab,
+        &[
+            "resource create slow --group erp --type ocf:heartbeat:Delay --set may_be_held=true --set startdelay=1 --set stopdelay=1 --set mondelay=0",
+            "resource set guest --depends-on slow",
+            "group online erp --wait",
+        ],
+    )
+}
 
 fn reach(lab: &Lab, moment: Moment) -> Result<()> {
     wait_for("a step of the move", PATIENCE, || {
@@ -198,15 +229,7 @@ fn was_stopped_while_starting(lab: &Lab, node: &str) -> bool {
 fn cut_at_each_step(of_source: bool, keeps_running: std::ops::Range<usize>) -> Result<()> {
     on_stage(2, NEEDS, |stage| {
         let (mut hosts, lab) = (Hosts::create(stage)?, &mut stage.lab);
-        slow_down(lab, 3)?;
-        run_all(
-            lab,
-            &[
-                "resource create slow --group erp --type ocf:heartbeat:Delay --set may_be_held=true --set startdelay=1 --set stopdelay=1 --set mondelay=0",
-                "resource set guest --depends-on slow",
-                "group online erp --wait",
-            ],
-        )?;
+        start_with_slow_disk(lab)?;
         for (step, (name, moment)) in STEPS.into_iter().enumerate() {
             says(lab, "status", "any one of nodes and witness may fail")?;
             let (before, source) =

@@ -38,7 +38,9 @@ mistakes_stop_nothing() {
     qemu-img create -q -f qcow2 /own.qcow2 4M
     is_refused "s|'volume'|'file'|; s|pool=.*qcow2'|file='/own.qcow2'|" 'on node b, line 5: /own.qcow2 is missing'
     is_refused "s/'guests'/'br9'/" "line 6: there is no interface 'br9'"
-    is_refused "s/'pc'/'pc-q35-99'/" 'line 3: libvirt refuses'
+    is_refused "s/'pc'/'pc-q35-99'/; s|<devices>|&<emulator>/usr/bin/qemu-system-x86_64</emulator>|" 'line 3: libvirt refuses'
+    is_refused "s|</os>|&<seclabel type='dynamic' model='selinux'/>|" 'line 3: libvirt does not use selinux'
+    is_refused "s|</os>|<loader readonly='yes' type='pflash'>/share/guest</loader><nvram>/none</nvram>&|" 'line 3: its UEFI variables'
     fails wolfpack role create virtual-machine typo | says 'virsh list --all'
     wolfpack role create virtual-machine erp --dry-run | says 'shut the guest down'
     [ "$(pid)" = "$before" ]
@@ -123,7 +125,7 @@ get_ready_to_pivot() {
 waits_for_a_choice() {
     eventually status_says "$1.*wolfpack-guests choose erp"
     fails pid
-    wolfpack group offline erp --wait
+    wolfpack resource offline erp-guest --wait
     wolfpack-guests choose erp "hda=$images/$2"
     wolfpack group online erp --wait
 }
@@ -131,4 +133,18 @@ waits_for_a_choice() {
 move_out() {
     wolfpack role remove erp --to "$(hostname)" --yes
     virsh dominfo erp | says running 'Autostart: *enable' 'Persistent: *yes'
+}
+
+goes_back_to_a_snapshot() {
+    virsh snapshot-create-as erp whole
+    wolfpack group offline erp --wait
+    wolfpack group online erp --wait
+    fails wolfpack-guests revert erp typo
+    wolfpack-guests revert erp whole
+    virsh domstate erp | says running
+}
+
+shuts_down_without_libvirt() {
+    systemctl stop 'libvirtd*.socket' libvirtd
+    wolfpack group offline erp --wait=100
 }

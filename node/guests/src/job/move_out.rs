@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use nix::sys::statvfs::statvfs;
-use wolfpack_guests::files::qemu;
+use wolfpack_guests::files::{Files, qemu};
 use wolfpack_guests::images::Image;
 use wolfpack_guests::storage;
 use wolfpack_types::objects::ResourceState;
@@ -121,10 +121,17 @@ pub(super) fn copy(run_dir: &Path) -> Result<()> {
     .save()
 }
 
-pub(super) fn give_back() -> Result<()> {
+pub(super) fn give_back(run_dir: &Path) -> Result<()> {
     let Some(plain) = Plain::load()? else { return Ok(()) };
     let (xml, began) = (Xml::parse(&plain.definition)?, Instant::now());
     let name = xml.content(&["name"]).context("the definition has no name")?;
+    // By the receipt of a failed start, the daemon would end the guest.
+    for files in
+        Files::with_receipts(run_dir).filter(|files| files.domain().as_deref() == Some(name))
+    {
+        let _lock = files.turn("lock")?;
+        files.discard(virsh::run)?;
+    }
     for (disk, ..) in copies(&original()?) {
         // There may be no such job.
         let _ = virsh::run(&["blockjob", name, &disk.target, "--abort"]);

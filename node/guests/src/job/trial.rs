@@ -93,6 +93,8 @@ impl Trial {
             ("emulator" | "loader" | "kernel" | "initrd" | "dtb", _) => {
                 content.map_or(Ok(()), |path| exists(path, "install it, or correct the path"))?
             }
+            ("seclabel", "dynamic" | "static") => security_model(element)?,
+            ("os", _) if self.is_source => variable_store(element)?,
             ("rom", _) => {
                 element.attribute("file").map_or(Ok(()), |path| exists(path, "copy it there"))?
             }
@@ -157,6 +159,41 @@ impl Trial {
     }
 }
 
+fn security_model(label: Element<'_>) -> Result<()> {
+    let Some(model) = label.attribute("model") else { return Ok(()) };
+    ensure!(
+        virsh::ask(&["capabilities"])?.contains(&format!("<model>{model}</model>")),
+        "libvirt does not use {model} here: remove the <seclabel>"
+    );
+    Ok(())
+}
+
+/// A guest that has no UEFI variables yet needs a template, unless libvirt knows that of its firmware.
+fn variable_store(os: Element<'_>) -> Result<()> {
+    let (Some(loader), Some(nvram)) =
+        (child(os, "loader").and_then(|n| n.text()), child(os, "nvram"))
+    else {
+        return Ok(());
+    };
+    if nvram.text().is_some_and(|path| Path::new(path).exists()) || child(nvram, "source").is_some()
+    {
+        return Ok(());
+    }
+    if let Some(template) = nvram.attribute("template") {
+        return exists(template, "install it, or correct the template of <nvram>");
+    }
+    let machine = ["arch", "machine"]
+        .map(|name| setting(os, "type", name).map(|value| format!("--{name}={value}")));
+    let known = virsh::run(&Vec::from_iter(
+        ["domcapabilities"].into_iter().chain(machine.iter().flatten().map(String::as_str)),
+    ));
+    ensure!(
+        !known.is_ok_and(|all| !all.contains(loader)),
+        "its UEFI variables are missing: copy them here, or give <nvram> a template"
+    );
+    Ok(())
+}
+
 fn pci_device(device: Element<'_>) -> Result<()> {
     let number = |name| {
         let text = setting(child(device, "source")?, "address", name)?;
@@ -174,7 +211,8 @@ fn pci_device(device: Element<'_>) -> Result<()> {
 
 /// libvirt names no line, but mostly quotes a value that only one element has.
 fn culprit<'a>(xml: &'a Xml<'_>, complaint: &str) -> Element<'a> {
-    let quoted = complaint.split('\'').skip(1).step_by(2);
+    // The emulator's path comes before what it lacks.
+    let quoted = complaint.rsplit('\'').skip(1).step_by(2);
     let words = quoted.chain(
         complaint
             .split([' ', ':', '\''])
@@ -186,7 +224,12 @@ fn culprit<'a>(xml: &'a Xml<'_>, complaint: &str) -> Element<'a> {
             n.attributes().any(|a| a.value() == word) || n.is_text() && n.text() == Some(word)
         })
     });
-    found.next().unwrap_or_else(|| xml.domain())
+    let named = || {
+        complaint.split(' ').find_map(|word| {
+            xml.domain().descendants().skip(1).find(|n| n.is_element() && n.has_tag_name(word))
+        })
+    };
+    found.next().or_else(named).unwrap_or_else(|| xml.domain())
 }
 
 pub(super) fn run() -> Result<()> {

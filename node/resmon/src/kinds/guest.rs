@@ -9,11 +9,11 @@ use std::time::Duration;
 
 use wolfpack_diskarb::gate::stand_in;
 use wolfpack_guests::files::{
-    DAEMON, FAILURE, FOREIGN, Files, HALT_MAX, MEMORY, RESUMED, UNRESUMED,
+    DAEMON, FAILURE, FOREIGN, Files, HALT_MAX, MEMORY, RESUMED, REVERT, REVERTED, UNRESUMED,
 };
 use wolfpack_guests::handover::{self, Step};
 use wolfpack_guests::stored::{Stored, ask, new_record};
-use wolfpack_guests::{UNFIT, VIRSH_OPTIONS, socket, storage};
+use wolfpack_guests::{UNFIT, VIRSH_OPTIONS, power, socket, storage};
 use wolfpack_os::boottime;
 use wolfpack_resource::kind::{Authority, Fault, Progress, ResourceType, Terminator};
 use wolfpack_types::api::{NodeState, Reply, Request};
@@ -288,6 +288,15 @@ impl VirtualMachine {
                 .map_err(fault)?,
             Step::Create => {
                 self.helper("prepare-boot", timeout, &go_on)?;
+                if let Some(snapshot) = files.read(REVERT).filter(|_| files.is_taken(REVERT)) {
+                    files.forget(REVERT);
+                    let done =
+                        virsh(&["snapshot-revert", "--paused", "--", &self.name(), &snapshot]);
+                    files
+                        .write(REVERTED, done.as_ref().err().map_or("", |why| &why.0))
+                        .map_err(fault)?;
+                    return done.map(drop);
+                }
                 virsh(&["start", "--paused", "--force-boot", &self.name()])?;
             }
             Step::Restore => {
@@ -328,12 +337,16 @@ impl VirtualMachine {
             }
         };
         self.record();
-        if !["shut off (shutdown)", "shut off (destroyed)"].contains(&state.trim()) {
+        if !["shut off (shutdown)", "shut off (destroyed)", "shut off (from snapshot)"]
+            .contains(&state.trim())
+        {
             return Ending::Crash;
         }
         self.refresh();
         let offline = Request::GroupOffline { group: self.spec.group.clone() };
-        match self.properties.stays_off && ask(&self.context.setup.config.run_dir, &offline).is_ok()
+        match self.properties.stays_off
+            && !self.files.is_taken(REVERT)
+            && ask(&self.context.setup.config.run_dir, &offline).is_ok()
         {
             true => Ending::StaysOff(boottime() + BRIEF),
             false => Ending::Shutdown,
@@ -384,18 +397,19 @@ impl ResourceType for VirtualMachine {
         if self.runs() {
             let is_late = boottime() >= stop_by;
             // If libvirt does not answer, QEMU is killed in the end.
-            let _ = virsh(
+            let asked = virsh(
                 &[if is_late { "destroy" } else { "shutdown" }, &self.name()],
                 BRIEF,
                 &|| Ok(()),
             );
-            if !is_late {
+            if is_late {
+                tracing::warn!(
+                    resource = self.spec.name,
+                    "it has not shut down within its stop_timeout_ms, and is switched off"
+                );
+            } else if asked.is_ok() || !power::press(&self.name()).unwrap_or(false) {
                 return Ok(Progress::Pending { again: PRESS_AGAIN.min(stop_by.since(boottime())) });
             }
-            tracing::warn!(
-                resource = self.spec.name,
-                "it has not shut down within its stop_timeout_ms, and is switched off"
-            );
         }
         self.end.terminate()?;
         // A migration has taken everything along, and the guest is paused until this returns.

@@ -104,7 +104,12 @@ fn the_manuals_backups_can_be_restored() -> Result<()> {
             after.boots == before.boots + 1 && after.blocks > before.blocks,
             "{before:?}, then {after:?}"
         );
-        cluster.wait_well("a")
+        tell(cluster, "guest", &[("a", "goes_back_to_a_snapshot; is_well")])?;
+        ensure!(
+            Writer::start(&cluster.client_ns, Duration::from_millis(200))?.look()?.boots
+                == after.boots
+        );
+        tell(cluster, "guest", &[("a", "shuts_down_without_libvirt")])
     })
 }
 

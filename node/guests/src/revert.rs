@@ -1,0 +1,44 @@
+//! Takes a guest back to a snapshot. libvirt makes a new QEMU for that, which only the monitor may have it do.
+
+use std::io::Write;
+use std::thread::sleep;
+use std::time::{Duration, Instant};
+
+use anyhow::{Result, ensure};
+use wolfpack_guests::files::{REVERT, REVERTED};
+
+use crate::guest::LOOK;
+use crate::subject::Subject;
+use crate::virsh;
+
+/// Until the monitor begins the start.
+const PATIENCE: Duration = Duration::from_mins(1);
+
+pub(crate) fn run(subject: &Subject, snapshot: &str) -> Result<()> {
+    let (files, name, began) = (&subject.files, subject.name(), Instant::now());
+    ensure!(
+        subject.qemu().is_some() && subject.is_host()?,
+        "the guest does not run on this node; see 'wolfpack status'"
+    );
+    ensure!(
+        !files.is_locked() && !files.is_taken(REVERT),
+        "the guest is being moved or reverted; try again later"
+    );
+    virsh::ask(&["snapshot-info", "--", &name, snapshot])?;
+    files.forget(REVERTED);
+    let mut wish = files.turn(REVERT)?;
+    wish.write_all(snapshot.as_bytes())?;
+    virsh::ask(&["destroy", &name])?;
+    loop {
+        let is_starting = files.is_locked();
+        if let Some(error) = files.read(REVERTED).filter(|_| !is_starting) {
+            ensure!(error.is_empty(), "{error}; the guest boots instead");
+            return Ok(());
+        }
+        ensure!(
+            is_starting || began.elapsed() < PATIENCE,
+            "the guest was not started here, so it is not reverted; see 'wolfpack status'"
+        );
+        sleep(LOOK);
+    }
+}
