@@ -140,7 +140,7 @@ impl Subject {
         let (mut next, images) = self.next_boot()?;
         self.check_images(&next, &images).context(Unfit)?;
         self.install_files(&next)?;
-        virsh::feed(&["define"], &next.definition)?;
+        self.define(&next.definition)?;
         // Elsewhere the snapshots are brought once it runs: they must not delay a failover.
         next.seen = match next.seen.is_some() && next.node == self.node {
             true => Some(checksum(&virsh::inactive(&self.name())?)),

@@ -9,7 +9,7 @@ use wolfpack_client::ClientError;
 
 use crate::guest::LOOK;
 use crate::subject::Subject;
-use crate::{evacuate, job, revert};
+use crate::{defined, evacuate, job, revert};
 
 /// For a regroup.
 const PATIENCE: Duration = Duration::from_secs(20);
@@ -56,6 +56,10 @@ impl Command {
                 }
             }
         };
+        if matches!(self, Self::PrepareBoot { .. } | Self::Job { .. }) {
+            // A guest that was just deleted may have had the same name. Any other is no reason to fail.
+            let _ = defined::sweep(run_dir);
+        }
         match self {
             Self::Definition { group } => {
                 println!("{}", find(group)?.next_boot()?.0.for_people().trim())

@@ -6,6 +6,7 @@
 mod bell;
 mod boot;
 mod command;
+mod defined;
 mod evacuate;
 mod fitness;
 mod follow;
@@ -69,10 +70,11 @@ type Workers = BTreeMap<String, SyncSender<GroupStatus>>;
 
 fn look(config: &Arc<Config>, bell: &Arc<Bell>, workers: &mut Workers) -> Result<()> {
     let run_dir = &config.run_dir;
+    // What cannot be cleared now is found again.
     for files in Files::with_receipts(run_dir) {
-        // What cannot be ended now is found again.
         let _ = receive::tidy(&files, &Stored::new(run_dir, &files.id), true);
     }
+    let _ = defined::sweep(run_dir);
     match ask(run_dir, &Request::TreeGet { key: KEY.into(), name: None })? {
         Reply::TreeKey(key) if !key.subkeys.is_empty() => {}
         _ => bail!("there is no guest"),

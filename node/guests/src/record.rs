@@ -4,7 +4,7 @@ use std::fs;
 use std::time::Duration;
 
 use anyhow::{Context, Error, Result};
-use wolfpack_guests::files::{RESUMED, qemu};
+use wolfpack_guests::files::RESUMED;
 use wolfpack_guests::images::Sight;
 use wolfpack_guests::storage;
 use wolfpack_types::domain::Domain;
@@ -54,7 +54,7 @@ impl Subject {
     /// Gives libvirt the definition and the snapshots, so that its tools work as on a single host.
     pub(crate) fn settle(&self, followed: &mut Followed) -> Result<()> {
         let name = self.name();
-        virsh::feed(&["define"], &followed.definition)?;
+        self.define(&followed.definition)?;
         self.stored
             .get(SNAPSHOTS)?
             .map_or(Ok(()), |all| snapshots::install(&name, &all))
@@ -130,25 +130,5 @@ impl Subject {
     pub(crate) fn bound_by(&self, definition: &str) -> Result<Option<String>> {
         let mut names = Xml::parse(definition)?.sight().disks.into_values().map(|image| image.name);
         Ok(names.find(|name| !storage::travels(name, &self.properties)))
-    }
-
-    /// Takes the definition from the libvirt of a former host, where it would invite edits and starts.
-    pub(crate) fn undefine(&self) -> Result<()> {
-        let name = self.name();
-        let Ok(own) = fs::read_to_string(definition_file(&name)) else { return Ok(()) };
-        let Some(_lock) = self.files.lock()? else { return Ok(()) };
-        let Some(followed) = self.stored.get::<Followed>(FOLLOWED)? else { return Ok(()) };
-        let is_same = Xml::parse(&own)?.uuid() == Xml::parse(&followed.definition)?.uuid();
-        if !is_same
-            || followed.node == self.node
-            || self.is_host()?
-            || self.files.receipt().is_some()
-            || qemu(&name).is_some()
-        {
-            return Ok(());
-        }
-        state::keep(&definition_file(&name), own.as_bytes())?;
-        snapshots::forget(&name)?;
-        virsh::ask(&["undefine", "--keep-nvram", "--keep-tpm", "--managed-save", &name]).map(drop)
     }
 }

@@ -148,3 +148,14 @@ shuts_down_without_libvirt() {
     systemctl stop 'libvirtd*.socket' libvirtd
     wolfpack group offline erp --wait=100
 }
+
+leaves_no_definition() {
+    sed 's/>erp</>other</' /share/erp.xml | grep -v '<disk\|<interface' > /other.xml
+    for _ in 1 2; do
+        wolfpack role create virtual-machine other --domain /other.xml
+        wolfpack resource set other-guest --set stop_timeout_ms=1000
+        wolfpack role remove other --yes
+    done
+    eventually fails virsh domuuid other
+    virsh dominfo erp | says running 'Persistent: *yes'
+}

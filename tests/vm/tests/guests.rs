@@ -121,6 +121,7 @@ fn a_running_guest_with_two_disks_moves_onto_mirrors_and_out() -> Result<()> {
             cluster,
             "a",
             "cd /var/lib/libvirt/images; echo second > second.img; truncate -s 1M second.img
+            sed -i s/cache=.none.// /erp.xml
             virsh \"define /erp.xml; attach-disk erp $PWD/second.img hdb --config; start erp\"",
         )?;
         let writer = Writer::start(&cluster.client_ns, Duration::from_millis(500))?;
@@ -173,7 +174,7 @@ fn a_guest_moves_on_a_shared_disk_a_file_system_and_nfs() -> Result<()> {
             wolfpack resource online erp-guest --wait=300",
         )?;
         moves(cluster, "saved and restored")?;
-        on(cluster, "a", "wolfpack role remove erp --yes; virsh undefine erp")?;
+        on(cluster, "a", "wolfpack role remove erp --yes")?;
 
         on(cluster, "a", EXPORT)?;
         ["a", "b"].iter().try_for_each(|node| {

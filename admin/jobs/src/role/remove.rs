@@ -161,7 +161,7 @@ fn removal(s: &ClusterStatus, role: &Instance) -> Vec<Step> {
             .map(|step| step.with(Duty::Vital)),
     );
     let stays = if role.is_guest {
-        "The guest's disks stay as they are, and its last owner keeps its definition, TPM and UEFI variables"
+        "The guest's disks stay as they are, and its last owner keeps its definition in /var/backups/wolfpack/guests"
     } else {
         "Its units stay disabled"
     };

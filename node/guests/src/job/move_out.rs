@@ -21,7 +21,7 @@ use crate::followed::Followed;
 use crate::guest::LOOK;
 use crate::subject::{FOLLOWED, SNAPSHOTS, Subject};
 use crate::xml::{Xml, local_image};
-use crate::{snapshots, virsh};
+use crate::{defined, snapshots, virsh};
 
 /// Until wolfpack-sentry has removed its start guard.
 const RELEASE: Duration = Duration::from_mins(1);
@@ -132,6 +132,7 @@ pub(super) fn give_back(run_dir: &Path) -> Result<()> {
         let _lock = files.turn("lock")?;
         files.discard(virsh::run)?;
     }
+    defined::release(run_dir, name)?;
     for (disk, ..) in copies(&original()?) {
         // There may be no such job.
         let _ = virsh::run(&["blockjob", name, &disk.target, "--abort"]);

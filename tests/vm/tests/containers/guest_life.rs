@@ -86,7 +86,7 @@ fn a_guest_moves_in_is_changed_and_moves_out() -> Result<()> {
             &[
                 ("b", "shutdowns_are_no_failures"),
                 ("b", "an_old_definition_keeps_the_new_image"),
-                ("a", "move_out; has_snapshot before-upgrade"),
+                ("a", "move_out; has_snapshot before-upgrade; leaves_no_definition"),
             ],
         )
     })
