@@ -211,6 +211,26 @@ impl<'a> Xml<'a> {
         )
     }
 
+    /// Gives these disks the cache mode that they have in `model`. Not every file system allows that of a device.
+    pub(crate) fn with_caches_of(
+        &self,
+        model: &Xml<'_>,
+        images: &BTreeMap<String, Image>,
+    ) -> String {
+        let edits = self.disks().filter_map(|disk| {
+            let former = model
+                .disks()
+                .find(|&former| key(former) == key(disk))
+                .filter(|_| key(disk).is_some_and(|key| images.contains_key(&key)))?;
+            Some(with_attribute(
+                child(disk, "driver")?,
+                "cache",
+                &escaped(setting(former, "driver", "cache").unwrap_or("default")),
+            ))
+        });
+        self.edited(edits.collect())
+    }
+
     /// Replaces, adds or removes devices. A new one loses its address if another device has got that.
     pub(crate) fn with_devices(
         &self,
@@ -282,6 +302,20 @@ mod tests {
         let new = Xml::parse(&old).unwrap().with_images(&images);
         let new = Xml::parse(&new).unwrap();
         assert_eq!((new.sight().disks, new.backing().count()), (images, 0));
+    }
+
+    #[test]
+    fn a_copied_disk_gets_its_former_cache_mode() {
+        let with = |driver| domain(&format!("<disk><driver {driver}/><target dev='vda'/></disk>"));
+        let (own, images) = (with("cache='none'"), [("vda".into(), Image::default())].into());
+        for (former, new) in [("", "cache='default'"), ("cache='unsafe'", "cache='unsafe'")] {
+            assert_eq!(
+                Xml::parse(&own)
+                    .unwrap()
+                    .with_caches_of(&Xml::parse(&with(former)).unwrap(), &images),
+                with(new)
+            );
+        }
     }
 
     #[test]

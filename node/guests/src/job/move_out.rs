@@ -111,6 +111,7 @@ pub(super) fn copy(run_dir: &Path) -> Result<()> {
         println!("\nremark: {target} is now {}", file.display());
         copied.insert(target, local_image(&file.to_string_lossy(), "qcow2"));
     }
+    let definition = Xml::parse(&definition)?.with_caches_of(&Xml::parse(&original.text)?, &copied);
     let snapshots = subject.stored.get(SNAPSHOTS)?.filter(|_| copied.is_empty());
     Plain {
         definition: Xml::parse(&definition)?.with_images(&copied),
