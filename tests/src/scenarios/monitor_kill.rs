@@ -4,9 +4,10 @@
 //! Twice: once at rest, and once while an entry point is under way: an application that does not
 //! heed SIGTERM is taken offline, which keeps its `offline` busy.
 
+use std::path::Path;
+
 use anyhow::{Result, ensure};
 use wolfpack_types::event::EventKind;
-use wolfpack_types::objects::ResourceState;
 
 use super::stage::{GROUP, Stage, running};
 use crate::lab::PATIENCE;
@@ -26,7 +27,11 @@ pub(super) fn run(stage: &mut Stage<'_>) -> Result<()> {
         "the application did not run through it: processes {applications:?} became {after:?}"
     );
 
-    let script = "command=/bin/sh -c \"trap '' TERM; while :; do sleep 1; done\"";
+    let mark = stage.lab.dir().join(STUBBORN);
+    let script = &format!(
+        "command=/bin/sh -c \"trap 'echo asked > {0}' TERM; echo ready > {0}; while :; do sleep 0.1; done\"",
+        mark.display()
+    );
     stage.command(&owner, &["group", "create", STUBBORN, "--preferred", &owner])?;
     stage.command(
         &owner,
@@ -46,11 +51,10 @@ pub(super) fn run(stage: &mut Stage<'_>) -> Result<()> {
     )?;
     stage.command(&owner, &["group", "online", STUBBORN])?;
     stage.lab.wait_online(&owner, STUBBORN)?;
+    wait_until(&mark, "ready")?;
     stage.command(&owner, &["resource", "offline", STUBBORN])?;
-    stage.lab.wait_status(&owner, "the resource to be on its way offline", |s| {
-        let r = s.resources.iter().find(|r| r.name == STUBBORN)?;
-        (r.state == ResourceState::OfflinePending).then_some(())
-    })?;
+    // The state is pending before the monitor has begun the call.
+    wait_until(&mark, "asked")?;
     let at = kill_monitor(stage, &owner, &format!("while {STUBBORN} is being taken offline"))?;
     let crash = stage.wait_event(&owner, "monitor-crashed", at, is_crash)?;
     stage.say(&format!("the service says: {}", crash.event.text));
@@ -66,6 +70,13 @@ pub(super) fn run(stage: &mut Stage<'_>) -> Result<()> {
     stage.wait_moved(&owner, at)?;
     ensure!(stage.lab.wait_online(&owner, GROUP)? == owner, "the group moved");
     Ok(())
+}
+
+fn wait_until(mark: &Path, state: &str) -> Result<()> {
+    crate::clock::wait_for(&format!("the application to be {state}"), PATIENCE, || {
+        let said = std::fs::read_to_string(mark).unwrap_or_default();
+        if said.trim() == state { Ok(()) } else { Err(said) }
+    })
 }
 
 fn kill_monitor(stage: &mut Stage<'_>, owner: &str, when: &str) -> Result<u64> {
