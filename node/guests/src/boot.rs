@@ -44,8 +44,8 @@ impl Subject {
         let (defined, mut images) =
             (self.as_defined()?, self.stored.get::<Images>(IMAGES)?.unwrap_or_default());
         let mut next = self.stored.get(FOLLOWED)?.unwrap_or_else(|| defined.clone());
-        let text =
-            if next.origin == defined.origin { next.with_changes()? } else { defined.definition };
+        let last = next.with_changes()?;
+        let text = if next.origin == defined.origin { &last } else { &defined.definition };
         if next.origin != defined.origin {
             let is_covered =
                 |stand_in: &String| images.successors.iter().any(|(name, _)| name == stand_in);
@@ -58,16 +58,23 @@ impl Subject {
             }
             (next.origin, next.stand_ins) = (defined.origin, defined.stand_ins);
         }
+        let newest = |xml: &Xml<'_>| {
+            let found = images.replacements(&Rules::ALL, &xml.sight().disks).map_err(|switch| {
+                anyhow!(
+                    "{switch} when it was last seen, on node {}; {}",
+                    next.node,
+                    self.how_to_choose()
+                )
+                .context(Unfit)
+            });
+            found.map(|found| xml.with_images(&found))
+        };
+        let (text, last) = (newest(&Xml::parse(text)?)?, newest(&Xml::parse(&last)?)?);
         let xml = Xml::parse(&text)?;
-        let newest = images.replacements(&Rules::ALL, &xml.sight().disks).map_err(|switch| {
-            anyhow!(
-                "{switch} when it was last seen, on node {}; {}",
-                next.node,
-                self.how_to_choose()
-            )
-            .context(Unfit)
-        })?;
-        next.begin(xml.with_images(&newest))?;
+        // No record has a snapshot that was made while the guest was off, or before it moved in.
+        next.begin(
+            xml.with_images(&overlays::covering(&xml.sight(), &Xml::parse(&last)?.sight())),
+        )?;
         images.now = Xml::parse(&next.definition)?.sight();
         Ok((next, images))
     }
@@ -116,7 +123,11 @@ impl Subject {
     pub(crate) fn install_files(&self, last: &Followed) -> Result<()> {
         let _turn = self.files.turn(STATE_TURN)?;
         [STATE, MEDIA].into_iter().try_for_each(|name| {
-            state::install(&self.stored.get(name)?.unwrap_or_default(), last.node == self.node)
+            state::install(
+                &self.stored.get(name)?.unwrap_or_default(),
+                &self.name(),
+                last.node == self.node,
+            )
         })
     }
 

@@ -30,6 +30,9 @@ fn has_uuid_of(name: &str, definition: &str) -> Result<bool> {
 fn undefine(name: &str) -> Result<()> {
     let (Ok(own), None) = (fs::read(definition_file(name)), qemu(name)) else { return Ok(()) };
     state::keep(&definition_file(name), &own)?;
+    for entry in snapshots::directories(name).iter().flat_map(fs::read_dir).flatten().flatten() {
+        state::keep(&entry.path(), &fs::read(entry.path())?)?;
+    }
     snapshots::forget(name)?;
     virsh::ask(&["undefine", "--keep-nvram", "--keep-tpm", "--managed-save", name]).map(drop)
 }

@@ -113,7 +113,7 @@ impl Needs {
 
     pub(crate) fn way_here(&self, subject: &Subject) -> Way {
         let media = subject.stored.get(MEDIA).ok().flatten().unwrap_or_default();
-        if let Err(e) = state::install(&media, false) {
+        if let Err(e) = state::install(&media, &self.name, false) {
             return Way::Impossible(format!("{e:#}"));
         }
         match (self.could_run(), &self.way) {

@@ -6,10 +6,13 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
-use wolfpack_guests::images::Sight;
+use wolfpack_guests::images::{Image, Sight};
 
 /// A commit writes to the base, while the guest still writes to the overlay.
 const COMMIT_MAX: std::time::Duration = std::time::Duration::from_hours(1);
+
+/// As in libvirt. A damaged chain may be a circle.
+const CHAIN_MAX: usize = 200;
 
 /// With the time of the last write to each.
 pub(crate) type Overlays = BTreeMap<String, SystemTime>;
@@ -28,6 +31,22 @@ fn backing_file(path: &Path) -> Option<PathBuf> {
     let mut name = vec![0; length as usize];
     File::open(path).ok()?.read_exact_at(&mut name, offset.into()).ok()?;
     path.parent()?.join(String::from_utf8(name).ok()?).canonicalize().ok()
+}
+
+/// The images of `last` that `new` would replace by one of their backing files, by the targets of `new`.
+pub(crate) fn covering(new: &Sight, last: &Sight) -> BTreeMap<String, Image> {
+    let dropped =
+        last.disks.values().filter(|old| new.disks.values().all(|image| image.name != old.name));
+    let all = new.disks.iter().filter_map(|(target, image)| {
+        let base = Path::new(&image.name).canonicalize().ok()?;
+        let overlay = dropped.clone().find(|old| {
+            let chain =
+                std::iter::successors(backing_file(old.name.as_ref()), |path| backing_file(path));
+            chain.take(CHAIN_MAX).any(|path| path == base)
+        })?;
+        Some((target.clone(), overlay.clone()))
+    });
+    all.collect()
 }
 
 fn modified(path: &Path) -> Option<SystemTime> {
@@ -55,4 +74,39 @@ pub(crate) fn find(sight: &Sight) -> Overlays {
             .then(|| (path.display().to_string(), written))
     });
     found.collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::xml::local_image;
+
+    #[test]
+    fn a_backing_file_does_not_replace_its_overlay() {
+        let dir = tempfile::tempdir().unwrap();
+        let sight = |name: &str, more: &[&str]| {
+            let path = dir.path().join(name);
+            let mut create = std::process::Command::new("qemu-img");
+            assert!(
+                create
+                    .args(["create", "-qfqcow2"])
+                    .args(more)
+                    .arg(&path)
+                    .arg("1M")
+                    .status()
+                    .unwrap()
+                    .success()
+            );
+            Sight {
+                disks: [("vda".into(), local_image(path.to_str().unwrap(), "qcow2"))].into(),
+                switch: None,
+            }
+        };
+        let (base, _) = (sight("base", &[]), sight("middle", &["-Fqcow2", "-bbase"]));
+        let top = sight("top", &["-Fqcow2", "-bmiddle"]);
+        assert_eq!(covering(&base, &top), top.disks);
+        for (new, last) in [(&top, &base), (&top, &top), (&sight("other", &[]), &top)] {
+            assert!(covering(new, last).is_empty());
+        }
+    }
 }

@@ -14,6 +14,17 @@ use crate::virsh;
 /// Until the monitor begins the start.
 const PATIENCE: Duration = Duration::from_mins(1);
 
+fn can_revert(snapshot: &str, versions: &str) -> bool {
+    let daemon = versions
+        .split_whitespace()
+        .last()
+        .unwrap_or_default()
+        .split('.')
+        .flat_map(str::parse::<u32>);
+    daemon.ge([9, 9])
+        || !snapshot.lines().any(|line| line.split_whitespace().eq(["Location:", "external"]))
+}
+
 pub(crate) fn run(subject: &Subject, snapshot: &str) -> Result<()> {
     let (files, name, began) = (&subject.files, subject.name(), Instant::now());
     ensure!(
@@ -24,7 +35,11 @@ pub(crate) fn run(subject: &Subject, snapshot: &str) -> Result<()> {
         !files.is_locked() && !files.is_taken(REVERT),
         "the guest is being moved or reverted; try again later"
     );
-    virsh::ask(&["snapshot-info", "--", &name, snapshot])?;
+    let about = virsh::ask(&["snapshot-info", "--", &name, snapshot])?;
+    ensure!(
+        can_revert(&about, &virsh::ask(&["version", "--daemon"])?),
+        "libvirt reverts to an external snapshot only from version 9.9; take the group offline, and use 'wolfpack-guests choose'"
+    );
     files.forget(REVERTED);
     let mut wish = files.turn(REVERT)?;
     wish.write_all(snapshot.as_bytes())?;
@@ -40,5 +55,23 @@ pub(crate) fn run(subject: &Subject, snapshot: &str) -> Result<()> {
             "the guest was not started here, so it is not reverted; see 'wolfpack status'"
         );
         sleep(LOOK);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn an_external_snapshot_needs_a_newer_libvirt() {
+        for (place, version, can) in [
+            ("internal", "9.0.0", true),
+            ("external", "9.0.0", false),
+            ("external", "11.3.0", true),
+        ] {
+            let (about, versions) = (
+                format!("Name: external\nLocation:  {place}\n"),
+                format!("Running against daemon: {version}\n\n"),
+            );
+            assert_eq!(super::can_revert(&about, &versions), can);
+        }
     }
 }

@@ -13,6 +13,7 @@ use wolfpack_guests::storage;
 use wolfpack_os::replace_file;
 
 use crate::packed::{self, Packed};
+use crate::subject::{DEFINITIONS, STATUS_FILES};
 use crate::xml::{Xml, child, setting};
 
 /// Has what was replaced or undefined, under its former path.
@@ -106,14 +107,34 @@ pub(crate) fn keep(path: &Path, content: &[u8]) -> Result<()> {
     Ok(replace_file(if first.exists() { &last } else { &first }, content, 0o600)?)
 }
 
+/// Another guest of this node that has the medium. `directories` have libvirt's files.
+fn other_user(directories: &[&str], medium: &Path, guest: &str) -> Option<String> {
+    directories.iter().flat_map(fs::read_dir).flatten().flatten().find_map(|entry| {
+        let name = entry.file_name().to_str()?.strip_suffix(".xml")?.to_owned();
+        let text = fs::read_to_string(entry.path()).ok()?;
+        let has_it = Xml::parse(&text).ok()?.media().any(|path| Path::new(path) == medium);
+        (has_it && name != guest).then_some(name)
+    })
+}
+
 impl Copy {
     /// libvirt gives the file to the right user when the guest starts.
-    fn install(&self, path: &Path, is_last_host: bool) -> Result<()> {
+    fn install(&self, path: &Path, guest: &str, is_last_host: bool) -> Result<()> {
         let (content, modified) =
             (self.content.bytes()?, path.metadata().and_then(|about| about.modified()).ok());
         let is_newer =
             if self.modified.is_some() { modified >= self.modified } else { is_last_host };
+        let is_arriving_medium = self.modified.is_some() && !is_last_host && !is_shared(path);
         match fs::read(path) {
+            Ok(own)
+                if is_arriving_medium
+                    && own != content
+                    && let Some(other) = other_user(&[DEFINITIONS, STATUS_FILES], path, guest) =>
+            {
+                bail!(
+                    "guest '{other}' has a different medium there; rename one, or make them equal"
+                )
+            }
             Ok(own) if own == content || !own.is_empty() && (is_newer || is_shared(path)) => {
                 return Ok(());
             }
@@ -135,8 +156,29 @@ impl Copy {
 }
 
 /// `is_last_host`: the guest has run nowhere else since, so this node's own files are the newest.
-pub(crate) fn install(copies: &Copies, is_last_host: bool) -> Result<()> {
+pub(crate) fn install(copies: &Copies, guest: &str, is_last_host: bool) -> Result<()> {
     copies.iter().try_for_each(|(path, copy)| {
-        copy.install(path, is_last_host).with_context(|| format!("cannot write {}", path.display()))
+        copy.install(path, guest, is_last_host)
+            .with_context(|| format!("cannot write {}", path.display()))
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_medium_of_another_guest_is_recognised() {
+        let dir = tempfile::tempdir().unwrap();
+        let disk = "<disk type='file' device='cdrom'><source file='/seed.iso'/><target dev='sda'/><readonly/></disk>";
+        fs::write(
+            dir.path().join("crm.xml"),
+            format!("<domain><devices>{disk}</devices></domain>"),
+        )
+        .unwrap();
+        let user =
+            |medium, guest| other_user(&[dir.path().to_str().unwrap()], Path::new(medium), guest);
+        assert_eq!(user("/seed.iso", "erp").as_deref(), Some("crm"));
+        assert_eq!((user("/seed.iso", "crm"), user("/erp.iso", "erp")), (None, None));
+    }
 }

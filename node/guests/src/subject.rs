@@ -26,10 +26,11 @@ pub(crate) const STATE: &str = "State";
 pub(crate) const MEDIA: &str = "Media";
 pub(crate) const SNAPSHOTS: &str = "Snapshots";
 
+pub(crate) const DEFINITIONS: &str = "/etc/libvirt/qemu";
 pub(crate) const STATUS_FILES: &str = "/run/libvirt/qemu";
 
 pub(crate) fn definition_file(name: &str) -> PathBuf {
-    format!("/etc/libvirt/qemu/{name}.xml").into()
+    format!("{DEFINITIONS}/{name}.xml").into()
 }
 
 pub(crate) struct Subject {
