@@ -120,6 +120,13 @@ impl ResourceManager {
     /// Ends what is not wanted or has lost what it depends on: dependents first.
     fn end(&mut self, now: Instant, here: &Here<'_>, desired: &Desired) {
         let in_use = self.instances_in_use(here);
+        // What waits for its dependents to stop supports none of them, or each would wait for the other.
+        let mut to_stop = BTreeSet::new();
+        for &id in &desired.order {
+            if !desired.online.contains(&id) || self.unsupported(here, id, &to_stop) {
+                to_stop.insert(id);
+            }
+        }
         for &id in desired.order.iter().rev() {
             if !self.monitor_is_up(id) {
                 continue;
@@ -129,8 +136,7 @@ impl ResourceManager {
                 self.end_foreign(now, here, id);
                 continue;
             }
-            let unsupported = self.unsupported(here, id);
-            let stop = !desired.online.contains(&id) || unsupported;
+            let stop = to_stop.contains(&id);
             let dependents = desired.dependents.get(&id).map_or(&[][..], Vec::as_slice);
             let alone = !dependents.iter().any(|&d| self.needs(here, d, id));
             if !alone || in_use.contains(&local.group) {
@@ -178,7 +184,7 @@ impl ResourceManager {
 
     /// Something that it depends on is not there for it. While its monitor restores both, what it
     /// depends on may be on its way.
-    fn unsupported(&self, here: &Here<'_>, id: ResourceId) -> bool {
+    fn unsupported(&self, here: &Here<'_>, id: ResourceId, to_stop: &BTreeSet<ResourceId>) -> bool {
         let Some(resource) = here.database.resources.get(&id) else { return true };
         let state = self.locals.get(&id).map(|l| &l.phase);
         // Online, in another monitor, while that of its dependency died: what it depends on starts
@@ -186,6 +192,7 @@ impl ResourceManager {
         let lost = matches!(state, Some(Phase::Lost | Phase::Online));
         !resource.is_supported(|dependency| {
             self.locals.get(&dependency).is_some_and(|l| match l.phase {
+                _ if to_stop.contains(&dependency) => false,
                 Phase::Online => true,
                 Phase::Lost | Phase::Starting { .. } => lost,
                 _ => false,

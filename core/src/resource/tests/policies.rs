@@ -125,6 +125,54 @@ fn one_of_several_is_enough() {
 }
 
 #[test]
+fn a_failure_stops_the_dependents_of_its_dependents() {
+    let mut rig = Rig::online();
+    rig.db.resources.get_mut(&rid(2)).unwrap().depends_on = [rid(1)].into();
+    rig.db.resources.get_mut(&rid(3)).unwrap().depends_on = [rid(2)].into();
+    assert_eq!(rig.failed(1)[0], "offline app");
+    assert_eq!(rig.done(3, Ok(()))[0], "offline ip");
+    assert_eq!(rig.done(2, Ok(()))[0], "terminate disk");
+}
+
+#[test]
+fn every_graph_of_four_resources_recovers_from_any_two_failures() {
+    const EDGES: [(u128, u128); 6] = [(2, 1), (3, 1), (3, 2), (4, 1), (4, 2), (4, 3)];
+    for case in 0..1_u128 << 11 {
+        let (has_alternatives, failing) = (case >> 6 & 1 == 1, [case >> 7 & 3, case >> 9]);
+        let mut db = web(2);
+        apply(
+            &mut db,
+            Update::CreateResource(Resource { wanted: Wanted::Online, ..resource(4, "top", &[]) }),
+        );
+        for id in 1..=4 {
+            let edges =
+                EDGES.iter().enumerate().filter(|(bit, (of, _))| *of == id && case >> bit & 1 == 1);
+            let (r, all) = (
+                db.resources.get_mut(&rid(id)).unwrap(),
+                Vec::from_iter(edges.map(|(_, (_, on))| rid(*on))),
+            );
+            r.depends_on = all.iter().copied().collect();
+            r.any_of = Vec::from_iter((has_alternatives && all.len() > 1).then_some(all));
+        }
+        let changes = assign(&mut db, 1, me(), Cause::Administrator);
+        let mut rig = Rig::new(db);
+        rig.feed(ResourceInput::Database(&changes));
+        for round in 0..4 {
+            while let Some(id) = (1..=4).find(|&id| rig.calls.contains_key(&rid(id))) {
+                rig.done(id, Ok(()));
+            }
+            for index in failing.iter().filter(|_| round == 0) {
+                rig.failed(index + 1);
+            }
+            rig.now += std::time::Duration::from_secs(1);
+            rig.feed(ResourceInput::Deadline);
+        }
+        let online = rig.manager.locals.values().filter(|l| l.state() == ResourceState::Online);
+        assert_eq!(online.count(), 4, "case {case:b}");
+    }
+}
+
+#[test]
 fn a_group_starts_after_the_one_that_it_needs() {
     let mut db = web(2);
     apply(&mut db, Update::CreateGroup(Group { wanted: Wanted::Online, ..group(2, "db") }));
