@@ -260,8 +260,11 @@ impl<'a> Planner<'a> {
 
     /// Whether a group that its node may be holding stays there, whatever it prefers (H6).
     fn keeps(&mut self, group: &Group, node: NodeId) -> bool {
+        let s = self.s;
+        let is_in_loop =
+            s.database.nodes.get(&node).is_some_and(|n| n.losses.are_a_loop(s.local.wall_ms));
         let nodes = self.nodes();
-        nodes.bars(group, node).is_none() && nodes.lacks(group, node).is_none()
+        !is_in_loop && nodes.bars(group, node).is_none() && nodes.lacks(group, node).is_none()
     }
 
     /// In maintenance a group stays with its node, whatever becomes of that. A node that is back has its

@@ -706,6 +706,9 @@ fn spec(
     {
         properties.insert(resolved::MOVED.into(), String::new());
     }
+    if schema.traits.steers {
+        properties.insert(resolved::OWNED_SINCE.into(), group.owned_since.0.to_string());
+    }
     let knows_others =
         schema.traits.first_copy.is_some() || matches!(schema.origin, Origin::Agent { .. });
     if let Some(node) = node_of_instance(group).filter(|_| knows_others) {

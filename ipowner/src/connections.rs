@@ -1,4 +1,4 @@
-//! Lists the TCP connections of addresses, by the kernel's socket monitoring (sock_diag(7)).
+//! Lists the TCP connections of addresses, by the kernel's socket monitoring (sock_diag(7)), and the forwarded ones.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -7,9 +7,9 @@ use netlink_packet_core::{NLM_F_DUMP, NLM_F_REQUEST};
 use netlink_sys::protocols::NETLINK_SOCK_DIAG;
 use wolfpack_types::connections::{CONNECTIONS_MAX, Connection};
 
-use crate::IpError;
 use crate::channel::{Channel, Ends};
 use crate::frame::Writer;
+use crate::{IpError, flows};
 
 const WHAT: &str = "listing TCP connections";
 pub(crate) const SOCK_DIAG_BY_FAMILY: u16 = 20;
@@ -32,24 +32,29 @@ pub fn connections(
     let mut found: BTreeMap<IpAddr, Vec<Connection>> =
         addresses.iter().map(|&address| (address, Vec::new())).collect();
     let mut room = CONNECTIONS_MAX;
+    let mut note = |(address, connection): (IpAddr, Connection)| {
+        if room > 0
+            && !addresses.contains(&connection.client)
+            && let Some(list) = found.get_mut(&address)
+        {
+            list.push(connection);
+            room -= 1;
+        }
+    };
     let list = (SOCK_DIAG_BY_FAMILY, NLM_F_REQUEST | NLM_F_DUMP);
     // IPv6 sockets serve IPv4 clients too.
     for family in [AF_INET, AF_INET6] {
         let answer = channel.ask(
             Ends::Dump,
             |seq| request(list, seq, family, STATES, &[0; _]),
-            |frame| {
-                if let Some((address, connection)) = parse(frame.body())
-                    && room > 0
-                    && !addresses.contains(&connection.client)
-                    && let Some(list) = found.get_mut(&address)
-                {
-                    list.push(connection);
-                    room -= 1;
-                }
-            },
+            |frame| parse(frame.body()).into_iter().for_each(&mut note),
         );
         answer?.map_err(|e| IpError::kernel(WHAT, e))?;
+    }
+    if flows::may_exist()
+        && let Err(e) = flows::for_each(|flow| note((flow.address, flow.connection)))
+    {
+        tracing::debug!("forwarded connections are not listed: {e}");
     }
     found.values_mut().for_each(|list| list.sort_unstable());
     Ok(found)

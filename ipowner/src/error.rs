@@ -32,7 +32,9 @@ pub enum IpError {
     TableName { table: String },
     #[error("the address filter (nftables table '{table}') is missing; was the ruleset flushed?")]
     NoFilter { table: String },
-    #[error("{ip} is in use by {mac}; remove it there, or choose another address")]
+    #[error(
+        "{ip} is in use by {mac}; remove it there, or choose another address. If that is a router which answers for every address, use --set announce=none"
+    )]
     InUse { ip: IpAddr, mac: Mac },
     #[error(
         "{ip} is configured on '{interface}' outside the cluster; remove it from the system's \

@@ -147,6 +147,16 @@ impl Filter {
         self.commit("renewing the lease of an address", &steps)
     }
 
+    /// The same for the ports of a resource's table.
+    pub(crate) fn lease_ports(&mut self, table: &str, remaining: Duration) -> Result<(), IpError> {
+        let (place, renewal) = (place(Family::Inet, table, "leased"), self.renewal()?);
+        let steps = Key::tcp_and_udp().map(|key| match remaining < LEASE_MIN {
+            true => vec![Step::Add(place, key.clone(), Some(LEASE_MIN)), Step::Delete(place, key)],
+            false => renew(renewal, place, &key, remaining.min(LEASE_MAX)),
+        });
+        self.commit("renewing the lease of a port", &steps.concat())
+    }
+
     /// Shuts an address now. Idempotent.
     pub(crate) fn unlease(&mut self, ip: IpAddr) -> Result<(), IpError> {
         let table = self.table.clone();

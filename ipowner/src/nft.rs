@@ -57,6 +57,11 @@ const NAME_BYTES: usize = 16;
 pub(crate) struct Key(Vec<u8>);
 
 impl Key {
+    /// `type inet_proto`.
+    pub(crate) fn tcp_and_udp() -> [Self; 2] {
+        [6, 17].map(|number| Self(vec![number]))
+    }
+
     /// `type ipv4_addr` or `type ipv6_addr`.
     pub(crate) fn address(ip: impl Into<IpAddr>) -> Self {
         match ip.into() {

@@ -5,6 +5,8 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
+use wolfpack_types::interfaces::Subnet;
+
 use crate::filter::{Filter, LEASE_MAX, Renewal};
 use crate::neighbour;
 use crate::probe::{self, ProbeOutcome};
@@ -138,6 +140,30 @@ impl IpOwner {
     /// [`IpOwner::restore_filter`].
     pub fn lease(&mut self, ip: impl Into<IpAddr>, remaining: Duration) -> Result<(), IpError> {
         self.filter.lease(ip.into(), remaining)
+    }
+
+    /// The same for the ports of [`crate::Table::guard`].
+    ///
+    /// # Errors
+    /// [`IpError::NoFilter`]: the resource has no table.
+    pub fn lease_ports(&mut self, resource: u128, remaining: Duration) -> Result<(), IpError> {
+        self.filter.lease_ports(&crate::table::name(resource), remaining)
+    }
+
+    /// Whether an interface is Ethernet, and those of its addresses that are not the cluster's.
+    ///
+    /// # Errors
+    /// No such interface; no filter.
+    pub fn surroundings(&mut self, interface: &str) -> Result<(bool, Vec<Subnet>), IpError> {
+        let (link, mut all) = (self.route.link(interface)?, self.route.addresses()?);
+        let claims = self.claimed()?;
+        all.retain(|a| {
+            a.interface == link.index && claims.binary_search_by_key(&a.ip, |c| c.ip).is_err()
+        });
+        Ok((
+            link.mac.is_some(),
+            all.iter().map(|a| Subnet { ip: a.ip, prefix: a.prefix }).collect(),
+        ))
     }
 
     /// The guard's heartbeat of an address: [`IpOwner::lease`], and the coarse lifetime of the
@@ -287,10 +313,14 @@ impl IpOwner {
         let IpAddr::V4(ip) = address.ip() else { return Ok(()) };
         let network = |ip: std::net::Ipv4Addr| u64::from(ip.to_bits()) >> (32 - address.prefix());
         let (link, mut all) = (self.route.link(address.interface())?, self.route.addresses()?);
-        all.retain(|a| {
-            (a.interface, a.prefix) == (link.index, address.prefix())
-                && matches!(a.ip, IpAddr::V4(other) if network(other) == network(ip))
-        });
+        all.retain(|a| a.interface == link.index && a.ip.is_ipv4());
+        // Where no subnet has the gateway, the first address of the interface is the source.
+        if all.iter().any(|a| a.prefix < 32) {
+            all.retain(|a| {
+                a.prefix == address.prefix()
+                    && matches!(a.ip, IpAddr::V4(other) if network(other) == network(ip))
+            });
+        }
         if all.first().is_none_or(|first| first.ip != ip) {
             return Ok(());
         }

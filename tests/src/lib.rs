@@ -27,6 +27,7 @@ pub mod record;
 pub mod released;
 pub mod replicated;
 pub mod rootless;
+pub mod routed;
 pub mod san;
 pub mod scenarios;
 pub mod servers;

@@ -79,6 +79,8 @@ fn port(label: &str, wire: Wire) -> String {
 #[derive(Clone, Debug)]
 pub struct Switch {
     ns: Netns,
+    /// See [`crate::routed`].
+    pub(crate) is_router: bool,
 }
 
 impl Switch {
@@ -93,7 +95,7 @@ impl Switch {
             &Wire::ALL.map(|wire| Change::Bridge { name: wire.name(), mac: mac(wire, 254) }),
         )?;
         ns.nft("add table bridge faults\nadd chain bridge faults forward { type filter hook forward priority 0; }")?;
-        Ok(Self { ns })
+        Ok(Self { ns, is_router: false })
     }
 
     /// Its namespace, to look around.
@@ -116,6 +118,9 @@ impl Switch {
             [(wire.address(host).into(), 24), (wire.address_v6(host).into(), 64)];
         let [v4, v6] =
             addresses.map(|(address, prefix)| Change::Address { interface, address, prefix });
+        if self.is_router && wire == Wire::Public {
+            return crate::routed::connect(&self.ns, &port, machine, host);
+        }
         change(machine, &[v4, v6, Change::On(interface)])
     }
 

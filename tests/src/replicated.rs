@@ -85,7 +85,7 @@ pub fn create(stage: &mut Stage<'_>, script: &str, resource: &str) -> Result<()>
         "group create shop",
         "resource create primary --group shop --type primary --set of=db",
         &format!(
-            "resource create address --group shop --type ip-address --depends-on primary --set address={}/24",
+            "resource create address --group shop --type ip-address --depends-on primary --set network=public --set address={}/24",
             cluster_address()
         ),
         "group online db",

@@ -36,6 +36,18 @@ fn an_rpm_has_the_same_files() -> Result<()> {
     let programs = Binaries::find()?;
     let parts = Parts { sources: root(), programs: programs.directory() };
     let package = package::build_rpm(parts, dir.path(), Packing::Quick)?;
+    let witness = package::build_witness_rpm(parts, dir.path())?;
+    if std::fs::read_to_string("/etc/debian_version")?.starts_with("12.") {
+        assert_eq!(
+            [package::too_new_glibc(&package)?, package::too_new_glibc(&witness)?],
+            [None, None]
+        );
+    }
+    let about = output("rpm", &["-qpl", "--scripts", &witness.to_string_lossy()], None)?;
+    ensure!(
+        about.contains("/usr/sbin/wolfpack-witness") && about.contains("postuninstall"),
+        "{about}"
+    );
     let package = package.display().to_string();
     let ask = |what: &str| output("rpm", &["-qp", what, &package], None);
     let files = ask("--list")?;

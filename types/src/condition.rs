@@ -63,9 +63,18 @@ pub enum ConcernKind {
     Check,
     /// A file system is nearly full.
     Space,
+    /// No fault: an address of another site, which is not configured here.
+    Idle,
+    /// It reaches none of its servers or routers, and another node may do better.
+    CutOff,
 }
 
 impl ConcernKind {
+    #[must_use]
+    pub fn is_among(self, all: &[Concern]) -> bool {
+        all.iter().any(|concern| concern.kind == self)
+    }
+
     /// One concern, or none.
     #[must_use]
     pub fn of(self, what: Option<String>) -> Vec<Concern> {

@@ -17,6 +17,8 @@ pub enum Supposition {
     NodeFails { node: String },
     /// An administrator moves the group; none: to the best other node.
     GroupMoves { group: String, to: Option<String> },
+    /// All nodes of a site are lost at once, and the witness is not.
+    SiteFails { site: String },
 }
 
 /// What would follow.

@@ -2,6 +2,7 @@
 //! an entry in [`TYPES`]. Their behaviour is implemented in `node/resmon/src/kinds/`. All other
 //! code knows a type only by its [`TypeSchema`], which plug-ins and agents have too.
 
+pub mod bgp_route;
 pub mod file_share;
 pub mod generic_application;
 pub mod generic_script;
@@ -11,6 +12,8 @@ pub mod load_balancer;
 pub mod network_name;
 pub mod physical_disk;
 pub mod primary;
+pub mod probe_port;
+pub mod provider_address;
 mod reference;
 pub mod replica;
 pub mod virtual_machine;
@@ -46,7 +49,7 @@ struct BuiltIn {
 }
 
 /// All of them, in the order in which they are listed.
-static TYPES: [BuiltIn; 11] = [
+static TYPES: [BuiltIn; 14] = [
     physical_disk::TYPE,
     ip_address::TYPE,
     generic_application::TYPE,
@@ -58,6 +61,9 @@ static TYPES: [BuiltIn; 11] = [
     primary::TYPE,
     load_balancer::TYPE,
     virtual_machine::TYPE,
+    probe_port::TYPE,
+    bgp_route::TYPE,
+    provider_address::TYPE,
 ];
 
 static SCHEMAS: LazyLock<Vec<TypeSchema>> =
@@ -89,6 +95,9 @@ pub fn of_fourth_level<'a>(kind: &str, properties: &'a Given) -> Option<&'a Stri
         kind == replica::NAME && replica::LIVE.contains(&name.as_str())
             || kind == virtual_machine::NAME
                 && virtual_machine::OF_FOURTH_LEVEL.contains(&name.as_str())
+            || kind == ip_address::NAME
+                && (*name == ip_address::ANNOUNCE || ip_address::is_none(properties))
+            || kind == load_balancer::NAME && *name == load_balancer::RESET_AFTER
             || *name == crate::health::CHECK && crate::health::is_lenient(properties)
     })
 }
@@ -142,6 +151,16 @@ fn whole(mut schema: TypeSchema) -> TypeSchema {
 fn accept(name: &str, properties: &Given) -> Result<(), PropertyError> {
     let known = built_in(name).map_or(&[][..], |schema| &schema.properties);
     check_properties(name, known.iter(), &resolved::without(properties))
+}
+
+/// The value of a property or its default, or else nothing.
+fn value<'a>(kind: &str, given: &'a Given, name: &str) -> &'a str {
+    built_in(kind).and_then(|schema| schema.value(given, name)).unwrap_or_default().trim()
+}
+
+/// Of a list with commas.
+fn items(list: &str) -> impl Iterator<Item = &str> {
+    list.split(',').map(str::trim).filter(|item| !item.is_empty())
 }
 
 /// Checks the properties of a resource. Those of a type that is not built in are checked by its schema alone.

@@ -173,6 +173,7 @@ pub struct Placing {
 /// another can take them.
 pub const LOSSES_MAX: usize = 3;
 const LOSSES_WITHIN_MS: u64 = 3_600_000;
+const LOOP_MS: u64 = 120_000;
 const QUARANTINE_MS: u64 = 7_200_000;
 
 /// Losses of a node that owned groups: its instances that ended without a word, and when (wall clock).
@@ -196,6 +197,12 @@ impl Losses {
         self.0.len() >= LOSSES_MAX
             && last.saturating_sub(*first) < LOSSES_WITHIN_MS
             && wall_ms.abs_diff(*last) < QUARANTINE_MS
+    }
+
+    /// Whether they follow each other so closely that a group of the node may cause them.
+    #[must_use]
+    pub fn are_a_loop(&self, wall_ms: u64) -> bool {
+        self.0.len() >= LOSSES_MAX && self.0.iter().all(|(_, at)| wall_ms.abs_diff(*at) < LOOP_MS)
     }
 
     /// For how many more milliseconds the node is avoided, if it is.

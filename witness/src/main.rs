@@ -159,8 +159,9 @@ fn invite(
 /// `box`, `10.0.0.9`, `box:3345`, `2001:db8::9`, `[2001:db8::9]:3345`.
 fn split(address: &str) -> Result<(String, Option<u16>), String> {
     let wrong = || format!("'{}' is not HOST or HOST:PORT", address.escape_debug());
-    if address.parse::<IpAddr>().is_ok() {
-        return Ok((address.to_owned(), None));
+    let bare = address.trim_matches(['[', ']']);
+    if bare.parse::<IpAddr>().is_ok() {
+        return Ok((bare.to_owned(), None));
     }
     let (host, port) = match address.rsplit_once(':') {
         Some((host, port)) => (host, Some(port.parse().map_err(|_| wrong())?)),

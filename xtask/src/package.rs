@@ -16,6 +16,8 @@ use std::process::{Command, Stdio};
 
 use anyhow::{Context, Result, ensure};
 
+pub use self::rpm::too_new_glibc;
+pub use self::witness::build_witness_rpm;
 use crate::step::output;
 
 /// What the programs are linked with or start, beside the C library. `ip` is not needed, and util-linux is essential.
@@ -327,7 +329,7 @@ pub fn build_rpm(parts: Parts<'_>, to: &Path, packing: Packing) -> Result<PathBu
     let stage = Stage { tree: work.join("root"), sources: parts.sources };
     fill(&stage, parts.programs, &work, packing)?;
     stage.copy(&parts.sources.join("systemd/wolfpack.rpm.pam"), PAM, 0o644)?;
-    let package = rpm::pack(&stage, &work, to)?;
+    let package = rpm::pack(&stage, &rpm::NODE, &work, to)?;
     fs::remove_dir_all(&work)?;
     Ok(package)
 }
@@ -433,6 +435,7 @@ fn for_developers(stage: &Stage<'_>, doc: &str) -> Result<()> {
         ("examples/clients", "c"),
         ("examples/clients", "py"),
         ("examples/plugins", "c"),
+        ("examples/providers", "sh"),
         ("examples/witness", "py"),
         ("examples/plugins/flag-file/src", "rs"),
     ] {

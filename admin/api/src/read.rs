@@ -335,10 +335,11 @@ pub(crate) fn explain(context: &Context, call: &Call) -> Answered {
 }
 
 pub(crate) fn what_if(context: &Context, call: &Call) -> Answered {
-    let supposition = match (call.text("node"), call.text("group")) {
-        (Some(node), None) if call.text("to").is_none() => Supposition::NodeFails { node },
-        (None, Some(group)) => Supposition::GroupMoves { group, to: call.text("to") },
-        _ => return Err(malformed("name the node that fails, or the group that moves")),
+    let supposition = match ["node", "site", "group", "to"].map(|name| call.text(name)) {
+        [Some(node), None, None, None] => Supposition::NodeFails { node },
+        [None, Some(site), None, None] => Supposition::SiteFails { site },
+        [None, None, Some(group), to] => Supposition::GroupMoves { group, to },
+        _ => return Err(malformed("name the node or site that fails, or the group that moves")),
     };
     match context.ask(&Request::WhatIf(supposition))? {
         Reply::Forecast(forecast) => Answer::json(&forecast),

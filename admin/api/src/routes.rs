@@ -123,6 +123,7 @@ pub(crate) static ROUTES: &[Route] = &[
             ("node", "The node that fails"),
             ("group", "The group that moves"),
             ("to", "The node it moves to"),
+            ("site", "The site that fails"),
         ],
         ..get("/v1/what-if", read::what_if)
     },

@@ -35,10 +35,9 @@ pub(crate) fn search_path(own: Option<OsString>) -> OsString {
     all
 }
 
-/// Interfaces whose names begin so belong to containers, virtual machines and tunnels.
-const NOT_OURS: [&str; 12] = [
-    "docker", "virbr", "veth", "br-", "cni", "cali", "flannel", "podman", "lxc", "lxd", "wg", "tun",
-];
+/// Interfaces whose names begin so belong to containers and virtual machines.
+const NOT_OURS: [&str; 11] =
+    ["docker", "virbr", "veth", "br-", "cni", "cali", "flannel", "podman", "lxc", "lxd", "kube-"];
 /// A disk for a witness is small: a large one is likely meant for data. The smallest is what
 /// `required_bytes` of the crate `diskarb` says for 16 nodes.
 const WITNESS_BYTES: std::ops::RangeInclusive<u64> = 98 << 20..=10 << 30;
@@ -80,28 +79,56 @@ fn prefix(mask: IpAddr) -> u8 {
     u8::try_from(ones).unwrap_or(u8::MAX)
 }
 
-/// All addresses through which other machines could be reached.
-pub(crate) fn interfaces() -> Result<Vec<Interface>, Failure> {
+/// How well an address suits a cluster if nobody has named its interface. The best is first.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Suitability {
+    Subnet,
+    Single,
+    Tunnel,
+    OnlyByName,
+}
+
+fn ranked() -> Result<Vec<(Suitability, Interface)>, Failure> {
     let all = getifaddrs().map_err(|e| {
         Failure::new(Exit::Internal, format!("cannot list the network interfaces: {e}"), "")
     })?;
     let useful = all.filter(|i| {
-        let flags = i.flags;
-        let unfit = InterfaceFlags::IFF_LOOPBACK | InterfaceFlags::IFF_POINTOPOINT;
-        flags.contains(InterfaceFlags::IFF_UP)
-            && !flags.intersects(unfit)
-            && !NOT_OURS.iter().any(|name| i.interface_name.starts_with(name))
+        i.flags.contains(InterfaceFlags::IFF_UP) && !i.flags.contains(InterfaceFlags::IFF_LOOPBACK)
     });
-    let found = useful.filter_map(|i| {
+    let mut found = Vec::from_iter(useful.filter_map(|i| {
         let address = address(i.address.as_ref()?)?;
         let prefix = prefix(self::address(i.netmask.as_ref()?)?);
-        let usable = match address {
-            IpAddr::V4(v4) => !v4.is_link_local() && prefix < 32,
-            IpAddr::V6(v6) => !v6.is_unicast_link_local() && prefix < 128,
+        let begins = |names: &[&str]| names.iter().any(|name| i.interface_name.starts_with(name));
+        let rank = match (address, prefix) {
+            (IpAddr::V4(v4), _) if v4.is_link_local() => return None,
+            (IpAddr::V6(v6), _) if v6.is_unicast_link_local() => return None,
+            _ if begins(&NOT_OURS) => Suitability::OnlyByName,
+            _ if begins(&["wg", "tun"]) || i.flags.contains(InterfaceFlags::IFF_POINTOPOINT) => {
+                Suitability::Tunnel
+            }
+            (IpAddr::V4(_), 32) | (_, 128) => Suitability::Single,
+            _ => Suitability::Subnet,
         };
-        usable.then_some(Interface { name: i.interface_name, address, prefix })
-    });
-    Ok(found.collect())
+        Some((rank, Interface { name: i.interface_name, address, prefix }))
+    }));
+    found.sort_by_key(|(rank, _)| *rank);
+    Ok(found)
+}
+
+/// All addresses through which other machines could be reached. Those of containers count only if `is_named`.
+pub(crate) fn interfaces(is_named: impl Fn(&Interface) -> bool) -> Result<Vec<Interface>, Failure> {
+    Ok(ranked()?
+        .into_iter()
+        .filter(|(rank, i)| *rank != Suitability::OnlyByName || is_named(i))
+        .map(|(_, i)| i)
+        .collect())
+}
+
+/// All addresses of the interfaces that suit best.
+pub(crate) fn usual_interfaces() -> Result<Vec<Interface>, Failure> {
+    let all = ranked()?;
+    let is_best = |name: &str| all.iter().any(|(rank, i)| i.name == name && *rank == all[0].0);
+    Ok(all.iter().filter(|(_, i)| is_best(&i.name)).map(|(_, i)| i.clone()).collect())
 }
 
 /// One address of each interface, IPv4 where there is one.
@@ -234,7 +261,7 @@ mod tests {
             networks(&all).into_iter().map(|i| i.address.to_string()).collect();
         assert_eq!(chosen, ["10.0.0.1", "2001:db8:1::1"]);
         // This machine's own can be read.
-        interfaces().unwrap();
+        usual_interfaces().unwrap();
     }
 
     #[test]

@@ -75,9 +75,12 @@ pub(crate) struct Create {
     role: String,
     /// Name of the new group
     group: String,
-    /// A free address for its clients
+    /// A free address for its clients, or 'none' if they use the nodes' own
     #[arg(long, value_name = "IP/PREFIX")]
     address: Option<String>,
+    /// A port that answers an external load balancer only on the owner
+    #[arg(long, value_name = "PORT")]
+    probe_port: Option<u16>,
     /// Of a virtual machine: its name in libvirt, or a file with its definition; default: the group's name
     #[arg(long, value_name = "NAME|FILE")]
     domain: Option<PathBuf>,
@@ -229,6 +232,9 @@ impl Create {
             })?;
             order.parameters.insert("domain".into(), text.into());
         }
+        order
+            .parameters
+            .extend(self.probe_port.map(|port| ("probe_port".into(), port.to_string().into())));
         Ok(NewRole {
             role: self.role.clone(),
             group: self.group.clone(),

@@ -228,7 +228,12 @@ fn plan(options: &SetupOptions, output: &mut Output) -> Result<Plan, Failure> {
         return Err(Failure::new(Exit::Invalid, what, "choose another one: --node NAME"));
     }
     machine::identity()?;
-    let mut networks = choose(&machine::interfaces()?, &options.networks)?;
+    let all = if options.networks.is_empty() {
+        machine::usual_interfaces()
+    } else {
+        machine::interfaces(|_| true)
+    }?;
+    let mut networks = choose(&all, &options.networks)?;
     let settings = match &options.settings {
         None => Table::new(),
         Some(path) => settings::read(path, output)?,

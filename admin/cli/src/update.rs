@@ -13,7 +13,7 @@ pub(crate) struct Update {
     /// Only these nodes, in this order; default: all, the idle ones first
     #[arg(value_name = "NODE", value_delimiter = ',')]
     nodes: Vec<String>,
-    /// A shell command to run as root on each drained node, instead of 'apt-get upgrade'
+    /// A shell command to run as root on each drained node, instead of 'apt-get upgrade' or 'dnf upgrade'
     #[arg(long)]
     command: Option<String>,
     /// A reboot is needed for a new kernel, or if /run/reboot-required exists

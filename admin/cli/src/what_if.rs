@@ -21,6 +21,8 @@ use crate::table::clean;
 pub(crate) enum WhatIf {
     /// A node loses power
     NodeFails { node: String },
+    /// All nodes of a site lose power
+    SiteFails { site: String },
     /// A group is moved
     Move {
         group: String,
@@ -41,6 +43,7 @@ pub(crate) fn what_if(
     let supposed = match what {
         WhatIf::NetworkFails { network } => return network_fails(session, output, network),
         WhatIf::NodeFails { node } => Supposition::NodeFails { node: node.clone() },
+        WhatIf::SiteFails { site } => Supposition::SiteFails { site: site.clone() },
         WhatIf::Move { group, to } => {
             Supposition::GroupMoves { group: group.clone(), to: to.clone() }
         }
@@ -56,7 +59,11 @@ pub(crate) fn what_if(
 fn told(forecast: &Forecast, what: &WhatIf, story: &Story) -> String {
     let mut out = String::new();
     if !forecast.quorum_holds {
-        out.push_str("The quorum would be lost: ALL GROUPS WOULD STOP until the node returns.\n");
+        let lost = if matches!(what, WhatIf::SiteFails { .. }) { "site" } else { "node" };
+        let _ = writeln!(
+            out,
+            "The quorum would be lost: ALL GROUPS WOULD STOP until the {lost} returns."
+        );
         for unready in &forecast.unready {
             let _ = writeln!(out, "{}", clean(unready));
         }
@@ -112,6 +119,11 @@ fn told(forecast: &Forecast, what: &WhatIf, story: &Story) -> String {
             WhatIf::NodeFails { .. } => "No group runs there: nothing would move.\n",
             _ => "Nothing would move.\n",
         });
+    }
+    if matches!(what, WhatIf::SiteFails { .. }) {
+        out.push_str(
+            "This assumes that no witness, shared disk or fencing device is lost with the site.\n",
+        );
     }
     out
 }

@@ -326,7 +326,8 @@ fn concerns(r: &ResourceStatus) -> Vec<Problem> {
             ConcernKind::Program => Code::ProgramReplaced,
             ConcernKind::Check => Code::CheckFailing,
             ConcernKind::Space => Code::FileSystemFull,
-            ConcernKind::Other => Code::ResourceImpaired,
+            ConcernKind::Other | ConcernKind::CutOff => Code::ResourceImpaired,
+            ConcernKind::Idle => return None,
         };
         let advice = match code {
             Code::ChangePending | Code::ProgramReplaced => format!(
@@ -334,13 +335,13 @@ fn concerns(r: &ResourceStatus) -> Vec<Problem> {
             ),
             _ => format!("correct it on {on}, before group '{}' fails", r.group),
         };
-        code.warning(
+        Some(code.warning(
             &[&r.group, name],
             format!("resource '{name}' on {on}: {}", concern.what),
             advice,
-        )
+        ))
     };
-    r.concerns.iter().map(one).collect()
+    r.concerns.iter().filter_map(one).collect()
 }
 
 fn unstable(r: &ResourceStatus) -> Option<Problem> {

@@ -11,6 +11,7 @@ mod draft;
 mod expand;
 pub mod file;
 mod fitness;
+mod front;
 mod guest;
 mod moving;
 mod neighbours;
@@ -67,6 +68,9 @@ pub struct Instance {
     pub(crate) more_groups: Vec<String>,
     #[serde(default)]
     read_address: String,
+    /// The parameters that no role file names.
+    #[serde(default, skip_serializing_if = "Values::is_empty")]
+    front: Values,
     #[serde(default)]
     pub(crate) is_guest: bool,
     /// Content by path, for every node.

@@ -3,13 +3,14 @@
 
 use std::collections::BTreeSet;
 
+use wolfpack_types::condition::ConcernKind;
 use wolfpack_types::disks::{MISSING_VALUE, readiness_key};
 use wolfpack_types::event::Cause;
 use wolfpack_types::objects::Wanted;
 use wolfpack_types::policy::Decision;
 use wolfpack_types::tree::TreeValue;
 use wolfpack_types::update::{Refusal, Update};
-use wolfpack_types::{GroupId, NodeId};
+use wolfpack_types::{GroupId, NodeId, VersionRange};
 
 use crate::database::Database;
 use crate::failover::{Need, Nodes, random_for, reasons};
@@ -74,7 +75,29 @@ pub(super) fn move_group(
             database.node_name(to)
         )));
     }
-    Ok(Update::MoveGroup { group: group.id, to, cause: Cause::Administrator, decision })
+    let (cause, decision) = match lost_network(database, group.id).filter(|_| stops) {
+        // A node's sentry asks for such a move, so no administrator has chosen that node.
+        Some(network) => {
+            let best =
+                nodes.choose(group, Need::Best { home: None, not: Some(owner.node) }, 0).ok();
+            (
+                Cause::NetworkLost { node: owner.node, network },
+                best.filter(|best| best.0 == to).map_or(decision, |best| best.1),
+            )
+        }
+        None => (Cause::Administrator, decision),
+    };
+    Ok(Update::MoveGroup { group: group.id, to, cause, decision })
+}
+
+/// The group's network, if its owner reaches none of its servers or routers.
+fn lost_network(database: &Database, group: GroupId) -> Option<String> {
+    let is_cut_off =
+        database.resources_in(group).any(|r| ConcernKind::CutOff.is_among(&r.condition.concerns));
+    database
+        .networks_of(group)
+        .pop_first()
+        .filter(|_| is_cut_off && database.functional_level() >= VersionRange::FOURTH)
 }
 
 /// What the node has reported as missing for the group.

@@ -175,6 +175,7 @@ impl Database {
         }
         if self.functional_level() < VersionRange::THIRD
             && (schema.traits.balances || schema.traits.migrates)
+            || below(VersionRange::FOURTH) && schema.traits.steers
         {
             return Err(refuse(format!("type '{}' {UPGRADE_FIRST}", schema.name)));
         }

@@ -8,10 +8,11 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use wolfpack_types::api::Request;
+use wolfpack_types::condition::ConcernKind;
 use wolfpack_types::interfaces::{InterfaceReport, Subnet};
 use wolfpack_types::kinds;
 use wolfpack_types::lack::{Lack, Lacking};
-use wolfpack_types::objects::Resource;
+use wolfpack_types::objects::{Resource, ResourceState};
 
 use super::Interfaces;
 use crate::CoreConfig;
@@ -30,6 +31,28 @@ impl Machine {
         let narrowest = prefixes.clone().max()?.0;
         let mut best = prefixes.filter(|(prefix, _)| *prefix == narrowest);
         best.next().filter(|_| best.next().is_none()).map(|(_, name)| name.as_str())
+    }
+
+    fn only_for_clients(&self) -> Option<&str> {
+        let mut all = self.0.iter().filter(|(_, report)| !report.internal);
+        all.next().filter(|_| all.next().is_none()).map(|(name, _)| name.as_str())
+    }
+
+    /// Whether the group has another address for this node's site, unless its owner runs them all.
+    fn has_substitute(&self, database: &Database, r: &Resource, ip: IpAddr, network: &str) -> bool {
+        let all = || {
+            database
+                .resources_in(r.group)
+                .filter_map(|other| Some((other, address(database, other)?.ip)))
+        };
+        self.fitting(ip).is_none()
+            && all().any(|(_, other)| {
+                other.is_ipv4() == ip.is_ipv4() && self.fitting(other) == Some(network)
+            })
+            && all().any(|(r, _)| {
+                r.state != ResourceState::Online
+                    || ConcernKind::Idle.is_among(&r.condition.concerns)
+            })
     }
 
     /// What speaks against an address on a network.
@@ -86,8 +109,11 @@ impl Interfaces {
     ) -> Option<Request> {
         let Request::ResourceCreate { kind, properties, .. } = request else { return None };
         let schema = kinds::built_in(kind).filter(|_| !properties.contains_key(NETWORK))?;
-        let ip = Subnet::parse(schema.address(properties)?)?.ip;
-        let network = self.machine(config, database).fitting(ip)?.to_owned();
+        let (machine, address) =
+            (self.machine(config, database), Subnet::parse(schema.address(properties)?));
+        let routed = || machine.only_for_clients().filter(|_| address.is_none_or(Subnet::is_host));
+        let network =
+            address.and_then(|address| machine.fitting(address.ip)).or_else(routed)?.to_owned();
         let mut request = request.clone();
         if let Request::ResourceCreate { properties, .. } = &mut request {
             properties.insert(NETWORK.into(), network);
@@ -100,7 +126,9 @@ impl Interfaces {
         let (machine, me) = (self.machine(config, database), config.me.node);
         let line = |r: &Resource| {
             let (address, network) = (address(database, r)?, database.network_of(r)?);
-            let why = machine.doubt(address, &network)?;
+            let why = machine
+                .doubt(address, &network)
+                .filter(|_| !machine.has_substitute(database, r, address.ip, &network))?;
             let (resource, address) = (r.name.clone(), address.to_string());
             let of = Lacking::Subnet { resource, address, network, why };
             let (node, group) = (config.node_name(me).into(), database.group_name(r.group));

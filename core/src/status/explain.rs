@@ -81,6 +81,12 @@ fn stands(facts: &Facts<'_>, table: &VoteTable, lost: &[Voter]) -> bool {
     table.exceeds_half(rest, witness)
 }
 
+pub(super) fn survives(facts: &Facts<'_>, nodes: &[NodeId]) -> bool {
+    let lost =
+        Vec::from_iter(facts.members().into_iter().filter(|n| nodes.contains(n)).map(Voter::Node));
+    lost.is_empty() || facts.living_view().is_none_or(|view| stands(facts, &view.votes, &lost))
+}
+
 /// Who is there and has a vote.
 fn voters(facts: &Facts<'_>, table: &VoteTable) -> Vec<Voter> {
     let mut voters: Vec<Voter> = facts.members().into_iter().map(Voter::Node).collect();

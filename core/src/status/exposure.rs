@@ -29,7 +29,7 @@ pub(crate) fn exposed(facts: &Facts<'_>, database: &Database) -> Vec<Exposure> {
         groups.filter_map(|g| without_standby(facts, database, &nodes, g)).collect();
     if members.len() <= PLANS_MAX && database.active_nodes().any(|n| n.policy.capacity.is_some()) {
         for &node in &members {
-            let preempted = forecast::node_fails(facts, database, node).preempted.into_iter();
+            let preempted = forecast::nodes_fail(facts, database, &[node]).preempted.into_iter();
             let preempted =
                 preempted.filter(|(g, _)| database.group_by_name(g).is_ok_and(|g| matters(&g)));
             all.extend(preempted.map(|(group, by)| Exposure {

@@ -29,10 +29,10 @@ pub(crate) fn forecast(
         let waits = facts.waiting_for.unwrap_or("the others");
         return Err(Refusal::NoQuorum(format!("waiting for {waits}")));
     }
+    let lost = lost_nodes(database, what)?;
     let mut forecast = match what {
-        Supposition::NodeFails { node } => {
-            let node = database.node_by_name(node)?.id;
-            node_fails(facts, database, node)
+        Supposition::NodeFails { .. } | Supposition::SiteFails { .. } => {
+            nodes_fail(facts, database, &lost)
         }
         Supposition::GroupMoves { group, to } => {
             group_moves(facts, database, group, to.as_deref())?
@@ -43,7 +43,7 @@ pub(crate) fn forecast(
         if forecast.quorum_holds && forecast.moves.iter().any(|m| m.group == group && m.to == to) {
             forecast.unready.push(lack.to_string());
             // The planner sends a group to such a node only if there is no better one.
-            if let (Supposition::NodeFails { .. }, Some(why)) = (what, lack.bar()) {
+            if let Some(why) = lack.bar().filter(|_| !lost.is_empty()) {
                 forecast.stranded.entry(group).or_default().insert(to, why);
             }
         }
@@ -52,22 +52,46 @@ pub(crate) fn forecast(
     Ok(forecast)
 }
 
-pub(super) fn node_fails(facts: &Facts<'_>, database: &Database, node: NodeId) -> Forecast {
+pub(super) fn lost_nodes(database: &Database, what: &Supposition) -> Result<Vec<NodeId>, Refusal> {
+    match what {
+        Supposition::NodeFails { node } => Ok(vec![database.node_by_name(node)?.id]),
+        Supposition::SiteFails { site } => {
+            let all = Vec::from_iter(
+                database.active_nodes().filter(|n| n.policy.site == *site).map(|n| n.id),
+            );
+            match all.is_empty() || site.is_empty() {
+                true => Err(Refusal::Invalid(format!(
+                    "no node has the site '{}'; see 'wolfpack node set NODE --site NAME'",
+                    site.escape_debug()
+                ))),
+                false => Ok(all),
+            }
+        }
+        Supposition::GroupMoves { .. } => Ok(Vec::new()),
+    }
+}
+
+pub(super) fn nodes_fail(facts: &Facts<'_>, database: &Database, lost: &[NodeId]) -> Forecast {
     let name = |n: NodeId| facts.name(n);
-    let quorum_holds = !super::explain::critical(facts).contains(&name(node));
+    let quorum_holds = super::explain::survives(facts, lost);
     let unready = [super::explain::unready(facts), super::explain::new_at_witness(facts)];
     let unready = unready.into_iter().flatten().filter(|_| !quorum_holds).collect();
     let mut forecast = Forecast { quorum_holds, unready, ..Forecast::default() };
-    // Where it is no member, nothing runs there.
-    let Some(mut view) = facts.view.filter(|v| v.has_node(node)).cloned() else { return forecast };
-    let instance = view.members.remove(&node).map(|member| NodeInc::new(node, member.inc));
-    // Its agents are taken to succeed.
-    let fenced = instance.filter(|_| database.is_fenced(node));
-    let dead: BTreeMap<NodeInc, Proof> =
-        fenced.map(|instance| (instance, Proof::Fenced)).into_iter().collect();
+    // Nothing runs on a node that is no member.
+    let Some(mut view) = facts.view.filter(|v| lost.iter().any(|&node| v.has_node(node))).cloned()
+    else {
+        return forecast;
+    };
+    let instances = BTreeMap::from_iter(
+        lost.iter()
+            .filter_map(|&node| Some((node, NodeInc::new(node, view.members.remove(&node)?.inc)))),
+    );
+    // Fencing agents are taken to succeed.
+    let fenced = instances.values().filter(|instance| database.is_fenced(instance.node));
+    let dead = BTreeMap::from_iter(fenced.map(|&instance| (instance, Proof::Fenced)));
     let none = BTreeMap::new();
-    // As it is once the lease of the lost node is over.
-    let over = BTreeMap::from([(node, facts.now)]);
+    // As it is once the leases are over.
+    let over = BTreeMap::from_iter(lost.iter().map(|&node| (node, facts.now)));
     let situation = Situation {
         now: facts.now,
         database,
@@ -84,16 +108,15 @@ pub(super) fn node_fails(facts: &Facts<'_>, database: &Database, node: NodeId) -
         random: 0,
         rules: &Rules::ALL,
     };
-    let mut left: BTreeMap<GroupId, &Group> = database
+    let owned = database
         .groups
         .iter()
-        .filter(|(_, g)| g.owner.is_some_and(|owner| owner.node == node))
-        .map(|(&id, g)| (id, g))
-        .collect();
+        .filter_map(|(&id, g)| Some((id, (g, *instances.get(&g.owner?.node)?))));
+    let mut left: BTreeMap<GroupId, (&Group, NodeInc)> = owned.collect();
     for update in plan(&situation).updates {
         match update {
             Update::AssignOwner { group, owner, decision, .. } => {
-                if let Some(group) = left.remove(&group) {
+                if let Some((group, _)) = left.remove(&group) {
                     forecast.moves.push(moved(facts, group, owner.node, &decision));
                 }
             }
@@ -112,12 +135,12 @@ pub(super) fn node_fails(facts: &Facts<'_>, database: &Database, node: NodeId) -
     let members: BTreeSet<NodeId> = view.members.keys().copied().collect();
     let leaving = BTreeSet::new();
     let nodes = Nodes::new(database, &members, &leaving, facts.wall_ms);
-    for group in left.into_values() {
+    for (group, instance) in left.into_values() {
         if node_of_instance(group).is_some() {
             lose_instance(facts, database, database.definition(group), &members, &mut forecast);
             continue;
         }
-        let stays = instance.and_then(|instance| database.would_wait(group.id, instance));
+        let (node, stays) = (instance.node, database.would_wait(group.id, instance));
         let why = match nodes.choose(group, Need::Loss { from: node }, 0) {
             Ok(_) if let Some(resource) = stays => {
                 let why = format!(
@@ -134,7 +157,9 @@ pub(super) fn node_fails(facts: &Facts<'_>, database: &Database, node: NodeId) -
         };
         forecast.stranded.insert(group.name.clone(), why);
     }
-    for (group, owner) in super::mirrors::frozen_without(database, node) {
+    for (group, owner) in
+        lost.iter().flat_map(|&node| super::mirrors::frozen_without(database, node))
+    {
         let why = "its writes would stay frozen, because wolfpack-mirror does not answer there";
         forecast.stranded.entry(group).or_default().insert(name(owner), why.into());
     }

@@ -15,19 +15,19 @@ pub(crate) fn add(
     what: &Supposition,
     facts: &Facts<'_>,
 ) -> Forecast {
-    let Supposition::NodeFails { node } = what else { return forecast };
-    let Ok(node) = database.node_by_name(node).map(|node| node.id) else { return forecast };
-    let of_node = failover_time::of_node(facts, database, node);
-    forecast.wait_ms = of_node.ms;
-    let groups = database.groups.values().filter(|g| g.owner.is_some_and(|o| o.node == node));
-    for group in groups.filter(|g| g.wanted == Wanted::Online) {
-        let time = failover_time::of_group(facts, database, group, node, of_node.clone());
-        forecast.wait_ms = forecast.wait_ms.max(time.ms);
-        forecast.failover.insert(group.name.clone(), time);
-        let named = database
-            .not_held(group)
-            .map(|(r, why)| format!("resource '{}' cannot be held: {why}", r.name));
-        forecast.not_held.extend(named);
+    for node in super::forecast::lost_nodes(database, what).unwrap_or_default() {
+        let of_node = failover_time::of_node(facts, database, node);
+        forecast.wait_ms = forecast.wait_ms.max(of_node.ms);
+        let groups = database.groups.values().filter(|g| g.owner.is_some_and(|o| o.node == node));
+        for group in groups.filter(|g| g.wanted == Wanted::Online) {
+            let time = failover_time::of_group(facts, database, group, node, of_node.clone());
+            forecast.wait_ms = forecast.wait_ms.max(time.ms);
+            forecast.failover.insert(group.name.clone(), time);
+            let named = database
+                .not_held(group)
+                .map(|(r, why)| format!("resource '{}' cannot be held: {why}", r.name));
+            forecast.not_held.extend(named);
+        }
     }
     forecast.not_held.truncate(NAMED_MAX);
     forecast

@@ -4,8 +4,10 @@
 //! one, of which it would see only half, so each server has a set of its connections. One that is in no
 //! set goes by its bucket, which is how it survives a change of the owner.
 
+use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 
+use wolfpack_types::interfaces::Subnet;
 use wolfpack_types::kinds::load_balancer::{BalancerProperties, Mode};
 
 use super::Servers;
@@ -78,12 +80,39 @@ chain pick {{ {pick}; }}\n{chains}}}\n{forgotten}"
     )
 }
 
-fn translated(p: &BalancerProperties, ours: &str, protocol: &str, servers: &Servers) -> String {
-    let (ip, _) = family(&p.addresses);
-    let tracked = format!(
+/// Matches the connections that the balancer has translated.
+fn tracked(p: &BalancerProperties) -> String {
+    let ((ip, _), protocol) = (family(&p.addresses), if p.is_udp { "udp" } else { "tcp" });
+    format!(
         "meta l4proto {protocol} ct original {ip} daddr @addresses ct original proto-dst {} ct status dnat",
         p.port
+    )
+}
+
+/// A server answers the clients of its own subnet past its gateway, so those must appear as this node.
+pub(super) fn neighbours(
+    table: &str,
+    p: &BalancerProperties,
+    servers: &Servers,
+    own: &[Subnet],
+) -> String {
+    let ((ip, _), tracked) = (family(&p.addresses), tracked(p));
+    let subnets = BTreeSet::from_iter(
+        servers
+            .iter()
+            .filter_map(|(server, _)| own.iter().find(|subnet| subnet.contains(server.ip()))),
     );
+    let rule = |subnet| {
+        format!(
+            "add rule {ip} {table} leaving {ip} saddr {subnet} {ip} daddr {subnet} {tracked} masquerade\n"
+        )
+    };
+    subnets.into_iter().map(rule).collect()
+}
+
+fn translated(p: &BalancerProperties, ours: &str, protocol: &str, servers: &Servers) -> String {
+    let (ip, _) = family(&p.addresses);
+    let tracked = tracked(p);
     let masked = if p.mode == Mode::Nat { "" } else { "fib saddr type local" };
     let chains = format!(
         "chain arriving {{ type nat hook prerouting priority -100; {ours} goto pick; }}

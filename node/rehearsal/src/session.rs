@@ -50,6 +50,25 @@ pub(crate) struct Session {
     pub(crate) is_unsure: bool,
 }
 
+fn try_steering(subject: &Subject<'_>, node: &str, report: &mut Report) {
+    for (thing, result) in
+        subject.steering.iter().filter_map(|r| wolfpack_resmon::steering::trial(r, node))
+    {
+        match result {
+            Ok(()) => report.proved.push(thing),
+            Err(why) => report.findings.push(Drift {
+                code: DriftCode::NodeLacks,
+                node: node.into(),
+                what: format!("node '{node}' lacks {thing} ({:.300})", why.0),
+                thing,
+                remedy: "repair that, or no client would be served there".into(),
+                bars: true,
+                is_one_way: false,
+            }),
+        }
+    }
+}
+
 impl Session {
     /// Has the next round repeat the costly checks, if they may be out of date.
     pub(crate) fn age(&mut self, machine: &Machine, has_findings: bool) {
@@ -223,6 +242,7 @@ impl Session {
         let mut clients = Clients { machine, subject, report: &mut report };
         let invitations = clients.try_ports(&needs.owner, &needs.ports);
         clients.try_forwarding();
+        try_steering(subject, &node, &mut report);
         self.needs = needs;
         (report, invitations)
     }

@@ -6,7 +6,9 @@ use std::path::PathBuf;
 
 use wolfpack_jobs::role::Instance;
 use wolfpack_types::api::{ClusterStatus, GroupStatus, ResourceStatus};
+use wolfpack_types::balance::ServerState;
 use wolfpack_types::checkpoints;
+use wolfpack_types::condition::ConcernKind;
 pub(crate) use wolfpack_types::kinds::ip_address::AddressProperties as Address;
 use wolfpack_types::kinds::{
     self, file_share, generic_script, generic_service, ip_address, load_balancer, network_name,
@@ -45,6 +47,8 @@ pub(crate) struct Subject<'a> {
     /// TCP ports on which no process of the group listens.
     pub(crate) ports: Vec<u16>,
     pub(crate) forwards: Vec<Forward>,
+    /// Those that direct its clients.
+    pub(crate) steering: Vec<&'a ResourceStatus>,
 }
 
 /// A port that the kernel passes on to a server.
@@ -97,6 +101,11 @@ impl<'a> Subject<'a> {
                 .flatten(),
         );
         match resource.kind.as_str() {
+            _ if ConcernKind::Idle.is_among(&resource.concerns) => {}
+            kind if kinds::built_in(kind).is_some_and(|schema| schema.traits.steers) => {
+                self.steering.push(resource);
+                self.texts.extend(given.get("script").map(|script| (name, script.clone())));
+            }
             ip_address::NAME => self.addresses.extend(ip_address::read(given)),
             physical_disk::NAME => {
                 let Ok(disk) = physical_disk::read(given) else { return };
@@ -122,6 +131,13 @@ impl<'a> Subject<'a> {
             }
             load_balancer::NAME => {
                 let Ok(p) = load_balancer::read(given) else { return };
+                self.steering.extend(
+                    resource
+                        .servers
+                        .iter()
+                        .any(|server| server.state == ServerState::Up)
+                        .then_some(resource),
+                );
                 let server = p.endpoints().next().filter(|_| p.mode != load_balancer::Mode::Direct);
                 self.forwards.extend(server.map(|server| Forward {
                     port: p.port,

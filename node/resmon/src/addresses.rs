@@ -8,6 +8,7 @@ use std::time::Duration;
 use wolfpack_ipowner::{Address, Claim, IpError, IpOwner};
 use wolfpack_os::boottime;
 use wolfpack_resource::kind::Fault;
+use wolfpack_types::ResourceId;
 
 use crate::ledger::{Entry, Held};
 
@@ -94,6 +95,36 @@ impl Addresses {
             first = first.and(done);
         }
         first
+    }
+
+    /// As [`Addresses::lease`], for the ports that a resource guards. Its monitor restores a missing table.
+    ///
+    /// # Errors
+    /// The kernel refuses.
+    pub(crate) fn lease_ports(
+        &mut self,
+        of: ResourceId,
+        remaining: Remaining<'_>,
+    ) -> Result<(), IpError> {
+        let owner = self.owner()?;
+        // The kernel counts from when it hears the request, so one that has waited is corrected.
+        for is_last in [false, false, true] {
+            let (asked, left) = (boottime(), remaining());
+            if is_last && left.is_some() {
+                break;
+            }
+            match owner.lease_ports(of.0.0, left.unwrap_or_default()) {
+                Ok(()) if boottime().since(asked) >= QUICK => {}
+                Err(IpError::NoFilter { .. })
+                    if matches!(owner.renewal(), Err(IpError::NoFilter { .. })) =>
+                {
+                    owner.prepare_filter()?
+                }
+                Ok(()) | Err(IpError::NoFilter { .. }) => break,
+                Err(e) => return Err(e),
+            }
+        }
+        Ok(())
     }
 
     /// Shuts an address: nothing passes, whatever still runs.

@@ -60,6 +60,9 @@ pub(crate) struct Entry {
     /// Every leader waits for its group as for a long lease (H15).
     #[serde(default)]
     pub(crate) has_long_wait: bool,
+    /// Its table blocks ports unless the guard renews their lease.
+    #[serde(default)]
+    pub(crate) guards_ports: bool,
 }
 
 /// What the guard may do with a resource when the lease ends (P13).
@@ -158,6 +161,7 @@ impl Entry {
             footprint: Footprint::default(),
             group: String::new(),
             has_long_wait: false,
+            guards_ports: false,
         }
     }
 

@@ -46,6 +46,7 @@ mod watchdog;
 mod watchdog_timer;
 
 pub use delegation::examine_unit;
+pub use kinds::steering;
 pub use ledger::LedgerError;
 pub use node::NodeError;
 pub use processes::running;

@@ -125,7 +125,17 @@ fn work(errands: &Receiver<Errand>, done: &Post<Done>) {
                     let _ = done.try_send(Done::Connections(listed));
                 })
             }
-            Errand::Tickle(address, connections) => wolfpack_ipowner::tickle(address, &connections),
+            Errand::Tickle(address, connections) => {
+                match wolfpack_ipowner::tickle(address, &connections) {
+                    // The address of another site is idle here.
+                    Err(wolfpack_ipowner::IpError::Kernel { source, .. })
+                        if source.kind() == io::ErrorKind::AddrNotAvailable =>
+                    {
+                        Ok(())
+                    }
+                    result => result,
+                }
+            }
         };
         if let Err(e) = result
             && !std::mem::replace(&mut warned, true)

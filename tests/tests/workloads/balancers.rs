@@ -15,7 +15,7 @@ use wolfpack_lab::replicated::{PATIENCE, run};
 use wolfpack_lab::scenarios::Stage;
 use wolfpack_lab::servers::{self, ADDRESS_V6, balancer};
 
-use crate::{eventually, on_stage, run_all, says};
+use crate::{beside, eventually, on_stage, run_all, says};
 
 const V4: &str = "servers=10.77.0.11,10.77.0.12";
 const V6: &str = "servers=fd4d::b,fd4d::c";
@@ -66,16 +66,16 @@ fn serve(machine: &Netns, host: u8, port: u16) -> Result<()> {
 }
 
 /// The test's thread is the client.
-fn with_servers(test: impl FnOnce(&mut Stage<'_>, &[Netns]) -> Result<()>) -> Result<()> {
+fn with_servers(test: impl FnOnce(&mut Stage<'_>) -> Result<()>) -> Result<()> {
     on_stage(2, "/usr/sbin/conntrack", |stage| {
         let start = |host| {
             servers::machine(stage.lab.prefix(), &stage.lab.switch, host)
                 .and_then(|machine| serve(&machine, host, 80).map(|()| machine))
         };
-        let machines = [start(11)?, start(12)?, start(13)?];
+        let _machines = [start(11)?, start(12)?, start(13)?];
         servers::create(stage)?;
         setns(stage.lab.client_ns.open()?, CloneFlags::CLONE_NEWNET)?;
-        test(stage, &machines)
+        test(stage)
     })
 }
 
@@ -194,7 +194,7 @@ fn a_server_goes_and_comes(lab: &Lab) -> Result<()> {
 
 #[test]
 fn direct_connections_survive_a_move_and_a_power_cut() -> Result<()> {
-    with_servers(|stage, _| {
+    with_servers(|stage| {
         let lab = &mut stage.lab;
         create_all(lab, "direct")?;
         a_server_goes_and_comes(lab)?;
@@ -225,7 +225,7 @@ fn direct_connections_survive_a_move_and_a_power_cut() -> Result<()> {
 
 #[test]
 fn translation_reaches_servers_nodes_and_the_fallback() -> Result<()> {
-    with_servers(|stage, machines| {
+    with_servers(|stage| {
         let (lab, v4) = (&stage.lab, &addresses()[..1]);
         servers::forward(lab, "a")?;
         servers::sysctl(lab.node("b").netns()?, "ipv4/ip_forward", "0")?;
@@ -274,11 +274,7 @@ fn translation_reaches_servers_nodes_and_the_fallback() -> Result<()> {
         run(lab, "node pause a --drain --wait")?;
         reaches("check_failures=3", "10.77.0.1:81 drained", &[2])?;
 
-        // On one network the node would redirect the server past itself.
-        machines[0].ip("route add 10.77.0.200 via 10.77.0.2")?;
-        ["all", "public"].iter().try_for_each(|on| {
-            servers::sysctl(&machines[0], &format!("ipv4/conf/{on}/accept_redirects"), "0")
-        })?;
+        // The client is in the subnet of the server, which has no route through the node.
         run(
             lab,
             "resource set four --set mode=gateway --set instances= --set servers=10.77.0.11:80",
@@ -294,5 +290,41 @@ fn translation_reaches_servers_nodes_and_the_fallback() -> Result<()> {
             .contains("pick")
         );
         Ok(())
+    })
+}
+
+fn are_reset(connections: Vec<(TcpStream, u8)>) -> Result<()> {
+    ensure!(!connections.is_empty());
+    for (mut stream, _) in connections {
+        let end = stream.read(&mut [0]).map_err(|e| e.kind());
+        ensure!(end == Err(io::ErrorKind::ConnectionReset), "{end:?} for {stream:?}");
+    }
+    Ok(())
+}
+
+#[test]
+fn waiting_clients_are_reset_and_the_group_goes_where_servers_answer() -> Result<()> {
+    with_servers(|stage| {
+        let lab = &stage.lab;
+        ["a", "b"].iter().try_for_each(|node| servers::forward(lab, node))?;
+        create_all(lab, "nat reset_after_ms=1000")?;
+        let (kept, lost): (Vec<_>, Vec<_>) =
+            open(&addresses())?.into_iter().partition(|(_, host)| *host == 11);
+        lab.switch.cable("s12", Wire::Public, false)?;
+        are_reset(lost)?;
+        alive(&kept)?;
+
+        run_all(
+            lab,
+            &[
+                "resource set four --set reset_after_ms=0",
+                "resource set six --set reset_after_ms=0",
+            ],
+        )?;
+        let _sentry = beside(lab, "b", "wolfpack-resmon --sentry")?;
+        lab.switch.part("a", "s11", Wire::Public)?;
+        are_reset(kept)?;
+        ensure!(eventually("a server", || reached(&addresses()))? == [11]);
+        says(lab, "why group web", "did not work on node a")
     })
 }

@@ -1,10 +1,12 @@
-//! Real workloads: groups on every node, replicated databases, promotable agents, load balancers and guests.
+//! Real workloads: groups on every node, replicated databases, promotable agents, load balancers, guests and routed networks.
 
 mod balancers;
 mod guests;
 mod instances;
 mod postgresql;
+mod routed;
 mod servers;
+mod sites;
 
 use std::path::Path;
 use std::time::Duration;
@@ -13,6 +15,7 @@ use anyhow::{Context, Result, ensure};
 use wolfpack_lab::clock::wait_for;
 use wolfpack_lab::lab::{Lab, LabOptions};
 use wolfpack_lab::netns;
+use wolfpack_lab::process::Background;
 use wolfpack_lab::replicated::{PATIENCE, run};
 use wolfpack_lab::scenarios::Stage;
 
@@ -59,4 +62,20 @@ fn run_all(lab: &Lab, lines: &[&str]) -> Result<()> {
 fn logged(lab: &Lab, node: &str, words: &str) -> usize {
     let log = std::fs::read(lab.node(node).dir().join("guard.log")).unwrap_or_default();
     String::from_utf8_lossy(&log).matches(words).count()
+}
+
+/// Starts a program of the cluster that the lab's nodes lack, out of reach of this machine's systemd.
+fn beside(lab: &Lab, node: &str, line: &str) -> Result<Background> {
+    let node = lab.node(node);
+    let script = format!(
+        "mount --bind {} {}; mount -t tmpfs tmpfs /run; exec {}/{line} --config {}",
+        node.own_files().display(),
+        node.give_own_files()?.display(),
+        lab.binaries.directory().display(),
+        node.config_file().display()
+    );
+    Background::start(
+        node.netns()?.command("unshare")?.args(["--mount", "sh", "-ec", &script]),
+        &node.dir().join("beside.log"),
+    )
 }

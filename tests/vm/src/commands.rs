@@ -139,14 +139,21 @@ impl Cluster {
     /// What a command said.
     pub fn make_with_witness(&mut self) -> Result<String> {
         self.install_with_witness()?;
+        let line = self.invitation()?;
+        self.create_and_join(&line)?;
+        Ok(line)
+    }
+
+    /// The witness machine's line for `cluster create`.
+    ///
+    /// # Errors
+    /// The witness does not start.
+    pub fn invitation(&self) -> Result<String> {
         let (witness, address) = (self.lab.machine(WITNESS), Wire::Storage.address(WITNESS_HOST));
         wait_for("the witness", || {
             witness.sh("wolfpack-witness status").map_err(|e| format!("{e:#}"))
         })?;
-        let line =
-            witness.sh(&format!("wolfpack-witness invite demo --size 100 --address {address}"))?;
-        self.create_and_join(&line)?;
-        Ok(line)
+        witness.sh(&format!("wolfpack-witness invite demo --size 100 --address {address}"))
     }
 
     /// Waits until the witness machine has both nodes, and they say that all is well. Just after its restart

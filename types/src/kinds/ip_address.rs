@@ -7,18 +7,21 @@ use super::{BuiltIn, accept, described};
 use crate::equipment::Equipment;
 use crate::hold::Held;
 use crate::properties::bad;
-use crate::schema::{PropertyError, Traits, TypeSchema, required};
+use crate::schema::{PropertyError, Traits, TypeSchema, ValueKind, required, typed};
 use crate::sole::Sole;
 use crate::valid_name;
 
 /// Its name.
 pub const NAME: &str = "ip-address";
+pub const ANNOUNCE: &str = "announce";
+/// A value of that property, and of the address.
+pub const NONE: &str = "none";
 
 pub(super) const TYPE: BuiltIn = BuiltIn {
     held: |_| Held::Yes,
     schema,
-    check: |given| read(given).map(drop),
-    equipment: |given| Some(Equipment::Network(read(given).ok()?.network)),
+    check: |given| network(given).map(drop),
+    equipment: |given| Some(Equipment::Network(network(given).ok()?)),
     sole: Some(|given| read(given).into_iter().map(|p| Sole::Address(p.ip)).collect()),
 };
 
@@ -26,9 +29,16 @@ fn schema() -> TypeSchema {
     let properties = vec![
         required(
             "address",
-            "The address with its prefix length, such as 10.0.0.5/24 or 2001:db8::5/64.",
+            "The address with its prefix length, such as 10.0.0.5/24 or 2001:db8::5/64; 'none' if clients use the node's own.",
         ),
         required("network", "The cluster network on whose interface the address appears."),
+        typed(
+            ANNOUNCE,
+            ValueKind::Choice(vec!["auto".into(), NONE.into()]),
+            false,
+            Some("auto"),
+            "'none' for a routed address, which is neither probed nor announced.",
+        ),
     ];
     TypeSchema {
         traits: Traits { address: Some("address".into()), ..Traits::default() },
@@ -54,6 +64,27 @@ pub fn read(given: &BTreeMap<String, String>) -> Result<AddressProperties, Prope
     address(get("address"), get("network"))
 }
 
+/// Whether clients use the node's own address, so that the resource only ties its group to a network.
+#[must_use]
+pub fn is_none(given: &BTreeMap<String, String>) -> bool {
+    given.get("address").is_some_and(|text| text.trim().eq_ignore_ascii_case(NONE))
+}
+
+fn network(given: &BTreeMap<String, String>) -> Result<String, PropertyError> {
+    match is_none(given) {
+        true => {
+            accept(NAME, given).and_then(|()| valid_network(super::value(NAME, given, "network")))
+        }
+        false => Ok(read(given)?.network),
+    }
+}
+
+fn valid_network(name: &str) -> Result<String, PropertyError> {
+    valid_name(name)
+        .then(|| name.into())
+        .ok_or_else(|| bad("network", format!("'{name}' is not a valid name of a network")))
+}
+
 fn address(text: &str, network: &str) -> Result<AddressProperties, PropertyError> {
     let Some((ip, prefix)) = text.split_once('/') else {
         return Err(bad(
@@ -75,10 +106,7 @@ fn address(text: &str, network: &str) -> Result<AddressProperties, PropertyError
         return Err(bad("address", format!("{ip} is not an address that a node can take over")));
     }
     ends_of_network(ip, prefix)?;
-    if !valid_name(network) {
-        return Err(bad("network", format!("'{network}' is not a valid name of a network")));
-    }
-    Ok(AddressProperties { ip, prefix, network: network.into() })
+    Ok(AddressProperties { ip, prefix, network: valid_network(network)? })
 }
 
 /// The first address of a network is nobody's, and with IPv4 the last one.

@@ -3,7 +3,7 @@
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
-use super::{BuiltIn, Given, accept, described, ip_address};
+use super::{BuiltIn, Given, accept, described, ip_address, items, value};
 use crate::equipment::Equipment;
 use crate::hold::Held;
 use crate::policy::Policy;
@@ -13,6 +13,7 @@ use crate::valid_name;
 
 /// Its name.
 pub const NAME: &str = "load-balancer";
+pub const RESET_AFTER: &str = "reset_after_ms";
 pub const SERVERS_MAX: usize = 64;
 
 pub(super) const TYPE: BuiltIn = BuiltIn {
@@ -93,6 +94,13 @@ fn schema() -> TypeSchema {
             Some("2"),
             "A server is down when so many checks in a row have failed.",
         ),
+        number(
+            RESET_AFTER,
+            0,
+            86_400_000,
+            Some("15000"),
+            "The clients of a server that has been silent for so long get a reset; 0: never.",
+        ),
     ];
     TypeSchema {
         requires: vec![ip_address::NAME.into()],
@@ -140,16 +148,13 @@ pub struct BalancerProperties {
     pub interval: Duration,
     pub timeout: Duration,
     pub failures: u32,
+    pub reset_after: Duration,
 }
 
 /// As `sysctl` names it.
 #[must_use]
 pub const fn family(ip: IpAddr) -> &'static str {
     if ip.is_ipv4() { "ipv4" } else { "ipv6" }
-}
-
-fn items(list: &str) -> impl Iterator<Item = &str> {
-    list.split(',').map(str::trim).filter(|item| !item.is_empty())
 }
 
 fn endpoint(text: &str, port: u16) -> Result<SocketAddr, String> {
@@ -224,12 +229,7 @@ fn names(entry: &str, server: SocketAddr) -> bool {
 /// What is wrong with them.
 pub fn read(given: &Given) -> Result<BalancerProperties, PropertyError> {
     accept(NAME, given)?;
-    let get = |name: &str| {
-        super::built_in(NAME)
-            .and_then(|schema| schema.value(given, name))
-            .unwrap_or_default()
-            .trim()
-    };
+    let get = |name: &str| value(NAME, given, name);
     let time = |name: &str| Duration::from_millis(get(name).parse().unwrap_or_default());
     let (port, is_udp) = (get("port").parse().unwrap_or_default(), get("protocol") == "udp");
     let server_port = get("server_port").parse().unwrap_or(port);
@@ -254,6 +254,7 @@ pub fn read(given: &Given) -> Result<BalancerProperties, PropertyError> {
         check: check(get("check"), is_udp).map_err(|why| bad("check", why))?,
         interval: time("check_interval_ms"),
         timeout: time("check_timeout_ms"),
+        reset_after: time(RESET_AFTER),
         failures: get("check_failures").parse().unwrap_or(1),
     };
     p.agree().map(|()| p)

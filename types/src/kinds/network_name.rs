@@ -45,7 +45,7 @@ fn schema() -> TypeSchema {
             ValueKind::Integer { min: 0, max: 604_800 },
             false,
             Some("300"),
-            "Seconds for which resolvers may cache the address.",
+            "Seconds for which resolvers may cache the address; 10 if it has one for each site.",
         ),
         typed(
             "reverse",

@@ -23,12 +23,15 @@ pub const DEFINITION: &str = "wolfpack_definition";
 pub const BALANCED_PORTS: &str = "wolfpack_balanced_ports";
 /// Of a resource with a lenient check: its group has come to this node because that resource failed.
 pub const MOVED: &str = "wolfpack_moved";
+/// Of a resource that steers clients: the number of the update that gave its group to this node.
+pub const OWNED_SINCE: &str = "wolfpack_owned_since";
 
 /// Whether the core adds a property of this name; it is in no schema.
 #[must_use]
 pub fn is_resolved(name: &str) -> bool {
     [
         MOVED,
+        OWNED_SINCE,
         DISK_SPEC,
         DISK_ID,
         DISK_EXCLUSION,
@@ -76,6 +79,8 @@ pub fn add_addresses<'a>(
     properties: &mut BTreeMap<String, String>,
     addresses: impl Iterator<Item = &'a str>,
 ) {
-    let plain = addresses.map(|a| a.split('/').next().unwrap_or_default());
+    let plain = addresses
+        .map(|a| a.split('/').next().unwrap_or_default())
+        .filter(|a| a.contains(['.', ':']));
     properties.insert(ADDRESSES.into(), plain.collect::<Vec<_>>().join(" "));
 }

@@ -43,6 +43,9 @@ pub struct Traits {
     /// It spreads connections over servers, and takes new properties while it is online.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub balances: bool,
+    /// It directs clients to the owner. Its monitor learns since when that has the group.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub steers: bool,
     /// A planned move waits until it has gone ahead to the new owner.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub migrates: bool,

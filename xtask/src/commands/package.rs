@@ -1,4 +1,4 @@
-//! `cargo xtask package`: the Debian packages of nodes and of witnesses, or the RPM. Its programs have no path of the machine that
+//! `cargo xtask package`: the Debian packages or RPMs of nodes and of witnesses. Their programs have no path of the machine that
 //! built them. The same compiler makes the same bytes of a commit: `--twice` looks whether it is still so.
 
 use std::fs;
@@ -7,7 +7,10 @@ use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
 use clap::Args;
-use xtask::package::{Packing, Parts, build, build_arm64_witness, build_rpm, build_witness};
+use xtask::package::{
+    Packing, Parts, build, build_arm64_witness, build_rpm, build_witness, build_witness_rpm,
+    too_new_glibc,
+};
 use xtask::programs::BUILD;
 use xtask::setup;
 use xtask::step::{Steps, output, root, run as run_program, wait_for};
@@ -20,7 +23,7 @@ pub(crate) struct Options {
     /// Of a debug build: made sooner, and not for use
     #[arg(long)]
     debug: bool,
-    /// An RPM instead, without userspace iSCSI (the kernel's initiator reaches such disks)
+    /// RPMs instead, without userspace iSCSI (the kernel's initiator reaches such disks)
     #[arg(long)]
     rpm: bool,
     /// Only the witness, for arm64; run 'rustup target add aarch64-unknown-linux-gnu' first
@@ -115,7 +118,16 @@ fn make(steps: &mut Steps, options: &Options, sources: &Path, to: &Path) -> Resu
     let programs = target.join(profile);
     let parts = Parts { sources, programs: &programs };
     if options.rpm {
-        return Ok(vec![build_rpm(parts, to, packing)?]);
+        let packages = vec![build_rpm(parts, to, packing)?, build_witness_rpm(parts, to)?];
+        for package in &packages {
+            if let Some(version) = too_new_glibc(package)? {
+                eprintln!(
+                    "    warning: {} needs glibc {version}; for RHEL 9, build it on Debian 12",
+                    package.display()
+                );
+            }
+        }
+        return Ok(packages);
     }
     Ok(vec![build(parts, to, packing)?, build_witness(parts, to, packing)?])
 }

@@ -9,17 +9,56 @@ use anyhow::{Context, Result};
 use super::{Stage, epoch};
 use crate::step::output;
 
-/// What the programs start (SUSE has udev in a package of that name). What they are linked with `rpmbuild` finds
-/// itself.
-const REQUIRES: &str = "nftables, systemd, (systemd-udev or udev), util-linux";
+/// That of RHEL 9.
+const GLIBC_MINOR_MAX: u32 = 34;
+
+pub(super) struct Spec {
+    name: &'static str,
+    summary: &'static str,
+    /// What the programs start. `rpmbuild` itself finds what they are linked with.
+    requires: &'static str,
+    scripts: &'static str,
+    directories: &'static str,
+}
+
+pub(super) const NODE: Spec = Spec {
+    name: "wolfpack",
+    summary: "Failover cluster",
+    // SUSE has udev in a package of that name.
+    requires: "nftables, systemd, (systemd-udev or udev), util-linux",
+    scripts: "systemd/package",
+    directories: "%dir /etc/wolfpack\n%dir /usr/lib/wolfpack\n%dir /usr/lib/wolfpack/resources\n",
+};
+
+pub(super) const WITNESS: Spec = Spec {
+    name: super::witness::NAME,
+    summary: "Witness for Wolfpack clusters",
+    requires: "systemd",
+    scripts: "witness/package",
+    directories: "",
+};
+
+/// The version of glibc that an RPM needs, if RHEL 9 does not have that.
+///
+/// # Errors
+/// `rpm` cannot read it.
+pub fn too_new_glibc(package: &Path) -> Result<Option<String>> {
+    let requires = output("rpm", &["-qp", "--requires", &package.to_string_lossy()])?;
+    let minors = requires
+        .split("(GLIBC_2.")
+        .skip(1)
+        .filter_map(|rest| rest.split(['.', ')']).next()?.parse::<u32>().ok());
+    let newest = minors.max().context("it names no version of glibc")?;
+    Ok((newest > GLIBC_MINOR_MAX).then(|| format!("2.{newest}")))
+}
 
 /// Packs a tree into a directory; the package's path.
 ///
 /// # Errors
 /// A tool is missing or fails.
-pub(super) fn pack(stage: &Stage<'_>, work: &Path, to: &Path) -> Result<PathBuf> {
+pub(super) fn pack(stage: &Stage<'_>, of: &Spec, work: &Path, to: &Path) -> Result<PathBuf> {
     let spec = work.join("wolfpack.spec");
-    fs::write(&spec, text(stage)?)?;
+    fs::write(&spec, text(stage, of)?)?;
     let built = work.join("rpms");
     let define = |name: &str, value: &str| ["--define".to_owned(), format!("{name} {value}")];
     let arguments = [
@@ -47,9 +86,10 @@ pub(super) fn pack(stage: &Stage<'_>, work: &Path, to: &Path) -> Result<PathBuf>
     Ok(package)
 }
 
-fn text(stage: &Stage<'_>) -> Result<String> {
-    let script = |name: &str| fs::read_to_string(stage.sources.join("systemd/package").join(name));
-    let (postinst, prerm) = (script("postinst")?, script("prerm")?);
+fn text(stage: &Stage<'_>, of: &Spec) -> Result<String> {
+    let Spec { name, summary, requires, scripts, directories } = of;
+    let script = |name: &str| fs::read_to_string(stage.sources.join(scripts).join(name));
+    let (postinst, prerm, postrm) = (script("postinst")?, script("prerm")?, script("postrm")?);
     let files = output(
         "sh",
         &[
@@ -64,13 +104,13 @@ fn text(stage: &Stage<'_>) -> Result<String> {
     let files: String = files.lines().map(|line| format!("{}{line}\n", config(line))).collect();
     let (version, tree) = (env!("CARGO_PKG_VERSION"), stage.tree.display());
     Ok(format!(
-        "Name: wolfpack\nVersion: {version}\nRelease: 1\nSummary: Failover cluster\n\
-         License: Apache-2.0 OR MIT\nRequires: {REQUIRES}\nAutoReqProv: yes\n\n\
-         %description\nTwo or more machines look after each other: when one dies, what it ran comes up on \
-         another, once,\nand never twice at the same time. Begin with 'wolfpack cluster create'.\n\n\
+        "Name: {name}\nVersion: {version}\nRelease: 1\nSummary: {summary}\n\
+         License: Apache-2.0 OR MIT\nRequires: {requires}\nAutoReqProv: yes\n\n\
+         %description\n{summary}. Begin with '{name} --help'.\n\n\
          %install\ncp -a '{tree}/.' %{{buildroot}}/\n\n\
          %post\nif [ \"$1\" = 1 ]; then set -- configure ''; else set -- configure former; fi\n{postinst}\n\
          %preun\nif [ \"$1\" = 0 ]; then set -- remove; else set -- upgrade; fi\n{prerm}\n\
-         %files\n%dir /etc/wolfpack\n%dir /usr/lib/wolfpack\n%dir /usr/lib/wolfpack/resources\n{files}"
+         %postun\nset -- remove\n{postrm}\n\
+         %files\n{directories}{files}"
     ))
 }

@@ -1,10 +1,10 @@
 //! The package of `wolfpack-witness`: one program for any machine, which needs the C library alone.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use anyhow::Result;
 
-use super::{About, Stage, manual};
+use super::{About, Parts, Stage, manual, rpm, work_dir};
 use crate::step::output;
 
 pub(super) const NAME: &str = "wolfpack-witness";
@@ -43,4 +43,17 @@ pub(super) fn fill(stage: &Stage<'_>, program: &Path) -> Result<()> {
     stage.write(&place, manual::page(title, &text), 0o644)?;
     stage.pack(&place)?;
     stage.notices(&format!("usr/share/doc/{NAME}"))
+}
+
+/// Builds its RPM into a directory, and returns the path.
+///
+/// # Errors
+/// The program or `rpmbuild` is missing.
+pub fn build_witness_rpm(parts: Parts<'_>, to: &Path) -> Result<PathBuf> {
+    let work = work_dir(to)?;
+    let stage = Stage { tree: work.join("root"), sources: parts.sources };
+    fill(&stage, &parts.programs.join(NAME))?;
+    let package = rpm::pack(&stage, &rpm::WITNESS, &work, to)?;
+    std::fs::remove_dir_all(&work)?;
+    Ok(package)
 }

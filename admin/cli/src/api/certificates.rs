@@ -74,7 +74,7 @@ impl Certificates<'_> {
 
     /// Also has this machine's networks and DNS domain, so that later nodes and addresses seldom need another scope.
     fn widened(&self, mut scope: Scope, needed: &[String]) -> Result<Scope, Failure> {
-        for interface in machine::interfaces()? {
+        for interface in machine::usual_interfaces()? {
             scope.add(&format!("{}/{}", interface.address, interface.prefix));
         }
         let host = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();

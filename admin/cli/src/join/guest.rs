@@ -57,7 +57,9 @@ pub(crate) fn join(
         versions: VersionRange::OWN,
         name: options.name.clone().unwrap_or_else(machine::host_name),
         machine: machine::identity()?,
-        interfaces: machine::interfaces()?,
+        interfaces: machine::interfaces(|i| {
+            chosen.values().any(|word| *word == i.name || word.parse() == Ok(i.address))
+        })?,
         chosen,
     };
     let key = own_key(&places)?;

@@ -266,7 +266,7 @@ fn take_in(
         return Err(refuse("the service returned no status", "try again"));
     };
     let (id, known) = may_join(&own.config, &status, guest, (key, again))?;
-    let interfaces = machine::interfaces()?;
+    let interfaces = machine::interfaces(|_| true)?;
     let host = Host {
         text: &own.text,
         config: &own.config,

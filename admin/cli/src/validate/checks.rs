@@ -236,7 +236,8 @@ fn identities(status: &ClusterStatus, own: Option<Guid>) -> Option<Finding> {
 }
 
 fn networks(config: Option<&Config>, found: &mut Vec<Finding>) {
-    let all = match machine::interfaces() {
+    let all = match config.map_or_else(machine::usual_interfaces, |_| machine::interfaces(|_| true))
+    {
         Ok(all) => all,
         Err(e) => return found.push(NETWORKS.unknown(e.what)),
     };

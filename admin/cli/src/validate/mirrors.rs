@@ -101,11 +101,11 @@ fn kernel(k: &Kernel) -> Vec<Finding> {
     let mut found = vec![match &k.version {
         None => MIRRORS.bad(
             "the kernel has no module drbd",
-            "install a kernel that has it, such as Debian's linux-image-amd64",
+            "install linux-image-amd64 on Debian, linux-modules-extra on Ubuntu, or ELRepo's kmod-drbd84 on RHEL",
         ),
         Some(version) if !version.starts_with("8.4.") => MIRRORS.bad(
             format!("the module drbd has version {version}, and only 8.4 is supported"),
-            "remove drbd-dkms or kmod-drbd and reboot: the kernel's own module is 8.4",
+            "remove drbd-dkms or kmod-drbd9x and reboot: the kernels of Debian and Ubuntu have 8.4, and for RHEL it is ELRepo's kmod-drbd84",
         ),
         Some(_) if k.locked && !k.signed && !k.loaded => MIRRORS.bad(
             "the module drbd is not signed, and this kernel loads only signed ones (Secure Boot)",

@@ -27,6 +27,7 @@ pub(super) fn all(state: Option<&Path>) -> Vec<Finding> {
     }
     found.extend(sessions(Path::new("/sys/class/iscsi_session"), &RECORDS.map(Path::new)));
     found.extend(real_time());
+    found.extend(selinux(&read("/sys/fs/selinux/enforce")));
     let dmi = |name: &str| read(&format!("/sys/class/dmi/id/{name}"));
     found.extend(cloud(&dmi("sys_vendor"), &dmi("product_name"), &dmi("chassis_asset_tag")));
     found
@@ -151,21 +152,30 @@ fn withheld(options: &str, command_line: &str) -> bool {
         }
 }
 
+fn selinux(enforce: &str) -> Option<Finding> {
+    (enforce == "1").then(|| {
+        READINESS.warning(
+            "SELinux is enforcing, and Wolfpack has no policy: the helper of mirrors may be denied at a failover, and new file systems have no labels",
+            "try a power cut and read 'ausearch -m avc', or make SELinux permissive",
+        )
+    })
+}
+
 /// Networks that deliver by a table of their own hear no gratuitous ARP.
 fn cloud(vendor: &str, product: &str, tag: &str) -> Option<Finding> {
     // The mark of Azure; other machines of this vendor are in somebody's own Hyper-V.
     const AZURE: &str = "7783-7084-3265-9085-8269-3286-77";
-    let (name, agents) = match (vendor, product, tag) {
-        ("Amazon EC2", ..) => ("AWS", "awsvip, aws-vpc-move-ip"),
-        (_, "Google Compute Engine", _) => ("Google Cloud", "gcp-vpc-move-vip"),
-        ("Microsoft Corporation", _, AZURE) => ("Azure", "azure-lb"),
+    let (name, kind) = match (vendor, product, tag) {
+        ("Amazon EC2", ..) => ("AWS", "provider-address"),
+        ("Hetzner", ..) => ("Hetzner Cloud", "provider-address"),
+        (_, "Google Compute Engine", _) => ("Google Cloud", "probe-port"),
+        ("Microsoft Corporation", _, AZURE) => ("Azure", "probe-port"),
         _ => return None,
     };
     Some(READINESS.warning(
         format!("this machine runs in {name}, whose network ignores moved addresses"),
         format!(
-            "clients cannot reach an ip-address resource after a failover: use an OCF agent \
-             ({agents}), a load balancer or a network-name"
+"give each group a resource of type {kind}: see 'How clients find the owner' in the manual"
         ),
     ))
 }
@@ -174,6 +184,11 @@ fn cloud(vendor: &str, product: &str, tag: &str) -> Option<Finding> {
 mod tests {
     use super::super::Grade;
     use super::*;
+
+    #[test]
+    fn only_an_enforcing_selinux_is_a_finding() {
+        assert_eq!(["1", "0", ""].map(|state| selinux(state).is_some()), [true, false, false]);
+    }
 
     #[test]
     fn a_full_directory_is_found_by_room_and_by_files() {

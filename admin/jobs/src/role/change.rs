@@ -164,9 +164,11 @@ fn check(s: &ClusterStatus, former: &Instance, role: &Instance) -> Result<(), St
     if moves && !Moving::new(s, role).is_wanted() {
         return Err(format!("first run 'wolfpack group online {group}'"));
     }
+    let (probe, both) = (role.resource(super::front::PROBE), [former.alone(), role.alone()]);
+    let [before, after] =
+        both.each_ref().map(|role| role.created().filter(|(name, ..)| **name != probe));
     if !former.replicated.is_empty()
-        && (!former.alone().created().eq(role.alone().created())
-            || former.read_address != role.read_address)
+        && (!before.eq(after) || former.read_address != role.read_address)
     {
         return Err("a replicated database is changed by 'wolfpack resource set' and 'wolfpack group upgrade'".into());
     }

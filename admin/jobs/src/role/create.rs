@@ -118,7 +118,12 @@ impl Plan<'_> {
 
     fn address(&self, address: &str) -> BTreeMap<String, String> {
         let network = self.new.network.clone().map(|network| ("network".into(), network));
-        network.into_iter().chain([("address".into(), address.into())]).collect()
+        let announce = self
+            .role
+            .front
+            .get(ip_address::ANNOUNCE)
+            .map(|how| (ip_address::ANNOUNCE.into(), how.clone()));
+        network.into_iter().chain(announce).chain([("address".into(), address.into())]).collect()
     }
 
     fn read_group(&self) -> Option<Step> {
@@ -231,8 +236,9 @@ impl Plan<'_> {
             [Action::Commit, Action::Change(vec![moving.owners(&role.nodes)], None)]
                 .map(Step::silent),
         );
-        let online =
-            format!("Group '{}' is online at {}. {}", role.name, role.values["address"], role.note);
+        let place =
+            if role.lacks_address() { "its owner's address" } else { role.value("address") };
+        let online = format!("Group '{}' is online at {place}. {}", role.name, role.note);
         steps.push(Step::silent(Action::Say(online.trim_end().into())));
         steps.extend(moving.conclusion(role));
         if !role.replicated.is_empty() && role.nodes.len() > 1 {

@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use wolfpack_types::api::{ClusterStatus, Request};
+use wolfpack_types::kinds::ip_address::ANNOUNCE;
 use wolfpack_types::redaction::Secrets;
 
 use super::{DEPENDS_ON, Instance, Values, set};
@@ -19,7 +20,13 @@ pub(super) struct Difference {
 
 fn settings(whole: &Instance) -> BTreeMap<String, Values> {
     let mut all = BTreeMap::from([
-        (whole.resource("address"), Values::from([("address".into(), whole.address())])),
+        (
+            whole.resource("address"),
+            Values::from([
+                ("address".into(), whole.address()),
+                (ANNOUNCE.into(), whole.front_value(ANNOUNCE).into()),
+            ]),
+        ),
         (
             whole.resource("data"),
             Values::from([("mount_options".into(), whole.mount_options.clone())]),

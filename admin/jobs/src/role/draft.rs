@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use wolfpack_types::api::Request;
 use wolfpack_types::health::{CHECK, after_alive};
 use wolfpack_types::jobs::{NewRole, Storage};
+use wolfpack_types::kinds::ip_address;
 use wolfpack_types::secrets::Secret;
 
 use super::detect::{self, Detection};
@@ -113,6 +114,9 @@ impl Instance {
 
     /// With its prefix length.
     pub(super) fn address(&self) -> String {
+        if self.lacks_address() {
+            return ip_address::NONE.into();
+        }
         self.value("subnet")
             .split_once('/')
             .map(|(_, prefix)| format!("{}/{prefix}", self.value("address")))
@@ -133,6 +137,8 @@ impl Instance {
     ) -> Result<Self, String> {
         let file = file::find(&self.role)?;
         let [ip, host, subnet] = file.addresses(address)?;
+        let subnet =
+            if super::front::has_clients(&subnet) { subnet } else { self.value("subnet").into() };
         let follow = |value: &str| {
             let value = replace_address(value, self.value("subnet"), &subnet);
             let value =
@@ -155,6 +161,7 @@ impl Instance {
                 file.parameter.contains_key(name.as_str()) && !is_former_default(name, value)
             })
             .map(|(name, value)| (name.clone(), follow(value)))
+            .chain(self.front.clone())
             .collect();
         let parameters =
             kept.into_iter().map(|(name, value)| (name, value.into())).chain(changed).collect();

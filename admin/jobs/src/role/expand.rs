@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use ipnet::IpNet;
 use toml::{Spanned, Value};
 use wolfpack_insight::declared::RESOURCE;
 use wolfpack_types::api::Request;
@@ -16,6 +15,7 @@ use wolfpack_types::properties::outside;
 use wolfpack_types::{valid_name, values};
 
 use super::file::{Case, RoleFile, Text};
+use super::front::has_clients;
 use super::text::substitute;
 use super::{CHECKPOINTS, Instance, READ, SERVERS, Values, set};
 
@@ -221,26 +221,6 @@ impl RoleFile {
         Ok(all)
     }
 
-    /// The address, the same for URLs, and its subnet.
-    pub(super) fn addresses(&self, given: &str) -> Result<[String; 3], String> {
-        match (self.guest, given.is_empty()) {
-            (true, true) => return Ok(Default::default()),
-            (true, false) => {
-                return Err("a guest has its own addresses; leave out --address".into());
-            }
-            (false, true) => {
-                return Err("add --address IP/PREFIX: a free address for its clients".into());
-            }
-            (false, false) => {}
-        }
-        let net: IpNet = values::with_prefix(given.trim()).parse().map_err(|_| {
-            format!("'{given}' is no address with its prefix length, such as 10.0.0.50/24")
-        })?;
-        let address = net.addr().to_string();
-        let host = if net.addr().is_ipv6() { format!("[{address}]") } else { address.clone() };
-        Ok([address, host, net.trunc().to_string()])
-    }
-
     fn values(&self, new: &NewRole, source: String, part: &str) -> Result<Values, String> {
         let [address, host, subnet] = self.addresses(&new.address)?;
         let name =
@@ -249,8 +229,9 @@ impl RoleFile {
         let built_in = [name, address, host, subnet, source];
         let mut all: Values = BUILT_IN.map(String::from).into_iter().zip(built_in).collect();
         all.insert(GROUP.into(), new.group.clone());
-        if let Some(name) = new.parameters.keys().find(|n| !self.parameter.contains_key(n.as_str()))
-        {
+        if let Some(name) = new.parameters.keys().find(|n| {
+            !(self.parameter.contains_key(n.as_str()) || part.is_empty() && self.is_of_front(n))
+        }) {
             return Err(format!(
                 "there is no parameter '{name}'; see 'wolfpack role show {}'",
                 new.role
@@ -259,7 +240,10 @@ impl RoleFile {
         for (name, parameter) in &self.parameter {
             let name = name.get_ref();
             let special = parameter.without_disk.as_ref().filter(|_| new.storage.is_none());
-            let value = match (new.parameters.get(name), special.or(parameter.default.as_ref())) {
+            let default = special
+                .or(parameter.default.as_ref())
+                .filter(|text| text.get_ref() != "${subnet}" || has_clients(&all["subnet"]));
+            let value = match (new.parameters.get(name), default) {
                 (Some(given), _) => given.expose().to_owned(),
                 (None, Some(default)) => self.fill(Some(default), &all)?,
                 (None, None) if self.guest && name == DOMAIN => {
@@ -322,6 +306,12 @@ impl RoleFile {
             mount_options: self.fill(self.mount_options.as_ref(), &values)?,
             changes: self.fill(case.changes.as_ref().or(self.changes.as_ref()), &values)?,
             note: self.fill(case.note.as_ref().or(self.note.as_ref()), &values)?,
+            front: new
+                .parameters
+                .iter()
+                .filter(|(name, _)| self.is_of_front(name))
+                .map(|(name, value)| (name.clone(), value.expose().into()))
+                .collect(),
             values,
             ..Instance::default()
         };
@@ -361,9 +351,6 @@ impl RoleFile {
             let services = role.units.iter().filter(|unit| unit.ends_with(".service"));
             role.files.extend(services.map(|unit| start_guard(unit, &role.name)));
         }
-        if !role.read_address.is_empty() {
-            role.more_groups.push(role.resource(READ));
-        }
         if self.address_last {
             let own = role.requests.iter().filter_map(|request| match request {
                 Request::ResourceCreate { resource, group, .. } if *group == role.name => {
@@ -373,6 +360,11 @@ impl RoleFile {
             });
             let all: Vec<&str> = own.collect();
             role.requests.push(set(&role.resource("address"), "depends_on", &all.join(",")));
+        }
+        role.add_probes()?;
+        role.note = role.for_clients(&role.note);
+        if !role.read_address.is_empty() {
+            role.more_groups.push(role.resource(READ));
         }
         Ok(role)
     }

@@ -198,6 +198,20 @@ impl Instance {
                 Vec::from_iter(depends_on.iter().chain(more.map(|(_, earlier)| earlier)).cloned());
             all.extend((needs != *depends_on).then(|| set(resource, DEPENDS_ON, &needs.join(","))));
         }
+        // The probe port opens last, and closes first.
+        let probe = self.resource(super::front::PROBE);
+        if names.contains(&probe) {
+            let others = all.iter().filter_map(|request| match request {
+                Request::ResourceCreate { resource, group, .. }
+                    if *group == self.name && *resource != probe =>
+                {
+                    Some(&**resource)
+                }
+                _ => None,
+            });
+            let needs = Vec::from_iter(others.chain([&*address])).join(",");
+            all.push(set(&probe, DEPENDS_ON, &needs));
+        }
         all.into_iter().chain(shared.iter().map(|(key, value)| set(&address, key, value))).collect()
     }
 

@@ -136,6 +136,7 @@ fn move_out(s: &ClusterStatus, role: &Instance, order: &Removal) -> Vec<Step> {
             steps.push(moving.online("keep the address", requests).on(&node).with(Duty::Final));
             end += &format!(" Group '{group}' keeps the address there until you delete it.");
         }
+        None if role.lacks_address() => {}
         None => {
             end += &format!(
                 " Its clients need the node's own address in place of {}.",

@@ -334,3 +334,22 @@ fn a_variant_is_its_model_with_other_words() {
         assert!(wrong.unwrap_err().contains(said), "{said}");
     }
 }
+
+#[test]
+fn without_a_subnet_a_role_asks_for_its_clients() {
+    let file = parse(include_str!("../../../../roles/postgresql-replicated.toml")).unwrap();
+    for address in ["none", "10.50.0.50/32", "fd50::50/128"] {
+        let mut new = NewRole { address: address.into(), storage: None, ..order() };
+        let expand = |new: &NewRole| file.expand(new, vec!["a".into()], "");
+        assert!(expand(&new).unwrap_err().contains("--set clients="));
+        let given =
+            [("clients", "10.0.0.0/8"), ("probe_port", "9100"), ("read_probe_port", "9101")];
+        new.parameters = given.map(|(name, value)| (name.into(), value.into())).into();
+        let role = expand(&new).unwrap();
+        let probes = role
+            .created()
+            .filter_map(|(name, _, p)| Some(format!("{name} {}", p.get("guarded_ports")?)));
+        assert_eq!(Vec::from_iter(probes), ["shop-probe-port 5432", "shop-read-probe-port 5432"]);
+        assert_eq!(role.address(), address);
+    }
+}

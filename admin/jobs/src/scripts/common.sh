@@ -103,3 +103,7 @@ apt_get() {
         esac
     done
 }
+
+uses_dnf() {
+    ! command -v apt-get > /dev/null && command -v dnf > /dev/null
+}

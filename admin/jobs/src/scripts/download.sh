@@ -1,5 +1,14 @@
 # Fetches the updates before the node is drained. After a new major version of the system or of a
 # role's package, the other nodes might no longer read the data.
+if uses_dnf; then
+    dnf -y --refresh --setopt='*.skip_if_unavailable=false' upgrade --downloadonly
+    for package in $WOLFPACK_PACKAGES; do
+        new=$(dnf -q repoquery --upgrades --latest-limit 1 --qf '%{version}\n' "$package")
+        [ -z "$new" ] || [ "${new%%.*}" = "$(rpm -q --qf '%{VERSION}' -- "$package" | cut -d . -f 1)" ] ||
+            fail "$package would get a new major version, which cannot be taken back"
+    done
+    exit 0
+fi
 apt_get update --error-on=any
 plan=$(apt_get --simulate --with-new-pkgs upgrade)
 for package in base-files $WOLFPACK_PACKAGES; do

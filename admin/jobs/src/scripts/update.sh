@@ -15,6 +15,8 @@ own_files > "$before"
 if [ -n "$WOLFPACK_COMMAND" ]; then
     await_apt
     sh -ec "$WOLFPACK_COMMAND"
+elif uses_dnf; then
+    dnf -y upgrade
 else
     apt_get --with-new-pkgs upgrade
 fi

@@ -169,6 +169,7 @@ struct Guard {
     permits: Permits,
     network: Network,
     claims: Arc<[Claim]>,
+    ports: Arc<[wolfpack_types::ResourceId]>,
     /// That of the instance that was attached last.
     lease: Option<Arc<LeaseReader>>,
     /// The ledger of which they are: thousands of entries are not read at each renewal.
@@ -259,6 +260,7 @@ impl Guard {
             permits: Permits::new(&run_dir),
             network,
             claims: Arc::new([]),
+            ports: Arc::new([]),
             lease: None,
             claims_of: None,
             holdable: false,
@@ -517,7 +519,7 @@ impl Guard {
             let continues = ending.continues.take();
             tracing::info!(took_us = took.as_micros(), "all resources have stopped: {why}");
             self.state = State::Idle;
-            self.claims = Arc::new([]);
+            (self.claims, self.ports) = Default::default();
             self.claims_of = None;
             match continues {
                 Some(section) if unproven.is_empty() => return self.continue_with(section),
@@ -580,6 +582,8 @@ impl Guard {
                     let whole = self.cgroups.as_ref().map(Base::whole);
                     let units = whole.iter().flat_map(|whole| hold::outside(&entries, whole));
                     self.units = units.map(|(_, cgroup)| cgroup).collect();
+                    self.ports =
+                        entries.iter().filter(|e| e.guards_ports).map(|e| e.resource).collect();
                     (self.claims, self.claims_of) = (addresses::claims(&entries).into(), settled);
                 }
                 Err(e) => tracing::error!("new addresses are not noticed: {e}"),
@@ -588,8 +592,8 @@ impl Guard {
         // A watchdog is fed for the long margin.
         let able = self.cgroups.is_some() && !config.hold.is_zero() && config.watchdog.is_none();
         section.set_can_hold(able && self.holdable);
-        if !self.claims.is_empty() && !remaining.is_zero() {
-            self.network.renew(Arc::clone(&self.claims), lease);
+        if self.claims.len() + self.ports.len() > 0 && !remaining.is_zero() {
+            self.network.renew(Arc::clone(&self.claims), Arc::clone(&self.ports), lease);
         }
     }
 

@@ -42,6 +42,7 @@ pub(super) trait Kernel: Send + 'static {
     fn lease(&mut self, claims: &[Claim], remaining: Remaining<'_>) -> Result<(), IpError>;
     /// The same, and the lifetimes of the addresses.
     fn renew(&mut self, claims: &[Claim], remaining: Remaining<'_>) -> Result<(), IpError>;
+    fn lease_ports(&mut self, of: ResourceId, remaining: Remaining<'_>) -> Result<(), IpError>;
     fn shut(&mut self, ip: IpAddr) -> Result<(), IpError>;
     fn remove(&mut self, address: &Address) -> Result<(), Fault>;
 }
@@ -57,6 +58,10 @@ impl Kernel for Addresses {
 
     fn renew(&mut self, claims: &[Claim], remaining: Remaining<'_>) -> Result<(), IpError> {
         Self::renew(self, claims, remaining)
+    }
+
+    fn lease_ports(&mut self, of: ResourceId, remaining: Remaining<'_>) -> Result<(), IpError> {
+        Self::lease_ports(self, of, remaining)
     }
 
     fn shut(&mut self, ip: IpAddr) -> Result<(), IpError> {
@@ -98,6 +103,7 @@ struct Orders {
 #[derive(Clone, Debug)]
 struct Renewal {
     claims: Arc<[Claim]>,
+    ports: Arc<[ResourceId]>,
     lease: Arc<LeaseReader>,
 }
 
@@ -127,9 +133,14 @@ impl Network {
         self.shared.lock().ready
     }
 
-    /// Has the leases of these addresses made as long as the node's own.
-    pub(super) fn renew(&self, claims: Arc<[Claim]>, lease: Arc<LeaseReader>) {
-        let renewal = Renewal { claims, lease };
+    /// Has the leases of these addresses and ports made as long as the node's own.
+    pub(super) fn renew(
+        &self,
+        claims: Arc<[Claim]>,
+        ports: Arc<[ResourceId]>,
+        lease: Arc<LeaseReader>,
+    ) {
+        let renewal = Renewal { claims, ports, lease };
         let mut orders = self.shared.lock();
         orders.lease = Some(renewal.clone());
         orders.renew = Some(renewal);
@@ -193,6 +204,11 @@ impl Shared {
                 if let Err(e) = kernel.lease(&renewal.claims, &|| renewal.remaining()) {
                     tracing::error!("an address could not be leased: {e}");
                 }
+                for &of in &*renewal.ports {
+                    if let Err(e) = kernel.lease_ports(of, &|| renewal.remaining()) {
+                        tracing::error!("a port could not be leased: {e}");
+                    }
+                }
                 orders = self.lock();
             } else {
                 orders = self.wait(orders);
@@ -251,6 +267,10 @@ mod tests {
     }
 
     impl Kernel for Slow {
+        fn lease_ports(&mut self, _: ResourceId, _: Remaining<'_>) -> Result<(), IpError> {
+            unreachable!()
+        }
+
         fn prepare(&mut self) -> Result<(), IpError> {
             Ok(())
         }
@@ -296,11 +316,11 @@ mod tests {
         let claims: Arc<[Claim]> = Arc::new([Claim { ip: address.ip(), interface: "eth0".into() }]);
 
         // Both threads hang in the kernel from here on; none of these calls waits for them.
-        network.renew(Arc::clone(&claims), Arc::clone(&lease));
+        network.renew(Arc::clone(&claims), Arc::new([]), Arc::clone(&lease));
         assert_eq!(leases.recv_timeout(LONG), Ok(("lease", true)));
         assert_eq!(addresses.recv_timeout(LONG), Ok(("renew", true)));
         for _ in 0..3 {
-            network.renew(Arc::clone(&claims), Arc::clone(&lease));
+            network.renew(Arc::clone(&claims), Arc::new([]), Arc::clone(&lease));
         }
         section.mark_ended(boottime());
         network.shut([address.ip()].into_iter());

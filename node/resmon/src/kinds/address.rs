@@ -5,6 +5,8 @@
 //! A link that is down does not fail the address, because no restart would bring it back. The core
 //! moves the group if another node is better off.
 
+mod absent;
+
 use std::os::fd::{AsFd, BorrowedFd};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
@@ -18,10 +20,13 @@ use wolfpack_resource::kind::{Authority, Fault, ResourceType, Terminator};
 use wolfpack_types::Instant;
 use wolfpack_types::access::CLUSTER_ADDRESS;
 use wolfpack_types::condition::{Concern, ConcernKind};
+use wolfpack_types::interfaces::Subnet;
 use wolfpack_types::kinds::ip_address;
 use wolfpack_types::monitor::{Obstacle, OnlineMode, ResourceSpec};
 use wolfpack_types::properties::resolved::BALANCED_PORTS;
 
+use self::absent::Absent;
+use super::sites::Sites;
 use super::{Context, lock};
 use crate::addresses::{self, Addresses};
 use crate::ledger::{Entry, Held};
@@ -52,13 +57,19 @@ pub(super) fn open(
     spec: ResourceSpec,
     context: Arc<Context>,
 ) -> Result<Box<dyn ResourceType>, Fault> {
-    Ok(Box::new(IpAddress::new(spec, context)?))
+    if ip_address::is_none(&spec.properties) {
+        return Ok(Box::new(Absent { is_idle: false }));
+    }
+    let mut resource = IpAddress::new(spec, context)?;
+    Ok(if resource.fit_to_site() { Box::new(resource) } else { Box::new(Absent { is_idle: true }) })
 }
 
 /// One address.
 pub(super) struct IpAddress {
     spec: ResourceSpec,
     address: Address,
+    /// It is neither probed, announced nor defended.
+    is_routed: bool,
     context: Arc<Context>,
     end: Arc<End>,
     watch: Option<Watch>,
@@ -134,6 +145,10 @@ impl IpAddress {
         });
         let schedule = Schedule::new();
         Ok(Self {
+            is_routed: spec
+                .properties
+                .get(ip_address::ANNOUNCE)
+                .is_some_and(|how| how == ip_address::NONE),
             spec,
             address,
             context,
@@ -145,6 +160,40 @@ impl IpAddress {
             trouble: Trouble::default(),
             news: Vec::new(),
         })
+    }
+
+    /// Chooses its prefix length. False: it stays idle on this node.
+    fn fit_to_site(&mut self) -> bool {
+        let (ip, interface) = (self.address.ip(), self.address.interface().to_owned());
+        // The start reports a missing interface.
+        let found =
+            lock(&self.end.addresses).owner().and_then(|owner| owner.surroundings(&interface));
+        let (is_ethernet, present) = found.unwrap_or((true, Vec::new()));
+        self.is_routed |= !is_ethernet;
+        let wanted = Subnet { ip, prefix: self.address.prefix() };
+        let is_usual = wanted.is_host()
+            || present.iter().any(|own| own.contains(ip) && own.prefix == wanted.prefix);
+        let sites = (!is_usual).then(|| Sites::read(&self.context, &self.spec)).filter(|sites| {
+            sites.is_disturbed_by(wanted, &present) || sites.may_be_remote(ip, &present)
+        });
+        let is_single = self.is_routed || sites.is_some();
+        let prefix = match self.context.ledger.get(self.spec.id) {
+            Ok(Some(Entry { what: Held::Address { ip: held, prefix, .. }, .. })) if held == ip => {
+                prefix
+            }
+            _ if sites
+                .is_some_and(|sites| sites.with_group(&self.context, &self.spec).is_idle(ip)) =>
+            {
+                return false;
+            }
+            _ if !is_single => wanted.prefix,
+            _ if ip.is_ipv4() => 32,
+            _ => 128,
+        };
+        if let Ok(address) = Address::new(ip, prefix, &interface) {
+            self.address = address;
+        }
+        true
     }
 
     /// The configuration may have an alternative name of the interface. Looked up each time: interfaces
@@ -202,6 +251,9 @@ impl IpAddress {
     }
 
     fn announce_due(&mut self, now: Instant, input: Input) -> Result<(), Fault> {
+        if self.is_routed {
+            return Ok(());
+        }
         self.schedule.handle(now, input);
         while let Some(Output::Announce) = self.schedule.poll_output() {
             lock(&self.end.addresses)
@@ -228,7 +280,9 @@ impl IpAddress {
                 {
                     self.trouble.link_down = true;
                 }
-                WatchEvent::ForeignClaim { ip: claimed, mac } if claimed == ip => {
+                WatchEvent::ForeignClaim { ip: claimed, mac }
+                    if claimed == ip && !self.is_routed =>
+                {
                     self.trouble.disputed = self.defend(mac).err();
                 }
                 _ => {}
@@ -336,7 +390,7 @@ impl ResourceType for IpAddress {
         self.trouble.in_use = false;
         authority.remaining()?;
         self.find_home()?;
-        if mode == (OnlineMode::Start { probe: true }) {
+        if mode == (OnlineMode::Start { probe: true }) && !self.is_routed {
             self.probe(authority)?;
         }
         (self.defended, self.trouble) = (None, Trouble::default());

@@ -1,13 +1,15 @@
 //! Load Balancer: the kernel forwards, and a thread checks the servers and keeps the rules right. The
 //! rules outlive the monitor.
 
-mod health;
+pub(super) mod health;
+mod history;
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use crossbeam_channel::{RecvTimeoutError, Sender, bounded};
-use wolfpack_ipowner::balance::{Servers, Table};
+use wolfpack_ipowner::balance::Servers;
+use wolfpack_ipowner::{Table, reset_clients_of};
 use wolfpack_os::{boottime, lock};
 use wolfpack_resource::equipment::lack;
 use wolfpack_resource::kind::{Authority, Fault, ResourceType, Terminator};
@@ -22,6 +24,7 @@ use wolfpack_types::record::{if_readable, set};
 use wolfpack_types::tree::Transaction;
 
 use self::health::Failures;
+use self::history::History;
 use super::Context;
 use super::program::End;
 use crate::action::{Action, Keep};
@@ -39,6 +42,8 @@ pub(super) fn open(
         wake: None,
         instances: Vec::new(),
         failures: Failures::new(),
+        history: History::default(),
+        is_cut_off: false,
         written: Servers::new(),
         trouble: None,
         outdated: None,
@@ -68,6 +73,9 @@ struct State {
     wake: Option<Sender<()>>,
     instances: Vec<InstanceStatus>,
     failures: Failures,
+    history: History,
+    /// No server accepts a connection from this node.
+    is_cut_off: bool,
     /// What the kernel has.
     written: Servers,
     trouble: Option<String>,
@@ -82,6 +90,17 @@ fn lacks_forwarding(p: &BalancerProperties) -> Option<String> {
         "this node does not have {}",
         lack(&Equipment::Forwarding(family(*address)), None)?
     ))
+}
+
+fn tracking_is_nearly_full() -> Option<String> {
+    let read = |name: &str| {
+        std::fs::read_to_string(format!("/proc/sys/net/netfilter/nf_conntrack_{name}"))
+            .ok()?
+            .trim()
+            .parse::<u64>()
+            .ok()
+    };
+    (read("count")? * 10 > read("max").filter(|&max| max > 0)? * 9).then(|| "the table of tracked connections is over 90 % full: raise net.netfilter.nf_conntrack_max".into())
 }
 
 fn tracks_datagrams(p: &BalancerProperties) -> bool {
@@ -133,10 +152,41 @@ impl Shared {
         let (p, servers, former) =
             (state.properties.clone(), self.servers(&state), state.failures.clone());
         drop(state);
-        let (failures, trouble) = health::round(&p, &servers, &former, (&self.spec, &self.context));
+        let (mut failures, trouble) =
+            health::round(&p, &servers, &former, (&self.spec, &self.context));
         if !self.context.interrupted(began) {
             let mut state = lock(&self.state);
+            state.history.delay_returns(boottime(), p.failures, &former, &mut failures);
             (state.failures, state.trouble) = (failures, trouble);
+        }
+    }
+
+    /// A failed check does not say whether the server's machine is there, and still serves its connections.
+    fn examine_dead(&self) {
+        let (began, mut state) = (boottime(), lock(&self.state));
+        let p = state.properties.clone();
+        let mut overdue = state.history.take_overdue(began, p.reset_after);
+        let are_all_down = !state.failures.is_empty()
+            && state.failures.values().all(|(count, _)| *count >= p.failures);
+        let asked =
+            if are_all_down { state.failures.keys().copied().collect() } else { overdue.clone() };
+        drop(state);
+        let answers = health::answering(&p, asked.into_iter());
+        if self.context.interrupted(began) {
+            return;
+        }
+        lock(&self.state).is_cut_off = are_all_down && !answers.values().any(|&accepts| accepts);
+        overdue.retain(|server| !answers.contains_key(server) && !p.is_udp);
+        for (&server, &address) in
+            overdue.iter().flat_map(|server| std::iter::repeat(server).zip(&p.addresses))
+        {
+            if let Err(e) = reset_clients_of((address, p.port).into(), server) {
+                tracing::warn!(
+                    resource = self.spec.name,
+                    "the clients of {server} get no reset: {}",
+                    Fault::of(&e)
+                );
+            }
         }
     }
 
@@ -215,6 +265,7 @@ impl ResourceType for LoadBalancer {
             shared.read_instances();
             shared.check();
             shared.publish(&mut stored);
+            shared.examine_dead();
             if woken.recv_deadline(next) == Err(RecvTimeoutError::Disconnected) {
                 return;
             }
@@ -247,6 +298,7 @@ impl ResourceType for LoadBalancer {
                 .all(|server| old.addresses.iter().all(|own| own.is_ipv4() == server.is_ipv4()));
         if self.has_adopted {
             state.properties = BalancerProperties { addresses: old.addresses.clone(), ..new };
+            state.history = History::default();
             self.shared.apply(&mut state, true)?;
             // A full channel wakes it too.
             state.wake.iter().for_each(|wake| _ = wake.try_send(()));
@@ -286,12 +338,19 @@ impl ResourceType for LoadBalancer {
             .servers(&state)
             .is_empty()
             .then(|| "its group of instances gives it no server".into());
-        ConcernKind::Other.of(state
-            .outdated
-            .clone()
-            .or_else(|| state.trouble.clone())
-            .or(empty)
-            .or(stuck))
+        let kind = if state.is_cut_off { ConcernKind::CutOff } else { ConcernKind::Other };
+        let cut_off =
+            state.is_cut_off.then(|| "no server accepts a connection from this node".into());
+        let all = [
+            tracking_is_nearly_full(),
+            cut_off,
+            state.outdated.clone(),
+            state.trouble.clone(),
+            empty,
+            stuck,
+            state.history.flapping(),
+        ];
+        kind.of(all.into_iter().flatten().next())
     }
 
     fn looks_alive(&mut self) -> Result<(), Fault> {

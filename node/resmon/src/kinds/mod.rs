@@ -6,17 +6,22 @@ mod address;
 mod agent;
 mod application;
 mod balancer;
+mod bgp;
 mod checked;
 mod disk;
 mod guest;
 mod miss;
 mod name;
 mod plugin;
+mod probe;
 mod program;
+mod provider;
 mod replica;
 mod script;
 mod service;
 mod share;
+mod sites;
+pub mod steering;
 
 use std::collections::BTreeMap;
 use std::os::fd::OwnedFd;
@@ -50,7 +55,7 @@ use crate::tag::{self, Tag};
 type Open = fn(ResourceSpec, Arc<Context>) -> Result<Box<dyn ResourceType>, Fault>;
 
 /// The built-in types.
-const BUILT_IN: [(&str, Open); 11] = [
+const BUILT_IN: [(&str, Open); 14] = [
     (physical_disk::NAME, disk::open),
     (ip_address::NAME, address::open),
     (generic_application::NAME, application::open),
@@ -62,6 +67,9 @@ const BUILT_IN: [(&str, Open); 11] = [
     (kinds::primary::NAME, replica::open_primary),
     (kinds::load_balancer::NAME, balancer::open),
     (kinds::virtual_machine::NAME, guest::open),
+    (kinds::probe_port::NAME, probe::open),
+    (kinds::bgp_route::NAME, bgp::open),
+    (kinds::provider_address::NAME, provider::open),
 ];
 
 /// How long SIGKILL may take before it is said that something does not end.
@@ -105,6 +113,8 @@ impl Context {
     pub(crate) fn record(&self, spec: &ResourceSpec, what: Held) -> Result<(), Fault> {
         let mut entry = Entry::new(self.setup.instance, spec.id, &spec.name, what);
         entry.at_lease_end = entry.what.at_lease_end(spec.hold, false);
+        entry.guards_ports =
+            spec.origin == Origin::BuiltIn && spec.kind.name() == kinds::probe_port::NAME;
         entry.group.clone_from(&spec.group);
         if let Ok(Some(former)) = self.ledger.get(spec.id) {
             entry.footprint = former.footprint;
@@ -300,6 +310,8 @@ pub(crate) fn hang_is_evidence(spec: &ResourceSpec) -> bool {
         network_name::NAME,
         kinds::load_balancer::NAME,
         kinds::virtual_machine::NAME,
+        kinds::probe_port::NAME,
+        kinds::bgp_route::NAME,
     ];
     spec.origin != Origin::BuiltIn || !own.contains(&spec.kind.name())
 }

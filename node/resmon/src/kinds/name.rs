@@ -1,25 +1,29 @@
 //! Network Name: a name, in DNS or a hosts file, for the addresses on which the resource depends.
 //!
-//! A DNS record stays when the resource goes offline. The addresses move with the group, so the
-//! record is correct on every node, and resolvers would cache even a brief absence. For the same
-//! reason, an unresponsive DNS server does not keep a group from running; it is retried at every
+//! A DNS record stays when the resource goes offline, because resolvers would cache even a brief
+//! absence. An unresponsive DNS server does not keep a group from running; it is retried at every
 //! `IsAlive`. The record is removed when the resource is deleted.
 
+use std::cell::Cell;
 use std::sync::Arc;
 use std::time::Duration;
 
 use wolfpack_resource::kind::{Authority, Fault, ResourceType, Terminator};
+use wolfpack_types::condition::{Concern, ConcernKind};
 use wolfpack_types::kinds::network_name::{self, NameProperties, Place};
 use wolfpack_types::monitor::{OnlineMode, ResourceSpec};
 
 use super::Context;
 use super::program::End;
+use super::sites::Sites;
 use crate::ledger::Held;
 use crate::share::dns::{Change, Zone};
 use crate::share::{Published, hosts, within};
 
 /// How long a check may take; the monitor gives up on one after 30 s.
 const CHECK_MAX: Duration = Duration::from_secs(20);
+/// Where the address changes with the owner, caches prolong the outage.
+const FOLLOWING_TTL_S: u32 = 10;
 
 /// Opens a resource.
 ///
@@ -29,8 +33,19 @@ pub(super) fn open(
     spec: ResourceSpec,
     context: Arc<Context>,
 ) -> Result<Box<dyn ResourceType>, Fault> {
-    let properties = network_name::read(&spec.properties).map_err(|e| Fault::of(&e))?;
-    Ok(Box::new(NetworkName::new(spec, properties, context)))
+    let mut properties = network_name::read(&spec.properties).map_err(|e| Fault::of(&e))?;
+    let local = Sites::read(&context, &spec)
+        .with_dependencies(&context, &spec)
+        .local(&properties.addresses);
+    let follows = local.is_some();
+    if let Place::Dns { ttl_s, .. } = &mut properties.place
+        && follows
+        && !spec.properties.contains_key("ttl_s")
+    {
+        *ttl_s = FOLLOWING_TTL_S;
+    }
+    properties.addresses = local.unwrap_or(properties.addresses);
+    Ok(Box::new(NetworkName { follows, ..NetworkName::new(spec, properties, context) }))
 }
 
 /// Takes the name of a deleted resource out of DNS, as far as it stands for the resource's addresses: one that was never
@@ -62,6 +77,9 @@ pub(super) struct NetworkName {
     properties: NameProperties,
     context: Arc<Context>,
     end: Arc<End>,
+    /// The group has an address for each site.
+    follows: bool,
+    is_published: Cell<bool>,
 }
 
 impl NetworkName {
@@ -70,7 +88,7 @@ impl NetworkName {
         properties.addresses.sort_unstable();
         properties.addresses.dedup();
         let end = Arc::new(End::new(spec.id));
-        Self { spec, properties, context, end }
+        Self { spec, properties, context, end, follows: false, is_published: Cell::new(true) }
     }
 
     /// Makes the name known where it is not yet.
@@ -96,6 +114,7 @@ impl NetworkName {
         go_on: &dyn Fn() -> Result<(), Fault>,
     ) -> Result<(), Fault> {
         let (name, resource) = (&self.properties.name, &self.spec.name);
+        self.is_published.set(false);
         let Some(there) = zone.addresses(name, go_on)? else {
             tracing::warn!(resource, "no DNS server answers: {name} is updated when one does");
             return Ok(());
@@ -112,6 +131,7 @@ impl NetworkName {
                 }
             }
         }
+        self.is_published.set(true);
         if reverse { self.publish_back(zone, go_on) } else { Ok(()) }
     }
 
@@ -166,7 +186,17 @@ impl ResourceType for NetworkName {
     }
 
     fn looks_alive(&mut self) -> Result<(), Fault> {
-        Ok(())
+        if self.concerns().is_empty() { Ok(()) } else { self.is_alive() }
+    }
+
+    fn concerns(&self) -> Vec<Concern> {
+        let what = || {
+            format!(
+                "the DNS server does not take updates, so {} may lead to another site",
+                self.properties.name
+            )
+        };
+        ConcernKind::Other.of((self.follows && !self.is_published.get()).then(what))
     }
 
     /// What others have changed is put right. Who uses the group by its addresses is not to suffer from a

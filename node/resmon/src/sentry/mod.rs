@@ -8,6 +8,7 @@ mod by_hand;
 mod callers;
 mod docker;
 mod guests;
+mod relief;
 mod rules;
 mod units;
 
@@ -74,6 +75,7 @@ impl Look<'_> {
 #[derive(Default)]
 struct Sentry {
     units: Units,
+    relief: relief::Relief,
     /// What the last look found. A resource may start or stop during one look, so only what two of
     /// them find is reported.
     suspected: BTreeSet<Sighting>,
@@ -181,6 +183,7 @@ impl Sentry {
         all: &[ResourceStatus],
         is_thorough: bool,
     ) -> Result<(), Fault> {
+        self.relief.look(config, &possible_here(all, &config.name));
         let mut look = self.guard(config, all, is_thorough)?;
         docker::look(&mut look, &self.units);
         self.find_clients(&mut look);

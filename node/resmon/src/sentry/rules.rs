@@ -1,9 +1,9 @@
 //! Repairs the cluster's nftables tables after another program has changed them, or has restored an old state.
-//! The guard only writes a filter again that is gone, and each balancer keeps its own table right.
+//! The guard only writes a filter again that is gone, and each resource keeps its own table right.
 
 use std::path::Path;
 
-use wolfpack_ipowner::{Claim, IpOwner, Ruleset, balance};
+use wolfpack_ipowner::{Claim, IpOwner, Ruleset, remove_orphans};
 use wolfpack_types::{Guid, ResourceId};
 
 use crate::addresses::{self, TABLE};
@@ -26,12 +26,10 @@ impl Rules {
             none => none.insert((Ruleset::open()?, IpOwner::new(TABLE)?)),
         };
         let ledger = Ledger::open(run_dir)?;
-        if balance::remove_orphans(ruleset, |id| {
-            !matches!(ledger.get(ResourceId(Guid(id))), Ok(None))
-        })? > 0
+        if remove_orphans(ruleset, |id| !matches!(ledger.get(ResourceId(Guid(id))), Ok(None)))? > 0
         {
             tracing::warn!(
-                "removed the rules of a load balancer that does not run here; take Wolfpack's tables out of the saved firewall"
+                "removed the rules of a resource that does not run here; take Wolfpack's tables out of the saved firewall"
             );
         }
         let Some(found) = ruleset.fingerprint(TABLE)? else { return Ok(()) };

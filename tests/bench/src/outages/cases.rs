@@ -9,6 +9,7 @@ use wolfpack_lab::clock::now_us;
 use wolfpack_lab::lab::LabOptions;
 use wolfpack_lab::node::LabQuorum;
 use wolfpack_lab::released::{self, SECOND};
+use wolfpack_lab::routed;
 use wolfpack_lab::scenarios::{GROUP, Stage};
 use wolfpack_types::event::EventKind;
 use wolfpack_types::times::Profile;
@@ -22,6 +23,8 @@ pub(super) struct Case {
     profile: Profile,
     /// Node a runs the last release.
     mixed: bool,
+    /// The nodes are behind a router, and the group has no disk.
+    routed: bool,
     play: Play,
 }
 
@@ -32,11 +35,12 @@ const fn case(name: &'static str, play: Play) -> Case {
         quorum: LabQuorum::NodeAndDisk,
         profile: Profile::Standard,
         mixed: false,
+        routed: false,
         play,
     }
 }
 
-pub(super) const ALL: [Case; 12] = [
+pub(super) const ALL: [Case; 13] = [
     case("two nodes and a witness disk", plain),
     case("two nodes and a witness machine", witness_machine),
     Case { nodes: 3, quorum: LabQuorum::Majority, ..case("three nodes", plain) },
@@ -54,6 +58,7 @@ pub(super) const ALL: [Case; 12] = [
     Case { nodes: 3, ..case("the second of three nodes, with a witness", second_failure) },
     case("a resource cannot be held", not_held),
     Case { mixed: true, ..case("during a rolling upgrade", plain) },
+    Case { routed: true, ..case("a routed address, by BGP", by_bgp) },
 ];
 
 impl Case {
@@ -77,7 +82,11 @@ impl Case {
             let former = released::programs(SECOND, &stage.lab.dir().join("released"))?;
             stage.lab.nodes[0].install(&former);
         }
-        stage.make_cluster()?;
+        if self.routed {
+            routed::create(&mut stage, routed::ADDRESS)
+        } else {
+            stage.make_cluster()
+        }?;
         let ms = (self.play)(&mut stage).with_context(|| stage.keep_logs("bench"))?;
         stage.lab.check_watchers()?;
         Ok(ms)
@@ -90,6 +99,10 @@ fn cut(stage: &mut Stage<'_>, lost: &str, serves: &str) -> Result<f64> {
     stage.lab.power_cut(lost)?;
     stage.wait_event(serves, "view", begun, |e| matches!(e, EventKind::ViewInstalled { .. }))?;
     stage.wait_moved(serves, now_us())?;
+    longest_gap(stage, begun)
+}
+
+fn longest_gap(stage: &Stage<'_>, begun: u64) -> Result<f64> {
     let answers = stage.lab.client.answers_since(begun);
     let gap = answers.windows(2).map(|pair| pair[1].at_us.saturating_sub(pair[0].at_us)).max();
     Ok(Duration::from_micros(gap.context("the client has had no answer")?).as_secs_f64() * 1000.0)
@@ -143,4 +156,15 @@ fn not_held(stage: &mut Stage<'_>) -> Result<f64> {
     stage.lab.wolfpack("a", &["group", "online", GROUP, "--wait"])?;
     stage.wait_steady("a")?;
     cut(stage, "a", "b")
+}
+
+fn by_bgp(stage: &mut Stage<'_>) -> Result<f64> {
+    let _birds = routed::announce_by_bgp(&stage.lab)?;
+    stage.command("a", &["group", "online", GROUP, "--wait"])?;
+    stage.lab.wait_answer("a", now_us())?;
+    stage.rest();
+    let begun = stage.lab.client.newest().context("the client has had no answer")?.at_us;
+    stage.lab.power_cut("a")?;
+    stage.lab.wait_answer("b", now_us())?;
+    longest_gap(stage, begun)
 }

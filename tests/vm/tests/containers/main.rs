@@ -18,6 +18,7 @@ mod on_call;
 mod package;
 mod rehearsal;
 mod roles;
+mod routed;
 mod units;
 mod upgrade;
 mod used_server;

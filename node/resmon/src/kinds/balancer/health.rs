@@ -7,6 +7,7 @@ use std::thread;
 
 use nix::sys::socket::SockaddrStorage;
 use wolfpack_ipowner::balance::Servers;
+use wolfpack_ipowner::{Answer, knock};
 use wolfpack_types::balance::{ServerState, ServerStatus};
 use wolfpack_types::config::Config;
 use wolfpack_types::health::{Check, Probe};
@@ -149,6 +150,31 @@ pub(super) fn round(
         }
     });
     (all, trouble)
+}
+
+/// The servers whose machines answer a SYN to the port of the check, each with whether it is accepted.
+pub(in crate::kinds) fn answering(
+    p: &BalancerProperties,
+    servers: impl Iterator<Item = SocketAddr>,
+) -> BTreeMap<SocketAddr, bool> {
+    let port = p.check.as_ref().and_then(|check| check.port);
+    thread::scope(|scope| {
+        let start = |server: SocketAddr| {
+            let place = SocketAddr::new(server.ip(), port.unwrap_or_else(|| server.port()));
+            (
+                server,
+                thread::Builder::new()
+                    .spawn_scoped(scope, move || knock(place).unwrap_or(Answer::Silent)),
+            )
+        };
+        let answers = Vec::from_iter(servers.map(start))
+            .into_iter()
+            .map(|(server, asked)| (server, asked.ok().and_then(|asked| asked.join().ok())));
+        answers
+            .filter(|(_, answer)| *answer != Some(Answer::Silent))
+            .map(|(server, answer)| (server, answer == Some(Answer::Accepted)))
+            .collect()
+    })
 }
 
 /// What people see, and what the kernel gets.
