@@ -7,6 +7,7 @@ use clap::Args;
 use wolfpack_insight::goal::{FAILED_FOR, Progress};
 pub(crate) use wolfpack_insight::goal::{Goal, Target};
 use wolfpack_types::api::{Reply, Request};
+use wolfpack_types::condition::ConcernKind;
 use wolfpack_types::event::{EventFilter, EventQuery, Severity, StampedEvent};
 
 use crate::exit::{Exit, Failure};
@@ -66,6 +67,19 @@ pub(crate) fn change_and_wait(
         }
         failure
     })?;
+    if let Some(group) = moved
+        && let Ok(status) = session.service().summary()
+    {
+        for r in status.resources.iter().filter(|r| r.group == group) {
+            for concern in r.concerns.iter().filter(|c| c.kind != ConcernKind::Idle) {
+                output.progress(&format!(
+                    "warning: resource '{}': {}",
+                    r.name,
+                    clean(&concern.what)
+                ));
+            }
+        }
+    }
     output.reply(last.as_ref().unwrap_or(&reply), || format!("{goal}: done"))
 }
 

@@ -201,6 +201,7 @@ impl Effects {
                     Reply::Cluster(status) => {
                         records(core).complete(status);
                         status.stalled = self.stalls.names(core);
+                        crate::interfaces::name_missing_address(&self.config, status);
                     }
                     Reply::Forecast(forecast) => {
                         records(core).complete_forecast(forecast, &self.stalls.names(core))

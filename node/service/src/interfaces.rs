@@ -12,7 +12,8 @@ use std::{io, thread};
 use wolfpack_ipowner::{IpError, Links};
 use wolfpack_os::boottime;
 use wolfpack_types::Instant;
-use wolfpack_types::config::{Network, Role};
+use wolfpack_types::api::ClusterStatus;
+use wolfpack_types::config::{Config, Network, Role};
 use wolfpack_types::interfaces::{InterfaceReport, NetworkFault, Subnet};
 
 use crate::jobs::Done;
@@ -52,6 +53,22 @@ pub(crate) fn start(networks: Vec<Network>, core: Post<Done>) -> io::Result<()> 
         }
     };
     thread::Builder::new().name("interfaces".into()).spawn(work).map(drop)
+}
+
+/// A node that has lost its own address would otherwise blame the others for the missing quorum.
+pub(crate) fn name_missing_address(config: &Config, status: &mut ClusterStatus) {
+    let Some(awaited) = status.waiting_for.as_mut().filter(|_| !status.quorum.has_quorum) else {
+        return;
+    };
+    for network in config.networks.iter().filter(|n| n.role != Role::Client) {
+        if let Some(&ip) = config.nodes.get(&config.me).and_then(|me| me.addresses.get(&network.id))
+            && std::net::UdpSocket::bind((ip, 0))
+                .is_err_and(|e| e.kind() == io::ErrorKind::AddrNotAvailable)
+        {
+            *awaited =
+                format!("its own address {ip} on '{}', and for {awaited}", network.interface);
+        }
+    }
 }
 
 struct Watcher {

@@ -80,7 +80,11 @@ fn haproxy_follows_a_probe_port() -> Result<()> {
         add(lab, "probe probe-port --depends-on app --set port=9100 --set guarded_ports=8080")?;
         ensure!(add(lab, "twin probe-port --set port=9100").is_err());
         run(lab, "group online web --wait")?;
-        lab.node("a").kill(lab.node("a").monitor()?)?;
+        serves_alone(lab, "a", &places)?;
+        let monitor = lab.node("a").monitor()?;
+        nix::sys::signal::kill(nix::unistd::Pid::from_raw(monitor), Signal::SIGSTOP)?;
+        lab.wait_answer("a", now_us() + 3_000_000)?;
+        lab.node("a").kill(monitor)?;
         says(lab, "events", "monitor")?;
         serves_alone(lab, "a", &places)?;
         lab.node("a").netns()?.nft("flush ruleset")?;
@@ -195,6 +199,41 @@ fn an_unkind_provider_ends_up_at_the_owner() -> Result<()> {
             [beside(lab, "a", "wolfpack-rehearsal")?, beside(lab, "b", "wolfpack-rehearsal")?];
         says(lab, "status", "node 'a' lacks access to the provider")?;
         Ok(())
+    })
+}
+
+#[test]
+fn a_routed_address_warns_of_a_strict_filter_on_a_second_uplink() -> Result<()> {
+    on_stage(2, "/usr/bin/socat", |stage| {
+        routed::create(stage, ADDRESS)?;
+        let (lab, node) = (&stage.lab, stage.lab.node("a").netns()?);
+        wolfpack_lab::servers::sysctl(node, "ipv4/conf/public/rp_filter", "1")?;
+        wolfpack_lab::servers::sysctl(node, "ipv4/conf/all/rp_filter", "0")?;
+        node.ip("link add second up type bridge\nroute add 10.77.0.0/16 via 10.77.1.254\nroute replace default dev second")?;
+        add(lab, "vip ip-address --set address=10.50.0.50/32 --set announce=none")?;
+        run(lab, "group online web --wait")?;
+        says(lab, "resource status vip", "answers leave by 'second'")?;
+        node.ip(
+            "route add default via 10.77.1.254 table 100\nrule add from 10.50.0.50 lookup 100",
+        )?;
+        eventually("the warning to end", || {
+            ensure!(!run(lab, "resource status vip")?.contains("answers leave"));
+            Ok(())
+        })
+    })
+}
+
+#[test]
+fn a_node_names_its_own_missing_address() -> Result<()> {
+    on_stage(2, "/usr/bin/socat", |stage| {
+        routed::create(stage, ADDRESS)?;
+        stage.lab.node("b").netns()?.ip("address del 10.77.2.1/24 dev public")?;
+        stage.lab.node("b").netns()?.ip("link set storage down")?;
+        eventually("the reason", || {
+            let awaited = stage.lab.status("b")?.waiting_for.unwrap_or_default();
+            ensure!(awaited.contains("its own address 10.77.2.1 on 'public'"), "{awaited}");
+            Ok(())
+        })
     })
 }
 

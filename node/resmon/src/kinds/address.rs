@@ -6,6 +6,7 @@
 //! moves the group if another node is better off.
 
 mod absent;
+mod way_back;
 
 use std::os::fd::{AsFd, BorrowedFd};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -48,6 +49,7 @@ const RESTORED_WITHIN: Duration = Duration::from_secs(60);
 const RESTORE_PAUSE: Duration = Duration::from_millis(100);
 /// An address that cannot be put back for so long has failed.
 const MISSING_MAX: Duration = Duration::from_secs(10);
+const WAY_BACK_AGAIN: Duration = Duration::from_secs(10);
 
 /// Opens a resource.
 ///
@@ -92,6 +94,8 @@ struct Trouble {
     disputed: Option<Fault>,
     /// Another machine has answered the last probe.
     in_use: bool,
+    /// When the routes are looked at again, and what they said.
+    way_back: (Instant, Option<String>),
 }
 
 /// Removes the address.
@@ -431,6 +435,9 @@ impl ResourceType for IpAddress {
         if self.watch.as_mut().is_some_and(Watch::take_reordered) {
             self.step_back();
         }
+        if self.is_routed && boottime() >= self.trouble.way_back.0 {
+            self.trouble.way_back = (boottime() + WAY_BACK_AGAIN, way_back::trouble(&self.address));
+        }
         self.trouble.disputed.clone().map_or(Ok(()), Err)
     }
 
@@ -453,7 +460,8 @@ impl ResourceType for IpAddress {
             .missing
             .as_ref()
             .map(|(_, fault)| fault.0.clone())
-            .or(fought))
+            .or(fought)
+            .or_else(|| self.trouble.way_back.1.clone()))
     }
 
     fn news(&mut self) -> Vec<String> {

@@ -122,6 +122,8 @@ fn listen(port: u16) -> io::Result<Arc<TcpListener>> {
         bound => bound?,
     });
     listener.set_nonblocking(true)?;
+    // The kernel alone answers probes by TCP while a monitor hangs, until this queue is full.
+    socket::listen(&*listener, socket::Backlog::MAXCONN)?;
     let served = Arc::clone(&listener);
     std::thread::Builder::new().name("probe".into()).spawn(move || serve(&served))?;
     Ok(listener)

@@ -132,9 +132,12 @@ impl State {
                 Answer::Here
             }
             Ok(said) => {
-                let what = format!("the provider's target is not '{target}' ({})", said.line());
+                let what = format!(
+                    "the provider's target should be '{target}', and 'get' says: {}",
+                    said.line()
+                );
                 self.news.extend(
-                    std::mem::take(&mut self.is_here).then(|| format!("{what}: it is set again")),
+                    std::mem::take(&mut self.is_here).then(|| format!("{what}; it is set again")),
                 );
                 self.elsewhere.get_or_insert(what);
                 Answer::Elsewhere
