@@ -55,11 +55,12 @@ impl ResourceManager {
             self.may_run(here, group)
         });
         self.settle(here, &desired);
-        self.end(now, here, &desired);
+        let to_stop = self.to_stop(here, &desired);
+        self.end(now, here, &desired, &to_stop);
         self.mind_copies(now, here);
         self.retry(now, here);
         self.needs_long = false;
-        self.start(now, here, &desired);
+        self.start(now, here, &desired, &to_stop);
         self.mind_waits(now, here);
         self.escalate(now, here);
         self.offer(now, here);
@@ -117,16 +118,27 @@ impl ResourceManager {
         }
     }
 
-    /// Ends what is not wanted or has lost what it depends on: dependents first.
-    fn end(&mut self, now: Instant, here: &Here<'_>, desired: &Desired) {
-        let in_use = self.instances_in_use(here);
-        // What waits for its dependents to stop supports none of them, or each would wait for the other.
-        let mut to_stop = BTreeSet::new();
+    /// What is not wanted, or lacks what it depends on. Such a resource supports no other one while it is still
+    /// online, or the two would wait for each other.
+    fn to_stop(&self, here: &Here<'_>, desired: &Desired) -> BTreeSet<ResourceId> {
+        let mut all = BTreeSet::new();
         for &id in &desired.order {
-            if !desired.online.contains(&id) || self.unsupported(here, id, &to_stop) {
-                to_stop.insert(id);
+            if !desired.online.contains(&id) || self.unsupported(here, id, &all) {
+                all.insert(id);
             }
         }
+        all
+    }
+
+    /// Dependents end first.
+    fn end(
+        &mut self,
+        now: Instant,
+        here: &Here<'_>,
+        desired: &Desired,
+        to_stop: &BTreeSet<ResourceId>,
+    ) {
+        let in_use = self.instances_in_use(here);
         for &id in desired.order.iter().rev() {
             if !self.monitor_is_up(id) {
                 continue;
@@ -215,7 +227,13 @@ impl ResourceManager {
     }
 
     /// Starts what is wanted and whose dependencies are online.
-    fn start(&mut self, now: Instant, here: &Here<'_>, desired: &Desired) {
+    fn start(
+        &mut self,
+        now: Instant,
+        here: &Here<'_>,
+        desired: &Desired,
+        to_stop: &BTreeSet<ResourceId>,
+    ) {
         if !self.authority || self.ended {
             return;
         }
@@ -225,7 +243,7 @@ impl ResourceManager {
         let room = self.room_being_made(here);
         let crowded = |g: &&Group| room.is_some_and(|below| g.policy.priority > below);
         let waiting: BTreeSet<_> = mine.filter(|g| waits(g) || crowded(g)).map(|g| g.id).collect();
-        for &id in desired.order.iter().filter(|id| desired.online.contains(id)) {
+        for &id in desired.order.iter().filter(|id| !to_stop.contains(id)) {
             let Some(local) = self.locals.get(&id) else { continue };
             let held = self.copies.get(&local.group).is_some_and(|copies| copies.held);
             if held || local.maintenance && !local.asked && local.phase.is_down() {

@@ -151,7 +151,7 @@ fn every_graph_of_four_resources_recovers_from_any_two_failures() {
                 db.resources.get_mut(&rid(id)).unwrap(),
                 Vec::from_iter(edges.map(|(_, (_, on))| rid(*on))),
             );
-            r.depends_on = all.iter().copied().collect();
+            r.depends_on.clone_from(&all);
             r.any_of = Vec::from_iter((has_alternatives && all.len() > 1).then_some(all));
         }
         let changes = assign(&mut db, 1, me(), Cause::Administrator);
@@ -160,6 +160,7 @@ fn every_graph_of_four_resources_recovers_from_any_two_failures() {
         for round in 0..4 {
             while let Some(id) = (1..=4).find(|&id| rig.calls.contains_key(&rid(id))) {
                 rig.done(id, Ok(()));
+                assert!(rig.manager.last_call <= 20, "case {case:b} keeps starting and stopping");
             }
             for index in failing.iter().filter(|_| round == 0) {
                 rig.failed(index + 1);
