@@ -17,6 +17,13 @@ fn mirrors_hold_in_random_runs() {
 }
 
 #[test]
+fn a_copy_whose_flush_has_just_failed_is_not_the_source_of_a_repair() {
+    let outcome = run(18_016_195_472_365_445, &Rules::ALL, true);
+    assert!(outcome.lines.iter().any(|line| line.contains("record 8: Only(n2)")), "no repair");
+    assert_eq!(outcome.violation, None);
+}
+
+#[test]
 fn the_same_mirror_seed_gives_the_same_run() {
     let [told, again] = [7, 7].map(|seed| run(seed, &Rules::ALL, true));
     assert_eq!(told.lines, again.lines);

@@ -29,8 +29,10 @@ impl Keeper {
     /// Nothing says which blocks the failed flush has lost, so the other copy overwrites all.
     pub(super) fn after_a_failed_flush(&self, f: &Facts, device: &Device) -> Option<Step> {
         let failed = f.flush_failed && self.rules.holds(Rule::MirrorFlushes);
+        // A repair was asked for on a report from before the failure. Until it begins, the peer is as good as it was.
+        let peer_is_good = f.standing.good.has(self.peer) || f.standing.repair;
         // With a generation of its own it has served a primary without a volume, and alone has those writes.
-        if !failed || device.primary || device.own_generation || !f.standing.good.has(self.peer) {
+        if !failed || device.primary || device.own_generation || !peer_is_good {
             return None;
         }
         let outdated = Good::Only(self.peer);
