@@ -333,6 +333,7 @@ fn concerns(r: &ResourceStatus) -> Vec<Problem> {
             Code::ChangePending | Code::ProgramReplaced => format!(
                 "run 'wolfpack resource restart {name}'; otherwise the next failover applies it untried"
             ),
+            Code::ResourceImpaired => format!("correct it on {on}"),
             _ => format!("correct it on {on}, before group '{}' fails", r.group),
         };
         Some(code.warning(

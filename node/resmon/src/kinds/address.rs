@@ -63,7 +63,11 @@ pub(super) fn open(
         return Ok(Box::new(Absent { is_idle: false }));
     }
     let mut resource = IpAddress::new(spec, context)?;
-    Ok(if resource.fit_to_site() { Box::new(resource) } else { Box::new(Absent { is_idle: true }) })
+    Ok(if resource.fit_to_site()? {
+        Box::new(resource)
+    } else {
+        Box::new(Absent { is_idle: true })
+    })
 }
 
 /// One address.
@@ -167,7 +171,7 @@ impl IpAddress {
     }
 
     /// Chooses its prefix length. False: it stays idle on this node.
-    fn fit_to_site(&mut self) -> bool {
+    fn fit_to_site(&mut self) -> Result<bool, Fault> {
         let (ip, interface) = (self.address.ip(), self.address.interface().to_owned());
         // The start reports a missing interface.
         let found =
@@ -186,9 +190,11 @@ impl IpAddress {
                 prefix
             }
             _ if sites
-                .is_some_and(|sites| sites.with_group(&self.context, &self.spec).is_idle(ip)) =>
+                .map(|sites| sites.with_group(&self.context, &self.spec))
+                .transpose()?
+                .is_some_and(|sites| sites.is_idle(ip)) =>
             {
-                return false;
+                return Ok(false);
             }
             _ if !is_single => wanted.prefix,
             _ if ip.is_ipv4() => 32,
@@ -197,7 +203,7 @@ impl IpAddress {
         if let Ok(address) = Address::new(ip, prefix, &interface) {
             self.address = address;
         }
-        true
+        Ok(true)
     }
 
     /// The configuration may have an alternative name of the interface. Looked up each time: interfaces

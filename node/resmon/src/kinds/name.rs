@@ -35,7 +35,7 @@ pub(super) fn open(
 ) -> Result<Box<dyn ResourceType>, Fault> {
     let mut properties = network_name::read(&spec.properties).map_err(|e| Fault::of(&e))?;
     let local = Sites::read(&context, &spec)
-        .with_dependencies(&context, &spec)
+        .with_dependencies(&context, &spec)?
         .local(&properties.addresses);
     let follows = local.is_some();
     if let Place::Dns { ttl_s, .. } = &mut properties.place

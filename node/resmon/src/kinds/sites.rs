@@ -4,13 +4,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 
-use wolfpack_types::api::{Reply, Request, ResourceStatus};
+use wolfpack_resource::kind::Fault;
+use wolfpack_types::api::{ErrorReply, Reply, Request, ResourceStatus};
 use wolfpack_types::interfaces::Subnet;
 use wolfpack_types::kinds::ip_address;
 use wolfpack_types::monitor::ResourceSpec;
 
 use super::Context;
 use crate::addresses::Addresses;
+
+type Listed = Result<Vec<ResourceStatus>, ErrorReply>;
 
 #[derive(Default)]
 pub(super) struct Sites {
@@ -30,12 +33,19 @@ fn hosts_in(place: &str) -> Vec<IpAddr> {
     place.split(['/', ' ', '@', '-']).flat_map(host).collect()
 }
 
-fn resources(context: &Context, spec: &ResourceSpec, name: Option<&str>) -> Vec<ResourceStatus> {
-    match context.own(spec).ask_freely(&Request::ResourceStatus { resource: name.map(Into::into) })
-    {
-        Ok(Reply::Resources { resources }) => resources,
+fn resources(context: &Context, spec: &ResourceSpec, name: Option<&str>) -> Listed {
+    let request = Request::ResourceStatus { resource: name.map(Into::into) };
+    Ok(match context.own(spec).ask_freely(&request)? {
+        Reply::Resources { resources } => resources,
         _ => Vec::new(),
-    }
+    })
+}
+
+fn own_subnets(context: &Context) -> Vec<Subnet> {
+    let mut kernel = Addresses::default();
+    let networks = context.setup.config.networks.iter();
+    let found = networks.map(|n| kernel.owner().and_then(|owner| owner.surroundings(&n.interface)));
+    found.flatten().flat_map(|(_, subnets)| subnets).collect()
 }
 
 impl Sites {
@@ -66,31 +76,51 @@ impl Sites {
     }
 
     /// Listing all resources is costly, so this is left to addresses that are in none of the node's subnets.
-    pub(super) fn with_group(self, context: &Context, spec: &ResourceSpec) -> Self {
+    pub(super) fn with_group(self, context: &Context, spec: &ResourceSpec) -> Result<Self, Fault> {
+        let all = resources(context, spec, None);
         self.with(
             context,
-            resources(context, spec, None).into_iter().filter(|r| r.group == spec.group),
+            all.map(|all| all.into_iter().filter(|r| r.group == spec.group).collect()),
         )
     }
 
-    pub(super) fn with_dependencies(self, context: &Context, spec: &ResourceSpec) -> Self {
-        let own = resources(context, spec, Some(&spec.name));
-        let names = own.iter().flat_map(|r| &r.depends_on).flat_map(|set| set.split('|'));
-        self.with(context, names.flat_map(|name| resources(context, spec, Some(name))))
+    pub(super) fn with_dependencies(
+        self,
+        context: &Context,
+        spec: &ResourceSpec,
+    ) -> Result<Self, Fault> {
+        let listed = resources(context, spec, Some(&spec.name)).and_then(|own| {
+            let names = own.iter().flat_map(|r| &r.depends_on).flat_map(|set| set.split('|'));
+            let all = names.map(|name| resources(context, spec, Some(name)));
+            Ok(all.collect::<Result<Vec<_>, _>>()?.concat())
+        });
+        self.with(context, listed)
     }
 
-    fn with(mut self, context: &Context, resources: impl Iterator<Item = ResourceStatus>) -> Self {
-        let all = resources
+    /// Without the list, the address of another site would pass for one of this site.
+    fn with(mut self, context: &Context, listed: Listed) -> Result<Self, Fault> {
+        if let Err(refusal) = &listed
+            && self.has_nodes_beyond(&own_subnets(context))
+        {
+            let why = Fault(refusal.what.clone());
+            return Err(why.while_doing("asking which addresses belong to this site"));
+        }
+        let all = listed
+            .iter()
+            .flatten()
             .filter(|r| r.kind == ip_address::NAME)
             .flat_map(|r| ip_address::read(&r.properties));
         self.addresses = all.map(|p| (Subnet { ip: p.ip, prefix: p.prefix }, p.network)).collect();
-        // The configuration has only one family for each network.
-        let mut kernel = Addresses::default();
-        for network in context.setup.config.networks.iter().filter(|_| self.addresses.len() > 1) {
-            let found = kernel.owner().and_then(|owner| owner.surroundings(&network.interface));
-            self.own.extend(found.unwrap_or_default().1.iter().map(|own| own.ip));
+        if self.addresses.len() > 1 {
+            // The configuration has only one family for each network.
+            self.own.extend(own_subnets(context).iter().map(|own| own.ip));
         }
-        self
+        Ok(self)
+    }
+
+    fn has_nodes_beyond(&self, present: &[Subnet]) -> bool {
+        let is_near = |&ip: &IpAddr| present.iter().any(|own| own.contains(ip));
+        self.own.iter().any(is_near) && !self.others().all(is_near)
     }
 
     fn others(&self) -> impl Iterator<Item = &IpAddr> {
