@@ -117,6 +117,7 @@ impl Voter {
             self.thread.command(RegisterCommand::Promise {
                 id,
                 short: false,
+                yields_above: None,
                 ballot,
                 members: members.clone(),
             });
@@ -177,6 +178,7 @@ fn two_nodes_vote_at_a_witness_on_another_machine_which_restarts() {
     let promised = a.ask(|id| RegisterCommand::Promise {
         id,
         short: false,
+        yields_above: None,
         ballot: ballot(5, la),
         members: both.clone(),
     });
@@ -206,13 +208,14 @@ fn two_nodes_vote_at_a_witness_on_another_machine_which_restarts() {
     match b.ask(|id| RegisterCommand::Promise {
         id,
         short: false,
+        yields_above: None,
         ballot: ballot(6, lb),
         members: alone.clone(),
     }) {
         RegisterEvent::Promised { best: Some(slot), .. } => assert_eq!(slot.bal, view.ballot),
         other => panic!("{other:?}"),
     }
-    match a.ask(|id| RegisterCommand::Renew { id, view: view.clone() }) {
+    match a.ask(|id| RegisterCommand::Renew { id, view: view.clone(), defends: true }) {
         RegisterEvent::Renewed { excluded, .. } => assert_eq!(excluded, BTreeSet::from([la])),
         other => panic!("{other:?}"),
     }

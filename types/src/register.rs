@@ -45,7 +45,7 @@ pub struct Slot {
     pub view: Option<View>,
     /// Last position of the log region: a replay that ends before it is refused.
     pub last_seq: Seq,
-    /// Counts renewals.
+    /// Counts the renewals that defend the view.
     pub renew: u64,
 }
 
@@ -55,14 +55,17 @@ pub enum RegisterCommand {
     /// Win the exclusion (challenge, if somebody else holds it), carry the own slots over if this
     /// instance has not yet written, then write `mbal = ballot` and read all.
     /// `short`: the presumed holder of a reservation has a short lease, and defends sooner.
-    Promise { id: u64, short: bool, ballot: Ballot, members: Members },
+    /// `yields_above`: without reservations, read first, and write nothing while other nodes defend
+    /// a view above this ballot.
+    Promise { id: u64, short: bool, yields_above: Option<Ballot>, ballot: Ballot, members: Members },
     /// Checkpoint into the own region, then write `bal`, `view` and read all. `entries` continue
     /// `snapshot`.
     Accept { id: u64, view: View, snapshot: Snapshot, entries: Vec<LogEntry> },
     /// Append records to the own region and read all.
     Append { id: u64, ballot: Ballot, entries: Vec<LogEntry> },
     /// (With `reserve`: re-RESERVE, then) renew and read all. `view` is the installed view.
-    Renew { id: u64, view: View },
+    /// `defends`: that view serves, and challengers are to leave it alone.
+    Renew { id: u64, view: View, defends: bool },
     /// Read the log region that belongs to a slot reported by a promise.
     ReadLog { id: u64, slot: NodeInc },
     /// Stop defending and RELEASE.
@@ -135,7 +138,7 @@ pub enum RegisterEvent {
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum RegisterFailure {
     /// The reservation is another's: the defender lives (after a challenge), or `Renew` met a
-    /// holder and a background challenge was lost.
+    /// holder and a background challenge was lost. Without reservations: a newer view is defended.
     Defended,
     /// A slot has promised a higher ballot; its counter.
     Outbid { counter: u64 },

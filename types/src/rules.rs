@@ -224,11 +224,17 @@ pub enum Rule {
     LeadFollows,
     /// An instance that must restart is not asked to join (P3).
     ExcludedNoJoiner,
+    /// At a witness without reservations, the leader's first ballot after a loss is above its rivals' (P4).
+    LeaderOutbids,
+    /// A node promises nothing at such a witness while a view without that node is defended there (P4).
+    SlotDefence,
+    /// A member whose renewal meets a higher ballot begins a regroup (P4).
+    Reclaims,
 }
 
 impl Rule {
     /// All of them, for the simulator's table of mutants.
-    pub const EVERY: [Self; 106] = [
+    pub const EVERY: [Self; 109] = [
         Self::Mask,
         Self::MaskBeforePromise,
         Self::Drift,
@@ -335,6 +341,9 @@ impl Rule {
         Self::BusierStays,
         Self::LeadFollows,
         Self::ExcludedNoJoiner,
+        Self::LeaderOutbids,
+        Self::SlotDefence,
+        Self::Reclaims,
     ];
 }
 

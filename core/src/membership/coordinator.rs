@@ -7,10 +7,11 @@ use std::time::Duration;
 use wolfpack_types::event::{EventKind, Severity};
 use wolfpack_types::membership::Stage;
 use wolfpack_types::peer::{PeerMessage, Promise};
-use wolfpack_types::register::{RegisterCommand, Slot};
+use wolfpack_types::register::{Exclusion, RegisterCommand, Slot};
 use wolfpack_types::store::Persist;
-use wolfpack_types::{Ballot, Force, Instant, View, descends};
+use wolfpack_types::{Ballot, Force, Instant, Rule, View, descends};
 
+use super::RegroupRequest;
 use super::attempt::{Attempt, Proposal, Register, Step};
 use super::choose::{NoChoice, Question, choose};
 use crate::Core;
@@ -50,7 +51,7 @@ impl Core {
         let witness = proposal.witness;
         let spec = self.witness_spec().cloned();
         let lineage = proposal.force.map_or_else(|| self.membership.own_lineage(), |f| f.force);
-        let ballot = self.next_ballot(lineage);
+        let ballot = self.next_ballot(lineage, 0);
         let patience = self.patience(&proposal.members, proposal.creating.is_some(), witness);
         let budget = self.budget(witness, patience);
         let m = &mut self.membership;
@@ -67,20 +68,30 @@ impl Core {
     /// Makes a ballot durable ahead of this node's turn, while the lost members may still return.
     /// Otherwise a slow disk would cost the survivor its lease. Nothing is promised or sent, so no
     /// harm is done if the turn never comes.
-    pub(super) fn write_ballot_early(&mut self) {
-        self.next_ballot(self.membership.own_lineage());
+    pub(super) fn write_ballot_early(&mut self, needs_witness: bool) {
+        let leads =
+            self.membership.installed.as_ref().map(View::leader) == Some(self.config.me.node);
+        // A leader has no reservation that would decide a split for it, so its ballot does (P4).
+        let outbids = leads
+            && needs_witness
+            && !self.networks.interfaces.are_unplugged()
+            && self.witness_exclusion() == Some(Exclusion::None)
+            && self.config.rules.holds(Rule::LeaderOutbids);
+        self.next_ballot(self.membership.own_lineage(), u64::from(outbids));
     }
 
     /// The ballot for the next attempt, above all that this node has seen or used. Reuses the early
     /// ballot unless another has overtaken it; otherwise creates one and queues it at the store.
-    fn next_ballot(&mut self, lineage: Force) -> Ballot {
+    fn next_ballot(&mut self, lineage: Force, advantage: u64) -> Ballot {
         let me = self.config.me.node;
         let m = &mut self.membership;
         let seen = m.counter_seen.max(m.queued.promised.counter);
-        if let Some(early) = m.early_ballot.filter(|b| b.force == lineage && b.counter > seen) {
+        if let Some(early) =
+            m.early_ballot.filter(|b| b.force == lineage && b.counter > seen + advantage)
+        {
             return early;
         }
-        let counter = seen.max(m.queued.max_ballot.counter) + m.patience.lead();
+        let counter = seen.max(m.queued.max_ballot.counter) + m.patience.lead() + advantage;
         let ballot = Ballot::new(lineage, counter, me);
         m.early_ballot = Some(ballot);
         m.queued.max_ballot = ballot;
@@ -110,6 +121,7 @@ impl Core {
         attempt.ask();
         let (members, witness) = (attempt.members().clone(), attempt.proposal.witness);
         let patience = u8::try_from(attempt.patience).unwrap_or(u8::MAX);
+        let yields_above = self.may_be_left_out().then(|| self.membership.accepted_ballot());
         self.stage(Stage::Cleanup1, ballot);
         let cause = self.events.causes.regroup_cause();
         let forces = self.lineage();
@@ -124,8 +136,21 @@ impl Core {
                 .installed
                 .as_ref()
                 .is_some_and(|v| self.lengths.are_short([v.leader()]));
-            self.register_now(now, RegisterCommand::Promise { id, short, ballot, members });
+            self.register_now(
+                now,
+                RegisterCommand::Promise { id, short, yields_above, ballot, members },
+            );
         }
+    }
+
+    /// Whether other nodes have had time to form a view without this one. The first attempt after a
+    /// loss does not look for such a view, which saves the failover a round trip to the witness.
+    fn may_be_left_out(&self) -> bool {
+        let m = &self.membership;
+        let stalled = m.reprieve.doubted.is_some_and(|at| at > m.installed_at);
+        (!m.settled() || stalled || m.requested == Some(RegroupRequest::WitnessLost))
+            && m.attempt().proposal.force.is_none()
+            && self.config.rules.holds(Rule::SlotDefence)
     }
 
     /// Ends the current attempt, if any, and starts no new one for `wait`.

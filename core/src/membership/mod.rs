@@ -163,7 +163,7 @@ pub(crate) struct Pending {
 /// A reason for a new view other than a loss that the failure detector reports.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum RegroupRequest {
-    /// The witness's reservation was lost, or an append to its log failed.
+    /// The witness's reservation was lost, an append to its log failed, or it refused a renewal.
     WitnessLost,
     /// A member did not acknowledge an update in time, or its database differs.
     MemberGone,

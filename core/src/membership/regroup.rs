@@ -158,7 +158,7 @@ impl Core {
         let set = self.pruned(now);
         let first = self.rank(&set, reason) == 0 && now >= self.membership.patience.back_off();
         if first && self.eligible(&set) {
-            self.write_ballot_early();
+            self.write_ballot_early(self.needs_witness(&set));
         }
     }
 

@@ -379,6 +379,9 @@ impl Core {
             self.membership.saw_counter(*counter);
         }
         let text = match &why {
+            RegisterFailure::Defended if self.witness_exclusion() == Some(Exclusion::None) => {
+                "nodes that this node cannot reach have gone on with it".to_owned()
+            }
             RegisterFailure::Defended => {
                 "another initiator holds and defends its reservation".to_owned()
             }
@@ -463,7 +466,14 @@ impl Core {
         self.witness.holds = reserve;
         let Some(view) = self.membership.installed.clone() else { return };
         let counts = view.witness_in && view.same_witness(self.witness_spec());
-        if self.witness.renewed_under != view.ballot || excluded.contains(&me) || !counts {
+        if self.witness.renewed_under != view.ballot || !counts {
+            return;
+        }
+        if excluded.contains(&me) {
+            // The higher ballot may never become a view, and only another ballot gets past it.
+            if !reserve && self.config.rules.holds(Rule::Reclaims) {
+                self.membership.requested.get_or_insert(RegroupRequest::WitnessLost);
+            }
             return;
         }
         self.output(Output::Heartbeat(HeartbeatCommand::RegisterGrant { sent }));
@@ -595,7 +605,9 @@ impl Core {
     fn renew(&mut self, now: Instant, view: View) {
         let id = self.witness_id();
         self.witness.renewed_under = view.ballot;
-        self.register_now(now, RegisterCommand::Renew { id, view });
+        let defends =
+            view.witness_in && self.has_lease(now) && !self.networks.interfaces.are_unplugged();
+        self.register_now(now, RegisterCommand::Renew { id, view, defends });
     }
 
     /// Notes the newest heartbeat of each member before the RESERVE is sent (P4).

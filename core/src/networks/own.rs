@@ -42,6 +42,12 @@ impl Interfaces {
         self.reports = reports;
     }
 
+    /// Whether no interface has a carrier, so that no client reaches this node.
+    pub(crate) fn are_unplugged(&self) -> bool {
+        let is_unplugged = |r: &InterfaceReport| r.fault == Some(NetworkFault::NoCarrier);
+        !self.reports.is_empty() && self.reports.iter().all(is_unplugged)
+    }
+
     /// A path on the network works again. Neighbours may have missed the announcements meanwhile.
     pub(super) fn path_back(&mut self, network: NetworkId) {
         self.back.insert(network);

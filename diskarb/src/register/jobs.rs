@@ -69,10 +69,13 @@ impl Register {
         let reserve = self.config.exclusion == Exclusion::Reserve;
         let mut stages = VecDeque::new();
         match &command {
-            RegisterCommand::Promise { .. } => {
+            RegisterCommand::Promise { yields_above, .. } => {
                 stages.extend(reserve.then_some(Stage::reserve(Try::Take)));
-                stages.extend([Stage::Prepare, Stage::Trust]);
-                stages.extend([Stage::Settle { fully: false }, Stage::Change]);
+                stages.push_back(Stage::Prepare);
+                if yields_above.is_some() && !reserve {
+                    stages.extend([Stage::gather(), Stage::Yield]);
+                }
+                stages.extend([Stage::Trust, Stage::Settle { fully: false }, Stage::Change]);
             }
             // It grants no lease, so a small machine is spared most of the writes.
             RegisterCommand::Renew { view, .. }
@@ -221,7 +224,7 @@ impl Register {
                 slot.bal = view.ballot;
                 slot.view = Some(view.clone());
             }
-            RegisterCommand::Renew { .. } => slot.renew += 1,
+            RegisterCommand::Renew { defends: true, .. } => slot.renew += 1,
             _ => {}
         }
         if let Some(log) = &self.own.log {

@@ -26,6 +26,7 @@ mod crash_tests;
 mod damage;
 #[cfg(test)]
 mod damage_tests;
+mod defence;
 mod doubt;
 mod jobs;
 mod keys;
@@ -48,6 +49,7 @@ use wolfpack_types::register::{Exclusion, RegisterCommand, RegisterEvent, Regist
 use wolfpack_types::{ClusterId, Instant, NodeInc, Rules, Times};
 
 use crate::layout::WitnessKey;
+use defence::Defence;
 use doubt::Doubt;
 use jobs::Job;
 use keys::Found;
@@ -141,6 +143,7 @@ pub struct Register {
     found: Found,
     newest: Newest,
     doubt: Doubt,
+    defence: Option<Defence>,
     own: Own,
 }
 
@@ -161,6 +164,7 @@ impl Register {
             found: Found::default(),
             newest: Newest::default(),
             doubt: Doubt::default(),
+            defence: None,
             own,
         }
     }

@@ -272,7 +272,16 @@ impl Rig {
 
     pub(super) fn promise(&mut self, me: NodeInc, b: Ballot, m: &[NodeInc]) -> RegisterEvent {
         let id = self.id();
-        self.run(me, RegisterCommand::Promise { id, short: false, ballot: b, members: members(m) })
+        self.run(
+            me,
+            RegisterCommand::Promise {
+                id,
+                short: false,
+                yields_above: None,
+                ballot: b,
+                members: members(m),
+            },
+        )
     }
 
     pub(super) fn accept(&mut self, me: NodeInc, v: View, base: u64, to: u64) -> RegisterEvent {
@@ -288,7 +297,7 @@ impl Rig {
 
     pub(super) fn renew(&mut self, me: NodeInc, v: View) -> RegisterEvent {
         let id = self.id();
-        self.run(me, RegisterCommand::Renew { id, view: v })
+        self.run(me, RegisterCommand::Renew { id, view: v, defends: true })
     }
 
     pub(super) fn read_log(&mut self, me: NodeInc, slot: NodeInc) -> RegisterEvent {

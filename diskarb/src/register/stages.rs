@@ -87,6 +87,8 @@ pub(super) enum Stage {
     CarryWrite,
     Carried,
     Admit,
+    /// Whether other nodes defend a newer view.
+    Yield,
     /// Whether the state that is there may be an old one.
     Trust,
     /// Makes sure that the disk has the own slot as meant (`fully`), or at least that it is known
@@ -184,6 +186,7 @@ impl Register {
                     return Ok(false);
                 }
             }
+            Stage::Yield => self.yield_to_defence(now)?,
             Stage::Trust => self.no_doubt(now)?,
             Stage::Superblock => {
                 if !self.recognised {

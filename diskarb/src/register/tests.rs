@@ -121,6 +121,7 @@ fn a_dead_holder_is_broken_and_a_living_one_wins() {
         Input::Command(RegisterCommand::Promise {
             id: 99,
             short: false,
+            yields_above: None,
             ballot: ballot(4, 1),
             members: members(&[A1]),
         }),
@@ -146,7 +147,7 @@ fn a_holder_that_meets_another_challenges_once_and_counts_nothing() {
     assert!(matches!(rig.renew(A, v.clone()), RegisterEvent::Renewed { .. }));
     // A living one: lost.
     rig.unit.holder = Some(B1);
-    rig.give(A, Input::Command(RegisterCommand::Renew { id: 50, view: v }));
+    rig.give(A, Input::Command(RegisterCommand::Renew { id: 50, view: v, defends: true }));
     while rig.instances[&A].next_deadline().is_none() {
         rig.step(A);
     }
@@ -190,6 +191,7 @@ fn a_timed_out_command_blocks_everything_until_it_is_dead() {
     let command = RegisterCommand::Promise {
         id: 7,
         short: false,
+        yields_above: None,
         ballot: ballot(5, 1),
         members: members(&[A1]),
     };
@@ -212,16 +214,17 @@ fn promise_supersedes_what_is_under_way_after_the_command_in_flight() {
     let mut rig = two(Exclusion::None);
     let v = view(ballot(2, 1), &[A1, B1]);
     rig.form(A, &v, 0, 1);
-    rig.give(A, Input::Command(RegisterCommand::Renew { id: 40, view: v.clone() }));
+    rig.give(A, Input::Command(RegisterCommand::Renew { id: 40, view: v.clone(), defends: true }));
     let command = RegisterCommand::Promise {
         id: 41,
         short: false,
+        yields_above: None,
         ballot: ballot(5, 1),
         members: members(&[A1]),
     };
     rig.give(A, Input::Command(command));
     assert!(matches!(rig.answer(A), RegisterEvent::Promised { id: 41, .. }));
-    rig.give(A, Input::Command(RegisterCommand::Renew { id: 42, view: v }));
+    rig.give(A, Input::Command(RegisterCommand::Renew { id: 42, view: v, defends: true }));
     rig.give(A, Input::Command(RegisterCommand::Cancel));
     while rig.step(A).is_some() {}
     assert!(rig.instances[&A].idle());
@@ -280,6 +283,7 @@ fn nothing_is_written_while_commands_of_former_instances_may_live() {
     let command = RegisterCommand::Promise {
         id: 1,
         short: false,
+        yields_above: None,
         ballot: ballot(2, 1),
         members: members(&[A1]),
     };
@@ -496,6 +500,7 @@ fn outcomes_of_commands_that_are_not_in_flight_are_ignored() {
     let command = RegisterCommand::Promise {
         id: 1,
         short: false,
+        yields_above: None,
         ballot: ballot(2, 1),
         members: members(&[A1]),
     };

@@ -134,6 +134,7 @@ impl Node {
         self.give(|id| RegisterCommand::Promise {
             id,
             short: false,
+            yields_above: None,
             ballot: b,
             members: members(m),
         });
@@ -160,7 +161,7 @@ impl Node {
 
     fn renew(&mut self, v: &View) -> RegisterEvent {
         let view = v.clone();
-        self.give(|id| RegisterCommand::Renew { id, view });
+        self.give(|id| RegisterCommand::Renew { id, view, defends: true });
         self.answer()
     }
 }
@@ -312,6 +313,7 @@ fn a_dead_holder_is_broken_and_a_living_defender_wins() {
     a.give(|id| RegisterCommand::Promise {
         id,
         short: false,
+        yields_above: None,
         ballot: ballot(4, 1),
         members: members(&[me]),
     });
@@ -453,6 +455,7 @@ fn an_unreachable_witness_is_said_and_commands_fail() {
     thread.command(RegisterCommand::Promise {
         id: 1,
         short: false,
+        yields_above: None,
         ballot: ballot(2, 1),
         members: members(&[instance(1, 1)]),
     });

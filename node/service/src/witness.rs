@@ -264,7 +264,7 @@ fn say_farewell(place: &WitnessPlace, view: &View) -> Result<(), Farewell> {
     let snapshot = Snapshot::default();
     let (ballot, members) = (view.ballot, view.members.clone());
     let commands = [
-        RegisterCommand::Promise { id: 1, short: false, ballot, members },
+        RegisterCommand::Promise { id: 1, short: false, yields_above: None, ballot, members },
         RegisterCommand::Accept { id: 2, view: view.clone(), snapshot, entries: Vec::new() },
     ];
     for command in commands {

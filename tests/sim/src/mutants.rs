@@ -161,6 +161,9 @@ const OF_LENGTHS: [(&str, Rule, Found); 12] = [
     ("LeaderStays", Rule::BusierStays, Found::Scene("one-link")),
     ("IdleLeader", Rule::LeadFollows, Found::Scene("standby-dies")),
     ("ExcludedJoins", Rule::ExcludedNoJoiner, Found::Scene("standby-returns")),
+    ("EqualBallots", Rule::LeaderOutbids, Found::Scene("lasting-split")),
+    ("NoDefence", Rule::SlotDefence, Found::Scene("lasting-split")),
+    ("NoReclaim", Rule::Reclaims, Found::Scene("late-ballot")),
 ];
 
 const OF_COPIES: [(&str, Rule, Found); 2] = [

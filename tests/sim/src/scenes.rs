@@ -398,7 +398,7 @@ impl Scene {
             Rule::GiveOnce | Rule::StartOnce => (params.disks, params.groups) = (true, 2),
             Rule::GroupHold | Rule::LongWait => (params.mixed, params.groups) = (true, 2),
             Rule::Reconsider => params.disks = true,
-            Rule::WitnessMemory => params.away = true,
+            Rule::WitnessMemory | Rule::SlotDefence => params.away = true,
             Rule::RestGoesOn => params.away = self.quorum.has_witness(),
             Rule::WitnessDoubt => {
                 params.away = true;

@@ -120,6 +120,7 @@ impl Voter {
         self.ask(|id| RegisterCommand::Promise {
             id,
             short: false,
+            yields_above: None,
             ballot,
             members: members(instances),
         })
@@ -160,7 +161,7 @@ fn two_nodes_vote_at_a_share_which_keeps_views_and_no_logs() {
     // The other sees it, and its higher promise is seen in turn.
     assert_eq!(best(b.promise(6, &[lb])), Some(first.ballot));
     let RegisterEvent::Renewed { excluded, .. } =
-        a.ask(|id| RegisterCommand::Renew { id, view: first.clone() })
+        a.ask(|id| RegisterCommand::Renew { id, view: first.clone(), defends: true })
     else {
         panic!("not renewed")
     };
@@ -276,7 +277,13 @@ fn a_call_that_hangs_stops_the_writing_until_it_returns() {
     let own = directory.join("n01-1.slot");
     let before = fs::read(&own).unwrap();
     let (ballot, instances) = (ballot(3, 1), members(&[la]));
-    a.thread.command(RegisterCommand::Promise { id: 99, short: false, ballot, members: instances });
+    a.thread.command(RegisterCommand::Promise {
+        id: 99,
+        short: false,
+        yields_above: None,
+        ballot,
+        members: instances,
+    });
     assert!(a.notices.recv_timeout(Duration::from_millis(300)).is_err());
     assert_eq!(fs::read(&own).unwrap(), before);
     // The server is back.
@@ -315,6 +322,7 @@ fn a_hung_share_can_be_left_and_is_not_written_again_before_its_call_returns() {
     a.thread.command(RegisterCommand::Promise {
         id: 99,
         short: false,
+        yields_above: None,
         ballot,
         members: instances.clone(),
     });
@@ -330,6 +338,7 @@ fn a_hung_share_can_be_left_and_is_not_written_again_before_its_call_returns() {
         a.thread.command(RegisterCommand::Promise {
             id,
             short: false,
+            yields_above: None,
             ballot,
             members: instances.clone(),
         });

@@ -2,11 +2,12 @@
 
 use wolfpack_types::Rule;
 use wolfpack_types::api::Request;
+use wolfpack_types::membership::QuorumType;
 use wolfpack_types::register::Exclusion;
 
 use super::blips::{ask, begin, calm, heal, is_kept, move_to, moves_from, others, set};
 use super::lengths::{of_two, scene};
-use super::{Scene, cut, ms, must};
+use super::{Scene, cut, ms, must, together};
 use crate::cluster::{Cluster, End};
 
 pub(super) const ALL: &[Scene] = &[
@@ -18,6 +19,14 @@ pub(super) const ALL: &[Scene] = &[
         ..of_two("standby-returns", Exclusion::None, standby_returns)
     },
     Scene { about: Rule::LeadFollows, ..of_two("standby-dies", Exclusion::Reserve, standby_dies) },
+    Scene { about: Rule::SlotDefence, ..of_two("lasting-split", Exclusion::None, lasting_split) },
+    Scene {
+        about: Rule::LeaderOutbids,
+        quorum: QuorumType::NodeAndShare,
+        ..of_two("lasting-split-at-a-share", Exclusion::None, lasting_split)
+    },
+    Scene { about: Rule::SlotDefence, ..of_two("winner-dies", Exclusion::None, winner_dies) },
+    Scene { about: Rule::Reclaims, ..of_two("late-ballot", Exclusion::None, late_ballot) },
 ];
 
 /// The owner loses its link to each idle node in turn, whichever leads.
@@ -89,4 +98,54 @@ fn standby_dies(cluster: &mut Cluster) {
         cluster.start(standby);
         calm(cluster);
     }
+}
+
+/// Both nodes reach the witness, for longer than a hold lasts. The idle one also reboots.
+fn lasting_split(cluster: &mut Cluster) {
+    begin(cluster);
+    for id in cluster.ids() {
+        move_to(cluster, id);
+        cluster.run_for(ms(4000));
+        cluster.tally.moves = 0;
+        let idle = others(cluster, id)[0];
+        cut(cluster, 1, 2);
+        must(cluster, ms(2000), "the owner goes on alone", |c| together(c, &[id.get()]));
+        let promised = |c: &Cluster| c.node(id).store.record().promised;
+        let alone = promised(cluster);
+        cluster.run_for(ms(70_000));
+        cluster.end(idle, End::PowerCut);
+        cluster.start(idle);
+        cluster.run_for(ms(20_000));
+        must(cluster, ms(1), "its view was not disturbed", |c| promised(c) == alone);
+        heal(cluster);
+        is_kept(cluster, id);
+    }
+}
+
+/// The defence ends with the defender.
+fn winner_dies(cluster: &mut Cluster) {
+    let id = begin(cluster);
+    cluster.run_for(ms(4000));
+    cut(cluster, 1, 2);
+    cluster.run_for(ms(10_000));
+    cluster.end(id, End::PowerCut);
+    moves_from(cluster, id);
+}
+
+/// The leader's disk delays its ballot until the other node has won the split. That ballot is the
+/// higher one, and never becomes a view.
+fn late_ballot(cluster: &mut Cluster) {
+    let id = begin(cluster);
+    cluster.run_for(ms(4000));
+    let until = cluster.now + wolfpack_types::nanos(ms(1200));
+    cluster.node_mut(id).store.stalled_until = until;
+    cut(cluster, 1, 2);
+    let winner = moves_from(cluster, id);
+    cluster.run_for(ms(1000));
+    let holds = cluster.tally.holds;
+    cluster.tally.moves = 0;
+    cluster.run_for(ms(20_000));
+    must(cluster, ms(1), "the winner has kept its lease", |c| c.tally.holds == holds);
+    heal(cluster);
+    is_kept(cluster, winner);
 }
