@@ -148,7 +148,7 @@ const OF_HOLDS: [(&str, Rule, Found); 16] = [
     ("BlamesNode", Rule::SharedLoss, Found::Scene("last-port-three-times")),
 ];
 
-const OF_LENGTHS: [(&str, Rule, Found); 12] = [
+const OF_LENGTHS: [(&str, Rule, Found); 15] = [
     ("ShortCountsLong", Rule::ShortGrant, Found::Scene("short-and-cut-off")),
     ("NewestGrant", Rule::LongestGrant, Found::Scene("long-then-short")),
     ("AlwaysShort", Rule::AsksLong, Found::Scene("cannot-be-held")),

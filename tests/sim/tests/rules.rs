@@ -111,12 +111,10 @@ fn every_missing_rule_is_found() {
     std::thread::scope(|scope| {
         for half in [even, odd] {
             scope.spawn(|| {
-                for (_, mutant) in half {
-                    if matches!(mutant.found, Found::NotHere(_)) {
-                        continue;
-                    }
-                    assert!(hunt(&mutant).is_some(), "nothing found: {mutant:?}");
-                }
+                let hunted =
+                    half.into_iter().filter(|(_, m)| !matches!(m.found, Found::NotHere(_)));
+                let missed = Vec::from_iter(hunted.filter(|(_, mutant)| hunt(mutant).is_none()));
+                assert!(missed.is_empty(), "nothing found: {missed:?}");
             });
         }
     });

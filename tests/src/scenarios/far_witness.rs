@@ -6,14 +6,18 @@ use anyhow::{Context, Result, ensure};
 use wolfpack_types::membership::shown_place;
 
 use super::stage::Stage;
-use crate::clock::now_us;
+use crate::clock::{now_us, wait_for};
 use crate::far::FarWitness;
+use crate::lab::PATIENCE;
 use crate::netns::run;
+use crate::network::Wire;
 
 /// Half of the round trip.
 const DELAY: Duration = Duration::from_millis(75);
+/// Enough for the node that was left out to restart, and to try the witness again.
+const SPLIT: Duration = Duration::from_secs(12);
 
-/// The witness restarts, an owner is lost, and the witness is restored from a backup.
+/// The witness restarts, an owner is lost, the witness is restored from a backup, and the nodes are split.
 pub(super) fn play(stage: &mut Stage<'_>) -> Result<()> {
     let mut far = FarWitness::start(&stage.lab, DELAY)?;
     let line = far.invite("demo")?;
@@ -45,6 +49,32 @@ pub(super) fn play(stage: &mut Stage<'_>) -> Result<()> {
     far.ask(&["remove", "demo"])?;
     let line = far.invite("demo")?;
     use_witness(stage, &line)?;
+    split(stage)
+}
+
+/// Both nodes reach the witness, and one keeps it. On a busy host that need not be the owner.
+fn split(stage: &mut Stage<'_>) -> Result<()> {
+    for node in ["a", "b"] {
+        stage.lab.wait_status(node, "a view without the witness", |s| {
+            (!s.view.as_ref()?.witness_in).then_some(())
+        })?;
+    }
+    for wire in [Wire::Private, Wire::Public] {
+        stage.lab.switch.part("a", "b", wire)?;
+    }
+    let is_alone = |node: &&str| {
+        let status = stage.lab.status(node).ok().filter(|s| s.quorum.has_quorum);
+        status.and_then(|s| s.view).is_some_and(|view| view.members == [*node])
+    };
+    let winner = wait_for("one node to go on alone", PATIENCE, || {
+        ["a", "b"].into_iter().find(is_alone).ok_or_else(|| "neither does".to_owned())
+    })?;
+    let loser = stage.lab.other(winner).name();
+    stage.let_pass(SPLIT);
+    ensure!(!is_alone(&loser), "node {loser} has taken the witness from {winner}");
+    stage.lab.wait_answer(winner, now_us())?;
+    stage.say(&format!("the nodes lost each other, and {winner} has kept the witness"));
+    stage.lab.switch.heal()?;
     stage.lab.wait_members(&["a", "b"])
 }
 

@@ -10,7 +10,7 @@ use wolfpack_types::policy::LOSSES_MAX;
 use wolfpack_types::register::Exclusion;
 use wolfpack_types::{NodeId, NodeInc, Rule};
 
-use super::{Scene, Start, cut, ms, must};
+use super::{Scene, Start, cut, ms, must, together};
 use crate::cluster::{Cluster, End};
 use crate::liveness;
 use crate::node::name_of;
@@ -259,13 +259,17 @@ fn slow_guard(cluster: &mut Cluster) {
 /// A blip ends at each step of a regroup and its challenge.
 fn blip_of_every_length(cluster: &mut Cluster) {
     let id = begin(cluster);
-    let before = instances(cluster);
     for length in (1..=40).map(|k| cluster.params.times.lease * k / 10).collect::<Vec<_>>() {
+        let before = instances(cluster);
         isolate_all(cluster);
         cluster.run_for(length);
         heal(cluster);
+        // A node that can still save its lease does not wait for the next heartbeat (H7).
+        cluster.run_for(cluster.params.times.heartbeat);
+        let has_raced = length < cluster.params.times.lease
+            && [1, 2].iter().any(|&node| together(cluster, &[node]));
         is_kept(cluster, id);
-        must(cluster, ms(1), "no node was excluded", |c| instances(c) == before);
+        must(cluster, ms(1), "no node was excluded", |c| has_raced || instances(c) == before);
     }
 }
 

@@ -39,8 +39,10 @@ pub(super) fn slot(cluster: &mut Cluster) {
     });
     let Some(other) = cluster.instance(n(2)) else { return };
     cluster.end(n(2), End::PowerCut);
+    // Its last write may still be on the way.
+    cluster.run_for(ms(100));
     cluster.forge_slot(1, NodeInc::new(n(2), other.inc), sight::forged_slot);
-    cluster.run_for(cluster.params.times.register_lease);
+    cluster.run_for(cluster.params.times.register_lease * 3);
     cluster.end_forgery(1);
     must(cluster, ms(60_000), "1 goes on with the witness", |c| together(c, &[1]));
 }

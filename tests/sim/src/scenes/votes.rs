@@ -131,5 +131,8 @@ pub(super) fn former_witness(cluster: &mut Cluster) {
     }
     cluster.start(n(2));
     must(cluster, ms(20_000), "1 and 4 go on with the present witness", |c| together(c, &[1, 4]));
+    // As a member, 3 would always coordinate before 2.
+    cluster.end(n(3), End::PowerCut);
+    cluster.start(n(3));
     cluster.run_for(ms(20_000));
 }
