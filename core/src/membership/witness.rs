@@ -471,7 +471,8 @@ impl Core {
         }
         if excluded.contains(&me) {
             // The higher ballot may never become a view, and only another ballot gets past it.
-            if !reserve && self.config.rules.holds(Rule::Reclaims) {
+            // Other members are also refused while they are in doubt, after each restart.
+            if !reserve && view.leader() == me.node && self.config.rules.holds(Rule::Reclaims) {
                 self.membership.requested.get_or_insert(RegroupRequest::WitnessLost);
             }
             return;

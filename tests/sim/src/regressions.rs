@@ -208,4 +208,9 @@ pub const SEEDS: &[(u64, &str)] = &[
     (4_503_599_800_005_000, "P10.35: all was called well while a node was joining"),
     (4_503_599_800_018_320, "P10.21: the check took a change back that still waited for a regroup"),
     (9_199_281_178_245_895, "P6: a pause went unnoticed just after a short lease had become long"),
+    (18_014_398_509_482_384, "P10.35: a member that doubted the witness began a needless regroup"),
+    (
+        18_014_398_509_482_928,
+        "P10.35: the same regroup gave the lead to a node that had just started",
+    ),
 ];
