@@ -146,6 +146,17 @@ impl Action {
         keep: Keep,
         go_on: &dyn Fn() -> Result<(), Fault>,
     ) -> Result<Outcome, Fault> {
+        self.run_noting_work(cgroup, keep, go_on, &mut false)
+    }
+
+    /// The same. Sets `was_at_work` if the program is ended while it waits for a processor or disk.
+    pub(crate) fn run_noting_work(
+        &self,
+        cgroup: Option<&Cgroup>,
+        keep: Keep,
+        go_on: &dyn Fn() -> Result<(), Fault>,
+        was_at_work: &mut bool,
+    ) -> Result<Outcome, Fault> {
         go_on()?;
         let (hear, speak) = pipe2(nix::fcntl::OFlag::O_CLOEXEC).map_err(|e| Fault::of(&e))?;
         let mut command = Command::new(&self.program);
@@ -165,7 +176,7 @@ impl Action {
         let ended = self.listen(child.id(), hear, keep, go_on);
         if ended.is_err() {
             // Its leader is the program itself.
-            end_session(child.id());
+            *was_at_work = end_session(child.id());
         }
         let status = child.wait().map_err(|e| Fault::of(&e).while_doing(self.named()))?;
         let (words, cut) = ended?;
@@ -234,11 +245,18 @@ impl Action {
 }
 
 /// SIGKILL to what is still in the session of a program that was started in one of its own.
-fn end_session(pid: i32) {
-    for p in tree::snapshot().iter().filter(|p| pid > 1 && p.session == pid) {
+/// Returns whether any of it was at work.
+fn end_session(pid: i32) -> bool {
+    let mut session = tree::snapshot();
+    session.retain(|p| pid > 1 && p.session == pid);
+    // On a starved machine the program may have ended while the processes were listed.
+    let was_at_work =
+        session.iter().any(|p| p.id.pid == pid && p.zombie || tree::is_at_work(p.id.pid));
+    for p in session {
         // One that is gone meanwhile is what is wanted.
         let _ = tree::signal(p.id, Signal::SIGKILL);
     }
+    was_at_work
 }
 
 /// Read at once, at most.
@@ -312,6 +330,16 @@ mod tests {
 
     fn run(action: &Action, keep: Keep) -> Result<Outcome, Fault> {
         action.run(None, keep, &|| Ok(()))
+    }
+
+    #[test]
+    fn a_program_that_needs_more_processor_time_differs_from_one_that_waits() {
+        for (script, expected) in [("sh -c 'while :; do :; done'; :", true), ("sleep 60; :", false)]
+        {
+            let (action, mut was_at_work) = (shell(script, Duration::from_secs(3)), !expected);
+            action.run_noting_work(None, Keep::End, &|| Ok(()), &mut was_at_work).unwrap_err();
+            assert_eq!(was_at_work, expected, "{script}");
+        }
     }
 
     #[test]

@@ -99,16 +99,19 @@ impl HealthCheck {
     }
 
     pub(super) fn run(&self) -> Result<(), Miss> {
-        let began = boottime();
+        let (began, mut is_starved) = (boottime(), false);
         let run = |action: &Action| {
-            let mut outcome = action.run(None, Keep::End, &|| Ok(()))?;
+            let mut outcome =
+                action.run_noting_work(None, Keep::End, &|| Ok(()), &mut is_starved)?;
             outcome.secrets.add_arguments(&action.arguments);
             Ok(outcome)
         };
         let outcome = match Miss::of(&self.action, run) {
             Err(Miss::Silent(_)) => {
                 let why = format!("no answer within {} ms", self.action.timeout.as_millis());
-                let is_busy = self.late.is_some() && self.context.is_at_work(self.resource);
+                // An idle server may never have been asked by a check that is still loading.
+                let is_busy =
+                    self.late.is_some() && (is_starved || self.context.is_at_work(self.resource));
                 return Err(if is_busy { Miss::Busy(why) } else { Miss::Silent(why) });
             }
             other => other?,
