@@ -39,6 +39,10 @@ pub const LEASE_MAX: Duration = Duration::from_secs(60);
 /// a timeout becomes zero, and zero means *for ever*; so what is left is given up instead.
 pub const LEASE_MIN: Duration = Duration::from_millis(20);
 
+/// Addresses in one transaction. Each has up to six steps, and the socket's buffer must hold the
+/// acknowledgements of all.
+pub const LEASE_BATCH: usize = 16;
+
 /// How long an address stays shut after it was given up: longer than any lifetime that a renewal
 /// which raced the removal can have given it (see [`IpOwner::renew`](crate::IpOwner::renew)).
 const LINGER: Duration = LEASE_MAX.saturating_add(Duration::from_secs(10));
@@ -130,20 +134,22 @@ impl Filter {
         self.commit("taking an address out of the filter", &steps)
     }
 
-    /// Opens an address for `remaining`, at most [`LEASE_MAX`]; below [`LEASE_MIN`] it is shut.
-    pub(crate) fn lease(&mut self, ip: IpAddr, remaining: Duration) -> Result<(), IpError> {
+    /// Opens addresses for `remaining`, at most [`LEASE_MAX`]; below [`LEASE_MIN`] they are shut.
+    pub(crate) fn lease(&mut self, ips: &[IpAddr], remaining: Duration) -> Result<(), IpError> {
         if remaining < LEASE_MIN {
-            self.unlease(ip)?;
+            ips.iter().try_for_each(|&ip| self.unlease(ip))?;
             let given_ms = millis(remaining);
             return Err(IpError::LeaseTooShort { given_ms });
         }
         let remaining = remaining.min(LEASE_MAX);
         let renewal = self.renewal()?;
         let table = self.table.clone();
-        let steps: Vec<_> = places(&table, Set::Leased, ip)
-            .into_iter()
-            .flat_map(|place| renew(renewal, place, &Key::address(ip), remaining))
-            .collect();
+        let mut steps = Vec::new();
+        for &ip in ips {
+            for place in places(&table, Set::Leased, ip) {
+                steps.extend(renew(renewal, place, &Key::address(ip), remaining));
+            }
+        }
         self.commit("renewing the lease of an address", &steps)
     }
 

@@ -2,6 +2,7 @@
 //! over and release an address, and the guard to renew leases and to remove everything. Both may
 //! have an `IpOwner` at the same time, because all state is in the kernel.
 
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::time::Duration;
 
@@ -10,10 +11,13 @@ use wolfpack_types::interfaces::Subnet;
 use crate::filter::{Filter, LEASE_MAX, Renewal};
 use crate::neighbour;
 use crate::probe::{self, ProbeOutcome};
-use crate::route::{Assigned, Route, seconds, send_error};
+use crate::route::{Assigned, Route, ipv4_subnet, seconds, send_error};
 use crate::secondaries;
 use crate::sys::PacketSocket;
 use crate::{Address, IpError, Mac};
+
+/// Bounds the time for which a renewal that has raced a removal leaves the address on its interface.
+const RENEWALS_PER_CHECK: usize = 128;
 
 /// An address that this node's filter owns, as the kernel remembers it.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -139,7 +143,15 @@ impl IpOwner {
     /// [`IpError::NoFilter`]: the tables are gone; while the lease holds one may call
     /// [`IpOwner::restore_filter`].
     pub fn lease(&mut self, ip: impl Into<IpAddr>, remaining: Duration) -> Result<(), IpError> {
-        self.filter.lease(ip.into(), remaining)
+        self.lease_all(&[ip.into()], remaining)
+    }
+
+    /// The same in one transaction, for one to [`LEASE_BATCH`](crate::LEASE_BATCH) addresses.
+    ///
+    /// # Errors
+    /// As [`IpOwner::lease`].
+    pub fn lease_all(&mut self, ips: &[IpAddr], remaining: Duration) -> Result<(), IpError> {
+        self.filter.lease(ips, remaining)
     }
 
     /// The same for the ports of [`crate::Table::guard`].
@@ -166,23 +178,39 @@ impl IpOwner {
         ))
     }
 
-    /// The guard's heartbeat of an address: [`IpOwner::lease`], and the coarse lifetime of the
-    /// address made longer when less of it is left than `remaining` (so about once a second). An
-    /// address that is not on its interface (yet, or any more) is leased all the same.
+    /// Prolongs the coarse lifetimes of those addresses that have less left than the lease (so about
+    /// once a second). An address that is not on its interface is not added. `remaining` is asked
+    /// for each address, because the kernel may keep the caller waiting.
     ///
     /// # Errors
-    /// As [`IpOwner::lease`].
-    pub fn renew(&mut self, claim: &Claim, remaining: Duration) -> Result<(), IpError> {
-        self.filter.lease(claim.ip, remaining)?;
-        let remaining = remaining.min(LEASE_MAX);
-        let Some(found) = self.assigned(claim.ip)? else { return Ok(()) };
-        if found.valid >= seconds(remaining) {
-            return Ok(());
+    /// The first failure; the other addresses are prolonged all the same.
+    pub fn renew(
+        &mut self,
+        claims: &[Claim],
+        remaining: &dyn Fn() -> Option<Duration>,
+    ) -> Result<(), IpError> {
+        let remaining = || remaining().map(|left| left.min(LEASE_MAX));
+        let mut ours = BTreeSet::from_iter(claims.iter().map(|claim| claim.ip));
+        let mut due = self.route.addresses()?;
+        let wanted = remaining().map_or(0, seconds);
+        due.retain(|found| ours.remove(&found.ip) && found.valid < wanted);
+        let mut first = Ok(());
+        for batch in due.chunks(RENEWALS_PER_CHECK) {
+            for (found, left) in batch.iter().zip(std::iter::from_fn(remaining)) {
+                let prolonged = self.route.add(found.ip, found.prefix, found.interface, left);
+                first = first.and(prolonged);
+            }
+            // Another process may have given an address up since it was read, and the kernel cannot
+            // be asked to prolong without adding: then this has added an address without a claim.
+            let claimed = self.claimed()?;
+            for found in batch {
+                if claimed.binary_search_by_key(&found.ip, |claim| claim.ip).is_err() {
+                    let removed = self.route.remove(found);
+                    first = first.and(removed);
+                }
+            }
         }
-        self.route.add(found.ip, found.prefix, found.interface, remaining)?;
-        // Another process may have given the address up since it was read, and the kernel cannot
-        // be asked to prolong without adding: then this has added an address without a filter.
-        if self.claimed()?.contains(claim) { Ok(()) } else { self.route.remove(&found) }
+        first
     }
 
     /// Shuts an address now. Idempotent.
@@ -249,7 +277,7 @@ impl IpOwner {
         Ok(())
     }
 
-    /// All addresses that the filter owns: what a process that starts finds of former ones, and
+    /// All addresses that the filter owns, sorted: what a process that starts finds of former ones, and
     /// what the guard renews and ends.
     ///
     /// # Errors
@@ -310,16 +338,13 @@ impl IpOwner {
     /// # Errors
     /// As [`IpOwner::add_again`].
     pub fn step_back(&mut self, address: &Address) -> Result<(), IpError> {
-        let IpAddr::V4(ip) = address.ip() else { return Ok(()) };
-        let network = |ip: std::net::Ipv4Addr| u64::from(ip.to_bits()) >> (32 - address.prefix());
+        let ip = address.ip();
+        let Some(subnet) = ipv4_subnet(ip, address.prefix()) else { return Ok(()) };
         let (link, mut all) = (self.route.link(address.interface())?, self.route.addresses()?);
         all.retain(|a| a.interface == link.index && a.ip.is_ipv4());
         // Where no subnet has the gateway, the first address of the interface is the source.
         if all.iter().any(|a| a.prefix < 32) {
-            all.retain(|a| {
-                a.prefix == address.prefix()
-                    && matches!(a.ip, IpAddr::V4(other) if network(other) == network(ip))
-            });
+            all.retain(|a| ipv4_subnet(a.ip, a.prefix) == Some(subnet));
         }
         if all.first().is_none_or(|first| first.ip != ip) {
             return Ok(());

@@ -276,6 +276,12 @@ fn message(ip: IpAddr, prefix: u8, interface: u32) -> AddressMessage {
     message
 }
 
+/// What the addresses of one IPv4 subnet have in common.
+pub(crate) fn ipv4_subnet(ip: IpAddr, prefix: u8) -> Option<(u64, u8)> {
+    let IpAddr::V4(ip) = ip else { return None };
+    Some((u64::from(ip.to_bits()) >> 32_u8.checked_sub(prefix)?, prefix))
+}
+
 /// The kernel counts whole seconds, and its last may be cut short: one more, never less.
 pub(crate) fn seconds(valid: Duration) -> u32 {
     let whole = valid.as_secs().saturating_add(u64::from(valid.subsec_nanos() > 0));

@@ -16,7 +16,7 @@ use nix::sys::epoll::{Epoll, EpollCreateFlags, EpollEvent, EpollFlags};
 
 use crate::frame::Frames;
 use crate::neighbour::Neighbours;
-use crate::route::{Link, News, Route, news};
+use crate::route::{Link, News, Route, ipv4_subnet, news};
 use crate::sys::Speech;
 use crate::{Address, IpError, Mac};
 
@@ -159,9 +159,24 @@ impl Watch {
         Ok(std::mem::take(&mut self.pending).into_iter().collect())
     }
 
-    /// Whether any address has come or gone since the last call, as far as [`Watch::events`] has read.
-    pub fn take_reordered(&mut self) -> bool {
-        std::mem::take(&mut self.is_reordered)
+    /// If any address has come or gone since the last call, as far as [`Watch::events`] has read: the
+    /// IPv4 addresses that are the first of their subnet, or of their interface.
+    ///
+    /// # Errors
+    /// The kernel does not list them; the next call asks again.
+    pub fn take_sources(&mut self) -> Result<Vec<IpAddr>, IpError> {
+        if !self.is_reordered {
+            return Ok(Vec::new());
+        }
+        let (mut interfaces, mut subnets) = (BTreeSet::new(), BTreeSet::new());
+        let mut all = self.route.addresses()?;
+        self.is_reordered = false;
+        all.retain(|a| {
+            let Some(subnet) = ipv4_subnet(a.ip, a.prefix) else { return false };
+            let leads_subnet = a.prefix < 32 && subnets.insert((a.interface, subnet));
+            interfaces.insert(a.interface) || leads_subnet
+        });
+        Ok(all.iter().map(|a| a.ip).collect())
     }
 
     fn take_news(&mut self) -> Result<(), IpError> {
@@ -245,8 +260,9 @@ impl Watch {
             let up = self.links.get(&index).is_some_and(|l| l.up);
             self.note_link(index, up);
         }
+        let assigned = BTreeSet::from_iter(assigned.iter().map(|a| (a.ip, a.interface)));
         for (&ip, watched) in &mut self.watched {
-            let present = assigned.iter().any(|a| a.ip == ip && a.interface == watched.index);
+            let present = assigned.contains(&(ip, watched.index));
             if watched.present && !present {
                 self.pending.insert(WatchEvent::AddressRemoved { ip });
             }

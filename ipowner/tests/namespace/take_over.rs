@@ -1,12 +1,13 @@
 //! Taking an address over, holding it, giving it up: what the client sees, and what is refused.
 
 use std::net::UdpSocket;
+use std::slice::from_ref;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use crate::lab::{Echo, IP, Lab, Namespace, address, answers, asker, bound, owner, possible, wait};
 use wolfpack_ipowner::{
-    Address, Claim, IpError, IpOwner, ProbeOutcome, Renewal, Watch, WatchEvent,
+    Address, Claim, IpError, IpOwner, LEASE_BATCH, ProbeOutcome, Renewal, Watch, WatchEvent,
 };
 
 const LONG: Duration = Duration::from_secs(60);
@@ -156,7 +157,8 @@ fn lost_while_renewed(lab: &Lab, renewal: Option<Renewal>) -> Option<usize> {
             while !client.is_finished() {
                 let before = Instant::now();
                 std::thread::sleep(lease / 4);
-                owner.renew(&claim, lease).unwrap();
+                owner.lease(claim.ip, lease).unwrap();
+                owner.renew(from_ref(&claim), &|| Some(lease)).unwrap();
                 latest = latest.max(before.elapsed());
             }
             let lost = client.join().unwrap();
@@ -187,7 +189,7 @@ fn a_removed_address_leaves_nothing() {
         owner.prepare_filter().unwrap();
         assert!(owner.lease_left(IP).unwrap().is_some(), "preparing again keeps leases");
         let claim = Claim { ip: IP.into(), interface: "eth0".into() };
-        assert_eq!(owner.claimed().unwrap(), std::slice::from_ref(&claim));
+        assert_eq!(owner.claimed().unwrap(), from_ref(&claim));
         owner.remove(&address()).unwrap();
         assert!(!owner.present(&address()).unwrap());
         assert_eq!(owner.lease_left(IP).unwrap(), None);
@@ -195,7 +197,7 @@ fn a_removed_address_leaves_nothing() {
         owner.remove(&address()).unwrap();
         owner.remove_claim(&claim).unwrap();
         // Renewing what was given up brings nothing back.
-        owner.renew(&claim, LONG).unwrap();
+        owner.renew(from_ref(&claim), &|| Some(LONG)).unwrap();
         assert!(!owner.present(&address()).unwrap());
         // And the guard's way, which knows no prefix.
         owner.take_over(&address(), false, LONG).unwrap();
@@ -222,7 +224,9 @@ fn a_renewal_that_races_a_removal_brings_nothing_back() {
                 while !stop.load(Ordering::SeqCst) {
                     // Longer each time, so that each writes the lifetime of the address.
                     let number = renewals.fetch_add(1, Ordering::SeqCst);
-                    guard.renew(&claim, Duration::from_secs(1 + number % 60)).unwrap();
+                    let left = Duration::from_secs(1 + number % 60);
+                    guard.lease(IP, left).unwrap();
+                    guard.renew(from_ref(&claim), &|| Some(left)).unwrap();
                 }
             });
         });
@@ -348,7 +352,6 @@ fn a_flushed_ruleset_is_noticed_and_restored() {
         let flushed = std::process::Command::new("nft").args(["flush", "ruleset"]).status();
         assert!(flushed.unwrap().success());
         assert!(matches!(owner.lease(IP, LONG), Err(IpError::NoFilter { .. })));
-        assert!(matches!(owner.renew(&claims[0], LONG), Err(IpError::NoFilter { .. })));
         assert!(matches!(owner.lease_left(IP), Err(IpError::NoFilter { .. })));
         owner.restore_filter(&claims).unwrap();
         assert_eq!(owner.lease_left(IP).unwrap(), None);
@@ -477,5 +480,21 @@ fn an_ipv6_address_is_found_taken_silenced_and_watched() {
         let mut owner = owner();
         owner.remove(&six).unwrap();
         assert!(!owner.present(&six).unwrap() && owner.claimed().unwrap().is_empty());
+    });
+}
+
+#[test]
+fn a_whole_batch_is_leased_or_refused_in_the_longest_transaction() {
+    if !possible() {
+        return;
+    }
+    Lab::new(1).nodes[0].run(|| {
+        let mut owner = owner().with_renewal(Renewal::Replace);
+        let ips = Vec::from_iter((1..).take(LEASE_BATCH).map(|n: u8| [10, 78, 0, n].into()));
+        owner.lease_all(&ips, LONG).unwrap();
+        assert!(ips.iter().all(|&ip| owner.lease_left(ip).unwrap().is_some()));
+        let flushed = std::process::Command::new("nft").args(["flush", "ruleset"]).status();
+        assert!(flushed.unwrap().success());
+        assert!(matches!(owner.lease_all(&ips, LONG), Err(IpError::NoFilter { .. })));
     });
 }

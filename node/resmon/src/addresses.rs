@@ -3,9 +3,10 @@
 //! nftables can run everything except addresses.
 
 use std::net::IpAddr;
+use std::slice::from_ref;
 use std::time::Duration;
 
-use wolfpack_ipowner::{Address, Claim, IpError, IpOwner};
+use wolfpack_ipowner::{Address, Claim, IpError, IpOwner, LEASE_BATCH};
 use wolfpack_os::boottime;
 use wolfpack_resource::kind::Fault;
 use wolfpack_types::ResourceId;
@@ -69,13 +70,12 @@ impl Addresses {
         remaining: Remaining<'_>,
     ) -> Result<(), IpError> {
         let owner = self.owner()?;
-        let lease = |owner: &mut IpOwner, claim: &Claim, left| owner.lease(claim.ip, left);
-        let each = claims.iter().map(|claim| prolong(owner, claims, claim, remaining, &lease));
+        let each = claims.chunks(LEASE_BATCH).map(|batch| prolong(owner, claims, batch, remaining));
         each.fold(Ok(()), Result::and)
     }
 
-    /// The same, with the lifetimes of the addresses on their interfaces; what the filter has forgotten is
-    /// claimed again.
+    /// The same for the lifetimes of the addresses on their interfaces. What the filter has forgotten is
+    /// claimed and leased again.
     ///
     /// # Errors
     /// As [`Addresses::lease`].
@@ -85,16 +85,20 @@ impl Addresses {
         remaining: Remaining<'_>,
     ) -> Result<(), IpError> {
         let owner = self.owner()?;
+        let held = match owner.claimed() {
+            Err(IpError::NoFilter { .. }) => owner.restore_filter(claims).map(|()| Vec::new()),
+            held => held,
+        };
         let mut first = Ok(());
-        // A filter that is gone is met below.
-        let held = owner.claimed().unwrap_or_else(|_| claims.to_vec());
-        for claim in claims {
-            let known = if held.contains(claim) { Ok(()) } else { owner.reclaim(claim.ip) };
-            let renew = |owner: &mut IpOwner, claim: &Claim, left| owner.renew(claim, left);
-            let done = known.and_then(|()| prolong(owner, claims, claim, remaining, &renew));
-            first = first.and(done);
+        let is_forgotten =
+            |claim: &&Claim| held.as_ref().is_ok_and(|held| held.binary_search(claim).is_err());
+        for claim in claims.iter().filter(is_forgotten) {
+            let known = owner.reclaim(claim.ip);
+            let leased = known.and_then(|()| prolong(owner, claims, from_ref(claim), remaining));
+            first = first.and(leased);
         }
-        first
+        let renewed = owner.renew(claims, remaining);
+        first.and(renewed)
     }
 
     /// As [`Addresses::lease`], for the ports that a resource guards. Its monitor restores a missing table.
@@ -193,20 +197,20 @@ impl Addresses {
     }
 }
 
-/// Makes one lease as long as what is left now. The kernel counts from when it hears it, and may let the
+/// Makes the leases of a batch as long as what is left now. The kernel counts from when it hears it, and may let the
 /// caller wait before: then it is told again, and what is over is shut.
 fn prolong(
     owner: &mut IpOwner,
     claims: &[Claim],
-    claim: &Claim,
+    batch: &[Claim],
     remaining: Remaining<'_>,
-    act: &dyn Fn(&mut IpOwner, &Claim, Duration) -> Result<(), IpError>,
 ) -> Result<(), IpError> {
+    let ips = Vec::from_iter(batch.iter().map(|claim| claim.ip));
     let mut outcome = Ok(());
     for _ in 0..2 {
         let Some(left) = remaining() else { break };
         let asked = boottime();
-        outcome = match act(owner, claim, left) {
+        outcome = match owner.lease_all(&ips, left) {
             // The next round tells it to the new one.
             Err(IpError::NoFilter { .. }) => {
                 owner.restore_filter(claims)?;
@@ -222,7 +226,7 @@ fn prolong(
     }
     match remaining() {
         Some(_) => outcome,
-        None => match owner.unlease(claim.ip) {
+        None => match ips.iter().try_for_each(|&ip| owner.unlease(ip)) {
             Err(IpError::NoFilter { .. }) => Ok(()),
             other => other,
         },
@@ -329,16 +333,16 @@ mod tests {
         assert!(!owner.present(&address(5)).unwrap() && owner.claimed().unwrap().is_empty());
 
         // A lease that ends while the kernel is asked leaves the address shut.
-        monitor.owner().unwrap().take_over(&address(9), false, LONG).unwrap();
-        for act in [Addresses::lease, Addresses::renew] {
-            let asked = std::cell::Cell::new(0);
-            let once = || {
-                asked.set(asked.get() + 1);
-                (asked.get() == 1).then_some(LONG)
-            };
-            act(&mut guard, &[claim(9)], &once).unwrap();
-            assert_eq!(guard.owner().unwrap().lease_left(address(9).ip()).unwrap(), None);
-        }
+        let many = Vec::from_iter((9..50).map(claim));
+        let leased = |guard: &mut Addresses| {
+            let owner = guard.owner().unwrap();
+            many.iter().filter(|claim| owner.lease_left(claim.ip).unwrap().is_some()).count()
+        };
+        guard.lease(&many, &long).unwrap();
+        assert_eq!(leased(&mut guard), many.len());
+        let once = std::cell::Cell::new(Some(LONG));
+        guard.lease(&many, &|| once.take()).unwrap();
+        assert_eq!(leased(&mut guard), 0);
     }
 
     #[test]

@@ -40,7 +40,7 @@ pub(super) trait Kernel: Send + 'static {
     fn prepare(&mut self) -> Result<(), IpError>;
     /// Makes the leases in the filter as long as the node's own.
     fn lease(&mut self, claims: &[Claim], remaining: Remaining<'_>) -> Result<(), IpError>;
-    /// The same, and the lifetimes of the addresses.
+    /// The same for the lifetimes of the addresses.
     fn renew(&mut self, claims: &[Claim], remaining: Remaining<'_>) -> Result<(), IpError>;
     fn lease_ports(&mut self, of: ResourceId, remaining: Remaining<'_>) -> Result<(), IpError>;
     fn shut(&mut self, ip: IpAddr) -> Result<(), IpError>;

@@ -6,6 +6,7 @@
 //! moves the group if another node is better off.
 
 mod absent;
+mod watcher;
 mod way_back;
 
 use std::os::fd::{AsFd, BorrowedFd};
@@ -15,7 +16,7 @@ use std::time::Duration;
 
 use wolfpack_ipowner::announce::{Input, Output, Schedule};
 use wolfpack_ipowner::balance::spare_connections;
-use wolfpack_ipowner::{Address, IpError, Links, Mac, ProbeOutcome, Watch, WatchEvent};
+use wolfpack_ipowner::{Address, IpError, Links, Mac, ProbeOutcome, WatchEvent};
 use wolfpack_os::boottime;
 use wolfpack_resource::kind::{Authority, Fault, ResourceType, Terminator};
 use wolfpack_types::Instant;
@@ -27,6 +28,7 @@ use wolfpack_types::monitor::{Obstacle, OnlineMode, ResourceSpec};
 use wolfpack_types::properties::resolved::BALANCED_PORTS;
 
 use self::absent::Absent;
+use self::watcher::Subscription;
 use super::sites::Sites;
 use super::{Context, lock};
 use crate::addresses::{self, Addresses};
@@ -78,7 +80,7 @@ pub(super) struct IpAddress {
     is_routed: bool,
     context: Arc<Context>,
     end: Arc<End>,
-    watch: Option<Watch>,
+    watch: Option<Subscription>,
     schedule: Schedule,
     defended: Option<Instant>,
     /// When it was added again, lately.
@@ -91,6 +93,7 @@ pub(super) struct IpAddress {
 #[derive(Default)]
 struct Trouble {
     removed: bool,
+    may_be_source: bool,
     /// Since when it cannot be put back, and why.
     missing: Option<(Instant, Fault)>,
     /// The link was down, and has not been seen up since.
@@ -252,8 +255,7 @@ impl IpAddress {
         self.end.recorded.store(true, Ordering::Release);
         let remaining = authority.remaining()?;
         owner.add(&self.address, remaining).map_err(|e| Fault::of(&e))?;
-        let mut watch = Watch::new().map_err(|e| Fault::of(&e))?;
-        watch.watch(&self.address).map_err(|e| Fault::of(&e))?;
+        let watch = Subscription::new(&self.address)?;
         let remaining = authority.remaining()?;
         owner.lease(self.address.ip(), remaining).map_err(|e| Fault::of(&e))?;
         self.watch = Some(watch);
@@ -275,27 +277,22 @@ impl IpAddress {
     }
 
     fn listen(&mut self) -> Result<(), Fault> {
-        let Some(watch) = &mut self.watch else {
+        let Some(watch) = &self.watch else {
             return Err("changes to it are not noticed".into());
         };
-        for event in watch.events().map_err(|e| Fault::of(&e))? {
-            let (ip, interface) = (self.address.ip(), self.address.interface());
+        let news = watch.take_news().map_err(|e| Fault::of(&e))?;
+        self.trouble.may_be_source |= news.may_be_source;
+        for event in news.events {
             match event {
-                WatchEvent::AddressRemoved { ip: gone } if gone == ip => {
-                    self.trouble.removed = true;
-                }
+                WatchEvent::AddressRemoved { .. } => self.trouble.removed = true,
                 // A link that went and came back is reported only as up.
-                WatchEvent::LinkDown { interface: of } | WatchEvent::LinkUp { interface: of }
-                    if of == interface =>
-                {
+                WatchEvent::LinkDown { .. } | WatchEvent::LinkUp { .. } => {
                     self.trouble.link_down = true;
                 }
-                WatchEvent::ForeignClaim { ip: claimed, mac }
-                    if claimed == ip && !self.is_routed =>
-                {
-                    self.trouble.disputed = self.defend(mac).err();
+                WatchEvent::ForeignClaim { .. } if self.is_routed => {}
+                WatchEvent::ForeignClaim { mac, .. } => {
+                    self.trouble.disputed = self.defend(mac).err()
                 }
-                _ => {}
             }
         }
         Ok(())
@@ -345,9 +342,8 @@ impl IpAddress {
         remaining().ok_or(IpError::NotLeased { ip })?;
         addresses.reinstate(&self.address, &remaining)?;
         // Anew, because the interface may be another one of the same name.
-        if let Some(watch) = &mut self.watch {
-            watch.unwatch(ip);
-            watch.watch(&self.address)?;
+        if let Some(watch) = &self.watch {
+            watch.restart()?;
         }
         Ok(Some(has_lapsed))
     }
@@ -438,7 +434,7 @@ impl ResourceType for IpAddress {
         if self.trouble.removed {
             self.restore()?;
         }
-        if self.watch.as_mut().is_some_and(Watch::take_reordered) {
+        if std::mem::take(&mut self.trouble.may_be_source) {
             self.step_back();
         }
         if self.is_routed && boottime() >= self.trouble.way_back.0 {
