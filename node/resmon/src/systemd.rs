@@ -1,8 +1,9 @@
-//! Queries, starts and stops systemd services, timers and sockets over the system D-Bus. Each call
-//! runs on the calling thread and uses its own short-lived connection; only [`pin`] keeps one.
+//! Queries, starts and stops systemd services, timers and sockets over the system D-Bus.
 
+mod bus;
 pub(crate) mod drop_in;
 pub(crate) mod interruption;
+mod pending;
 pub(crate) mod permits;
 pub(crate) mod pin;
 mod state;
@@ -15,7 +16,6 @@ use std::time::Duration;
 
 use wolfpack_os::boottime;
 use wolfpack_resource::kind::Fault;
-use zbus::connection::{Builder, Connection};
 use zbus::fdo;
 use zbus::wire::{OwnedObjectPath, OwnedVariant};
 
@@ -46,9 +46,14 @@ const GUARD: &str = "wolfpack-guard.service";
 /// How long systemd may take to answer; to carry out a job takes as long as it does.
 const ANSWER: Duration = Duration::from_secs(10);
 
-/// How often a start or stop that is under way is looked at: at first, and later.
-const SOON: Duration = Duration::from_millis(10);
-const LATER: Duration = Duration::from_millis(250);
+/// The pause between two looks at a start or stop is a twentieth of its time so far, within these bounds.
+const SOON: Duration = Duration::from_millis(5);
+const LATER: Duration = Duration::from_millis(100);
+
+/// Of a listing: name, description, load state, active state, substate, followed unit and path, then the
+/// job's number, type and path.
+type Row =
+    (String, String, String, String, String, String, OwnedObjectPath, u32, String, OwnedObjectPath);
 
 /// A unit.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -134,10 +139,6 @@ fn below_root(slice: &str, unit: &str) -> String {
     })
 }
 
-async fn connect() -> zbus::Result<Connection> {
-    Builder::system().method_timeout(ANSWER).build().await
-}
-
 /// Asks again while the answer takes too long and `wait` allows it. systemd answers nobody during a reload,
 /// and gives its generators 90 s. One long call could not be terminated.
 ///
@@ -185,8 +186,7 @@ pub(crate) fn is_generated(name: &str) -> bool {
 /// # Errors
 /// There is no systemd, or no such unit.
 pub(crate) fn enabled(name: &str) -> Result<String, Fault> {
-    let asked = zbus::block_on(async {
-        let bus = connect().await?;
+    let asked = bus::ask(async |bus| {
         let method = "GetUnitFileState";
         let answer = bus.call_method(Some(SYSTEMD), ROOT, Some(MANAGER), method, &name).await?;
         answer.body().deserialize::<String>()
@@ -204,8 +204,7 @@ impl Unit {
     /// # Errors
     /// There is no systemd, or it cannot load it.
     pub(crate) fn load(name: &str) -> Result<Self, Fault> {
-        let path = zbus::block_on(async {
-            let bus = connect().await?;
+        let path = bus::ask(async |bus| {
             let answer =
                 bus.call_method(Some(SYSTEMD), ROOT, Some(MANAGER), "LoadUnit", &name).await?;
             answer.body().deserialize::<OwnedObjectPath>()
@@ -216,8 +215,7 @@ impl Unit {
     /// # Errors
     /// systemd does not answer.
     pub(crate) fn state(&self) -> Result<State, Fault> {
-        let asked = zbus::block_on(async {
-            let bus = connect().await?;
+        let asked = bus::ask(async |bus| {
             let mut all: HashMap<String, OwnedVariant> = HashMap::new();
             for interface in [UNIT, interface(&self.name)] {
                 let (path, method) = (&self.path, "GetAll");
@@ -240,13 +238,17 @@ impl Unit {
         wait: &dyn Fn(Duration) -> Result<(), Fault>,
     ) -> Result<State, Fault> {
         let begun = boottime();
+        let pause = || wait((boottime().since(begun) / 20).clamp(SOON, LATER));
         loop {
+            pending::follow(&self.name);
+            while pending::is_pending(&self.name) {
+                pause()?;
+            }
             let state = patiently(wait, || self.state())?;
-            if !state.busy && !matches!(state.active.as_str(), "activating" | "deactivating") {
+            if !state.busy && !pending::is_under_way(&state.active) {
                 return Ok(state);
             }
-            let long = boottime().since(begun) > Duration::from_secs(1);
-            wait(if long { LATER } else { SOON })?;
+            pause()?;
         }
     }
 
@@ -307,8 +309,7 @@ impl Unit {
 
     /// `mode`: what becomes of other jobs, in systemd's words.
     fn job(&self, method: &'static str, mode: &str) -> Result<(), Fault> {
-        let asked = zbus::block_on(async {
-            let bus = connect().await?;
+        let asked = bus::ask(async |bus| {
             let body = (self.name.as_str(), mode);
             bus.call_method(Some(SYSTEMD), ROOT, Some(MANAGER), method, &body).await.map(drop)
         });
@@ -342,23 +343,11 @@ pub fn stop_unit(name: &str) -> Result<(), Fault> {
 /// # Errors
 /// systemd does not answer.
 pub(crate) fn active(names: &[&str]) -> Result<Vec<String>, Fault> {
-    type Row = (
-        String,
-        String,
-        String,
-        String,
-        String,
-        String,
-        OwnedObjectPath,
-        u32,
-        String,
-        OwnedObjectPath,
-    );
     if names.is_empty() {
         return Ok(Vec::new());
     }
-    let asked = zbus::block_on(async {
-        let (bus, method) = (connect().await?, "ListUnitsByPatterns");
+    let asked = bus::ask(async |bus| {
+        let method = "ListUnitsByPatterns";
         let body = (&["active", "activating", "reloading"][..], names);
         let answer = bus.call_method(Some(SYSTEMD), ROOT, Some(MANAGER), method, &body).await?;
         answer.body().deserialize::<Vec<Row>>()
@@ -371,8 +360,7 @@ pub(crate) fn active(names: &[&str]) -> Result<Vec<String>, Fault> {
 /// # Errors
 /// systemd refuses or does not answer.
 pub(crate) fn reload() -> Result<(), Fault> {
-    let asked = zbus::block_on(async {
-        let bus = connect().await?;
+    let asked = bus::ask(async |bus| {
         bus.call_method(Some(SYSTEMD), ROOT, Some(MANAGER), "Reload", &()).await.map(drop)
     });
     asked.map_err(|e| fault(&e).while_doing("reading the units again"))

@@ -6,7 +6,8 @@ use std::sync::Mutex;
 use wolfpack_os::lock;
 use zbus::connection::Connection;
 
-use super::{MANAGER, ROOT, SYSTEMD, connect};
+use super::bus::connect;
+use super::{MANAGER, ROOT, SYSTEMD};
 
 /// A reference lasts as long as its connection. All share one, because the bus limits their number.
 static CONNECTION: Mutex<Option<Connection>> = Mutex::new(None);
