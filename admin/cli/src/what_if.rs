@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 
 use clap::Subcommand;
 use serde_json::json;
-use wolfpack_insight::forecast::{last_start, without_network};
+use wolfpack_insight::forecast::{last_start, outages, without_network};
 use wolfpack_insight::source;
 use wolfpack_types::api::{Reply, Request};
 use wolfpack_types::forecast::{Forecast, Supposition};
@@ -147,6 +147,9 @@ fn outage(forecast: &Forecast, online: bool, story: &Story, group: &str) -> Stri
         );
     }
     match forecast.wait_ms {
+        0 if let Some(&us) = outages(story, 0, true).get(group).and_then(|all| all.first()) => {
+            format!("Outage: its resources stop and start. The last move took {}.", clock::span(us))
+        }
         0 => format!("Outage: its resources stop, {start}."),
         ms => {
             format!("Outage: up to {} until it can start there; {start}.", clock::span(ms * 1000))

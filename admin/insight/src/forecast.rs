@@ -1,10 +1,13 @@
 //! What-if forecasts that supplement the service's own ([`wolfpack_types::api::Request::WhatIf`]).
 //! Pure.
 
+use std::collections::BTreeMap;
+
 use wolfpack_types::api::ClusterStatus;
 use wolfpack_types::event::{EventKind, Severity};
 
 use crate::clean;
+use crate::incident::incidents;
 use crate::story::Story;
 
 /// How long a group took to come online the last time, in microseconds, by its owner's clock.
@@ -19,6 +22,22 @@ pub fn last_start(story: &Story, group: &str) -> Option<u64> {
     let before = states.filter(|(e, _)| e.id.node == online.id.node);
     let (began, _) = before.take_while(|(_, state)| *state == "pending").last()?;
     Some(online.wall_us.saturating_sub(began.wall_us))
+}
+
+/// Microseconds of each group's incidents, the newest first. Groups that moved together all have the
+/// time of the slowest.
+#[must_use]
+pub fn outages(story: &Story, since_us: u64, only_planned: bool) -> BTreeMap<&str, Vec<u64>> {
+    let mut all: BTreeMap<&str, Vec<u64>> = BTreeMap::new();
+    for incident in incidents(story) {
+        let counts =
+            incident.began_us() >= since_us && (!only_planned || incident.planned() == Some(true));
+        if let Some(online_us) = incident.online_us().filter(|_| counts) {
+            let took = online_us.saturating_sub(incident.began_us());
+            incident.groups.iter().for_each(|group| all.entry(group).or_default().push(took));
+        }
+    }
+    all
 }
 
 /// What the nodes would do without a network, as seen from the node that was asked: a sentence each,

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use wolfpack_insight::clock;
-use wolfpack_insight::incident::incidents;
+use wolfpack_insight::forecast::outages;
 use wolfpack_insight::story::Story;
 use wolfpack_types::api::{ClusterStatus, NodeState, Request};
 use wolfpack_types::instances::ON_STANDBY;
@@ -143,21 +143,6 @@ fn steps_of(s: &ClusterStatus, node: &str, order: &NodeUpdate) -> Vec<Step> {
         Step::silent(Action::Commit),
     ];
     before.into_iter().flatten().chain(steps).collect()
-}
-
-/// Microseconds of each group's incidents, the newest first. Groups that moved together all have the
-/// time of the slowest.
-fn outages(story: &Story, since_us: u64, only_planned: bool) -> BTreeMap<&str, Vec<u64>> {
-    let mut all: BTreeMap<&str, Vec<u64>> = BTreeMap::new();
-    for incident in incidents(story) {
-        let counts =
-            incident.began_us() >= since_us && (!only_planned || incident.planned() == Some(true));
-        if let Some(online_us) = incident.online_us().filter(|_| counts) {
-            let took = online_us.saturating_sub(incident.began_us());
-            incident.groups.iter().for_each(|group| all.entry(group).or_default().push(took));
-        }
-    }
-    all
 }
 
 pub(crate) fn report_outages(story: &Story, job: &mut Job) {

@@ -273,6 +273,7 @@ impl Driver<'_> {
                 let server = self.engine.prepare()?;
                 self.start(server)?;
             }
+            Step::Stop if self.demote(record) => {}
             Step::Stop => self.stop()?,
             Step::Follow(node) => return Ok(self.follow(node)),
             // A server that crashes loses its standby first, whose copy must stay good to take over.
@@ -360,11 +361,38 @@ impl Driver<'_> {
         })
     }
 
+    /// R1. Returns whether the primary has become a standby without a restart.
+    fn demote(&mut self, record: &Record) -> bool {
+        let is_moving = record.primary() == Some(self.site.setup.node)
+            && self.data == Data::Stamped(record.copies.lineage)
+            && self.server == (Server::Primary { waits_for: record.standby() })
+            && !self.site.inbox.state().stops
+            && !self.successors.is_offline(&mut self.cluster);
+        let successor = record.standby().and_then(|node| self.cluster.view.peer(node));
+        let Some(successor) = successor.filter(|_| is_moving) else { return false };
+        self.site.inbox.answer(false, None);
+        let demoted = self.engine.demote(successor, HURRY);
+        if !demoted
+            .inspect_err(|e| eprintln!("the primary is stopped instead of demoted: {e:#}"))
+            .unwrap_or(false)
+        {
+            return false;
+        }
+        self.keeper.demoted();
+        self.successors.forget_group();
+        (self.proof, self.proven) = (None, None);
+        self.server = Server::Standby { follows: None };
+        self.run.ageing = std::mem::take(&mut self.run).ageing;
+        self.site.inbox.state().health.promoted = false;
+        true
+    }
+
     fn stop(&mut self) -> Result<()> {
         self.site.inbox.answer(false, None);
         let me = self.site.setup.node;
         let hurries = matches!(self.server, Server::Primary { waits_for: Some(node) } if node != me)
             && !self.successors.is_offline(&mut self.cluster);
+        self.successors.forget_group();
         self.end_server(if hurries { HURRY } else { LEISURE })?;
         self.site.inbox.state().health.promoted = false;
         Ok(())

@@ -141,6 +141,11 @@ pub(crate) trait Engine {
     fn wait_for(&mut self, standby: Option<NodeId>) -> Result<()>;
     /// Returns a command whose success is the proof.
     fn proof(&self, standby: NodeId) -> Command;
+    /// Makes the running primary a standby that follows no server, once the successor has all its writes (R1).
+    /// Unless this returns true, the server must be stopped.
+    fn demote(&mut self, _successor: &Peer, _limit: Duration) -> Result<bool> {
+        Ok(false)
+    }
     /// After `limit` it need not be orderly.
     fn stop(&mut self, server: &mut Child, limit: Duration) -> Result<()>;
     /// The keeper ends, so its stopped server may next run without one.

@@ -107,6 +107,11 @@ impl Keeper {
         self.own = Some(version);
     }
 
+    /// A [`Step::Stop`] has left the server running as a standby, as after a [`Step::Start`].
+    pub const fn demoted(&mut self) {
+        self.own = None;
+    }
+
     /// The standby reaches its primary, but has left its history or lacks a part of its log.
     pub const fn is_stuck(&mut self) {
         self.stuck = true;

@@ -180,6 +180,33 @@ fn built_in_redis() -> Result<()> {
 }
 
 #[test]
+fn redis_moves_without_a_restart_and_waits_for_a_slow_standby() -> Result<()> {
+    on_stage(2, "/usr/bin/redis-cli", |stage| {
+        create(stage, &format!("{REDIS}\necho 'save \"\"' >> redis.conf"), REDIS_REPLICA)?;
+        let (lab, count) = (&stage.lab, &mut 0);
+        let ask = |node, command: &str| {
+            let at = lab.node(node).address(Wire::Public);
+            client(lab, &Vec::from_iter(format!("redis-cli -a lab -h {at} {command}").split(' ')))
+        };
+        let run_id = |node| -> Result<String> {
+            Ok(ask(node, "INFO server")?.lines().filter(|line| line.contains("run_id")).collect())
+        };
+        whole(lab)?;
+        let before = [run_id("a")?, run_id("b")?];
+        for standby in ["b", "a"] {
+            // The pause holds up the primary's stream too.
+            ask(standby, "CLIENT PAUSE 1000 ALL")?;
+            *count += 1;
+            redis(lab, cluster_address(), Some(*count))?;
+            run(lab, "group move shop --wait")?;
+            whole(lab).and_then(|_| replicates(lab, redis, count))?;
+        }
+        ensure!([run_id("a")?, run_id("b")?] == before, "a server has restarted");
+        says(lab, "what-if move shop", "The last move took")
+    })
+}
+
+#[test]
 fn a_restarted_redis_does_not_empty_its_standby() -> Result<()> {
     on_stage(2, "/usr/bin/redis-cli", |stage| {
         create(stage, &format!("{REDIS}\necho 'save \"\"' >> redis.conf"), REDIS_REPLICA)?;

@@ -50,9 +50,14 @@ impl Successors {
         }
     }
 
+    /// The group may have another name by the next promotion.
+    pub(super) fn forget_group(&mut self) {
+        self.group = None;
+    }
+
     /// Whether the primary's group is known to be wanted offline.
-    pub(super) fn is_offline(&mut self, cluster: &mut Cluster<'_>) -> bool {
-        let Some(group) = self.group.take().flatten() else { return false };
+    pub(super) fn is_offline(&self, cluster: &mut Cluster<'_>) -> bool {
+        let Some(group) = self.group.clone().flatten() else { return false };
         matches!(cluster.ask(&Request::GroupStatus { group: Some(group) }),
             Ok(Some(Reply::Groups { groups })) if groups.iter().all(|g| g.wanted == Wanted::Offline))
     }

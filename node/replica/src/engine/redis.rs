@@ -13,12 +13,14 @@ use wolfpack_types::NodeId;
 
 use super::{Engine, Finding, LOGIN, LOOK, Look, Site, field, number, series};
 use crate::cluster::Peer;
-use crate::process::{END, PATIENCE, Session, end, output};
+use crate::process::{END, PATIENCE, Session, Stopwatch, end, output};
 
 /// A standby that has been silent for so many seconds is no longer good.
 const SILENCE_S: u64 = 3;
 /// Each full copy is a fork of the primary. A server that cannot load one asks again at once, for ever.
 const FULL_COPIES_MAX: u64 = 3;
+/// Writes stay paused for longer than a hold can interrupt a demotion.
+const PAUSE_MS: u64 = 3_600_000;
 /// Keeps a server a standby.
 const NOBODY: &str = "127.0.0.1 0";
 
@@ -86,7 +88,11 @@ impl<'a> Redis<'a> {
     }
 
     fn set_source(&mut self, source: &str) -> Result<()> {
-        let answer = self.ask(&format!("REPLICAOF {source}"))?;
+        self.order(&format!("REPLICAOF {source}"))
+    }
+
+    fn order(&mut self, command: &str) -> Result<()> {
+        let answer = self.ask(command)?;
         ensure!(answer.starts_with("OK"), "{answer}");
         Ok(())
     }
@@ -105,7 +111,8 @@ impl Engine for Redis<'_> {
         self.site.configure(&format!(
             "include \"{}\"\ndir \"{}\"\nport {}\nbind * -::*\ndaemonize no\nsupervised no\npidfile \"\"\n\
              replicaof {NOBODY}\nreplica-read-only yes\nrepl-diskless-sync-delay 0\nmasteruser {LOGIN}\n\
-             masterauth {password}\nuser {LOGIN} on >{password} +psync +replconf +ping +info +echo +replicaof +shutdown\n",
+             masterauth {password}\nuser {LOGIN} on >{password} +psync +replconf +ping +info +echo +replicaof +shutdown \
+             +client|pause +client|unpause +client|kill\n",
             properties.config.display(),
             properties.data.display(),
             properties.port
@@ -201,6 +208,29 @@ impl Engine for Redis<'_> {
     /// No write waits, so all that can be shown is that the standby has been synchronised, as `look` has.
     fn proof(&self, _: NodeId) -> Command {
         self.client(Ipv4Addr::LOCALHOST.into(), &["PING"])
+    }
+
+    /// A stop would save all data inside the outage.
+    fn demote(&mut self, successor: &Peer, limit: Duration) -> Result<bool> {
+        let (address, mut time) = (self.site.address(successor)?, Stopwatch::default());
+        self.order(&format!("CLIENT PAUSE {PAUSE_MS} WRITE"))?;
+        let own = self.ask("INFO replication")?;
+        let history = field(&own, "master_replid");
+        ensure!(!history.is_empty(), "{own}");
+        // The primary learns its standbys' offsets only once a second.
+        let (mut session, question) = (Session::default(), format!("INFO replication\nECHO {END}"));
+        loop {
+            let theirs = session.ask(self.client(address, &[]), &question, limit)?;
+            if field(&theirs, "master_replid") == history && offset(&theirs) >= offset(&own) {
+                break;
+            }
+            ensure!(time.elapsed() < limit, "node {} lacks its last writes", successor.name);
+            std::thread::sleep(Duration::from_millis(1));
+        }
+        // Clients reconnect after a closed connection, but not after the error READONLY.
+        self.ask("CLIENT KILL TYPE normal\nCLIENT KILL TYPE pubsub")?;
+        self.set_source(NOBODY)?;
+        self.order("CLIENT UNPAUSE").map(|()| true)
     }
 
     /// A primary that stops waits until its standbys have everything, and saves. Neither may be cut short.
