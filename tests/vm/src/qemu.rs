@@ -226,10 +226,11 @@ impl Qemu {
             Ok(p.to_str().with_context(|| format!("{} is not UTF-8", p.display()))?.to_owned())
         };
         let dir = path(&self.dir)?;
+        // With random addresses, QEMU would translate each program and library again at every start.
         let kernel = format!(
             "console=ttyS0 quiet loglevel=5 net.ifnames=0 mitigations=off panic=-1 \
              random.trust_cpu=on tsc=reliable nowatchdog systemd.machine_id={:032x} \
-             systemd.show_status=0 audit=0 init_on_alloc=0 cryptomgr.notests \
+             systemd.show_status=0 audit=0 init_on_alloc=0 cryptomgr.notests norandmaps \
              wplab.host={} wplab.name={} {}",
             0x5750_0000 + u32::from(self.host),
             self.host,
