@@ -5,6 +5,8 @@
 //! `setsid` or lets its first process exit is still found in one of these ways. Without a cgroup,
 //! one that also overwrites its environment is found by its [`Brand`].
 
+mod census;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::thread;
@@ -66,6 +68,12 @@ impl Processes {
     /// Whether any lives. Costs little as long as one is in the cgroup.
     pub(crate) fn any(&self) -> bool {
         self.cgroup.as_ref().is_some_and(|c| !c.processes().is_empty()) || !self.living().is_empty()
+    }
+
+    /// Whether nothing is left after an orderly start or stop. False also if that takes a search.
+    pub(crate) fn are_absent(&self) -> bool {
+        let is_empty = |c: &Cgroup| c.processes().is_empty() && census::lacks(&self.mark, c.tag);
+        self.first.is_none() && self.cgroup.as_ref().is_some_and(is_empty)
     }
 
     /// Sends a signal to all that live now; who they were.

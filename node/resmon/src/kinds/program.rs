@@ -101,7 +101,8 @@ impl End {
 
     /// It is online: looks where its work is, and has it recorded.
     pub(super) fn look(&self, context: &Context, spec: &ResourceSpec) {
-        let own = self.processes(&lock(&self.how)).any();
+        let processes = self.processes(&lock(&self.how));
+        let own = !processes.are_absent() && processes.any();
         self.own_processes.store(own, Ordering::SeqCst);
         if let Some(Err(e)) = own.then(|| context.record_processes(spec)) {
             tracing::warn!(resource = spec.name, "cannot record that it has processes: {e}");
@@ -127,7 +128,12 @@ impl End {
 
     /// The resource's program says that it has ended: what still runs of it is ended hard.
     pub(super) fn ended(&self) -> Result<(), Fault> {
-        self.kill(&lock(&self.how).clone())?;
+        let how = lock(&self.how).clone();
+        match how.cgroup.as_ref().filter(|c| self.processes(&how).are_absent() && c.kill().is_ok())
+        {
+            Some(cgroup) => cgroup.remove(),
+            None => self.kill(&how)?,
+        }
         self.touched.store(false, Ordering::SeqCst);
         Ok(())
     }
