@@ -8,9 +8,8 @@ use clap::Args;
 use wolfpack_lab::network::Wire;
 use wolfpack_types::config::CLUSTER_PORT;
 use wolfpack_vmlab::guide::tell;
-use wolfpack_vmlab::{Cluster, Debian, packages, roles};
-use xtask::{setup, step};
 
+use crate::containers;
 use crate::failover::machine;
 
 #[derive(Args, Debug)]
@@ -24,20 +23,9 @@ pub(crate) struct Options {
 }
 
 pub(crate) fn run(options: &Options) -> Result<()> {
-    let mut steps = step::Steps::new(3);
-    steps.announce("set-up");
-    setup::run()?;
-    let programs = xtask::programs::to_measure(
-        &mut steps,
-        options.binaries.as_deref(),
-        &[&xtask::package::CRATES[..], &["wolfpack-witness"]].concat(),
-    )?;
-    steps.announce(&format!("{} minutes of stress-ng, with 1 % loss", options.minutes));
-    let mut cluster = roles::containers(Debian::Thirteen);
-    cluster.lab.packages = vec!["nginx", "postgresql", "redis-server", "stress-ng"];
-    cluster.first_packages = packages::of_programs(&programs)?;
-    cluster.lab.binaries = Some(programs);
-    let mut cluster = Cluster::new(cluster)?;
+    let work = format!("{} minutes of stress-ng, with 1 % loss", options.minutes);
+    let mut cluster =
+        containers::machines(&containers::programs(options.binaries.as_deref(), &work)?)?;
     cluster.make_with_witness()?;
     tell(&cluster, "overload", &[("a b", "protect_redis"), ("a", "create_roles; overload")])?;
     for wire in [Wire::Private, Wire::Public] {

@@ -8,6 +8,9 @@
 mod alarms;
 mod apply;
 mod balance;
+mod clients;
+mod containers;
+mod crowd;
 mod database;
 mod disk;
 mod failover;
@@ -41,6 +44,10 @@ enum Bench {
     Outages(outages::Options),
     /// An hour of stress and packet loss at default settings: false alarms, restarts and moves.
     Alarms(alarms::Options),
+    /// What real clients of real applications wait, beside keepalived, Pacemaker and Patroni.
+    Clients(clients::Options),
+    /// The cost of hundreds of units, addresses and agents.
+    Crowd(crowd::Options),
     /// Client outage at power cut, daemon kill and planned move; an idle node's needs.
     Failover(failover::Options),
     /// `wolfpack config apply` of up to 10,000 resources, while the cluster serves.
@@ -79,6 +86,8 @@ impl Bench {
             Self::Api(options) => load::run_all(options),
             Self::Outages(options) => outages::run(options),
             Self::Alarms(options) => alarms::run(options),
+            Self::Clients(options) => clients::run(options),
+            Self::Crowd(options) => crowd::run(options),
             Self::Failover(options) => failover::run(options),
             Self::Config(options) => apply::run(options),
             Self::Core(options) => updates::run(options),
