@@ -49,7 +49,9 @@ impl Core {
             Input::Persisted { id } => self.on_persisted(now, id),
             Input::StoreFailed { error } => self.store_failed(&error),
             Input::Register(event) => self.on_register(now, event),
-            Input::Monitor(MonitorEvent::Controlled { request, outcome }) => {
+            Input::Monitor(MonitorEvent::Controlled { request, outcome })
+                if request < crate::resource::prepare::FIRST_REQUEST =>
+            {
                 self.controlled(request, outcome)
             }
             Input::Monitor(event) => self.on_monitor(now, &event),
@@ -213,6 +215,7 @@ impl Core {
             PeerMessage::Proof(_)
             | PeerMessage::Key(_)
             | PeerMessage::Connections(_)
+            | PeerMessage::Clients(_)
             | PeerMessage::Stalled
             | PeerMessage::Output(_) => {}
             PeerMessage::Contacts(nodes) => self.on_contacts(now, from.node, nodes),

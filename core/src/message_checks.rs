@@ -146,6 +146,7 @@ impl Core {
             PeerMessage::Proof(_)
             | PeerMessage::Key(_)
             | PeerMessage::Connections(_)
+            | PeerMessage::Clients(_)
             | PeerMessage::Stalled
             | PeerMessage::Output(_) => Err(Illegal::ImpossibleStage),
             PeerMessage::Contacts(nodes) => {

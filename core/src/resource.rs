@@ -30,6 +30,7 @@ mod maintenance;
 mod monitors;
 mod needs;
 mod owners;
+pub(crate) mod prepare;
 mod reconcile;
 mod retry;
 mod sole;
@@ -196,6 +197,7 @@ pub(crate) struct ResourceManager {
     /// Every resource of the groups that I own, and what still runs of others.
     locals: BTreeMap<ResourceId, Local>,
     offers: BTreeMap<GroupId, Offer>,
+    preparations: BTreeMap<GroupId, prepare::Preparation>,
     /// Of the groups that have failed here and have not run steadily since.
     retries: BTreeMap<GroupId, retry::Retries>,
     /// Of the groups that I own and that have mirrored disks or need instances.
@@ -229,6 +231,7 @@ impl ResourceManager {
             owners: BTreeMap::new(),
             locals: BTreeMap::new(),
             offers: BTreeMap::new(),
+            preparations: BTreeMap::new(),
             retries: BTreeMap::new(),
             copies: BTreeMap::new(),
             sent_on: BTreeMap::new(),
@@ -410,7 +413,8 @@ impl ResourceManager {
 
     fn on_monitor(&mut self, now: Instant, here: &Here<'_>, event: &MonitorEvent) {
         match event {
-            MonitorEvent::Hello { .. } | MonitorEvent::Controlled { .. } => {}
+            MonitorEvent::Hello { .. } => {}
+            MonitorEvent::Controlled { request, outcome } => self.on_prepared(*request, outcome),
             MonitorEvent::Done { call, resource, outcome } => {
                 self.on_done(now, here, *call, *resource, outcome);
             }

@@ -10,6 +10,8 @@
 //! | `arp` | `owned`, `leased` | the same | sent from an owned address without a lease |
 //! | `inet` | `owned6`, `leased6`, `homes6` | the same for IPv6 | in or out, not in `leased6` |
 //! | `arp` | `homes` | address and interface | a reply through another interface |
+//! | `inet` | `deferred`, `deferred6` | addresses in a planned move | a SYN of another machine |
+//! | `inet` | `draining`, `draining6` | see [`crate::drain`] | none: TCP without SYN needs no lease |
 //!
 //! IPv6 neighbour discovery also passes through the `inet` table.
 //!
@@ -46,6 +48,9 @@ pub const LEASE_BATCH: usize = 16;
 /// How long an address stays shut after it was given up: longer than any lifetime that a renewal
 /// which raced the removal can have given it (see [`IpOwner::renew`](crate::IpOwner::renew)).
 const LINGER: Duration = LEASE_MAX.saturating_add(Duration::from_secs(10));
+
+/// A group that takes longer to stop or start may have a server that works meanwhile.
+const DEFERRED_MAX: Duration = Duration::from_secs(2);
 
 /// Where nft is installed; the search path of a daemon need not name them.
 pub(crate) const NFT: [&str; 5] =
@@ -161,6 +166,30 @@ impl Filter {
             false => renew(renewal, place, &key, remaining.min(LEASE_MAX)),
         });
         self.commit("renewing the lease of a port", &steps.concat())
+    }
+
+    pub(crate) fn defer(&mut self, ip: IpAddr, defers: bool) -> Result<(), IpError> {
+        self.enter("deferred", ip, defers.then_some(DEFERRED_MAX))
+    }
+
+    pub(crate) fn drain(&mut self, ip: IpAddr, valid: Option<Duration>) -> Result<(), IpError> {
+        let table = self.table.clone();
+        for place in places(&table, Set::Owned, ip).into_iter().filter(|_| valid.is_some()) {
+            self.get(place, &Key::address(ip))?.ok_or(IpError::NotOwned { ip })?;
+        }
+        self.enter("draining", ip, valid.filter(|&valid| valid >= LEASE_MIN))
+    }
+
+    /// Puts an address into its family's set for a time, or takes it out.
+    fn enter(&mut self, set: &str, ip: IpAddr, time: Option<Duration>) -> Result<(), IpError> {
+        let (table, key) = (self.table.clone(), Key::address(ip));
+        let set = format!("{set}{}", if ip.is_ipv4() { "" } else { "6" });
+        let place = place(Family::Inet, &table, &set);
+        let steps = match time {
+            Some(time) => renew(Renewal::Replace, place, &key, time),
+            None => vec![Step::Add(place, key.clone(), Some(LEASE_MIN)), Step::Delete(place, key)],
+        };
+        self.commit("changing the filter for a planned move", &steps)
     }
 
     /// Shuts an address now. Idempotent.
@@ -340,6 +369,10 @@ table inet {table} {{
   set owned6 {{ type ipv6_addr; flags timeout; }}
   set leased6 {{ type ipv6_addr; flags timeout; }}
   set homes6 {{ type ipv6_addr . ifname; }}
+  set deferred {{ type ipv4_addr; flags timeout; }}
+  set deferred6 {{ type ipv6_addr; flags timeout; }}
+  set draining {{ type ipv4_addr; flags timeout; }}
+  set draining6 {{ type ipv6_addr; flags timeout; }}
   chain input {{ type filter hook input priority 0; policy accept; }}
   chain output {{ type filter hook output priority 0; policy accept; }}
 }}
@@ -352,6 +385,10 @@ table arp {table} {{
 flush chain inet {table} input
 flush chain inet {table} output
 flush chain arp {table} output
+add rule inet {table} input ip daddr @draining tcp flags & syn == 0 accept
+add rule inet {table} output ip saddr @draining tcp flags & syn == 0 accept
+add rule inet {table} input ip6 daddr @draining6 tcp flags & syn == 0 accept
+add rule inet {table} output ip6 saddr @draining6 tcp flags & syn == 0 accept
 add rule inet {table} input ip daddr @owned ip daddr != @leased drop
 add rule inet {table} output ip saddr @owned ip saddr != @leased drop
 add rule inet {table} input ip6 daddr @owned6 ip6 daddr != @leased6 drop
@@ -381,16 +418,18 @@ arp saddr ip . oifname != @homes drop
 /// There is no set for it, so that programs which write elements get on with tables of the first
 /// version, which know these chains as little as their processes do.
 fn early(table: &str) -> String {
-    let rules =
-        [("ip", "owned", "leased"), ("ip6", "owned6", "leased6")].map(|(family, owned, leased)| {
-            let shut = format!("{family} daddr @{owned} {family} daddr != @{leased}");
-            format!(
-                "\
+    let rules = [("ip", ""), ("ip6", "6")].map(|(family, six)| {
+        let shut = format!("{family} daddr @owned{six} {family} daddr != @leased{six}");
+        format!(
+            "\
+add rule inet {table} prerouting {family} daddr @draining{six} tcp flags & syn == 0 accept
+add rule inet {table} prerouting {family} daddr @deferred{six} tcp flags & (syn | ack) == syn \
+iif != lo fib daddr type local drop
 add rule inet {table} prerouting {shut} fib daddr type local drop
 add rule inet {table} prerouting {shut} meta iifkind != \"bridge\" fib daddr . iif oif exists drop
 "
-            )
-        });
+        )
+    });
     format!(
         "\
 table inet {table} {{

@@ -17,6 +17,7 @@ mod arp;
 pub mod balance;
 mod channel;
 mod connections;
+pub mod drain;
 mod error;
 mod filter;
 mod flows;
@@ -33,6 +34,7 @@ mod route;
 mod ruleset;
 mod secondaries;
 mod silence;
+mod syns;
 mod sys;
 mod table;
 mod tickle;
@@ -51,7 +53,11 @@ pub use owner::{Claim, IpOwner};
 pub use probe::ProbeOutcome;
 pub use ruleset::Ruleset;
 pub use silence::{CgroupId, Silence};
+pub use syns::{Syn, SynGate, SynListener};
 pub use table::{Table, remove_orphans};
 pub use tickle::tickle;
 pub use undelivered::Undelivered;
 pub use watch::{Watch, WatchEvent};
+
+/// The name of the filter for all processes of a node; another node is another network namespace.
+pub const TABLE: &str = "wolfpack";

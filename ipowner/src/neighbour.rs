@@ -64,6 +64,7 @@ impl Neighbours {
                     let ip = if claim { arp.sender_ip } else { arp.target_ip };
                     (claim || arp.probes_for(ip)).then_some((ip.into(), arp.sender_mac, claim))
                 }),
+                Speech::Syn | Speech::Syn6 => None,
                 Speech::Ndp => ndp::parse(bytes).map(|said| match said {
                     Ndp::Claim(ip) => (ip.into(), received.mac, true),
                     Ndp::Probe(ip) => (ip.into(), received.mac, false),

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use wolfpack_types::interfaces::Subnet;
 
+use crate::drain::is_draining;
 use crate::filter::{Filter, LEASE_MAX, Renewal};
 use crate::neighbour;
 use crate::probe::{self, ProbeOutcome};
@@ -193,7 +194,7 @@ impl IpOwner {
         let mut ours = BTreeSet::from_iter(claims.iter().map(|claim| claim.ip));
         let mut due = self.route.addresses()?;
         let wanted = remaining().map_or(0, seconds);
-        due.retain(|found| ours.remove(&found.ip) && found.valid < wanted);
+        due.retain(|found| !is_draining(found) && ours.remove(&found.ip) && found.valid < wanted);
         let mut first = Ok(());
         for batch in due.chunks(RENEWALS_PER_CHECK) {
             for (found, left) in batch.iter().zip(std::iter::from_fn(remaining)) {
@@ -489,7 +490,7 @@ impl IpOwner {
     }
 
     fn assigned(&mut self, ip: IpAddr) -> Result<Option<Assigned>, IpError> {
-        Ok(self.route.addresses()?.into_iter().find(|a| a.ip == ip))
+        Ok(self.route.addresses()?.into_iter().find(|a| a.ip == ip && !is_draining(a)))
     }
 
     /// Names the interface that has the address; the wanted one's name is known already.

@@ -1,4 +1,4 @@
-//! AF_PACKET sockets for ARP and neighbour discovery. This is the crate's only `unsafe` code,
+//! AF_PACKET sockets for ARP, neighbour discovery and SYNs. This is the crate's only `unsafe` code,
 //! needed because no maintained library constructs a `sockaddr_ll`.
 //!
 //! These sockets bypass the packet filter, so the address filter does not drop what they send.
@@ -12,22 +12,57 @@ use socket2::{Domain, Protocol, SockAddr, SockAddrStorage, SockFilter, Socket, T
 
 use crate::Mac;
 
-/// What is spoken between neighbours about addresses.
+/// The packets that a socket carries.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[repr(u16)]
 pub(crate) enum Speech {
-    /// `ETH_P_ARP`.
-    Arp = 0x0806,
-    /// `ETH_P_IPV6`, of which only neighbour discovery is heard.
-    Ndp = 0x86dd,
+    Arp,
+    Ndp,
+    /// The first segments of TCP connections to this machine, over IPv4.
+    Syn,
+    Syn6,
+}
+
+impl Speech {
+    const fn ether_type(self) -> u16 {
+        match self {
+            Self::Arp => 0x0806,
+            Self::Syn => 0x0800,
+            Self::Ndp | Self::Syn6 => 0x86dd,
+        }
+    }
+}
+
+// Instructions of classic BPF.
+const BYTE: u16 = 0x30;
+const EQUAL: u16 = 0x15;
+const RETURN: u16 = 0x06;
+const BYTE_AFTER_X: u16 = 0x50;
+const AND: u16 = 0x54;
+const X_IS: u16 = 0x01;
+const X_IS_HEADER_LENGTH: u16 = 0xb1;
+/// Read as a byte: `PACKET_HOST`, which is 0, or another type.
+const PACKET_TYPE: u32 = 0xffff_f004;
+
+/// `header` puts the length of the IP header into X.
+fn syns(protocol_at: u32, header: SockFilter) -> [SockFilter; 10] {
+    let f = SockFilter::new;
+    [
+        f(BYTE, 0, 0, protocol_at),
+        f(EQUAL, 0, 7, 6),
+        header,
+        f(BYTE_AFTER_X, 0, 0, 13),
+        f(AND, 0, 0, 0x17), // ACK, RST, SYN and FIN
+        f(EQUAL, 0, 3, 0x02),
+        f(BYTE, 0, 0, PACKET_TYPE),
+        f(EQUAL, 0, 1, 0),
+        f(RETURN, 0, 0, 0xffff),
+        f(RETURN, 0, 0, 0),
+    ]
 }
 
 /// In the kernel: neighbour solicitations and advertisements that no router has touched. All other
 /// IPv6 traffic of the machine never reaches the socket.
 fn neighbour_discovery() -> [SockFilter; 9] {
-    const BYTE: u16 = 0x30;
-    const EQUAL: u16 = 0x15;
-    const RETURN: u16 = 0x06;
     let f = SockFilter::new;
     [
         f(BYTE, 0, 0, 6), // Next header
@@ -68,8 +103,12 @@ impl PacketSocket {
     pub(crate) fn listener(speech: Speech, interface: u32) -> io::Result<Self> {
         // Protocol 0 first, so that nothing of other interfaces comes before the bind.
         let socket = Self::sender()?;
-        if speech == Speech::Ndp {
-            socket.0.attach_filter(&neighbour_discovery())?;
+        let f = SockFilter::new;
+        match speech {
+            Speech::Arp => {}
+            Speech::Ndp => socket.0.attach_filter(&neighbour_discovery())?,
+            Speech::Syn => socket.0.attach_filter(&syns(9, f(X_IS_HEADER_LENGTH, 0, 0, 0)))?,
+            Speech::Syn6 => socket.0.attach_filter(&syns(6, f(X_IS, 0, 0, 40)))?,
         }
         socket.0.bind(&address(speech, interface, Mac::ZERO)?)?;
         socket.0.set_nonblocking(true)?;
@@ -161,7 +200,7 @@ fn address(speech: Speech, interface: u32, mac: Mac) -> io::Result<SockAddr> {
     // and starts with the family as every socket address does.
     let ll = unsafe { storage.view_as::<libc::sockaddr_ll>() };
     ll.sll_family = AF_PACKET;
-    ll.sll_protocol = (speech as u16).to_be();
+    ll.sll_protocol = speech.ether_type().to_be();
     ll.sll_ifindex = index;
     ll.sll_halen = 6;
     ll.sll_addr[..6].copy_from_slice(&mac.0);

@@ -56,15 +56,21 @@ pub(crate) fn segment(address: IpAddr, connection: &Connection, flags: u8) -> [u
     header[2..4].copy_from_slice(&connection.client_port.to_be_bytes());
     // Five words of header, and a window that does not stall a living connection.
     header[12..16].copy_from_slice(&[5 << 4, flags, 0xff, 0xff]);
+    set_checksum(address, connection.client, &mut header);
+    header
+}
+
+/// Of a segment that is only a header, between these two addresses.
+pub(crate) fn set_checksum(one: IpAddr, other: IpAddr, header: &mut [u8]) {
     let octets = |ip| match ip {
         IpAddr::V4(ip) => ip.octets().to_vec(),
         IpAddr::V6(ip) => ip.octets().to_vec(),
     };
+    header[16..18].fill(0);
+    let length = (header[12] >> 4) * 4;
     // The pseudo-headers of IPv4 and IPv6 differ only in zeros and order, which leave the sum alone.
-    let summed = [&octets(address), &octets(connection.client), &[0, TCP, 0, 20][..], &header];
-    let sum = checksum(&summed.concat());
+    let sum = checksum(&[&octets(one), &octets(other), &[0, TCP, 0, length][..], header].concat());
     header[16..18].copy_from_slice(&sum.to_be_bytes());
-    header
 }
 
 /// The Internet checksum (RFC 1071) of an even number of bytes.

@@ -202,6 +202,15 @@ pub trait ResourceType: Send {
     /// Says to the world again that it is here.
     fn announce(&mut self) {}
 
+    /// Before a planned move: does what would prolong its stop. It is called again until it returns true,
+    /// and waits only a moment.
+    ///
+    /// # Errors
+    /// The work has failed. The move goes on.
+    fn prepare(&mut self, _is_first: bool) -> Result<bool, Fault> {
+        Ok(true)
+    }
+
     /// A code of the type's own, from an administrator; its answer.
     ///
     /// # Errors

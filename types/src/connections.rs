@@ -23,3 +23,15 @@ pub struct ConnectionList {
     pub address: IpAddr,
     pub connections: Vec<Connection>,
 }
+
+/// What the services tell each other about the clients of an address.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub enum ClientNews {
+    /// These connections have just been opened. They add to the sender's list.
+    Opened(ConnectionList),
+    /// A planned move to the receiver has begun, and the sender keeps the clients' SYNs.
+    Leaving { address: IpAddr },
+    /// The group serves at this hardware address. The former owner is to send it these IP packets, and
+    /// those that it has kept.
+    Arrived { address: IpAddr, mac: [u8; 6], syns: Vec<Vec<u8>> },
+}

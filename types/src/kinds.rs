@@ -20,6 +20,7 @@ pub mod virtual_machine;
 
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
+use std::time::Duration;
 
 pub use reference::ResourceType;
 
@@ -29,6 +30,9 @@ use crate::policy::Policy;
 use crate::properties::{COMMON, LIMITS, SANDBOX, measure_load, outside, resolved};
 use crate::schema::{Origin, PropertyError, PropertySchema, Traits, TypeSchema, check_properties};
 use crate::sole::Sole;
+
+/// A property of addresses and units.
+const DRAIN: &str = "drain_ms";
 
 /// Properties as they are given.
 type Given = BTreeMap<String, String>;
@@ -97,9 +101,32 @@ pub fn of_fourth_level<'a>(kind: &str, properties: &'a Given) -> Option<&'a Stri
                 && virtual_machine::OF_FOURTH_LEVEL.contains(&name.as_str())
             || kind == ip_address::NAME
                 && (*name == ip_address::ANNOUNCE || ip_address::is_none(properties))
+            || [ip_address::NAME, generic_service::NAME].contains(&kind)
+                && [DRAIN, generic_service::PREPARE].contains(&name.as_str())
             || kind == load_balancer::NAME && *name == load_balancer::RESET_AFTER
             || *name == crate::health::CHECK && crate::health::is_lenient(properties)
     })
+}
+
+/// Whether a resource has work to do before a planned move.
+#[must_use]
+pub fn prepares(kind: &str, properties: &Given) -> bool {
+    kind == primary::NAME
+        || kind == generic_service::NAME
+            && generic_service::read(properties).is_ok_and(|p| p.prepare.is_some())
+}
+
+/// The properties of a resource that is an address for its neighbours to find.
+#[must_use]
+pub fn announced_address(kind: &str, properties: &Given) -> Option<ip_address::AddressProperties> {
+    let is_routed = value(kind, properties, ip_address::ANNOUNCE) == ip_address::NONE;
+    (kind == ip_address::NAME && !is_routed).then(|| ip_address::read(properties).ok())?
+}
+
+/// The time in [`DRAIN`]; 0 is none.
+fn drain(given: &Given, default_ms: u64) -> Option<Duration> {
+    let ms = given.get(DRAIN).and_then(|text| text.trim().parse().ok()).unwrap_or(default_ms);
+    (ms > 0).then(|| Duration::from_millis(ms))
 }
 
 /// How long a property may be, if that is longer than others.

@@ -2,6 +2,7 @@
 //! their results, and the numeric codes used in the shared section.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -25,6 +26,11 @@ pub const MONITORS_MAX: u32 = 32;
 pub const CONTROL_OWN: u32 = 1000;
 /// Asks the monitor for the recent output of a resource. No plug-in sees this code.
 pub const CONTROL_OUTPUT: u32 = 2;
+/// A planned move is next: a built-in resource does what would prolong its stop. While it answers
+/// [`PREPARING`], it is asked again with that as the input, for at most [`PREPARATION_MAX`].
+pub const CONTROL_PREPARE: u32 = 3;
+pub const PREPARING: &str = "preparing";
+pub const PREPARATION_MAX: Duration = Duration::from_secs(30);
 
 /// Bytes of the input of a control code, and of its output.
 pub const CONTROL_BYTES_MAX: usize = 16 << 10;

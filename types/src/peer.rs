@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::connections::ConnectionList;
+use crate::connections::{ClientNews, ConnectionList};
 use crate::event::EventBatch;
 use crate::networks::NetworkVerdict;
 use crate::objects::Node;
@@ -154,6 +154,8 @@ pub enum PeerMessage {
     /// Repeated while the sender's state directory takes no durable write; no core sees it. From the fourth
     /// version on.
     Stalled,
+    /// Between two services; no core sees it. From the fourth version on.
+    Clients(Box<ClientNews>),
 }
 
 /// `id` is the number of the asking service's request. Each of its instances counts from 1.
@@ -228,6 +230,8 @@ impl PeerMessage {
             | Self::Connections(_)
             | Self::Stalled
             | Self::Output(_) => Class::Bulk,
+            // The next owner must hear of a move before it gets the group.
+            Self::Clients(news) if !matches!(**news, ClientNews::Leaving { .. }) => Class::Bulk,
             _ => Class::Control,
         }
     }

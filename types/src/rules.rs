@@ -228,7 +228,7 @@ pub enum Rule {
     LeaderOutbids,
     /// A node promises nothing at such a witness while a view without that node is defended there (P4).
     SlotDefence,
-    /// A member whose renewal meets a higher ballot begins a regroup (P4).
+    /// A leader whose renewal meets a higher ballot begins a regroup (P4).
     Reclaims,
 }
 

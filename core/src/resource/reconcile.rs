@@ -12,6 +12,7 @@ use wolfpack_types::{Instant, ResourceId};
 
 use super::desired::Desired;
 use super::local::{Local, Phase, ReportedState};
+use super::prepare::Preparation;
 use super::{BACKSTOP, Here, NO_CALL, Offer, REPEAT, ResourceManager, ResourceOutput, spec};
 use crate::database::state_of;
 use crate::failover::{AfterFailure, random_for};
@@ -50,6 +51,7 @@ impl ResourceManager {
     }
 
     pub(super) fn reconcile(&mut self, now: Instant, here: &Here<'_>) {
+        self.mind_preparations(now, here);
         self.mind_needs(here);
         let desired = Desired::new(here.database, self.me, self.locals.keys().copied(), |group| {
             self.may_run(here, group)
@@ -75,6 +77,7 @@ impl ResourceManager {
         group.wanted == Wanted::Online
             && (group.moving.is_none()
                 || self.has_strays(here.database, group.id)
+                || self.is_preparing(group.id)
                 || self.awaits_guest(here, group))
             && group.preempted.is_none()
             && !group.released
@@ -477,7 +480,8 @@ impl ResourceManager {
     }
 
     fn plan_deadline(&mut self, now: Instant, here: &Here<'_>) {
-        let mut times = Vec::new();
+        let mut times =
+            Vec::from_iter(self.preparations.values().filter_map(Preparation::deadline));
         for (id, local) in &self.locals {
             if !self.monitors_down.contains(&local.monitor) {
                 times.extend(deadline_of(&local.phase));

@@ -21,6 +21,7 @@ mod many;
 mod online;
 mod owners;
 mod policies;
+mod prepare;
 mod random;
 mod retries;
 mod twice;
@@ -146,6 +147,13 @@ impl Rig {
             ResourceOutput::Monitor {
                 command: MonitorCommand::Extend { resource, .. }, ..
             } => Some(format!("extend {}", self.name(resource))),
+            ResourceOutput::Monitor {
+                command: MonitorCommand::Control { request, resource, .. },
+                ..
+            } => {
+                self.calls.insert(resource, request);
+                Some(format!("prepare {}", self.name(resource)))
+            }
             ResourceOutput::Monitor { command: MonitorCommand::Copy { resource }, .. } => {
                 Some(format!("copy {}", self.name(resource)))
             }
@@ -156,7 +164,6 @@ impl Rig {
             ResourceOutput::Monitor {
                 command:
                     MonitorCommand::Hello { .. }
-                    | MonitorCommand::Control { .. }
                     | MonitorCommand::Regroup { .. }
                     | MonitorCommand::Thawed
                     | MonitorCommand::LongWait { .. },

@@ -2,6 +2,7 @@
 //! that each test makes for itself. Needs root, iproute2 and nftables; says so where they are missing.
 
 mod lab;
+mod planned_move;
 mod published;
 mod take_over;
 mod watch;

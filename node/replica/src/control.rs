@@ -54,6 +54,8 @@ pub enum Ask {
     /// This node is to be the primary while the connection is open.
     Hold,
     Stop,
+    /// A planned move is next.
+    Prepare,
 }
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -65,6 +67,8 @@ pub struct Health {
     pub promoted: bool,
     /// It is the primary, and is to stay so.
     pub serves: bool,
+    /// An [`Ask::Prepare`] is being carried out.
+    pub prepares: bool,
     /// Why it is not promoted, although that is asked for.
     pub refusal: Option<String>,
     pub concern: Option<String>,

@@ -10,6 +10,7 @@ mod watch;
 use std::net::{IpAddr, Ipv4Addr, TcpListener};
 use std::process::{Child, Command};
 use std::sync::Arc;
+use std::thread::JoinHandle;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
@@ -74,6 +75,7 @@ struct Driver<'a> {
     /// As the last primary has reported it.
     has_slot: bool,
     sender: Sender,
+    preparation: Option<JoinHandle<()>>,
 }
 
 pub(crate) fn run(
@@ -111,11 +113,14 @@ pub(crate) fn run(
         is_restarting: false,
         has_slot: false,
         sender: Sender::default(),
+        preparation: None,
         aged: Stopwatch::default(),
         renewed: Stopwatch::default(),
         disk: DiskProbe::start(properties.data.clone()),
     };
+    inbox.state().can_prepare = true;
     while !inbox.state().stops {
+        driver.prepare_move();
         if !driver.turn()? {
             inbox.rest(TICK);
         }
@@ -273,8 +278,8 @@ impl Driver<'_> {
                 let server = self.engine.prepare()?;
                 self.start(server)?;
             }
-            Step::Stop if self.demote(record) => {}
-            Step::Stop => self.stop()?,
+            Step::Demote(successor) if self.demote(successor) => {}
+            Step::Stop | Step::Demote(_) => self.stop()?,
             Step::Follow(node) => return Ok(self.follow(node)),
             // A server that crashes loses its standby first, whose copy must stay good to take over.
             Step::Record { standby: None, .. } if self.is_silent_primary() => return Ok(false),
@@ -362,13 +367,10 @@ impl Driver<'_> {
     }
 
     /// R1. Returns whether the primary has become a standby without a restart.
-    fn demote(&mut self, record: &Record) -> bool {
-        let is_moving = record.primary() == Some(self.site.setup.node)
-            && self.data == Data::Stamped(record.copies.lineage)
-            && self.server == (Server::Primary { waits_for: record.standby() })
-            && !self.site.inbox.state().stops
-            && !self.successors.is_offline(&mut self.cluster);
-        let successor = record.standby().and_then(|node| self.cluster.view.peer(node));
+    fn demote(&mut self, successor: NodeId) -> bool {
+        let is_moving =
+            !self.site.inbox.state().stops && !self.successors.is_offline(&mut self.cluster);
+        let successor = self.cluster.view.peer(successor);
         let Some(successor) = successor.filter(|_| is_moving) else { return false };
         self.site.inbox.answer(false, None);
         let demoted = self.engine.demote(successor, HURRY);
@@ -378,7 +380,6 @@ impl Driver<'_> {
         {
             return false;
         }
-        self.keeper.demoted();
         self.successors.forget_group();
         (self.proof, self.proven) = (None, None);
         self.server = Server::Standby { follows: None };

@@ -141,6 +141,10 @@ pub(crate) trait Engine {
     fn wait_for(&mut self, standby: Option<NodeId>) -> Result<()>;
     /// Returns a command whose success is the proof.
     fn proof(&self, standby: NodeId) -> Command;
+    /// Returns a command that does the slow part of a stop while the primary serves.
+    fn before_move(&self) -> Option<Command> {
+        None
+    }
     /// Makes the running primary a standby that follows no server, once the successor has all its writes (R1).
     /// Unless this returns true, the server must be stopped.
     fn demote(&mut self, _successor: &Peer, _limit: Duration) -> Result<bool> {

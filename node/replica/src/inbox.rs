@@ -16,6 +16,8 @@ use wolfpack_replica::control::{self, Ask, Health, Setup};
 pub(crate) struct State {
     pub(crate) health: Health,
     pub(crate) stops: bool,
+    /// The keeper of an agent cannot.
+    pub(crate) can_prepare: bool,
     /// When something last happened.
     pub(crate) news: Option<Instant>,
     holders: usize,
@@ -54,10 +56,14 @@ impl Inbox {
     fn serve(&self, mut connection: &UnixStream) -> io::Result<()> {
         let mut line = String::new();
         BufReader::new(connection).read_line(&mut line)?;
-        let (ask, health) = (serde_json::from_str(&line)?, self.state().health.clone());
+        let ask = serde_json::from_str(&line)?;
+        if ask == Ask::Prepare {
+            self.wake(|state| state.health.prepares = state.can_prepare);
+        }
+        let health = self.state().health.clone();
         write_json_line(connection, &health)?;
         match ask {
-            Ask::Health => {}
+            Ask::Health | Ask::Prepare => {}
             Ask::Stop => self.wake(|state| state.stops = true),
             Ask::Hold => {
                 self.wake(|state| state.holders += 1);

@@ -61,6 +61,9 @@ pub enum Step {
     Resume,
     /// This acknowledges no commit that waits.
     Stop,
+    /// R1: a [`Step::Stop`] and a [`Step::Start`] in one, once this standby has every write. A server that
+    /// cannot do so is stopped.
+    Demote(NodeId),
     Follow(NodeId),
     /// Replaces the record that was seen.
     Record {
@@ -107,11 +110,6 @@ impl Keeper {
         self.own = Some(version);
     }
 
-    /// A [`Step::Stop`] has left the server running as a standby, as after a [`Step::Start`].
-    pub const fn demoted(&mut self) {
-        self.own = None;
-    }
-
     /// The standby reaches its primary, but has left its history or lacks a part of its log.
     pub const fn is_stuck(&mut self) {
         self.stuck = true;
@@ -156,7 +154,7 @@ impl Keeper {
             Server::Primary { waits_for } => self.primary(s, waits_for),
         };
         // A standby that runs may be recorded as good without knowing it.
-        if matches!(step, Some(Step::Record { .. } | Step::Start)) {
+        if matches!(step, Some(Step::Record { .. } | Step::Start | Step::Demote(_))) {
             self.own = None;
             self.displaced = other_good(&s.record, self.me).filter(|_| good);
         }
@@ -208,8 +206,12 @@ impl Keeper {
     }
 
     fn primary(&self, s: &Sight, waits_for: Option<NodeId>) -> Option<Step> {
-        if !s.wanted || s.record.primary() != Some(self.me) {
+        if s.record.primary() != Some(self.me) {
             return Some(Step::Stop);
+        }
+        if !s.wanted {
+            let successor = waits_for.filter(|_| waits_for == s.record.standby());
+            return Some(successor.map_or(Step::Stop, Step::Demote));
         }
         let proven =
             s.proven == Some(s.record.standing.version) || !self.rules.holds(Rule::ReplicaProof);

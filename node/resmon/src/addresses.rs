@@ -6,15 +6,12 @@ use std::net::IpAddr;
 use std::slice::from_ref;
 use std::time::Duration;
 
-use wolfpack_ipowner::{Address, Claim, IpError, IpOwner, LEASE_BATCH};
+use wolfpack_ipowner::{Address, Claim, IpError, IpOwner, LEASE_BATCH, TABLE};
 use wolfpack_os::boottime;
 use wolfpack_resource::kind::Fault;
 use wolfpack_types::ResourceId;
 
 use crate::ledger::{Entry, Held};
-
-/// One name for all processes of a node; another node is another network namespace.
-pub(crate) const TABLE: &str = "wolfpack";
 
 /// A request that took longer has waited for somebody else's.
 const QUICK: Duration = Duration::from_millis(20);

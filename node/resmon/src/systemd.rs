@@ -229,6 +229,18 @@ impl Unit {
         Ok(State::read(&self.name, asked.map_err(|e| fault(&e))?))
     }
 
+    /// # Errors
+    /// systemd does not answer.
+    pub(crate) fn is_active(&self) -> Result<bool, Fault> {
+        let asked = bus::ask(async |bus| {
+            let (path, body) = (&self.path, (UNIT, "ActiveState"));
+            let answer =
+                bus.call_method(Some(SYSTEMD), path, Some(PROPERTIES), "Get", &body).await?;
+            answer.body().deserialize::<OwnedVariant>()
+        });
+        Ok(String::try_from(asked.map_err(|e| fault(&e))?).is_ok_and(|state| state == "active"))
+    }
+
     /// Waits for the end of a start or stop; how the unit is then.
     ///
     /// # Errors

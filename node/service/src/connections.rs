@@ -1,5 +1,6 @@
 //! Resets the connections that clients had with an address's former owner. The owner of an address
 //! lists them once a second and sends changed lists to the members; the next owner tickles them.
+//! New connections are reported as they open, and [`moves`] has them wait during a planned move.
 //!
 //! ```text
 //!  core's thread: Lists (pure) --Errand--> thread "connections": lists, tickles
@@ -9,6 +10,9 @@
 //! All of it is best effort and in memory. The core does not see it, and nothing waits for it.
 
 mod lists;
+mod moves;
+mod news;
+mod syns;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -52,6 +56,8 @@ enum Errand {
 #[derive(Debug)]
 pub(crate) struct Connections {
     pub(crate) lists: Lists,
+    moves: moves::Moves,
+    syns: syns::Syns,
     errands: Sender<Errand>,
     /// Whether the functional level has the message with a list.
     may_send: bool,
@@ -63,10 +69,11 @@ impl Connections {
     /// # Errors
     /// There can be no thread.
     pub(crate) fn start(done: Post<Done>) -> io::Result<Self> {
+        let (moves, syns) = (moves::Moves::default(), syns::Syns::start(done.clone())?);
         let (errands, inbox) = bounded(QUEUE);
         let thread = thread::Builder::new().name("connections".into()).stack_size(256 << 10);
         thread.spawn(move || work(&inbox, &done))?;
-        Ok(Self { lists: Lists::default(), errands, may_send: false })
+        Ok(Self { lists: Lists::default(), moves, syns, errands, may_send: false })
     }
 
     /// A monitor has said something; an address that has come online is tickled at once.
@@ -100,6 +107,10 @@ impl Effects {
         own.tickle(now);
         own.may_send = core.functional_level() >= VersionRange::THIRD;
         own.list();
+        own.moves.tick(now, |id| own.lists.runs(id));
+        let mut watched = own.lists.watched();
+        watched.extend(own.moves.addresses());
+        own.syns.watch(|all| *all = watched);
     }
 
     /// The thread has listed the connections.

@@ -210,7 +210,10 @@ impl Effects {
                 }
                 self.reply(id, reply);
             }
-            Output::Event(event) => self.journal.record(*event),
+            Output::Event(event) => {
+                self.follow_move(core, &event.event.kind);
+                self.journal.record(*event);
+            }
             Output::Replicated(events) => self.journal.record_others(events),
             Output::Objects(changes) => self.journal.record_objects(&changes),
             Output::Expel(who) => {
@@ -256,7 +259,10 @@ impl Effects {
         }
     }
 
-    fn command_monitor(&mut self, number: u32, command: MonitorCommand) {
+    fn command_monitor(&mut self, number: u32, mut command: MonitorCommand) {
+        if let MonitorCommand::Online { resource, .. } = &mut command {
+            self.before_start(resource);
+        }
         self.connections.lists.on_command(&command);
         if let Some(monitor) = self.monitors.get(&number) {
             monitor.send(command);
@@ -325,6 +331,10 @@ impl Effects {
             }
             Ok(PeerMessage::Connections(list)) => {
                 self.connections.lists.heard(wolfpack_os::boottime(), from.node, *list);
+                None
+            }
+            Ok(PeerMessage::Clients(news)) => {
+                self.on_client_news(from.node, *news);
                 None
             }
             Ok(PeerMessage::Stalled) => {

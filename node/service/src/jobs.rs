@@ -47,23 +47,48 @@ pub(crate) enum Done {
     /// The file of the nodes that joined later is written.
     Contacts,
     /// The witness that a request waits for is prepared, or cannot be.
-    Witness { register: ClusterId, result: Result<Found, ErrorReply> },
+    Witness {
+        register: ClusterId,
+        result: Result<Found, ErrorReply>,
+    },
     /// A request has its answer: a backup is written, for example, or could not be.
-    Written { id: u64, reply: Reply },
+    Written {
+        id: u64,
+        reply: Reply,
+    },
     /// A backup is read and checked, or refused.
-    Read { id: u64, input: Result<Box<Input>, ErrorReply> },
+    Read {
+        id: u64,
+        input: Result<Box<Input>, ErrorReply>,
+    },
     /// The cluster key file is read, or refused; for a request or for a signal.
-    Key { id: Option<u64>, key: Result<ClusterKey, ErrorReply> },
+    Key {
+        id: Option<u64>,
+        key: Result<ClusterKey, ErrorReply>,
+    },
     /// The connections of the addresses that are online here.
     Connections(crate::connections::Listed),
+    Syns(Vec<wolfpack_ipowner::Syn>),
+    /// An address that has moved here takes new connections, at this hardware address.
+    Admitted(std::net::IpAddr, Option<wolfpack_ipowner::Mac>),
     /// Of a change of the cluster key on all nodes.
     Keys(News),
     /// The agents of a node have ended.
-    Fenced { node: NodeId, report: FenceReport },
+    Fenced {
+        node: NodeId,
+        report: FenceReport,
+    },
     /// A disk is proven, or is not accepted.
-    Proved { id: u64, result: Result<Box<Disk>, ErrorReply>, kept: Kept },
+    Proved {
+        id: u64,
+        result: Result<Box<Disk>, ErrorReply>,
+        kept: Kept,
+    },
     /// Something to say to another node's service about a disk.
-    Tell { to: NodeId, message: ProofMessage },
+    Tell {
+        to: NodeId,
+        message: ProofMessage,
+    },
     /// A thread that helped another node has ended.
     Helped((NodeInc, u64)),
     /// Something that this node's log should have.
@@ -306,6 +331,14 @@ impl Effects {
             Done::Proved { id, result, kept } => self.proved(id, result, kept),
             Done::Tell { to, message } => {
                 self.tell_proof(to, message);
+                None
+            }
+            Done::Syns(syns) => {
+                self.on_syns(syns);
+                None
+            }
+            Done::Admitted(address, mac) => {
+                self.on_admitted(address, mac);
                 None
             }
             Done::Connections(listed) => {

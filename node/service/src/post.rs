@@ -41,6 +41,11 @@ impl<T> Post<T> {
         self.sender.as_ref().expect("there until it is dropped")
     }
 
+    /// Whether the reader has taken everything.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.sender().is_empty()
+    }
+
     /// Waits for room if need be.
     pub(crate) fn send(&self, item: T) -> Result<(), SendError<T>> {
         let sent = self.sender().send(item);

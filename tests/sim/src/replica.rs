@@ -52,6 +52,8 @@ struct World<'a> {
     dice: Dice,
     calm: bool,
     is_strict: bool,
+    /// A primary can become a standby while it runs.
+    demotes: bool,
     record: Record,
     /// Records whose requests have had no answer, and may still arrive.
     late: Vec<Record>,
@@ -97,6 +99,7 @@ pub fn run(seed: u64, rules: &Rules, overlooked: Option<Overlooked>) -> Result<(
         dice,
         calm: false,
         is_strict: seed % 3 == 2,
+        demotes: seed % 5 == 4,
         record,
         late: Vec::new(),
         nodes,
@@ -336,7 +339,12 @@ impl World<'_> {
             Step::Start => {
                 (node.server, node.can_resume) = (Server::Standby { follows: None }, false)
             }
-            Step::Stop => {
+            Step::Demote(_) if self.demotes && !fails => {
+                (node.server, node.enforced, node.proven) =
+                    (Server::Standby { follows: None }, None, None);
+                node.waiting.clear();
+            }
+            Step::Stop | Step::Demote(_) => {
                 node.can_resume = matches!(node.server, Server::Primary { .. }) && !fails;
                 (node.server, node.enforced, node.waiting) = (Server::Stopped, None, Vec::new())
             }

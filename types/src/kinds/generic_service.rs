@@ -1,19 +1,24 @@
 //! Generic Service: a systemd service, timer or socket that runs where its resource is online.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
-use super::{BuiltIn, accept, described};
+use super::{BuiltIn, DRAIN, accept, described, drain};
 use crate::equipment::Equipment;
 use crate::health::{self, Check};
 use crate::hold::Held;
 use crate::properties::{bad, measure_load};
-use crate::schema::{PropertyError, Traits, TypeSchema, required};
+use crate::schema::{PropertyError, Traits, TypeSchema, ValueKind, optional, required, typed};
+use crate::secrets::Secret;
 use crate::sole::Sole;
 
 /// Its name.
 pub const NAME: &str = "generic-service";
 /// In the run directory: has a file for each unit while that may run on this node.
 pub const PERMITS: &str = "units";
+pub(super) const PREPARE: &str = "prepare";
+/// Debian's unit closes its ports, and then waits 5 s for its slowest client.
+const NGINX_DRAIN_MS: u64 = 100;
 
 pub(super) const TYPE: BuiltIn = BuiltIn {
     held,
@@ -29,9 +34,24 @@ fn schema() -> TypeSchema {
         "The service, timer or socket of systemd, such as nginx.service. It must not be enabled at boot.",
     );
     let doc = "A systemd service that runs while the resource is online.";
-    let properties = [unit, measure_load()].into_iter().chain(health::SCHEMA).collect();
+    let drain = typed(
+        DRAIN,
+        ValueKind::Integer { min: 0, max: 3_600_000 },
+        false,
+        None,
+        "Milliseconds after which a unit that is still stopping gets SIGTERM; 0 for never. Only \
+         nginx.service has a default: 100.",
+    );
+    let prepare = optional(
+        PREPARE,
+        "A command that runs before a planned move, while the unit still serves, or 'none'. Only \
+         postgresql@ has a default: a checkpoint.",
+        None,
+    );
+    let properties =
+        [unit, measure_load()].into_iter().chain(health::SCHEMA).chain([drain, prepare]).collect();
     TypeSchema {
-        traits: Traits { secret: vec![health::CHECK.into()], ..Traits::default() },
+        traits: Traits { secret: vec![health::CHECK.into(), PREPARE.into()], ..Traits::default() },
         ..described(NAME, doc, properties)
     }
 }
@@ -42,6 +62,9 @@ pub struct ServiceProperties {
     /// With its ending.
     pub unit: String,
     pub check: Option<Check>,
+    pub drain: Option<Duration>,
+    /// A program and its arguments.
+    pub prepare: Option<(String, Vec<Secret>)>,
 }
 
 /// Makes properties into checked values.
@@ -51,7 +74,26 @@ pub struct ServiceProperties {
 pub fn read(given: &BTreeMap<String, String>) -> Result<ServiceProperties, PropertyError> {
     accept(NAME, given)?;
     let unit = unit(given.get("unit").map_or("", String::as_str))?;
-    Ok(ServiceProperties { unit, check: Check::of(given)? })
+    let drain = drain(given, if unit == "nginx.service" { NGINX_DRAIN_MS } else { 0 });
+    let line = match super::value(NAME, given, PREPARE) {
+        "" => checkpoint(&unit),
+        line => (!line.eq_ignore_ascii_case("none")).then(|| line.to_owned()),
+    };
+    let prepare = line.as_deref().map(health::command).transpose();
+    let prepare = prepare
+        .map_err(|why| bad(PREPARE, why))?
+        .map(|(program, arguments)| (program, arguments.into_iter().map(Secret::from).collect()));
+    Ok(ServiceProperties { unit, check: Check::of(given)?, drain, prepare })
+}
+
+/// The second checkpoint writes what has changed during the first.
+fn checkpoint(unit: &str) -> Option<String> {
+    let (version, name) =
+        unit.strip_prefix("postgresql@")?.strip_suffix(".service")?.split_once('-')?;
+    Some(format!(
+        "setpriv --reuid=postgres --regid=postgres --init-groups psql --cluster '{version}/{name}' \
+         -Xqw -cCHECKPOINT -cCHECKPOINT"
+    ))
 }
 
 fn held(given: &BTreeMap<String, String>) -> Held {

@@ -2,8 +2,9 @@
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
+use std::time::Duration;
 
-use super::{BuiltIn, accept, described};
+use super::{BuiltIn, DRAIN, accept, described, drain};
 use crate::equipment::Equipment;
 use crate::hold::Held;
 use crate::properties::bad;
@@ -39,6 +40,14 @@ fn schema() -> TypeSchema {
             Some("auto"),
             "'none' for a routed address, which is neither probed nor announced.",
         ),
+        typed(
+            DRAIN,
+            ValueKind::Integer { min: 0, max: 60_000 },
+            false,
+            None,
+            "Milliseconds for which open TCP connections stay with the former owner after a planned \
+             move. For a server that runs on every node.",
+        ),
     ];
     TypeSchema {
         traits: Traits { address: Some("address".into()), ..Traits::default() },
@@ -52,6 +61,7 @@ pub struct AddressProperties {
     pub ip: IpAddr,
     pub prefix: u8,
     pub network: String,
+    pub drain: Option<Duration>,
 }
 
 /// Makes properties into checked values.
@@ -61,7 +71,7 @@ pub struct AddressProperties {
 pub fn read(given: &BTreeMap<String, String>) -> Result<AddressProperties, PropertyError> {
     accept(NAME, given)?;
     let get = |name: &str| given.get(name).map_or("", String::as_str);
-    address(get("address"), get("network"))
+    Ok(AddressProperties { drain: drain(given, 0), ..address(get("address"), get("network"))? })
 }
 
 /// Whether clients use the node's own address, so that the resource only ties its group to a network.
@@ -106,7 +116,7 @@ fn address(text: &str, network: &str) -> Result<AddressProperties, PropertyError
         return Err(bad("address", format!("{ip} is not an address that a node can take over")));
     }
     ends_of_network(ip, prefix)?;
-    Ok(AddressProperties { ip, prefix, network: valid_network(network)? })
+    Ok(AddressProperties { ip, prefix, network: valid_network(network)?, drain: None })
 }
 
 /// The first address of a network is nobody's, and with IPv4 the last one.
@@ -134,8 +144,12 @@ mod tests {
     #[test]
     fn an_address_has_a_prefix_and_a_network() {
         let given = props(&[("address", "10.0.0.5/24"), ("network", "public")]);
-        let want =
-            AddressProperties { ip: [10, 0, 0, 5].into(), prefix: 24, network: "public".into() };
+        let want = AddressProperties {
+            ip: [10, 0, 0, 5].into(),
+            prefix: 24,
+            network: "public".into(),
+            drain: None,
+        };
         assert_eq!(read(&given), Ok(want));
     }
 

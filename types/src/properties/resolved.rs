@@ -25,12 +25,15 @@ pub const BALANCED_PORTS: &str = "wolfpack_balanced_ports";
 pub const MOVED: &str = "wolfpack_moved";
 /// Of a resource that steers clients: the number of the update that gave its group to this node.
 pub const OWNED_SINCE: &str = "wolfpack_owned_since";
+/// Of an address that drains: the former owner's own address on that network. The service adds it.
+pub const FORMER_OWNER: &str = "wolfpack_former_owner";
 
 /// Whether the core adds a property of this name; it is in no schema.
 #[must_use]
 pub fn is_resolved(name: &str) -> bool {
     [
         MOVED,
+        FORMER_OWNER,
         OWNED_SINCE,
         DISK_SPEC,
         DISK_ID,

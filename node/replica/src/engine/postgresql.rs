@@ -464,6 +464,13 @@ impl Engine for Postgresql<'_> {
         command
     }
 
+    /// The second checkpoint writes what has changed during the first.
+    fn before_move(&self) -> Option<Command> {
+        let mut command = self.local();
+        command.args(["-cCHECKPOINT"; 2]);
+        Some(command)
+    }
+
     /// A fast stop waits for every standby, also for one that is cut off.
     fn stop(&mut self, server: &mut Child, limit: Duration) -> Result<()> {
         // Until a server has set its handlers, it ignores the signal if its parents do.

@@ -6,6 +6,7 @@
 //! moves the group if another node is better off.
 
 mod absent;
+mod drain;
 mod watcher;
 mod way_back;
 
@@ -16,6 +17,7 @@ use std::time::Duration;
 
 use wolfpack_ipowner::announce::{Input, Output, Schedule};
 use wolfpack_ipowner::balance::spare_connections;
+use wolfpack_ipowner::drain::{keep_all, pass_back};
 use wolfpack_ipowner::{Address, IpError, Links, Mac, ProbeOutcome, WatchEvent};
 use wolfpack_os::boottime;
 use wolfpack_resource::kind::{Authority, Fault, ResourceType, Terminator};
@@ -25,7 +27,7 @@ use wolfpack_types::condition::{Concern, ConcernKind};
 use wolfpack_types::interfaces::Subnet;
 use wolfpack_types::kinds::ip_address;
 use wolfpack_types::monitor::{Obstacle, OnlineMode, ResourceSpec};
-use wolfpack_types::properties::resolved::BALANCED_PORTS;
+use wolfpack_types::properties::resolved::{BALANCED_PORTS, FORMER_OWNER};
 
 use self::absent::Absent;
 use self::watcher::Subscription;
@@ -78,6 +80,7 @@ pub(super) struct IpAddress {
     address: Address,
     /// It is neither probed, announced nor defended.
     is_routed: bool,
+    drain: Option<Duration>,
     context: Arc<Context>,
     end: Arc<End>,
     watch: Option<Subscription>,
@@ -160,6 +163,7 @@ impl IpAddress {
                 .properties
                 .get(ip_address::ANNOUNCE)
                 .is_some_and(|how| how == ip_address::NONE),
+            drain: properties.drain,
             spec,
             address,
             context,
@@ -260,6 +264,15 @@ impl IpAddress {
         owner.lease(self.address.ip(), remaining).map_err(|e| Fault::of(&e))?;
         self.watch = Some(watch);
         authority.remaining().map(drop)
+    }
+
+    /// Decides where the segments of unknown connections go.
+    fn sort_connections(&self, mode: OnlineMode) -> Result<(), IpError> {
+        let Some(span) = self.drain.filter(|_| mode != OnlineMode::Restore) else { return Ok(()) };
+        match self.spec.properties.get(FORMER_OWNER).and_then(|ip| ip.parse().ok()) {
+            Some(former) => pass_back(self.address.ip(), former, span),
+            None => keep_all(self.address.ip()),
+        }
     }
 
     fn announce_due(&mut self, now: Instant, input: Input) -> Result<(), Fault> {
@@ -407,7 +420,14 @@ impl ResourceType for IpAddress {
                 tracing::warn!(resource = self.spec.name, "open connections may be reset: {e}");
             }
         }
+        let drained = drain::take_back(self.address.ip());
+        if let Err(e) = self.sort_connections(mode) {
+            tracing::warn!(resource = self.spec.name, "open connections may be reset: {e}");
+        }
         self.take(authority)?;
+        if let Some(Err(e)) = drained.map(|mut drain| drain.end()) {
+            tracing::warn!(resource = self.spec.name, "its drain is left to expire: {e}");
+        }
         self.announce_due(boottime(), Input::Online)
     }
 
@@ -418,6 +438,11 @@ impl ResourceType for IpAddress {
         }
         self.schedule.handle(boottime(), Input::Offline);
         self.watch = None;
+        if let Some(span) = self.drain.filter(|_| !self.is_routed)
+            && let Err(e) = drain::begin(self.address.ip(), span, &self.context)
+        {
+            tracing::warn!(resource = self.spec.name, "open connections are reset: {e}");
+        }
         self.end.terminate()
     }
 

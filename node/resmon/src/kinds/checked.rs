@@ -3,10 +3,14 @@
 //!
 //! Each check is a process with the resource's mark, so a terminate ends it. Ports and URLs are asked
 //! by `wolfpack-probe`, which keeps TLS out of this program: the guard locks all of it in memory.
+//! While a server answers at once, a [`Shortcut`] saves that process.
+
+mod shortcut;
 
 use std::collections::BTreeMap;
 use std::os::fd::BorrowedFd;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use wolfpack_os::{boottime, lock};
@@ -17,6 +21,7 @@ use wolfpack_types::monitor::{OnlineMode, ResourceSpec};
 use wolfpack_types::properties::{ProcessProperties, resolved};
 use wolfpack_types::{Instant, ResourceId};
 
+use self::shortcut::Shortcut;
 use super::Context;
 use super::miss::{Miss, Warning};
 use crate::action::{Action, Keep, PATH};
@@ -32,10 +37,15 @@ const LENIENT_MAX: Duration = Duration::from_secs(19);
 const CURE: Duration = Duration::from_secs(30);
 /// A later start has another cause than the check that failed here.
 const CURE_KEPT: Duration = Duration::from_hours(2);
+/// A slow server is asked twice only at one of so many checks.
+const DETOURS: u32 = 12;
 
 /// The action that carries out a resource's check.
 pub(super) struct HealthCheck {
     action: Action,
+    shortcut: Option<Shortcut>,
+    /// So many checks do without the shortcut.
+    detours: AtomicU32,
     limit: u32,
     /// Of a lenient check: an answer is late after this time.
     late: Option<Duration>,
@@ -71,8 +81,10 @@ impl HealthCheck {
             inside: false,
             process: ProcessProperties::default(),
         };
+        let mut shortcut = None;
         match check.probe {
             Probe::Network(target) => {
+                shortcut = Shortcut::of(target.expose());
                 // Every user can read arguments, and a URL may have a password.
                 action.environment.insert("WOLFPACK_CHECK".into(), target.expose().into());
                 action.environment.extend(
@@ -90,6 +102,8 @@ impl HealthCheck {
         let has_moved = spec.properties.contains_key(resolved::MOVED);
         Self {
             action,
+            shortcut,
+            detours: AtomicU32::new(0),
             late,
             resource: spec.id,
             has_moved,
@@ -99,6 +113,19 @@ impl HealthCheck {
     }
 
     pub(super) fn run(&self) -> Result<(), Miss> {
+        let detour =
+            self.detours.try_update(Ordering::Relaxed, Ordering::Relaxed, |n| n.checked_sub(1));
+        if let Some(shortcut) = self.shortcut.as_ref().filter(|_| detour.is_err()) {
+            let miss = if self.late.is_some() { Miss::Unwell } else { Miss::Dead };
+            match shortcut.ask() {
+                Some(result) => return result.map_err(|code| miss(format!("HTTP status {code}"))),
+                None => self.detours.store(DETOURS, Ordering::Relaxed),
+            }
+        }
+        self.run_process()
+    }
+
+    fn run_process(&self) -> Result<(), Miss> {
         let (began, mut is_starved) = (boottime(), false);
         let run = |action: &Action| {
             let mut outcome =
@@ -303,6 +330,10 @@ impl ResourceType for Checked {
         let Action { program, process, .. } = &self.check.action;
         let is_probe = program.ends_with("wolfpack-probe");
         self.inner.doubt().or_else(|| launch::doubt(program, process).filter(|_| !is_probe))
+    }
+
+    fn prepare(&mut self, is_first: bool) -> Result<bool, Fault> {
+        self.inner.prepare(is_first)
     }
 
     fn can_be_held(&self) -> bool {

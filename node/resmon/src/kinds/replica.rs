@@ -198,6 +198,14 @@ impl ResourceType for Replicated {
         self.looks_alive()
     }
 
+    fn prepare(&mut self, is_first: bool) -> Result<bool, Fault> {
+        if !is_first {
+            std::thread::sleep(2 * PAUSE.0);
+        }
+        let health = self.ask(if is_first { Ask::Prepare } else { Ask::Health });
+        Ok(!health.map_err(|e| silent(&e))?.prepares)
+    }
+
     fn concerns(&self) -> Vec<Concern> {
         ConcernKind::Other.of(self.warning.text.clone().or_else(|| self.concern.clone()))
     }

@@ -7,6 +7,9 @@
 //! A timer or socket unit does its work through the service that it activates. That service's
 //! control group is recorded before it exists, and the service is stopped together with the unit.
 
+mod preparation;
+
+use std::cell::Cell;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -18,9 +21,10 @@ use wolfpack_resource::kind::{Authority, Fault, ResourceType, Terminator};
 use wolfpack_types::api::{ErrorKind, Reply, Request};
 use wolfpack_types::condition::{Concern, ConcernKind};
 use wolfpack_types::kinds::generic_service::{self, ServiceProperties};
-use wolfpack_types::monitor::{OnlineMode, ResourceSpec};
+use wolfpack_types::monitor::{OnlineMode, PREPARATION_MAX, ResourceSpec};
 use wolfpack_types::properties::outside;
 
+use self::preparation::Preparation;
 use super::Context;
 use super::checked::{self, HealthCheck};
 use super::program::End;
@@ -81,6 +85,11 @@ pub(super) struct GenericService {
     online_s: u64,
     /// systemd has not answered the last check.
     is_unchecked: bool,
+    /// As it was loaded for the last thorough look.
+    unit: Option<Unit>,
+    drain: Option<Duration>,
+    prepare: Option<Action>,
+    preparation: Option<Preparation>,
 }
 
 impl GenericService {
@@ -88,6 +97,12 @@ impl GenericService {
         let end = Arc::new(End::new(spec.id));
         let (name, main) = (properties.unit, None);
         let permits = Permits::new(&context.setup.config.run_dir);
+        let prepare = properties.prepare.map(|(program, arguments)| {
+            let arguments = Vec::from_iter(arguments.iter().map(|word| word.expose()));
+            let mut action = Action::tool(&program, &arguments, PREPARATION_MAX);
+            action.environment.extend(context.marks(&spec));
+            action
+        });
         Self {
             spec,
             name,
@@ -105,6 +120,10 @@ impl GenericService {
             job_remains: false,
             online_s: 0,
             is_unchecked: false,
+            unit: None,
+            drain: properties.drain,
+            prepare,
+            preparation: None,
         }
     }
 
@@ -338,12 +357,13 @@ impl ResourceType for GenericService {
             self.record(&service, &components)?;
         }
         self.watch_main(&state);
-        self.pin = Pin::new(&self.name);
+        (self.pin, self.unit) = (Pin::new(&self.name), Some(unit));
         authority.remaining().map(drop)
     }
 
     fn offline(&mut self, authority: &dyn Authority) -> Result<(), Fault> {
-        (self.main, self.pin) = (None, None);
+        let main = self.main.take();
+        (self.pin, self.preparation) = (None, None);
         self.permitted
             .iter()
             .try_for_each(|unit| self.permits.withdraw(unit))
@@ -352,7 +372,18 @@ impl ResourceType for GenericService {
             std::thread::sleep(span);
             if authority.cancelled() { Err("the call was terminated".into()) } else { Ok(()) }
         };
-        let state = patiently(&wait, || Unit::load(&self.name)?.stop(&wait))?;
+        let hurry_at = Cell::new(self.drain.map(|span| boottime() + span));
+        let drain = |span| {
+            if let Some((_, main)) =
+                main.as_ref().filter(|_| hurry_at.get().is_some_and(|at| boottime() >= at))
+            {
+                hurry_at.set(None);
+                // It may have ended.
+                let _ = sys::pidfd_send_signal(main.as_fd(), Signal::SIGTERM);
+            }
+            wait(span)
+        };
+        let state = patiently(&wait, || Unit::load(&self.name)?.stop(&drain))?;
         if self.health(&state).is_ok() {
             return Err("systemd has not stopped it".into());
         }
@@ -374,9 +405,22 @@ impl ResourceType for GenericService {
         self.freezable && self.end.has_cgroup()
     }
 
+    /// All properties of a unit cost systemd and the bus many times as much as one.
     fn looks_alive(&mut self) -> Result<(), Fault> {
+        let is_calm = self.main_runs() && self.interruption.is_none() && !self.is_unchecked;
+        match self.unit.as_ref().filter(|_| is_calm).map(Unit::is_active) {
+            Some(Ok(true)) => Ok(()),
+            Some(Err(_)) => {
+                self.is_unchecked = true;
+                Ok(())
+            }
+            _ => self.is_alive(),
+        }
+    }
+
+    fn is_alive(&mut self) -> Result<(), Fault> {
         let known = self.interruption.take();
-        let asked = Unit::load(&self.name).and_then(|unit| unit.state());
+        let asked = Unit::load(&self.name).and_then(|unit| self.unit.insert(unit).state());
         // A reload of systemd says nothing about the unit.
         self.is_unchecked = asked.is_err() && (self.main.is_none() || self.main_runs());
         if self.is_unchecked {
@@ -413,8 +457,11 @@ impl ResourceType for GenericService {
             .concat()
     }
 
-    fn is_alive(&mut self) -> Result<(), Fault> {
-        self.looks_alive()
+    fn prepare(&mut self, is_first: bool) -> Result<bool, Fault> {
+        if is_first {
+            self.preparation = self.prepare.clone().map(Preparation::start).transpose()?;
+        }
+        self.preparation.as_ref().map_or(Ok(true), |p| Ok(p.outcome().transpose()?.is_some()))
     }
 
     fn last_output(&self) -> Option<String> {

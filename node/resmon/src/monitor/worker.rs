@@ -23,7 +23,9 @@ use wolfpack_os::{boottime, lock};
 use wolfpack_resource::kind::{Authority, Fault, Progress, ResourceType};
 use wolfpack_types::Instant;
 use wolfpack_types::condition::Concern;
-use wolfpack_types::monitor::{CONTROL_OUTPUT, EntryPoint, MonitorEvent, OnlineMode, ResourceSpec};
+use wolfpack_types::monitor::{
+    CONTROL_OUTPUT, CONTROL_PREPARE, EntryPoint, MonitorEvent, OnlineMode, PREPARING, ResourceSpec,
+};
 use wolfpack_types::properties::MEASURE_LOAD;
 
 use super::actor::Actor;
@@ -240,6 +242,12 @@ impl Worker {
             _ if code == CONTROL_OUTPUT => {
                 self.recent_output().map(|text| output = text).map_err(Fault)
             }
+            State::On { .. } if code == CONTROL_PREPARE => self
+                .call(site, EntryPoint::ResourceControl, |kind| {
+                    output.extend((!kind.prepare(input.is_empty())?).then_some(PREPARING));
+                    Ok(())
+                })
+                .inspect_err(|why| self.remark()(true, format!("it moves unprepared: {why}"))),
             State::On { .. } => self.call(site, EntryPoint::ResourceControl, |kind| {
                 kind.control(code, input).map(|text| output = text)
             }),

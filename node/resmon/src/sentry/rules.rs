@@ -3,10 +3,10 @@
 
 use std::path::Path;
 
-use wolfpack_ipowner::{Claim, IpOwner, Ruleset, remove_orphans};
+use wolfpack_ipowner::{Claim, IpOwner, Ruleset, TABLE, remove_orphans};
 use wolfpack_types::{Guid, ResourceId};
 
-use crate::addresses::{self, TABLE};
+use crate::addresses;
 use crate::ledger::Ledger;
 
 #[derive(Default)]

@@ -1,7 +1,7 @@
 //! Keeps the lists of connections: which addresses are online here, which member has which list,
 //! and what is to be tickled when. Pure.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::IpAddr;
 use std::time::Duration;
 
@@ -23,6 +23,8 @@ const REFRESH: Duration = Duration::from_secs(300);
 /// An address that has gone offline is listed for so long. Its server may outlive it, and then
 /// cannot close the connections that were opened since the last list.
 const LINGER: Duration = Duration::from_secs(3);
+/// By then a new connection is in a list, or closed.
+const YOUNG: Duration = Duration::from_secs(3);
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Phase {
@@ -42,6 +44,8 @@ struct Own {
     /// The members that have this list.
     told: BTreeSet<NodeId>,
     former: Option<Former>,
+    /// Tickles reach the former owner for so long, so one more round follows.
+    drain: Option<Duration>,
 }
 
 impl Own {
@@ -72,7 +76,9 @@ pub(crate) struct Lists {
     own: BTreeMap<ResourceId, Own>,
     /// By sender, so that a late list of a former owner does not replace the present owner's.
     theirs: BTreeMap<(NodeId, IpAddr), (Instant, Vec<Connection>)>,
-    members: BTreeSet<NodeId>,
+    /// What each sender has reported in the last moments before its last report, oldest first.
+    young: BTreeMap<NodeId, VecDeque<(Instant, IpAddr, Connection)>>,
+    pub(super) members: BTreeSet<NodeId>,
     refreshed: Instant,
 }
 
@@ -83,7 +89,10 @@ impl Lists {
             MonitorCommand::Online { call, resource, .. } => {
                 if let Some(address) = address_of(resource) {
                     let (phase, told) = (Phase::Starting { call: *call }, BTreeSet::new());
-                    let own = Own { address, phase, listed: None, told, former: None };
+                    let drain =
+                        kinds::announced_address(resource.kind.name(), &resource.properties)
+                            .and_then(|p| p.drain);
+                    let own = Own { address, phase, listed: None, told, former: None, drain };
                     self.own.insert(resource.id, own);
                 }
             }
@@ -122,6 +131,12 @@ impl Lists {
                     }
                     address != own.address
                 });
+                for young in self.young.values_mut() {
+                    young.retain(|&(_, address, connection)| {
+                        connections.extend((address == own.address).then_some(connection));
+                        address != own.address
+                    });
+                }
                 own.reset(now, connections);
             }
             MonitorEvent::Terminated { .. } => self.own.clear(),
@@ -151,6 +166,20 @@ impl Lists {
         }
     }
 
+    /// Another node has new connections.
+    pub(super) fn opened(&mut self, now: Instant, from: NodeId, list: ConnectionList) {
+        let young = self.young.entry(from).or_default();
+        let new =
+            list.connections.into_iter().filter(|c| c.client.is_ipv4() == list.address.is_ipv4());
+        young.extend(new.map(|connection| (now, list.address, connection)));
+        let old = young.partition_point(|&(at, ..)| now.since(at) > YOUNG);
+        young.drain(..old.max(young.len().saturating_sub(CONNECTIONS_MAX)));
+    }
+
+    pub(super) fn runs(&self, address: ResourceId) -> bool {
+        self.own.get(&address).is_some_and(|own| !matches!(own.phase, Phase::Gone { .. }))
+    }
+
     /// A session with a node begins: it may be a new instance, or have missed a list.
     pub(crate) fn tell_again(&mut self, node: NodeId) {
         for own in self.own.values_mut() {
@@ -161,6 +190,7 @@ impl Lists {
     /// Time passes; these are the other members now.
     pub(super) fn tick(&mut self, now: Instant, members: BTreeSet<NodeId>) {
         self.theirs.retain(|_, (heard, _)| now.since(*heard) < KEPT);
+        self.young.retain(|_, young| young.back().is_some_and(|&(at, ..)| now.since(at) < KEPT));
         self.own.retain(
             |_, own| !matches!(own.phase, Phase::Gone { since } if now.since(since) >= LINGER),
         );
@@ -216,7 +246,7 @@ impl Lists {
             let Some(former) = own.former.take_if(|former| former.next <= now) else { continue };
             out.push((own.address, former.connections.clone()));
             let rounds = former.rounds + 1;
-            let pause = PAUSES.get(former.rounds);
+            let pause = PAUSES.iter().chain(&own.drain).nth(former.rounds);
             own.former = pause.map(|&pause| Former { next: now + pause, rounds, ..former });
         }
         out

@@ -108,3 +108,15 @@ fn lists_are_bounded_in_size_and_age() {
     lists.tick(at(0) + KEPT, BTreeSet::new());
     assert_eq!(start(&mut lists, at(0) + KEPT, Ok(())), 0);
 }
+
+#[test]
+fn the_last_new_connections_are_tickled_however_late_the_failover_is() {
+    let mut lists = Lists::default();
+    lists.opened(at(0), node(2), list(9));
+    lists.opened(at(5), node(2), list(4));
+    lists.heard(at(5), node(2), list(1));
+    lists.tick(at(100), BTreeSet::new());
+    assert_eq!(start(&mut lists, at(100), Ok(())), 4);
+    lists.opened(at(101), node(2), list(3 * CONNECTIONS_MAX));
+    assert_eq!(start(&mut lists, at(102), Ok(())), CONNECTIONS_MAX);
+}

@@ -1,0 +1,62 @@
+//! Tests of the wait before a planned move.
+
+use wolfpack_types::monitor::{PREPARATION_MAX, PREPARING};
+use wolfpack_types::objects::{Resource, ResourceType};
+
+use super::*;
+
+fn serving() -> Rig {
+    let (kind, mut db) = (ResourceType::parse("generic-service").unwrap(), cluster(2));
+    apply(&mut db, Update::CreateGroup(group(1, "web")));
+    let properties = BTreeMap::from([("unit".into(), "postgresql@15-main".into())]);
+    apply(
+        &mut db,
+        Update::CreateResource(Resource {
+            kind,
+            properties,
+            wanted: Wanted::Online,
+            ..resource(1, "db", &[])
+        }),
+    );
+    apply(&mut db, want(Wanted::Online));
+    let mut rig = Rig::new(db);
+    let changes = assign(&mut rig.db, 1, me(), Cause::Administrator);
+    rig.feed(ResourceInput::Database(&changes));
+    rig.done(1, Ok(()));
+    rig.apply_proposals();
+    rig
+}
+
+fn answer(rig: &mut Rig, outcome: Result<String, String>) -> Vec<String> {
+    let request = rig.calls[&rid(1)];
+    rig.feed(ResourceInput::Monitor(&MonitorEvent::Controlled { request, outcome }))
+}
+
+#[test]
+fn a_group_serves_until_it_is_prepared_or_anything_goes_wrong() {
+    let ends: [fn(&mut Rig) -> Vec<String>; 6] = [
+        |rig| answer(rig, Ok(String::new())),
+        |rig| answer(rig, Err("its type has no control codes".into())),
+        |rig| rig.pass(30_000),
+        |rig| rig.failed(1),
+        |rig| rig.update(want(Wanted::Offline)),
+        |rig| rig.feed(ResourceInput::Leave),
+    ];
+    for end in ends {
+        let mut rig = serving();
+        assert_eq!(rig.update(go(2)), ["prepare db"]);
+        assert_eq!(answer(&mut rig, Ok(PREPARING.into())), ["prepare db"]);
+        assert_eq!(rig.manager.next_deadline(), Some(rig.now + PREPARATION_MAX));
+        let out = end(&mut rig);
+        assert!(["offline db", "terminate db"].contains(&&*out[0]), "{out:?}");
+        assert!(rig.done(1, Ok(())).contains(&"release web".into()));
+    }
+}
+
+#[test]
+fn a_failover_is_not_prepared() {
+    let cause = Cause::ResourceFailed { resource: "db".into() };
+    let update =
+        Update::MoveGroup { group: gid(1), to: node(2), cause, decision: Default::default() };
+    assert_eq!(serving().update(update)[0], "offline db");
+}

@@ -1,0 +1,94 @@
+//! Lets open TCP connections finish on the former owner of an address.
+//!
+//! The new owner alone answers ARP and SYNs, and passes the segments of connections that it does not
+//! have to the former owner. There the address is on loopback, and the filter admits only TCP without SYN.
+
+use std::net::IpAddr;
+use std::time::Duration;
+
+use crate::filter::{Filter, NFT, run_nft};
+use crate::route::{Assigned, Route};
+use crate::{IpError, TABLE, connections};
+
+const LOOPBACK: u32 = 1;
+
+/// The former owner's side. Without renewals the kernel ends it.
+#[derive(Debug)]
+pub struct Drain {
+    ip: IpAddr,
+    filter: Filter,
+    route: Route,
+}
+
+impl Drain {
+    /// # Errors
+    /// No permission.
+    pub fn new(ip: IpAddr) -> Result<Self, IpError> {
+        Ok(Self { ip, filter: Filter::open(TABLE)?, route: Route::open()? })
+    }
+
+    /// Begins or prolongs the drain.
+    ///
+    /// # Errors
+    /// The filter would not keep this node from answering ARP.
+    pub fn renew(&mut self, valid: Duration) -> Result<(), IpError> {
+        self.filter.drain(self.ip, Some(valid))?;
+        self.route.add(self.ip, if self.ip.is_ipv4() { 32 } else { 128 }, LOOPBACK, valid)
+    }
+
+    /// # Errors
+    /// The kernel refuses.
+    pub fn end(&mut self) -> Result<(), IpError> {
+        if let Some(found) =
+            self.route.addresses()?.iter().find(|a| a.ip == self.ip && is_draining(a))
+        {
+            self.route.remove(found)?;
+        }
+        self.filter.drain(self.ip, None)
+    }
+}
+
+/// An administrator's address on loopback has no lifetime.
+pub(crate) const fn is_draining(address: &Assigned) -> bool {
+    address.interface == LOOPBACK && address.valid != u32::MAX
+}
+
+/// The new owner's side, before it adds the address. It ends by itself after `span`.
+///
+/// # Errors
+/// `nft` refuses.
+pub fn pass_back(address: IpAddr, former: IpAddr, span: Duration) -> Result<(), IpError> {
+    let (ip, kind) = if address.is_ipv4() { ("ip", "ipv4_addr") } else { ("ip6", "ipv6_addr") };
+    let (table, ms) = (table(address), span.as_millis());
+    let flow = format!("{ip} saddr . tcp sport . tcp dport");
+    // The address may come back while this node still drains it.
+    let own = connections(&[address].into())?.into_values().flatten().map(|c| {
+        format!("add element {table} own {{ {} . {} . {} }}\n", c.client, c.client_port, c.port)
+    });
+    // A full set ends the drain, or new connections would be taken for the former owner's.
+    let script = format!(
+        "add table {table}\ndelete table {table}\ntable {table} {{
+set draining {{ type {kind}; flags dynamic, timeout; elements = {{ {address} timeout {ms}ms }}; }}
+set own {{ type {kind} . inet_service . inet_service; flags dynamic, timeout; timeout 70s; size 1000000; }}
+chain sort {{ tcp flags & syn == syn add @own {{ {flow} }} accept
+tcp flags & syn == syn delete @draining {{ {ip} daddr }} accept
+{flow} != @own dup to {former} drop; }}
+chain arriving {{ type filter hook prerouting priority -280; {ip} daddr @draining iif != lo fib daddr type local goto sort; }}
+}}\n{}",
+        own.collect::<String>()
+    );
+    run_nft(&NFT, &script)
+}
+
+/// Removes the rules of [`pass_back`].
+///
+/// # Errors
+/// `nft` refuses.
+pub fn keep_all(address: IpAddr) -> Result<(), IpError> {
+    run_nft(&NFT, &format!("add table {0}\ndelete table {0}\n", table(address)))
+}
+
+fn table(address: IpAddr) -> String {
+    let family = if address.is_ipv4() { "ip" } else { "ip6" };
+    format!("{family} wolfpack_drain_{}", address.to_string().replace([':', '.'], "_"))
+}

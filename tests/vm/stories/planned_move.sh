@@ -1,0 +1,54 @@
+#!/bin/bash
+# Group 'web' moves between a and b. The clients are on c.
+
+publish() { truncate -s 100M /var/www/html/large; }
+create_role() { wolfpack role create nginx web --address 10.77.0.50/24; }
+move() { wolfpack group move web --to "$1" --wait; sleep 1; }
+there_and_back() { move b; move a; }
+has_address() { ip address | grep -qF 10.77.0.50/; }
+nothing_has_failed() { wolfpack log | fails grep "resource .* is failed"; }
+
+create_everywhere() {
+    wolfpack group create servers --every a,b
+    wolfpack resource create nginx --group servers --type generic-service --set unit=nginx
+    wolfpack group online servers --wait
+    wolfpack group create web --preferred a,b
+    wolfpack group set web --needs servers
+    wolfpack resource create address --group web --type ip-address --set address=10.77.0.50/24 --set drain_ms=60000
+    wolfpack group online web --wait
+}
+
+# They note the exit statuses of curl.
+begin_clients() {
+    systemd-run -q sh -c 'curl -so /dev/null --limit-rate 5M http://10.77.0.50/large; echo $? > /run/download'
+    systemd-run -q -u asker sh -c 'while sleep 0.01; do curl -so /dev/null http://10.77.0.50/; echo $?; done > /run/asked'
+    eventually test -s /run/asked
+}
+
+none_was_refused() {
+    sort /run/asked | uniq -c | says ' 0$'
+    fails grep -x 7 /run/asked
+}
+
+all_have_succeeded() {
+    eventually test -s /run/download
+    fails grep -vx 0 /run/asked /run/download
+}
+
+disable_database() { echo manual > /etc/postgresql/17/main/start.conf; systemctl daemon-reload; }
+
+a_checkpoint_comes_first() {
+    wolfpack group create web --preferred a,b
+    wolfpack resource create db --group web --type generic-service --set unit=postgresql@17-main
+    wolfpack group online web --wait
+    move b
+    tr -d '\n' < /var/log/postgresql/postgresql-17-main.log | says 'starting: immediate force wait.*fast shutdown request'
+}
+
+a_failed_preparation_only_warns() {
+    wolfpack resource set db --set "prepare=sh -c 'sleep 1; ls /absent'"
+    move a
+    move b
+    wolfpack log | says 'it moves unprepared: .*No such file'
+    nothing_has_failed
+}

@@ -1,0 +1,55 @@
+//! What clients notice of a planned move. The story is in `stories/`.
+
+use anyhow::Result;
+use wolfpack_vmlab::guide::tell;
+use wolfpack_vmlab::scenario::with_cluster;
+use wolfpack_vmlab::{Debian, roles};
+
+fn play(name: &str, steps: &[(&str, &str)]) -> Result<()> {
+    with_cluster(name, roles::containers(Debian::Thirteen), |cluster| {
+        cluster.make_with_witness()?;
+        tell(cluster, "planned_move", steps)
+    })
+}
+
+#[test]
+fn no_new_connection_is_refused_also_after_a_restart_of_the_bus() -> Result<()> {
+    play(
+        "deferred",
+        &[
+            ("a b", "publish"),
+            ("a", "create_role"),
+            ("c", "begin_clients"),
+            ("a", "there_and_back"),
+            ("a b", "systemctl restart dbus"),
+            ("a", "there_and_back; nothing_has_failed"),
+            ("c", "none_was_refused"),
+        ],
+    )
+}
+
+#[test]
+fn a_download_outlasts_the_moves_of_an_address_that_drains() -> Result<()> {
+    play(
+        "drained",
+        &[
+            ("a b", "publish"),
+            ("a", "create_everywhere"),
+            ("c", "begin_clients"),
+            ("a", "there_and_back; move b"),
+            ("c", "all_have_succeeded"),
+            ("a", "eventually fails has_address"),
+        ],
+    )
+}
+
+#[test]
+fn a_database_is_prepared_while_it_serves() -> Result<()> {
+    play(
+        "prepared",
+        &[
+            ("a b", "disable_database"),
+            ("a", "a_checkpoint_comes_first; a_failed_preparation_only_warns"),
+        ],
+    )
+}
