@@ -167,6 +167,20 @@ fn stores_open_whole_and_programs_are_answered(release: &str) {
     let dir = tempfile::tempdir().unwrap();
     let Some(mut lab) = stored_cluster(release, dir.path()) else { return };
     same_configuration(&lab, dir.path());
+    // Its recorded status has the nodes' APIs, whose stored reports lapse unless they run.
+    let _apis = (release == THIRD).then(|| {
+        let apis = NODES.map(|node| wolfpack_lab::api::Api::start(&lab, node).unwrap());
+        let listen = || {
+            let nodes = ask(&lab, &["status"])[0]["api"]["nodes"].clone();
+            NODES
+                .iter()
+                .all(|node| nodes[node] == "")
+                .then_some(())
+                .ok_or_else(|| nodes.to_string())
+        };
+        wolfpack_lab::clock::wait_for("both APIs", wolfpack_lab::lab::PATIENCE, listen).unwrap();
+        apis
+    });
     answers_are_still_there(&lab, release, dir.path());
 
     // The text that it exported, and its command line, work with today's service.
