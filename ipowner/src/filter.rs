@@ -415,8 +415,8 @@ arp saddr ip . oifname != @homes drop
 ///
 /// Connections of the node to itself have the address as sender too, and end at `output`.
 ///
-/// There is no set for it, so that programs which write elements get on with tables of the first
-/// version, which know these chains as little as their processes do.
+/// The lease's rules here have no set of their own, so that programs which write its elements get on with
+/// tables of the first version. Those of planned moves come first.
 fn early(table: &str) -> String {
     let rules = [("ip", ""), ("ip6", "6")].map(|(family, six)| {
         let shut = format!("{family} daddr @owned{six} {family} daddr != @leased{six}");
