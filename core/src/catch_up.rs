@@ -6,8 +6,8 @@
 //! transferred state and changes nothing else: its record (promise, accepted view) stays as it is.
 //! This is safe because a transfer contains only *committed* updates and reaches at least as far as
 //! the receiver's own log (checked at its start and again at its end). So it includes every
-//! committed update that the receiver held as a replica of any view. See
-//! `docs/internals/database.md`.
+//! committed update that the receiver held as a replica of any view, except those that a forced
+//! quorum has lost. See `docs/internals/database.md`.
 //!
 //! ```text
 //!  sender  --Begin--> --Rows 1..n--> --End--> --Entries ...-->   receiver
@@ -260,7 +260,8 @@ impl Core {
         self.membership.installed.is_none()
             && self.membership.incoming.is_none()
             && self.membership.attempt.is_none()
-            && seq >= self.database.seq()
+            // A forced quorum may have lost the last updates of this database (P9).
+            && (seq >= self.database.seq() || later && ballot.force > self.committed().0.force)
             && (later || seq >= self.log.last().1)
             && self.membership.record.accepted.as_ref().map(|v| v.ballot)
                 == self.membership.queued.accepted.as_ref().map(|v| v.ballot)

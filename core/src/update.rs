@@ -467,7 +467,8 @@ impl Core {
     /// Applies everything up to `commit` that is in the log, and says so to the leader.
     pub(crate) fn commit_to(&mut self, now: Instant, commit: Seq) {
         let (mut changes, mut objects) = (Vec::new(), Vec::new());
-        while self.database.seq() < commit {
+        // Until a snapshot is durable, the log already continues that snapshot and not this database.
+        while self.database.seq() < commit && self.membership.incoming.is_none() {
             let Some(entry) = self.log.get(self.database.seq().next()) else { break };
             let cause = entry.cause;
             let mirrors = self.database.mirrors_changed_by(&entry.update);

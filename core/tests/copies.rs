@@ -1,4 +1,4 @@
-//! A large database on its way to a node that comes back.
+//! A database on its way to a node that comes back.
 
 #[expect(dead_code, reason = "each test binary uses a part of the rig")]
 mod rig;
@@ -62,4 +62,57 @@ fn a_node_with_updates_that_never_were_committed_comes_back_to_a_quiet_cluster()
     start(&mut rig, 3);
     rig.until(LONG, "node3 is back", |r| [2, 3, 4, 5].iter().all(|&i| members(r, i) == 4));
     assert_eq!(rig.see(3).digest, rig.see(2).digest);
+}
+
+/// The two others commit `lost` updates without the survivor, which forces a quorum and commits `since`.
+fn return_after_a_force(survivor: u8, (lost, since): (u8, u8), is_large: bool, restarts: bool) {
+    let case = format!("{:?}", (survivor, lost, since, is_large, restarts));
+    let boot = |rig: &mut Rig, i| if is_large { start(rig, i) } else { rig.start(i) };
+    let done = |rig: &mut Rig, i, request| {
+        assert!(matches!(rig.ask(i, request), Reply::Done { .. }), "{case}")
+    };
+    let (mut rig, others) = (Rig::new(3), [2, 4 - survivor]);
+    rig.run(Duration::from_millis(500));
+    rig.create(1);
+    rig.until(LONG, "all are members", |r| (1..=3).all(|i| members(r, i) == 3));
+    rig.run(Duration::from_secs(3));
+    rig.power_cut(survivor);
+    rig.until(LONG, "two go on", |r| members(r, 2) == 2);
+    (0..lost).for_each(|i| done(&mut rig, 2, group(format!("lost{i}"))));
+    for i in others {
+        rig.power_cut(i);
+    }
+    boot(&mut rig, survivor);
+    rig.run(Duration::from_secs(6));
+    done(
+        &mut rig,
+        survivor,
+        Request::QuorumForce { dead: others.map(|i| format!("node{i}")).into() },
+    );
+    (0..since).for_each(|i| done(&mut rig, survivor, group(format!("kept{i}"))));
+    // Then a returning node can be the coordinator.
+    if restarts {
+        rig.power_cut(survivor);
+        boot(&mut rig, survivor);
+    }
+    for i in others {
+        boot(&mut rig, i);
+    }
+    rig.until(LONG, &case, |r| (1..=3).all(|i| members(r, i) == 3));
+    rig.run(Duration::from_millis(300));
+    assert_eq!(others.map(|i| rig.see(i).digest), [rig.see(survivor).digest; 2], "{case}");
+    done(&mut rig, 2, group("lost0".into()));
+    assert_eq!(matches!(rig.ask(2, group("kept0".into())), Reply::Error(_)), since > 0, "{case}");
+}
+
+#[test]
+fn returning_nodes_give_up_the_updates_that_a_force_has_lost() {
+    for survivor in [1, 3] {
+        for updates in [(0, 0), (3, 0), (3, 3), (3, 20), (20, 3)] {
+            for (is_large, restarts) in [(false, false), (false, true), (true, false), (true, true)]
+            {
+                return_after_a_force(survivor, updates, is_large, restarts);
+            }
+        }
+    }
 }

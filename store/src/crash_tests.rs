@@ -338,6 +338,18 @@ fn a_copy_takes_the_place_of_updates_that_never_were_committed() {
 }
 
 #[test]
+fn a_forced_quorum_takes_back_applied_updates() {
+    let ballot = Ballot { force: wolfpack_types::Force { count: 1, random: 7 }, ..ballot(4) };
+    torture(&|_| {
+        [CopyStep::Begin, CopyStep::End { ballot, seq: Seq(1) }].map(Persist::Copy).to_vec()
+    });
+    torture(&|r| {
+        let (record, snapshot) = (with_view(r, 3), Some(snapshot(1)));
+        vec![Persist::Accept { record, after: Seq(1), snapshot, entries: Vec::new() }]
+    });
+}
+
+#[test]
 fn the_first_start_can_crash_anywhere() {
     for fatal in 0..8 {
         for tear in [Tear::Head(0), Tear::Head(33), Tear::Tail(0), Tear::Tail(40)] {

@@ -393,7 +393,8 @@ impl Store {
             CopyStep::Rows { rows } => self.database.copy_rows(false, &rows),
             CopyStep::End { ballot, seq } => {
                 // The log may end later: whether that was ever committed is the core's to know.
-                if seq < self.applied.0 {
+                // Only a forced quorum takes back what was applied.
+                if seq < self.applied.0 && ballot.force <= self.applied.1.force {
                     return Err(StoreError::Misfit(format!(
                         "a copy of update {seq} for a database of update {}",
                         self.applied.0

@@ -60,6 +60,8 @@ pub enum Rule {
     Lease,
     /// Views of two different forces never merge (P9).
     ForcesApart,
+    /// A node that missed a forced quorum gives up the updates that the force has lost (P9).
+    ForceReplaces,
     /// Votes change only when no lease outside the view can be alive (P5).
     OutsideWait,
     /// An evicted node stays out and has no votes (P5).
@@ -234,7 +236,7 @@ pub enum Rule {
 
 impl Rule {
     /// All of them, for the simulator's table of mutants.
-    pub const EVERY: [Self; 109] = [
+    pub const EVERY: [Self; 110] = [
         Self::Mask,
         Self::MaskBeforePromise,
         Self::Drift,
@@ -260,6 +262,7 @@ impl Rule {
         Self::OwnerWait,
         Self::Lease,
         Self::ForcesApart,
+        Self::ForceReplaces,
         Self::OutsideWait,
         Self::Eviction,
         Self::ShareHasNoLog,

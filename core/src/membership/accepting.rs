@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use wolfpack_types::membership::{Stage, WitnessKind};
 use wolfpack_types::objects::Node;
-use wolfpack_types::peer::{Accept, PeerMessage};
+use wolfpack_types::peer::{Accept, PeerMessage, Promise};
 use wolfpack_types::register::RegisterCommand;
 use wolfpack_types::store::Snapshot;
 use wolfpack_types::update::{LogEntry, Update};
@@ -34,7 +34,34 @@ impl Baseline {
     }
 }
 
+/// Whether a log that ends at `end` certainly has the updates that were committed up to `at`. Only
+/// a forced quorum loses such updates (P9).
+fn has_committed(end: (Ballot, Seq), at: (Ballot, Seq)) -> bool {
+    at.1 == Seq(0) || at.0.force == end.0.force && at.0 <= end.0 && at.1 <= end.1
+}
+
 impl Core {
+    /// Whether the promiser was absent from a forced quorum from which `ballot` descends.
+    fn missed_force(&self, promise: &Promise, ballot: Ballot) -> bool {
+        let differs = promise.accepted.as_ref().is_some_and(|v| v.ballot.force != ballot.force);
+        promise.fresh && differs && self.config.rules.holds(Rule::ForceReplaces)
+    }
+
+    /// Whether this coordinator's database may have updates that the chosen log lacks.
+    fn doubts_own_database(&self) -> bool {
+        let (promises, choice) = self.membership.attempt().chosen();
+        let own = promises.by.get(&self.config.me.node).zip(choice.base.as_ref());
+        let is_in = |source: &Promise| has_committed(source.last, self.committed());
+        own.is_some_and(|(own, base)| self.missed_force(own, base.ballot))
+            && !matches!(choice.source, Source::Node(n) if promises.by.get(&n).is_some_and(is_in))
+    }
+
+    /// The position of the database in the log.
+    pub(crate) fn committed(&self) -> (Ballot, Seq) {
+        let seq = self.database.seq();
+        (self.log.ballot_at(seq).unwrap_or(Ballot::ZERO), seq)
+    }
+
     /// Fetches the log that the new view starts with, once all have promised and the choice is
     /// made.
     pub(super) fn chosen(&mut self, now: Instant, choice: Choice) {
@@ -63,7 +90,9 @@ impl Core {
                 self.continue_from(now, Baseline { snapshot: None, start, entries });
             }
             Source::Node(node) => {
-                self.send(node, PeerMessage::FetchLog { ballot, after: start });
+                // No log reaches that far, so the answer is the whole database.
+                let after = if self.doubts_own_database() { Seq(u64::MAX) } else { start };
+                self.send(node, PeerMessage::FetchLog { ballot, after });
             }
             Source::Register(slot) => {
                 let id = self.witness_id();
@@ -80,11 +109,13 @@ impl Core {
 
     /// Sends this node's log to the coordinator that it has promised.
     pub(crate) fn on_fetch_log(&mut self, now: Instant, from: NodeInc, ballot: Ballot, after: Seq) {
+        let bytes = self.database.row_bytes();
+        let takes_copy = after <= self.database.seq() || bytes > ALONG_BYTES_MAX;
         let (snapshot, entries) = match self.log.after(after) {
             Some(entries) => (None, entries),
             // Too large for one message: send the database separately. The next attempt fetches the
             // rest.
-            None if self.copies.go_ahead(self.database.row_bytes()) => {
+            None if self.copies.go_ahead(bytes) && takes_copy => {
                 return self.send_copy(now, from.node);
             }
             None => {
@@ -133,7 +164,7 @@ impl Core {
     ) {
         let own = self.database.seq();
         // A snapshot that is not newer than the local database is not needed.
-        let snapshot = snapshot.filter(|s| s.seq > own);
+        let snapshot = snapshot.filter(|s| s.seq > own || self.doubts_own_database());
         let start = snapshot.as_ref().map_or(own, |s| s.seq);
         if snapshot.is_none() {
             entries.retain(|e| e.seq > own);
@@ -255,14 +286,11 @@ impl Core {
         (ack, bounds): (&BTreeMap<NodeId, Instant>, &BTreeMap<NodeId, Instant>),
     ) {
         let cause = self.events.causes.regroup_cause();
-        // A log that ends with the baseline's last entry is identical to it, although the node may
-        // have committed less of it.
-        let end = baseline.entries.last().map(|e| (e.ballot, e.seq));
-        let has = |n: NodeId| match promises.by.get(&n) {
-            Some(p) if Some(p.last) == end => p.last.1,
-            Some(p) => p.commit_seq,
-            None => Seq(0),
-        };
+        let base =
+            self.membership.attempt_mut().accepts_mut().choice.base.as_ref().map(|v| v.ballot);
+        let has = BTreeMap::from_iter(view.members.keys().map(|&n| {
+            (n, promises.by.get(&n).map_or(Some(Seq(0)), |p| self.shared_with(p, baseline, base)))
+        }));
         // A large database is sent ahead of the `Accept`, not within it.
         let large = self.copies.go_ahead(self.database.row_bytes()) && baseline.snapshot.is_none();
         let lacks = |seq| seq < baseline.start && !self.log.reaches(seq);
@@ -272,7 +300,11 @@ impl Core {
             let last = promises.by.get(n).map_or(Seq(0), |p| p.last.1);
             last <= self.database.seq() || self.database.row_bytes() > ALONG_BYTES_MAX
         };
-        let far = view.members.keys().copied().find(|n| large && lacks(has(*n)) && takes_copy(n));
+        let far = view
+            .members
+            .keys()
+            .copied()
+            .find(|n| large && has[n].is_none_or(lacks) && takes_copy(n));
         if let Some(node) = far {
             let name = self.name(node).to_owned();
             self.send_copy(now, node);
@@ -295,7 +327,7 @@ impl Core {
             self.register_now(now, RegisterCommand::Accept { id, view, snapshot, entries });
         }
         for &node in view.members.keys() {
-            let (after, snapshot, entries) = self.log_for(baseline, has(node));
+            let (after, snapshot, entries) = self.log_for(baseline, has[&node]);
             let accept = Accept {
                 view: view.clone(),
                 after,
@@ -309,10 +341,38 @@ impl Core {
         }
     }
 
+    /// How far the promiser's log is known to be the baseline. `None` if its database is in doubt.
+    fn shared_with(
+        &self,
+        promise: &Promise,
+        baseline: &Baseline,
+        base: Option<Ballot>,
+    ) -> Option<Seq> {
+        let end = baseline.entries.last().map(|e| (e.ballot, e.seq));
+        // A log that ends with the baseline's last entry is identical to it, although the node may
+        // have committed less of it.
+        if Some(promise.last) == end {
+            return Some(promise.last.1);
+        }
+        let start = baseline.snapshot.as_ref().map_or(self.committed(), |s| (s.ballot, s.seq));
+        let (ballot, last) = promise.last;
+        let is_own = baseline.snapshot.is_none()
+            && (promise.who == self.config.me
+                || last <= baseline.start && self.log.ballot_at(last) == Some(ballot));
+        let is_sure = base.is_none_or(|base| !self.missed_force(promise, base))
+            || is_own
+            || has_committed(end.unwrap_or(start), (ballot, promise.commit_seq));
+        is_sure.then_some(promise.commit_seq)
+    }
+
     /// The part of the baseline that a member lacks if it has the log up to `has`.
-    fn log_for(&self, baseline: &Baseline, has: Seq) -> (Seq, Option<Snapshot>, Vec<LogEntry>) {
+    fn log_for(
+        &self,
+        baseline: &Baseline,
+        has: Option<Seq>,
+    ) -> (Seq, Option<Snapshot>, Vec<LogEntry>) {
         let from = |seq| baseline.entries.iter().filter(|e| e.seq > seq).cloned().collect();
-        if has >= baseline.start {
+        if let Some(has) = has.filter(|&has| has >= baseline.start) {
             return (has, None, from(has));
         }
         if let Some(snapshot) = &baseline.snapshot {
@@ -320,8 +380,8 @@ impl Core {
         }
         // The baseline starts at the local database, but the local log may still have older
         // entries.
-        match self.log.after(has) {
-            Some(mut entries) => {
+        match has.and_then(|has| Some((has, self.log.after(has)?))) {
+            Some((has, mut entries)) => {
                 entries.retain(|e| e.seq <= baseline.start);
                 entries.extend(baseline.entries.iter().cloned());
                 (has, None, entries)

@@ -160,7 +160,9 @@ impl Core {
             return;
         }
         self.events.causes.regroup_because(accept.cause);
-        let Some(accept_log) = self.usable_log(accept.after, accept.snapshot, accept.entries)
+        let is_forced = view.ballot.force != newest.force && self.membership.installed.is_none();
+        let Some(accept_log) =
+            self.usable_log(accept.after, accept.snapshot, accept.entries, is_forced)
         else {
             return;
         };
@@ -194,17 +196,25 @@ impl Core {
     }
 
     /// The part of a view's initial log that is new to this node. Entries that are committed here
-    /// are already in that log and are kept. Returns `None` if the log does not continue this
-    /// node's, which cannot happen with a coordinator that has this node's promise.
+    /// are already in that log and are kept, unless a forced quorum has lost them (P9). Returns
+    /// `None` if the log does not continue this node's, which cannot happen with a coordinator that
+    /// has this node's promise.
     fn usable_log(
         &self,
         after: Seq,
         snapshot: Option<Snapshot>,
         mut entries: Vec<LogEntry>,
+        is_forced: bool,
     ) -> Option<(Seq, Option<Snapshot>, Vec<LogEntry>)> {
         let start = snapshot.as_ref().map_or(after, |s| s.seq);
         if !entries.iter().zip(start.0 + 1..).all(|(e, seq)| e.seq.0 == seq) {
             return None;
+        }
+        let own = self.committed();
+        let lacks_own = snapshot.as_ref().is_some_and(|s| (s.ballot, s.seq) != own)
+            && entries.iter().all(|e| (e.ballot, e.seq) != own);
+        if is_forced && lacks_own {
+            return Some((start, snapshot, entries));
         }
         let end = entries.last().map_or(start, |e| e.seq);
         let committed = self.database.seq();

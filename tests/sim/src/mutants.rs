@@ -96,6 +96,11 @@ pub fn table() -> Vec<Mutant> {
         ("RegisterStale", Rule::GrantEnds, Found::Scene("register-grant-stale")),
         ("SkipAny", Rule::DropTermWhenKnown, Found::Scene("unknown-view")),
         ("ForceMerge", Rule::ForcesApart, Found::Scene("forced-twice")),
+        (
+            "ForceKeepsLost",
+            Rule::ForceReplaces,
+            Found::Seeds(18_014_399_279_490_748..18_014_399_279_490_749),
+        ),
         ("NoOutsideWait", Rule::OutsideWait, Found::Scene("change-before-the-wait")),
         ("EvictedReturns", Rule::Eviction, Found::Scene("evicted-node")),
         ("ShareDecides", Rule::ShareHasNoLog, Found::Seeds(0..40)),

@@ -213,4 +213,6 @@ pub const SEEDS: &[(u64, &str)] = &[
         18_014_398_509_482_928,
         "P10.35: the same regroup gave the lead to a node that had just started",
     ),
+    (18_014_399_279_490_748, "P10.14: a returning node kept updates that a forced quorum had lost"),
+    (18_014_399_279_496_546, "P10.14: the same"),
 ];

@@ -198,7 +198,7 @@ impl Store {
             Persist::Copy(CopyStep::Begin) => self.copy.clear(),
             Persist::Copy(CopyStep::Rows { rows }) => self.copy.extend(rows.iter().cloned()),
             Persist::Copy(CopyStep::End { ballot, seq }) => {
-                if *seq < self.current.seq {
+                if *seq < self.current.seq && ballot.force <= self.current.ballot.force {
                     return Err(format!("a copy at {seq} replaces update {}", self.current.seq));
                 }
                 let rows = std::mem::take(&mut self.copy);
