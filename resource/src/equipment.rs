@@ -1,7 +1,9 @@
 //! Checks whether this machine has the equipment that a resource needs. It only inspects files:
 //! nothing is started, loaded or queried.
 
-use std::ffi::OsStr;
+use std::cell::OnceCell;
+use std::collections::HashMap;
+use std::ffi::{OsStr, OsString};
 use std::fs::{self, File};
 use std::io::{ErrorKind, Read};
 use std::os::unix::ffi::OsStrExt;
@@ -28,6 +30,18 @@ const UNITS: &str = "/etc/systemd/system:/run/systemd/system:/usr/local/lib/syst
 /// not, nor without `config` what that would say.
 #[must_use]
 pub fn lack(equipment: &Equipment, config: Option<&Config>) -> Option<String> {
+    lack_in(&Survey::default(), equipment, config)
+}
+
+/// What one look at many things reads only once.
+#[derive(Debug, Default)]
+pub struct Survey {
+    flaws_of_units: OnceCell<HashMap<OsString, String>>,
+}
+
+/// [`lack`], for one of many things.
+#[must_use]
+pub fn lack_in(survey: &Survey, equipment: &Equipment, config: Option<&Config>) -> Option<String> {
     if is_missing(equipment, config) {
         return Some(equipment.to_string());
     }
@@ -39,7 +53,11 @@ pub fn lack(equipment: &Equipment, config: Option<&Config>) -> Option<String> {
         Equipment::Agent(name) => {
             flaw_of_program(&Path::new(OCF_ROOT).join("resource.d").join(name))
         }
-        Equipment::Unit(name) => flaw_of_unit(Path::new("/"), name),
+        Equipment::Unit(name) => survey
+            .flaws_of_units
+            .get_or_init(|| flaws_of_units(Path::new("/")))
+            .get(OsStr::new(name))
+            .cloned(),
         _ => None,
     };
     Some(format!("a usable {equipment} ({:.250})", flaw?))
@@ -94,19 +112,27 @@ fn lacks_unit(directories: &str, name: &str) -> bool {
 }
 
 /// The links that `systemctl enable`, `systemctl mask` and generators make.
-fn flaw_of_unit(root: &Path, name: &str) -> Option<String> {
+fn flaws_of_units(root: &Path) -> HashMap<OsString, String> {
     let local = UNITS.split(':').filter(|dir| dir.starts_with("/etc") || dir.starts_with("/run"));
-    local.map(|dir| root.join(&dir[1..])).find_map(|dir| {
-        if fs::read_link(dir.join(name)).is_ok_and(|to| to == Path::new("/dev/null")) {
-            return Some("it is masked".into());
+    let entries = |dir: &Path| fs::read_dir(dir).into_iter().flatten().flatten();
+    let is_link = |entry: &fs::DirEntry| entry.file_type().is_ok_and(|kind| kind.is_symlink());
+    let mut flaws = HashMap::new();
+    for entry in local.flat_map(|dir| entries(&root.join(&dir[1..]))) {
+        let path = entry.path();
+        if path.extension().is_some_and(|e| e == "wants" || e == "requires") {
+            let by = path.file_stem().unwrap_or_default().display();
+            for link in entries(&path).filter(is_link) {
+                flaws
+                    .entry(link.file_name())
+                    .or_insert_with(|| format!("it is enabled, so {by} starts it at boot"));
+            }
+        } else if is_link(&entry)
+            && fs::read_link(path).is_ok_and(|to| to == Path::new("/dev/null"))
+        {
+            flaws.insert(entry.file_name(), "it is masked".into());
         }
-        let mut below = fs::read_dir(dir).ok()?.flatten().map(|entry| entry.path());
-        let wants = below.find(|path| {
-            path.extension().is_some_and(|e| e == "wants" || e == "requires")
-                && path.join(name).is_symlink()
-        })?;
-        Some(format!("it is enabled, so {} starts it at boot", wants.file_stem()?.display()))
-    })
+    }
+    flaws
 }
 
 /// The cluster service loads no modules of the name service, so it cannot judge users of a directory service.
@@ -192,7 +218,7 @@ mod tests {
         link("etc/systemd/system/masked.service", "/dev/null");
         link("etc/systemd/system/multi-user.target.wants/web.service", "/none");
         link("run/systemd/generator/db.service.wants/db@1.service", "/none");
-        let flaw = |name| flaw_of_unit(root, name);
+        let flaw = |name: &str| flaws_of_units(root).remove(OsStr::new(name));
         assert_eq!(flaw("masked.service").unwrap(), "it is masked");
         assert!(flaw("web.service").unwrap().contains("multi-user.target starts it"));
         assert!(flaw("db@1.service").is_some() && flaw("db@2.service").is_none());

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeSet;
 use std::fs;
+use std::net::IpAddr;
 use std::os::unix::fs::MetadataExt;
 use std::time::Duration;
 
@@ -14,6 +15,10 @@ use crate::cgroup::Cgroup;
 use crate::netns::{self, Netns};
 
 const LOOK: Duration = Duration::from_millis(5);
+/// How long the sockets of a stopped resource may take to deliver their last data.
+const LAST_DATA: Duration = Duration::from_millis(250);
+/// A client that still lacks this much after this time has a slow download. All others would wait for it.
+const DOWNLOAD: (u32, Duration) = (64 << 10, Duration::from_millis(20));
 /// The newest so many control groups and namespaces are kept: a timer's service has new ones at each run.
 const KEPT: usize = 1024;
 
@@ -43,17 +48,33 @@ impl Footprint {
         }
     }
 
-    /// Aborts the sockets that have not delivered their data after `grace`. Their processes were killed.
+    /// Aborts the sockets that have not delivered their data. Their processes were killed.
     ///
     /// # Errors
     /// One of them may still send.
-    pub(crate) fn silence(&self, grace: Duration) -> Result<(), IpError> {
-        let until = boottime() + grace;
+    pub(crate) fn silence(&self) -> Result<(), IpError> {
+        Self::abort(self.undelivered())
+    }
+
+    /// The same after an orderly stop, with time for the last data.
+    ///
+    /// # Errors
+    /// One of them may still send.
+    pub(crate) fn finish(&self, is_of_cluster: impl Fn(IpAddr) -> bool) -> Result<(), IpError> {
+        let began = boottime();
+        let is_awaited = |(ip, queued)| {
+            let is_download = queued > DOWNLOAD.0 && is_of_cluster(ip);
+            boottime() < began + if is_download { DOWNLOAD.1 } else { LAST_DATA }
+        };
         let mut left = self.undelivered();
-        while !left.is_empty() && boottime() < until {
+        while left.iter().flat_map(Undelivered::backlogs).any(is_awaited) {
             std::thread::sleep(LOOK);
             left = self.undelivered();
         }
+        Self::abort(left)
+    }
+
+    fn abort(left: Vec<Undelivered>) -> Result<(), IpError> {
         left.into_iter().try_for_each(|sockets| {
             let count = sockets.count();
             sockets.abort().map(|()| {

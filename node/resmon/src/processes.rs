@@ -5,7 +5,7 @@
 //! `setsid` or lets its first process exit is still found in one of these ways. Without a cgroup,
 //! one that also overwrites its environment is found by its [`Brand`].
 
-mod census;
+pub(crate) mod census;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;

@@ -14,6 +14,7 @@ use std::path::Path;
 use serde::{Deserialize, Serialize};
 
 use crate::cgroup::Cgroup;
+use crate::processes::census;
 use crate::tree;
 
 pub(crate) const DEFAULT_SLACK: u64 = 50_000;
@@ -75,6 +76,13 @@ pub(crate) fn escapees<T: Copy>(owners: &BTreeMap<Tag, T>) -> Vec<Escapee<T>> {
     if owners.is_empty() {
         return Vec::new();
     }
+    escapees_among(tree::pids(), owners)
+}
+
+fn escapees_among<T: Copy>(
+    pids: impl Iterator<Item = i32>,
+    owners: &BTreeMap<Tag, T>,
+) -> Vec<Escapee<T>> {
     let escapee = |pid| {
         let owner = *owners.get(&Tag::on(pid)?)?;
         let cgroup = Cgroup::of_process(pid).filter(|cgroup| !cgroup.is_home())?;
@@ -83,12 +91,20 @@ pub(crate) fn escapees<T: Copy>(owners: &BTreeMap<Tag, T>) -> Vec<Escapee<T>> {
             || SHARED_SCOPES.iter().any(|scope| cgroup.name().starts_with(scope));
         (!is_shared && !process.zombie).then_some(Escapee { pid, cgroup, owner })
     };
-    tree::pids().filter_map(escapee).collect()
+    pids.filter_map(escapee).collect()
 }
 
 /// The escapees of the resource with this control group.
 pub(crate) fn escapees_of(cgroup: &Cgroup) -> Vec<Escapee<()>> {
     escapees(&cgroup.tag.map(|tag| (tag, ())).into_iter().collect())
+}
+
+/// The same by the [`census`], for hundreds of stops in a row.
+pub(crate) fn known_escapees_of(cgroup: &Cgroup) -> Vec<Escapee<()>> {
+    match cgroup.tag.and_then(|tag| Some((tag, census::tagged(tag)?))) {
+        Some((tag, pids)) => escapees_among(pids.into_iter(), &[(tag, ())].into()),
+        None => escapees_of(cgroup),
+    }
 }
 
 /// The control groups that have nothing but escapees of one resource, and their children.

@@ -23,11 +23,14 @@ install_units() {
 
 units() {
     local n bare
-    bare=$(elapsed_ms systemctl start u@{1..100})
-    systemctl stop u@{1..100}
     { group many; for n in {1..100}; do resource "u$n" many generic-service unit "u@$n"; done; } | apply
-    sleep 10
-    echo "| start of 100 units | $(elapsed_ms wolfpack group online many --wait) ms; systemctl $bare ms |"
+    for n in first second third; do
+        sleep 15
+        bare=$(elapsed_ms systemctl start u@bare{1..100})
+        systemctl stop u@bare{1..100}
+        echo "| $n start of 100 units | $(elapsed_ms wolfpack group online many --wait) ms; systemctl $bare ms |"
+        wolfpack group offline many --wait > /dev/null
+    done
 }
 
 groups() {
@@ -39,6 +42,8 @@ groups() {
     done | apply
     for n in {1..100}; do wolfpack group online "g$n" > /dev/null; done
     for n in {1..100}; do wolfpack group online "g$n" --wait=300 > /dev/null; done
+    # Each new group is rehearsed at once, and then hourly.
+    sleep 45
     idle_share '100 idle groups with address, unit and HTTP check'
 }
 

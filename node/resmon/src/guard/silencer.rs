@@ -213,7 +213,7 @@ impl Kernel {
                 all.try_for_each(|address| self.addresses.owner()?.withdraw(address)).map_err(words)
             }
             Order::Restore { dead, keep, remove, lease } => {
-                dead.silence(Duration::ZERO).map_err(words)?;
+                dead.silence().map_err(words)?;
                 for address in remove {
                     self.addresses.remove(address, true).map_err(|fault| fault.to_string())?;
                 }
@@ -227,9 +227,9 @@ impl Kernel {
                 }
                 self.clear().map_err(words)
             }
-            Order::Abort(dead) => dead.silence(Duration::ZERO).map_err(words),
+            Order::Abort(dead) => dead.silence().map_err(words),
             Order::Clear(dead) => {
-                let silenced = dead.silence(Duration::ZERO);
+                let silenced = dead.silence();
                 priority::lower();
                 // A kernel that refuses has no filter either.
                 silenced.map(|()| drop(self.clear())).map_err(words)

@@ -75,9 +75,6 @@ const BUILT_IN: [(&str, Open); 14] = [
 /// How long SIGKILL may take before it is said that something does not end.
 const KILL_PATIENCE: Duration = Duration::from_secs(5);
 
-/// How long the sockets of a stopped resource may take to deliver their last data.
-const LAST_DATA: Duration = Duration::from_millis(250);
-
 /// What all resources of a monitor share.
 #[derive(Debug)]
 pub(crate) struct Context {
@@ -153,8 +150,8 @@ impl Context {
         entry.has_long_wait = has_long_wait;
         if let Some(cgroup) = entry.what.cgroup() {
             entry.footprint.note(cgroup);
-            // Only before a stop, because this reads all of /proc.
-            let escapees = if steady { Vec::new() } else { tag::escapees_of(cgroup) };
+            // Only before a stop, because this lists all processes.
+            let escapees = if steady { Vec::new() } else { tag::known_escapees_of(cgroup) };
             tag::cgroups_of(&escapees).keys().for_each(|cgroup| entry.footprint.note(cgroup));
             entry.footprint.trim();
         }
@@ -167,7 +164,13 @@ impl Context {
     /// A socket may still send, or the entry cannot be removed.
     pub(crate) fn record_end(&self, resource: ResourceId) -> Result<(), Fault> {
         if let Some(entry) = self.ledger.get(resource).ok().flatten().filter(Entry::of_this_boot) {
-            entry.footprint.silence(LAST_DATA).map_err(|e| Fault::of(&e))?;
+            let claims = std::cell::LazyCell::new(|| {
+                crate::addresses::claims(&self.ledger.all().unwrap_or_default().0)
+            });
+            entry
+                .footprint
+                .finish(|ip| claims.iter().any(|claim| claim.ip == ip))
+                .map_err(|e| Fault::of(&e))?;
         }
         self.ledger.remove(resource).map_err(|e| Fault::of(&e))
     }

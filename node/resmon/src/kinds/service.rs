@@ -314,6 +314,8 @@ impl ResourceType for GenericService {
         self.online_s = std::time::UNIX_EPOCH.elapsed().map_or(0, |since| since.as_secs());
         (self.pin, self.interruption, self.is_unchecked) = (None, None, false);
         let wait = |span| authority.wait(span);
+        // Otherwise systemd loads the unit anew for each request. A first drop-in relies on that.
+        let pin = drop_in::exists(&self.name).then(|| Pin::new(&self.name)).flatten();
         let unit = patiently(&wait, || Self::unit(&self.name));
         self.unfit = unit.is_err();
         let unit = unit?;
@@ -357,13 +359,13 @@ impl ResourceType for GenericService {
             self.record(&service, &components)?;
         }
         self.watch_main(&state);
-        (self.pin, self.unit) = (Pin::new(&self.name), Some(unit));
+        (self.pin, self.unit) = (pin.or_else(|| Pin::new(&self.name)), Some(unit));
         authority.remaining().map(drop)
     }
 
     fn offline(&mut self, authority: &dyn Authority) -> Result<(), Fault> {
-        let main = self.main.take();
-        (self.pin, self.preparation) = (None, None);
+        let (main, _pin) = (self.main.take(), self.pin.take());
+        self.preparation = None;
         self.permitted
             .iter()
             .try_for_each(|unit| self.permits.withdraw(unit))
@@ -387,7 +389,7 @@ impl ResourceType for GenericService {
         if self.health(&state).is_ok() {
             return Err("systemd has not stopped it".into());
         }
-        if self.cgroup.as_ref().is_some_and(|cgroup| !tag::escapees_of(cgroup).is_empty()) {
+        if self.cgroup.as_ref().is_some_and(|cgroup| !tag::known_escapees_of(cgroup).is_empty()) {
             let processes = Processes::new(self.spec.id, None, self.cgroup.clone());
             let (asked, until) = (processes.signal(Signal::SIGTERM), boottime() + ESCAPEE_PATIENCE);
             while asked.iter().any(|process| tree::runs(process.id)) && boottime() < until {

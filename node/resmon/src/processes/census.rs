@@ -1,12 +1,12 @@
 //! Says cheaply that a resource has left no process, for hundreds of starts and stops in a row.
 //!
 //! A process has its mark and its tag from its first `exec` on. So they are read again only while the
-//! process is young, and otherwise the list of `/proc` is enough. Terminates and the guard do not use this.
+//! process is young, and otherwise the list of `/proc` is enough. Kills and the guard do not use this.
 
-use std::collections::HashMap;
+use std::collections::BTreeMap;
 use std::fs;
 use std::os::unix::fs::DirEntryExt;
-use std::sync::{LazyLock, Mutex};
+use std::sync::Mutex;
 use std::time::Duration;
 
 use wolfpack_os::{boottime, lock};
@@ -19,51 +19,77 @@ use crate::tag::Tag;
 const YOUNG: Duration = Duration::from_millis(100);
 const BELIEVED: Duration = Duration::from_secs(2);
 
-struct Signs {
+struct Sign<T> {
     since: Instant,
     read: Instant,
-    marks: Vec<Vec<u8>>,
-    tag: Option<Tag>,
+    value: T,
 }
 
-/// By number and inode, which differs when a number is used again.
-static KNOWN: LazyLock<Mutex<HashMap<(i32, u64), Signs>>> = LazyLock::new(Mutex::default);
+/// The number and inode of a process. The inode differs when a number is used again.
+type Key = (i32, u64);
+type Known<T> = Mutex<BTreeMap<Key, Sign<T>>>;
+
+static MARKS: Known<Vec<Vec<u8>>> = Mutex::new(BTreeMap::new());
+static TAGS: Known<Option<Tag>> = Mutex::new(BTreeMap::new());
 
 /// False also if that is not certain.
 pub(super) fn lacks(mark: &str, tag: Option<Tag>) -> bool {
-    let entries = fs::read_dir("/proc").and_then(Iterator::collect::<Result<Vec<_>, _>>);
-    let Ok(entries) = entries else { return false };
+    let Some(all) = listing() else { return false };
+    let marked = bearers(&all, &MARKS, marks, |own| own.iter().any(|own| own == mark.as_bytes()));
+    marked.is_some_and(|pids| pids.is_empty())
+        && tag.is_none_or(|tag| tagged_among(&all, tag).is_some_and(|pids| pids.is_empty()))
+}
+
+/// The processes with this tag, if that is certain.
+pub(crate) fn tagged(tag: Tag) -> Option<Vec<i32>> {
+    tagged_among(&listing()?, tag)
+}
+
+fn tagged_among(all: &[Key], tag: Tag) -> Option<Vec<i32>> {
+    bearers(all, &TAGS, |pid| Some(Tag::on(pid)), |own| *own == Some(tag))
+}
+
+fn listing() -> Option<Vec<Key>> {
+    let entries = fs::read_dir("/proc").and_then(Iterator::collect::<Result<Vec<_>, _>>).ok()?;
     let key = |entry: &fs::DirEntry| Some((entry.file_name().to_str()?.parse().ok()?, entry.ino()));
-    let is_other = |signs: &Signs| {
-        (tag.is_none() || signs.tag != tag) && signs.marks.iter().all(|own| own != mark.as_bytes())
+    Some(entries.iter().filter_map(key).collect())
+}
+
+fn marks(pid: i32) -> Option<Vec<Vec<u8>>> {
+    let environment = match fs::read(format!("/proc/{pid}/environ")).map_err(|e| e.raw_os_error()) {
+        Err(Some(libc::EMFILE | libc::ENFILE | libc::ENOMEM)) => return None,
+        read => read.unwrap_or_default(),
     };
-    let (now, mut due) = (boottime(), Vec::new());
-    let mut known = lock(&KNOWN);
-    known.retain(|_, signs| now < signs.read + 2 * BELIEVED);
-    for key in entries.iter().filter_map(key) {
-        match known.get(&key) {
-            Some(s) if s.read >= s.since + YOUNG && now < s.read + BELIEVED && is_other(s) => {}
-            signs => due.push((key, signs.map_or(now, |signs| signs.since))),
-        }
-    }
-    // A read may wait for the memory of its process.
-    drop(known);
-    due.into_iter().all(|(key, since)| {
-        let environment = match fs::read(format!("/proc/{}/environ", key.0)) {
-            Err(e)
-                if matches!(e.raw_os_error(), Some(libc::EMFILE | libc::ENFILE | libc::ENOMEM)) =>
-            {
-                return false;
-            }
-            read => read.unwrap_or_default(),
+    let marks = environment.split(|&b| b == 0).filter(|v| v.starts_with(MARK_NAME.as_bytes()));
+    Some(marks.map(Vec::from).collect())
+}
+
+fn bearers<T>(
+    all: &[Key],
+    known: &Known<T>,
+    read: fn(i32) -> Option<T>,
+    matches: impl Fn(&T) -> bool,
+) -> Option<Vec<i32>> {
+    let (now, mut found) = (boottime(), Vec::new());
+    lock(known).retain(|_, sign| now < sign.read + 2 * BELIEVED);
+    // Threads that search together use each other's reads. None holds the lock during a read, which
+    // may wait for the memory of its process.
+    for &key in all {
+        let since = match lock(known).get(&key) {
+            Some(s) if s.is_believed(now) && !matches(&s.value) => continue,
+            sign => sign.map_or_else(boottime, |sign| sign.since),
         };
-        let marks = environment.split(|&b| b == 0).filter(|v| v.starts_with(MARK_NAME.as_bytes()));
-        let signs =
-            Signs { since, read: now, marks: marks.map(Vec::from).collect(), tag: Tag::on(key.0) };
-        let is_other = is_other(&signs);
-        lock(&KNOWN).insert(key, signs);
-        is_other
-    })
+        let sign = Sign { since, read: boottime(), value: read(key.0)? };
+        found.extend(matches(&sign.value).then_some(key.0));
+        lock(known).insert(key, sign);
+    }
+    Some(found)
+}
+
+impl<T> Sign<T> {
+    fn is_believed(&self, now: Instant) -> bool {
+        self.read >= now || self.read >= self.since + YOUNG && now < self.read + BELIEVED
+    }
 }
 
 #[cfg(test)]

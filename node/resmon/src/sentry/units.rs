@@ -22,7 +22,7 @@ use crate::tag::{self, Tag};
 pub(super) struct Units(BTreeMap<String, Known>);
 
 pub(super) struct Known {
-    /// A change of these has the unit read again.
+    /// The unit's name, the resource's state, and whether the resource was started here.
     occasion: (String, ResourceState, bool),
     unit: State,
     /// The same, unless the unit is a timer or socket.
@@ -53,6 +53,12 @@ impl Known {
             is_ours: false,
             is_guarded: false,
         })
+    }
+
+    /// Reading a unit delays those that start or stop. A guarded one is read again once it runs here.
+    fn serves(&self, occasion @ (name, state, is_here): &(String, ResourceState, bool)) -> bool {
+        let runs_here = *is_here && *state == ResourceState::Online;
+        self.occasion == *occasion || self.is_guarded && self.occasion.0 == *name && !runs_here
     }
 
     fn states(&self) -> impl Iterator<Item = &State> {
@@ -91,9 +97,11 @@ impl Units {
             properties.retain(|name, _| name == "unit");
             let name = generic_service::read(&properties).map_err(|e| Fault::of(&e))?.unit;
             let occasion = (name, resource.state, look.started.contains_key(&resource.id));
-            let known =
-                before.remove(&resource.id).filter(|k| k.occasion == occasion && !look.is_thorough);
-            self.0.insert(resource.id.clone(), known.map_or_else(|| Known::read(occasion), Ok)?);
+            let known = match before.remove(&resource.id).filter(|_| !look.is_thorough) {
+                Some(known) if known.serves(&occasion) => Known { occasion, ..known },
+                _ => Known::read(occasion)?,
+            };
+            self.0.insert(resource.id.clone(), known);
         }
         // Several resources may name one unit, each for another node.
         let started = look.started.values().flat_map(Entry::units).map(Into::into).collect();

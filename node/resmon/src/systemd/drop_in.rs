@@ -42,6 +42,10 @@ fn read(unit: &str) -> Option<String> {
     files(unit).iter().find_map(|file| fs::read_to_string(file).ok())
 }
 
+pub(crate) fn exists(unit: &str) -> bool {
+    read(unit).is_some()
+}
+
 fn tag_of(unit: &str) -> Option<Tag> {
     read(unit)?.lines().find_map(|line| Tag::of_unit(line.strip_prefix(SLACK)?.parse().ok()?))
 }
