@@ -21,7 +21,7 @@ use wolfpack_types::monitor::{OnlineMode, ResourceSpec};
 use wolfpack_types::properties::{ProcessProperties, resolved};
 use wolfpack_types::{Instant, ResourceId};
 
-use self::shortcut::Shortcut;
+use self::shortcut::{Failure, Shortcut};
 use super::Context;
 use super::miss::{Miss, Warning};
 use crate::action::{Action, Keep, PATH};
@@ -118,7 +118,16 @@ impl HealthCheck {
         if let Some(shortcut) = self.shortcut.as_ref().filter(|_| detour.is_err()) {
             let miss = if self.late.is_some() { Miss::Unwell } else { Miss::Dead };
             match shortcut.ask() {
-                Some(result) => return result.map_err(|code| miss(format!("HTTP status {code}"))),
+                Some(Ok(())) => return Ok(()),
+                Some(Err(Failure::Status(code))) => {
+                    return Err(miss(format!("HTTP status {code}")));
+                }
+                // The program judges a lasting failure, but its success must not hide this one.
+                Some(Err(Failure::Closed)) => {
+                    return self.run_process().and(Err(miss(
+                        "the server closed the connection without an answer".into(),
+                    )));
+                }
                 None => self.detours.store(DETOURS, Ordering::Relaxed),
             }
         }

@@ -1,7 +1,7 @@
 //! Asks a port or a plain URL without starting `wolfpack-probe`, which costs far more than the question.
 //! This process is root, so it reads only the status, and leaves every doubt to that program.
 
-use std::io::{Read, Write};
+use std::io::{ErrorKind, Read, Write};
 use std::net::{Ipv4Addr, SocketAddr, TcpStream};
 use std::time::Duration;
 
@@ -12,6 +12,12 @@ const PATIENCE: Duration = Duration::from_millis(50);
 pub(super) struct Shortcut {
     server: SocketAddr,
     request: Option<String>,
+}
+
+#[derive(PartialEq, Eq, Debug)]
+pub(super) enum Failure {
+    Status(u16),
+    Closed,
 }
 
 impl Shortcut {
@@ -31,8 +37,8 @@ impl Shortcut {
         Some(Self { server, request: Some(request) })
     }
 
-    /// The result, if it is quick and plain. The error is an HTTP status.
-    pub(super) fn ask(&self) -> Option<Result<(), u16>> {
+    /// The result, if it is quick and plain.
+    pub(super) fn ask(&self) -> Option<Result<(), Failure>> {
         let mut stream = TcpStream::connect_timeout(&self.server, PATIENCE).ok()?;
         let Some(request) = &self.request else { return Some(Ok(())) };
         stream.set_read_timeout(Some(PATIENCE)).ok()?;
@@ -40,8 +46,11 @@ impl Shortcut {
         stream.write_all(request.as_bytes()).ok()?;
         // Unread data would make the close a reset, which some servers log.
         let mut answer = vec![0; 64 << 10];
-        let length = stream.read(&mut answer).ok()?;
-        status(&answer[..length])
+        match stream.read(&mut answer).map_err(|e| e.kind()) {
+            Ok(0) | Err(ErrorKind::ConnectionReset) => Some(Err(Failure::Closed)),
+            Ok(length) => Some(status(&answer[..length])?.map_err(Failure::Status)),
+            Err(_) => None,
+        }
     }
 }
 
@@ -75,5 +84,14 @@ mod tests {
         for odd in ["", "HTTP/1.1 200 OK\r\n", "HTTP/1.1 103 x\r\n\r\n", "HTTP/1.1 2000\r\n\r\n"] {
             assert_eq!(status(odd.as_bytes()), None);
         }
+    }
+
+    #[test]
+    fn a_connection_that_is_closed_without_an_answer_is_a_failure() {
+        let server = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let shortcut = Shortcut::of(&format!("http://{}/", server.local_addr().unwrap())).unwrap();
+        std::thread::spawn(move || server.incoming().for_each(drop));
+        // A late close is left to the program.
+        assert_eq!((0..1000).find_map(|_| shortcut.ask()), Some(Err(Failure::Closed)));
     }
 }
