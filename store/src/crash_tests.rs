@@ -339,7 +339,7 @@ fn a_copy_takes_the_place_of_updates_that_never_were_committed() {
 
 #[test]
 fn a_forced_quorum_takes_back_applied_updates() {
-    let ballot = Ballot { force: wolfpack_types::Force { count: 1, random: 7 }, ..ballot(4) };
+    let ballot = Ballot::new(Force { count: 1, random: 7 }, 4, ballot(4).node().unwrap());
     torture(&|_| {
         [CopyStep::Begin, CopyStep::End { ballot, seq: Seq(1) }].map(Persist::Copy).to_vec()
     });
