@@ -3,14 +3,18 @@
 //! The new owner alone answers ARP and SYNs, and passes the segments of connections that it does not
 //! have to the former owner. There the address is on loopback, and the filter admits only TCP without SYN.
 
-use std::net::IpAddr;
-use std::time::Duration;
+use std::io;
+use std::net::{IpAddr, Ipv6Addr};
+use std::time::{Duration, UNIX_EPOCH};
 
 use crate::filter::{Filter, NFT, run_nft};
+use crate::probe::{ProbeOutcome, probe};
 use crate::route::{Assigned, Route};
-use crate::{IpError, TABLE, connections};
+use crate::{Address, IpError, TABLE, connections};
 
 const LOOPBACK: u32 = 1;
+/// With an IPv4 address at its end, this names a neighbour whose IPv6 addresses are unknown.
+const STAND_IN: Ipv6Addr = Ipv6Addr::new(0xfe80, 0, 0, 0, 0x776f, 0x6c66, 0, 0);
 
 /// The former owner's side. Without renewals the kernel ends it.
 #[derive(Debug)]
@@ -56,10 +60,13 @@ pub(crate) const fn is_draining(address: &Assigned) -> bool {
 /// The new owner's side, before it adds the address. It ends by itself after `span`.
 ///
 /// # Errors
-/// `nft` refuses.
-pub fn pass_back(address: IpAddr, former: IpAddr, span: Duration) -> Result<(), IpError> {
+/// `nft` refuses, or the former owner cannot be reached in the family of the address.
+pub fn pass_back(address: &Address, former: IpAddr, span: Duration) -> Result<(), IpError> {
+    let (former, address) = (next_hop(address, former)?, address.ip());
     let (ip, kind) = if address.is_ipv4() { ("ip", "ipv4_addr") } else { ("ip6", "ipv6_addr") };
     let (table, ms) = (table(address), span.as_millis());
+    // A saved firewall brings a timeout back, but not a date.
+    let end = (UNIX_EPOCH.elapsed().unwrap_or_default() + span).as_secs() + 1;
     let flow = format!("{ip} saddr . tcp sport . tcp dport");
     // The address may come back while this node still drains it.
     let own = connections(&[address].into())?.into_values().flatten().map(|c| {
@@ -73,11 +80,32 @@ set own {{ type {kind} . inet_service . inet_service; flags dynamic, timeout; ti
 chain sort {{ tcp flags & syn == syn add @own {{ {flow} }} accept
 tcp flags & syn == syn delete @draining {{ {ip} daddr }} accept
 {flow} != @own dup to {former} drop; }}
-chain arriving {{ type filter hook prerouting priority -280; {ip} daddr @draining iif != lo fib daddr type local goto sort; }}
+chain arriving {{ type filter hook prerouting priority -280; {ip} daddr @draining meta time < {end} iif != lo fib daddr type local goto sort; }}
 }}\n{}",
         own.collect::<String>()
     );
     run_nft(&NFT, &script)
+}
+
+/// The former owner, in the words of `nft`. The cluster knows a node by one address on each network.
+fn next_hop(address: &Address, former: IpAddr) -> Result<String, IpError> {
+    let fail = |why: &str| IpError::kernel("finding the former owner", io::Error::other(why));
+    let four = match (address.ip(), former) {
+        (IpAddr::V6(_), IpAddr::V4(four)) => four,
+        (IpAddr::V4(_), IpAddr::V6(_)) => {
+            return Err(fail("the cluster knows only its IPv6 address"));
+        }
+        _ => return Ok(former.to_string()),
+    };
+    let mut route = Route::open()?;
+    let (link, own) = route.ethernet(address.interface())?;
+    let wanted = Address::new(four, 32, address.interface()).map_err(|e| fail(&e.to_string()))?;
+    let ProbeOutcome::InUse { mac } = probe(&wanted, link.index, own, &[own])? else {
+        return Err(fail("it does not answer ARP"));
+    };
+    let stand_in = Ipv6Addr::from_bits(STAND_IN.to_bits() | u128::from(four.to_bits()));
+    route.add_neighbour(stand_in, mac, link.index)?;
+    Ok(format!("{stand_in} device {}", link.index))
 }
 
 /// Removes the rules of [`pass_back`].

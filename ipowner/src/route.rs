@@ -2,7 +2,7 @@
 //! module, because its releases break them every month or two.
 
 use std::io;
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv6Addr};
 use std::time::Duration;
 
 use netlink_packet_core::{
@@ -13,6 +13,9 @@ use netlink_packet_route::address::{
     AddressAttribute, AddressHeaderFlags, AddressMessage, CacheInfo,
 };
 use netlink_packet_route::link::{LinkAttribute, LinkFlags, LinkLayerType, LinkMessage};
+use netlink_packet_route::neighbour::{
+    NeighbourAddress, NeighbourAttribute, NeighbourMessage, NeighbourState,
+};
 use netlink_packet_route::route::{
     RouteAddress, RouteAttribute, RouteMessage, RouteProtocol, RouteType,
 };
@@ -172,6 +175,27 @@ impl Route {
                 Some(libc::EADDRNOTAVAIL | libc::ENODEV) => Ok(()),
                 _ => Err(IpError::kernel("removing an address", e)),
             })
+    }
+
+    /// The kernel never verifies this entry, and may drop it when it is unused.
+    pub(crate) fn add_neighbour(
+        &mut self,
+        ip: Ipv6Addr,
+        mac: Mac,
+        interface: u32,
+    ) -> Result<(), IpError> {
+        let mut message = NeighbourMessage::default();
+        message.header.family = AddressFamily::Inet6;
+        (message.header.ifindex, message.header.state) = (interface, NeighbourState::Noarp);
+        message.attributes = vec![
+            NeighbourAttribute::Destination(NeighbourAddress::Inet6(ip)),
+            NeighbourAttribute::LinkLayerAddress(mac.0.into()),
+        ];
+        let flags = NLM_F_ACK | NLM_F_CREATE | NLM_F_REPLACE;
+        let request = |seq| bytes(seq, flags, RouteNetlinkMessage::NewNeighbour(message.clone()));
+        self.0
+            .ask(Ends::Acks(1), request, |_| ())?
+            .map_err(|e| IpError::kernel("adding a neighbour", e))
     }
 }
 

@@ -17,7 +17,9 @@ const LONG: Duration = Duration::from_secs(60);
 fn in_both_families(test: impl Fn(&Lab, &Address, IpAddr)) {
     let six = Address::new("fd77::5".parse::<IpAddr>().unwrap(), 64, "eth0").unwrap();
     for (address, first) in
-        [(address(), "10.77.0.11"), (six, "fd77::11")].into_iter().filter(|_| possible())
+        [(address(), "10.77.0.11"), (six.clone(), "fd77::11"), (six, "10.77.0.11")]
+            .into_iter()
+            .filter(|_| possible())
     {
         let lab = Lab::new(2);
         lab.client.ip("addr add fd77::1/64 dev br0 nodad");
@@ -103,7 +105,7 @@ fn open_connections_stay_with_the_former_owner_and_nothing_else_does() {
         assert_eq!(refused.unwrap_err().kind(), ErrorKind::TimedOut);
         new.run(|| {
             assert_eq!(owner().probe(address).unwrap(), ProbeOutcome::Free);
-            pass_back(ip, first, LONG).unwrap();
+            pass_back(address, first, LONG).unwrap();
             owner().take_over(address, false, LONG).unwrap();
         });
         talk(&connect(lab, ip, &servers[1]));

@@ -14,7 +14,7 @@ use wolfpack_types::ResourceId;
 use crate::ledger::{Entry, Held};
 
 /// A request that took longer has waited for somebody else's.
-const QUICK: Duration = Duration::from_millis(20);
+pub(crate) const QUICK: Duration = Duration::from_millis(20);
 
 /// What is left of the node's lease now; none when it is over.
 pub(crate) type Remaining<'a> = &'a dyn Fn() -> Option<Duration>;

@@ -270,7 +270,7 @@ impl IpAddress {
     fn sort_connections(&self, mode: OnlineMode) -> Result<(), IpError> {
         let Some(span) = self.drain.filter(|_| mode != OnlineMode::Restore) else { return Ok(()) };
         match self.spec.properties.get(FORMER_OWNER).and_then(|ip| ip.parse().ok()) {
-            Some(former) => pass_back(self.address.ip(), former, span),
+            Some(former) => pass_back(&self.address, former, span),
             None => keep_all(self.address.ip()),
         }
     }

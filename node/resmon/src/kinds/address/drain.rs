@@ -11,9 +11,11 @@ use wolfpack_ipowner::{IpError, connections};
 use wolfpack_os::{boottime, lock};
 use wolfpack_types::Instant;
 
+use crate::addresses::QUICK;
 use crate::kinds::Context;
 
 const RENEWAL: Duration = Duration::from_millis(50);
+const ATTEMPTS: u32 = 20;
 const RENEWALS_PER_LISTING: u32 = 10;
 
 /// Each with its end, which tells it from a later drain of that address.
@@ -22,13 +24,28 @@ static DRAINS: Mutex<BTreeMap<IpAddr, (Instant, Drain)>> = Mutex::new(BTreeMap::
 /// Call this before the address is removed.
 pub(super) fn begin(ip: IpAddr, span: Duration, context: &Arc<Context>) -> Result<(), IpError> {
     let (until, context) = (boottime() + span, Arc::clone(context));
-    let Some(left) = context.lease.remaining(boottime()) else { return Ok(()) };
     let mut drain = Drain::new(ip)?;
-    drain.renew(left)?;
+    if !renew(&mut drain, &context)? {
+        return drain.end();
+    }
     lock(&DRAINS).insert(ip, (until, drain));
     // Without the thread the kernel ends the drain.
     let _ = thread::Builder::new().name("drain".into()).spawn(move || keep(ip, until, &context));
     Ok(())
+}
+
+/// Returns whether the lease still holds. The kernel counts from when it hears of a renewal, so one
+/// that had to wait is repeated.
+fn renew(drain: &mut Drain, context: &Context) -> Result<bool, IpError> {
+    for _ in 0..ATTEMPTS {
+        let asked = boottime();
+        let Some(left) = context.lease.remaining(asked) else { break };
+        drain.renew(left)?;
+        if boottime().since(asked) < QUICK {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
 fn keep(ip: IpAddr, until: Instant, context: &Context) {
@@ -37,8 +54,7 @@ fn keep(ip: IpAddr, until: Instant, context: &Context) {
         let is_idle = round == 0 && connections(&[ip].into()).is_ok_and(|all| all[&ip].is_empty());
         let mut all = lock(&DRAINS);
         let Some((_, drain)) = all.get_mut(&ip).filter(|(end, _)| *end == until) else { return };
-        let left = context.lease.remaining(boottime()).filter(|_| !is_idle && boottime() < until);
-        if left.is_none_or(|left| drain.renew(left).is_err()) {
+        if is_idle || boottime() >= until || !renew(drain, context).unwrap_or(false) {
             // Under the lock, because the next start writes those rules anew.
             if let Err(e) = drain.end().and_then(|()| keep_all(ip)) {
                 tracing::warn!(%ip, "cannot clear up after its drain: {e}");
