@@ -1,6 +1,7 @@
 //! Drives the keeper of a built-in server: looks, takes its steps, and reports. An error that leaves this
 //! module ends the program, and so fails the instance.
 
+mod handover;
 mod instructions;
 mod rebuild;
 mod report;
@@ -176,6 +177,7 @@ impl Driver<'_> {
             is_standby_stuck,
             can_resume: self.can_resume,
             is_condemned: view.instruction(self.site.setup.node) == Some(Instruction::Rebuild),
+            is_successor_behind: self.run.is_successor_behind,
         };
         let done = match self.keeper.next(&sight) {
             Some(step) => self.take(step, &record)?,
@@ -364,28 +366,6 @@ impl Driver<'_> {
         bound.map(drop).with_context(|| {
             format!("another server has port {port}; stop it, and disable its unit")
         })
-    }
-
-    /// R1. Returns whether the primary has become a standby without a restart.
-    fn demote(&mut self, successor: NodeId) -> bool {
-        let is_moving =
-            !self.site.inbox.state().stops && !self.successors.is_offline(&mut self.cluster);
-        let successor = self.cluster.view.peer(successor);
-        let Some(successor) = successor.filter(|_| is_moving) else { return false };
-        self.site.inbox.answer(false, None);
-        let demoted = self.engine.demote(successor, HURRY);
-        if !demoted
-            .inspect_err(|e| eprintln!("the primary is stopped instead of demoted: {e:#}"))
-            .unwrap_or(false)
-        {
-            return false;
-        }
-        self.successors.forget_group();
-        (self.proof, self.proven) = (None, None);
-        self.server = Server::Standby { follows: None };
-        self.run.ageing = std::mem::take(&mut self.run).ageing;
-        self.site.inbox.state().health.promoted = false;
-        true
     }
 
     fn stop(&mut self) -> Result<()> {

@@ -142,13 +142,20 @@ pub(crate) trait Engine {
     /// Returns a command whose success is the proof.
     fn proof(&self, standby: NodeId) -> Command;
     /// Returns a command that does the slow part of a stop while the primary serves.
-    fn before_move(&self) -> Option<Command> {
+    fn before_move(&self, _successor: Option<NodeId>) -> Option<Command> {
         None
     }
-    /// Makes the running primary a standby that follows no server, once the successor has all its writes (R1).
-    /// Unless this returns true, the server must be stopped.
-    fn demote(&mut self, _successor: &Peer, _limit: Duration) -> Result<bool> {
+    /// Pauses the writes of a server that can be demoted. Any other one must be stopped.
+    fn pause(&mut self) -> Result<bool> {
         Ok(false)
+    }
+    /// Waits until the successor has all writes that were acknowledged so far. An error is the own server's.
+    fn await_successor(&mut self, _successor: &Peer, _limit: Duration) -> Result<bool> {
+        Ok(true)
+    }
+    /// Makes the paused primary a standby that follows no server (R1).
+    fn demote(&mut self) -> Result<()> {
+        anyhow::bail!("this server cannot be demoted")
     }
     /// After `limit` it need not be orderly.
     fn stop(&mut self, server: &mut Child, limit: Duration) -> Result<()>;

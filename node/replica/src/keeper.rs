@@ -49,6 +49,8 @@ pub struct Sight {
     pub can_resume: bool,
     /// A person wants this copy replaced by a clone.
     pub is_condemned: bool,
+    /// A [`Step::Demote`] has paused the writes, and the standby has not received them all.
+    pub is_successor_behind: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -61,8 +63,8 @@ pub enum Step {
     Resume,
     /// This acknowledges no commit that waits.
     Stop,
-    /// R1: a [`Step::Stop`] and a [`Step::Start`] in one, once this standby has every write. A server that
-    /// cannot do so is stopped.
+    /// R1: a [`Step::Stop`] and a [`Step::Start`] in one, once this standby has every write or is no
+    /// longer good. A server that cannot do so is stopped.
     Demote(NodeId),
     Follow(NodeId),
     /// Replaces the record that was seen.
@@ -208,6 +210,9 @@ impl Keeper {
     fn primary(&self, s: &Sight, waits_for: Option<NodeId>) -> Option<Step> {
         if s.record.primary() != Some(self.me) {
             return Some(Step::Stop);
+        }
+        if let Some(successor) = waits_for.filter(|_| s.is_successor_behind) {
+            return Some(self.alone(s, Rule::ReplicaAlone, Step::Demote(successor)));
         }
         if !s.wanted {
             let successor = waits_for.filter(|_| waits_for == s.record.standby());

@@ -44,6 +44,7 @@ struct Node {
     proven: Option<u64>,
     can_resume: bool,
     is_condemned: bool,
+    is_successor_behind: bool,
 }
 
 struct World<'a> {
@@ -91,6 +92,7 @@ pub fn run(seed: u64, rules: &Rules, overlooked: Option<Overlooked>) -> Result<(
         proven: None,
         can_resume: true,
         is_condemned: false,
+        is_successor_behind: false,
     };
     let nodes = ids.iter().map(node).collect();
     let mut world = World {
@@ -321,6 +323,7 @@ impl World<'_> {
             is_standby_stuck,
             can_resume,
             is_condemned,
+            is_successor_behind: self.nodes[n].is_successor_behind,
         };
         if let Some(step) = self.nodes[n].keeper.as_mut().and_then(|keeper| keeper.next(&sight)) {
             match step {
@@ -344,6 +347,9 @@ impl World<'_> {
                     (Server::Standby { follows: None }, None, None);
                 node.waiting.clear();
             }
+            Step::Demote(_) if self.demotes && !node.is_successor_behind => {
+                node.is_successor_behind = true
+            }
             Step::Stop | Step::Demote(_) => {
                 node.can_resume = matches!(node.server, Server::Primary { .. }) && !fails;
                 (node.server, node.enforced, node.waiting) = (Server::Stopped, None, Vec::new())
@@ -352,6 +358,7 @@ impl World<'_> {
             Step::Promote | Step::Resume => {
                 (node.enforced, node.can_resume) = (self.is_strict.then_some(node.id), false);
                 node.server = Server::Primary { waits_for: node.enforced };
+                node.is_successor_behind = false;
             }
             Step::WaitFor(waits_for) => {
                 (node.server, node.proven) = (Server::Primary { waits_for }, None)

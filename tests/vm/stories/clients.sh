@@ -74,7 +74,11 @@ wolfpack_create() {
     wolfpack role create redis-replicated redis --address 10.77.0.53/24
 }
 wolfpack_leave() { ! has_address "$1" || wolfpack group move "${1,,}" --to "$2" --wait; }
-wolfpack_is_calm() { wolfpack status | tr -d '\n' | grep -q 'all is well.*short lease'; }
+wolfpack_is_calm() {
+    wolfpack status | tr -d '\n' | grep -q 'all is well.*short lease' && return
+    [ $SECONDS -lt 500 ] || wolfpack status
+    return 1
+}
 
 everywhere_install() { :; }
 everywhere_create() {

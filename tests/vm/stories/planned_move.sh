@@ -52,3 +52,30 @@ a_failed_preparation_only_warns() {
     wolfpack log | says 'it moves unprepared: .*No such file'
     nothing_has_failed
 }
+
+export REDISCLI_AUTH=secret
+set_password() { echo 'requirepass secret' >> /etc/redis/redis.conf; }
+is_well() { wolfpack status | grep -q 'all is well'; }
+create_database() { wolfpack role create "$1-replicated" web --address 10.77.0.50/24; eventually is_well; }
+stays() { fails wolfpack group move web --to b --wait --force; eventually has_address; }
+has_key() { redis-cli -h 10.77.0.50 get key | says kept; }
+
+# A paused standby still sends its acknowledgements.
+a_lagging_redis_is_not_promoted() {
+    redis-cli -h 10.77.0.2 client pause 600000 write
+    redis-cli set key kept
+    stays
+    has_key
+    redis-cli -h 10.77.0.2 client unpause
+    eventually is_well
+    move b
+    has_key
+}
+
+# The server drops that standby after 5 s.
+hang_receiver_and_move() {
+    pkill -STOP -f '^postgres.*walreceiver'
+    fails wolfpack group move web --to b --wait --force
+    eventually pg_isready -h 10.77.0.50
+    fails has_address
+}

@@ -6,7 +6,6 @@ use wolfpack_types::NodeId;
 use wolfpack_types::replica::{Instruction, Record};
 
 use super::{Driver, LEISURE};
-use crate::process::Tool;
 
 impl Driver<'_> {
     /// Returns whether another turn is due at once.
@@ -33,23 +32,6 @@ impl Driver<'_> {
             Some(Instruction::Restart | Instruction::RestartIfPending) => return self.restart(),
         };
         Ok(is_done && self.cluster.end_instruction(me).is_ok())
-    }
-
-    /// The command ends at the latest with the server.
-    pub(super) fn prepare_move(&mut self) {
-        self.preparation.take_if(|thread| thread.is_finished());
-        let inbox = self.site.inbox.clone();
-        if self.preparation.is_some() || !inbox.state().health.prepares {
-            return;
-        }
-        let command = self.engine.before_move();
-        let run = move || {
-            if let Some(Err(e)) = command.map(|command| Tool::start(command)?.finish(|_| Ok(()))) {
-                eprintln!("the primary moves unprepared: {e:#}");
-            }
-            inbox.state().health.prepares = false;
-        };
-        self.preparation = std::thread::Builder::new().spawn(run).ok();
     }
 
     /// A switch to another synchronous standby ends when that is good, or has stopped to follow.

@@ -53,6 +53,8 @@ pub(super) struct Run {
     has_streamed: bool,
     /// Another good copy has what this server's restart has lost.
     pub(super) is_behind: bool,
+    /// Writes are paused for a demotion, and the standby lacks some.
+    pub(super) is_successor_behind: bool,
     pub(super) ageing: Ageing,
     /// Of the copy that a clone has replaced.
     deletion: Option<Tool>,

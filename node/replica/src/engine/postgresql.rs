@@ -301,6 +301,16 @@ impl<'a> Postgresql<'a> {
     }
 }
 
+/// A statement that waits until the standby has the log so far, or fails after 30 s.
+fn has_all(standby: NodeId) -> String {
+    let name = name_of(standby);
+    format!(
+        "DO $$ DECLARE goal pg_lsn = pg_current_wal_flush_lsn(); BEGIN FOR i IN 1..3000 LOOP \
+         IF EXISTS (SELECT FROM pg_stat_replication WHERE application_name = '{name}' AND flush_lsn >= goal) \
+         THEN RETURN; END IF; PERFORM pg_sleep(0.01), pg_stat_clear_snapshot(); END LOOP; RAISE 'it lags'; END $$"
+    )
+}
+
 impl Engine for Postgresql<'_> {
     fn sign(&self) -> &'static str {
         "global/pg_control"
@@ -455,19 +465,17 @@ impl Engine for Postgresql<'_> {
         let (mut command, name) = (self.local(), name_of(standby));
         let is_set =
             format!("SELECT 1 / (current_setting('synchronous_standby_names') = '{name}')::int");
-        let has_all = format!(
-            "DO $$ DECLARE goal pg_lsn = pg_current_wal_flush_lsn(); BEGIN FOR i IN 1..3000 LOOP \
-             IF EXISTS (SELECT FROM pg_stat_replication WHERE application_name = '{name}' AND flush_lsn >= goal) \
-             THEN RETURN; END IF; PERFORM pg_sleep(0.01), pg_stat_clear_snapshot(); END LOOP; RAISE 'it lags'; END $$"
-        );
-        command.args(["-c", &is_set, "-cCHECKPOINT", "-c", &has_all]);
+        command.args(["-c", &is_set, "-cCHECKPOINT", "-c", &has_all(standby)]);
         command
     }
 
-    /// The second checkpoint writes what has changed during the first.
-    fn before_move(&self) -> Option<Command> {
+    /// The second checkpoint writes what has changed during the first. A successor whose receiver hangs
+    /// could not be promoted, and ceases to be good during the wait.
+    fn before_move(&self, successor: Option<NodeId>) -> Option<Command> {
         let mut command = self.local();
-        command.args(["-cCHECKPOINT"; 2]);
+        command
+            .args(["-cCHECKPOINT"; 2])
+            .args(successor.map(|node| format!("-c{}", has_all(node))));
         Some(command)
     }
 

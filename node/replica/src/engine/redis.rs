@@ -211,26 +211,40 @@ impl Engine for Redis<'_> {
     }
 
     /// A stop would save all data inside the outage.
-    fn demote(&mut self, successor: &Peer, limit: Duration) -> Result<bool> {
-        let (address, mut time) = (self.site.address(successor)?, Stopwatch::default());
-        self.order(&format!("CLIENT PAUSE {PAUSE_MS} WRITE"))?;
-        let own = self.ask("INFO replication")?;
+    fn pause(&mut self) -> Result<bool> {
+        self.order(&format!("CLIENT PAUSE {PAUSE_MS} WRITE")).map(|()| true)
+    }
+
+    fn await_successor(&mut self, successor: &Peer, limit: Duration) -> Result<bool> {
+        let (own, mut time) = (self.ask("INFO replication")?, Stopwatch::default());
         let history = field(&own, "master_replid");
         ensure!(!history.is_empty(), "{own}");
+        let Ok(address) = self.site.address(successor) else { return Ok(false) };
         // The primary learns its standbys' offsets only once a second.
-        let (mut session, question) = (Session::default(), format!("INFO replication\nECHO {END}"));
-        loop {
-            let theirs = session.ask(self.client(address, &[]), &question, limit)?;
+        let (mut session, question) = (
+            Session::default(),
+            format!(
+                "INFO replication
+ECHO {END}"
+            ),
+        );
+        let patience = limit.min(Duration::from_secs(SILENCE_S));
+        while time.elapsed() < limit
+            && let Ok(theirs) = session.ask(self.client(address, &[]), &question, patience)
+        {
             if field(&theirs, "master_replid") == history && offset(&theirs) >= offset(&own) {
-                break;
+                return Ok(true);
             }
-            ensure!(time.elapsed() < limit, "node {} lacks its last writes", successor.name);
             std::thread::sleep(Duration::from_millis(1));
         }
+        Ok(false)
+    }
+
+    fn demote(&mut self) -> Result<()> {
         // Clients reconnect after a closed connection, but not after the error READONLY.
         self.ask("CLIENT KILL TYPE normal\nCLIENT KILL TYPE pubsub")?;
         self.set_source(NOBODY)?;
-        self.order("CLIENT UNPAUSE").map(|()| true)
+        self.order("CLIENT UNPAUSE")
     }
 
     /// A primary that stops waits until its standbys have everything, and saves. Neither may be cut short.

@@ -53,3 +53,16 @@ fn a_database_is_prepared_while_it_serves() -> Result<()> {
         ],
     )
 }
+
+#[test]
+fn a_redis_that_lags_is_not_promoted() -> Result<()> {
+    play(
+        "lagging",
+        &[("a b", "set_password"), ("a", "create_database redis; a_lagging_redis_is_not_promoted")],
+    )
+}
+
+#[test]
+fn a_postgresql_whose_receiver_hangs_is_not_promoted() -> Result<()> {
+    play("receiver", &[("a", "create_database postgresql"), ("b", "hang_receiver_and_move")])
+}
