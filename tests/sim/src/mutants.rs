@@ -13,6 +13,8 @@ use crate::{guest, many, mirror, replica, scenes};
 pub enum Found {
     /// In random runs; within these seeds.
     Seeds(Range<u64>),
+    /// In the last phase of this seed, after its faults have ended.
+    Recovery(u64),
     /// In random runs of mirrored disks; within these seeds.
     MirrorSeeds(Range<u64>),
     /// In random runs of replicated servers.
@@ -28,6 +30,7 @@ pub enum Found {
 impl std::fmt::Display for Found {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
+            Self::Recovery(seed) => write!(f, "seed {seed}"),
             Self::Seeds(seeds) => write!(f, "a seed from {} to {}", seeds.start, seeds.end - 1),
             Self::MirrorSeeds(seeds) => {
                 write!(f, "`--mirror`, a seed from {} to {}", seeds.start, seeds.end - 1)
@@ -96,11 +99,7 @@ pub fn table() -> Vec<Mutant> {
         ("RegisterStale", Rule::GrantEnds, Found::Scene("register-grant-stale")),
         ("SkipAny", Rule::DropTermWhenKnown, Found::Scene("unknown-view")),
         ("ForceMerge", Rule::ForcesApart, Found::Scene("forced-twice")),
-        (
-            "ForceKeepsLost",
-            Rule::ForceReplaces,
-            Found::Seeds(18_014_399_279_490_748..18_014_399_279_490_749),
-        ),
+        ("ForceKeepsLost", Rule::ForceReplaces, Found::Recovery(18_014_399_279_490_748)),
         ("NoOutsideWait", Rule::OutsideWait, Found::Scene("change-before-the-wait")),
         ("EvictedReturns", Rule::Eviction, Found::Scene("evicted-node")),
         ("ShareDecides", Rule::ShareHasNoLog, Found::Seeds(0..40)),
@@ -239,6 +238,7 @@ pub fn hunt(mutant: &Mutant) -> Option<Violation> {
         Found::MirrorSeeds(seeds) => {
             seeds.clone().find_map(|seed| mirror::run(seed, &rules, false).violation)
         }
+        Found::Recovery(seed) => crate::run::run(*seed, &rules, false).violation,
         Found::Replicas => (0..5000).find_map(|seed| replica::run(seed, &rules, None).err()),
         Found::Guests => (0..2000).find_map(|seed| guest::run(seed, &rules).err()),
         Found::Scene(name) => scenes::Scene::named(name)?.play(&rules, false).violation,
