@@ -440,7 +440,8 @@ impl Core {
         let m = &self.membership;
         assert!(m.record.promised >= m.accepted_ballot(), "invariant 6: accepted <= promised");
         assert!(m.queued.promised >= m.record.promised, "a durable promise was queued");
-        let applied = m.incoming.as_ref().map_or(self.database.seq(), |snapshot| snapshot.seq);
+        let applied =
+            m.incoming.as_ref().map_or_else(|| self.database.seq(), |snapshot| snapshot.seq);
         assert!(applied <= self.log.last().1, "invariant 14: applied <= logged");
         let in_log = self.log.ballot_at(self.database.seq()).is_some();
         assert!(

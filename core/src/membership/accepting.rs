@@ -354,7 +354,8 @@ impl Core {
         if Some(promise.last) == end {
             return Some(promise.last.1);
         }
-        let start = baseline.snapshot.as_ref().map_or(self.committed(), |s| (s.ballot, s.seq));
+        let start =
+            baseline.snapshot.as_ref().map_or_else(|| self.committed(), |s| (s.ballot, s.seq));
         let (ballot, last) = promise.last;
         let is_own = baseline.snapshot.is_none()
             && (promise.who == self.config.me

@@ -124,9 +124,8 @@ impl HealthCheck {
                 }
                 // The program judges a lasting failure, but its success must not hide this one.
                 Some(Err(Failure::Closed)) => {
-                    return self.run_process().and(Err(miss(
-                        "the server closed the connection without an answer".into(),
-                    )));
+                    self.run_process()?;
+                    return Err(miss("the server closed the connection without an answer".into()));
                 }
                 None => self.detours.store(DETOURS, Ordering::Relaxed),
             }
