@@ -76,7 +76,8 @@ wolfpack_create() {
 wolfpack_leave() { ! has_address "$1" || wolfpack group move "${1,,}" --to "$2" --wait; }
 wolfpack_is_calm() {
     wolfpack status | tr -d '\n' | grep -q 'all is well.*short lease' && return
-    [ $SECONDS -lt 500 ] || wolfpack status
+    # A node that was lost three times is avoided.
+    wolfpack status | grep -oP 'node resume \K[ab]' | xargs -rn 1 wolfpack node resume
     return 1
 }
 
