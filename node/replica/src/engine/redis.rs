@@ -221,13 +221,7 @@ impl Engine for Redis<'_> {
         ensure!(!history.is_empty(), "{own}");
         let Ok(address) = self.site.address(successor) else { return Ok(false) };
         // The primary learns its standbys' offsets only once a second.
-        let (mut session, question) = (
-            Session::default(),
-            format!(
-                "INFO replication
-ECHO {END}"
-            ),
-        );
+        let (mut session, question) = (Session::default(), format!("INFO replication\nECHO {END}"));
         let patience = limit.min(Duration::from_secs(SILENCE_S));
         while time.elapsed() < limit
             && let Ok(theirs) = session.ask(self.client(address, &[]), &question, patience)
