@@ -383,6 +383,7 @@ fn what_a_plugin_says_is_shown_without_its_secrets() {
     fs::write(lab.path("secret"), "MARKER-in-a-file\n").unwrap();
     let in_file = format!("secret-file:{}", lab.path("secret").display());
     let refusal = monitor.online(&sinner(1, "blab", &in_file)).unwrap_err();
+    eventually("the failure is logged", || lab.log().contains("failed: "));
     for said in [refusal, lab.log()] {
         assert!(said.contains("(hidden) is refused") && !said.contains("MARKER"), "{said}");
     }
