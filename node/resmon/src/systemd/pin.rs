@@ -1,6 +1,7 @@
 //! Keeps units loaded. systemd forgets a disabled unit as soon as it has stopped, and with it the times
 //! that distinguish a stop job from an exit.
 
+use std::io::ErrorKind;
 use std::sync::Mutex;
 
 use wolfpack_os::lock;
@@ -42,9 +43,12 @@ fn call(method: &'static str, unit: &str) -> zbus::Result<()> {
         }
     };
     let answer = zbus::block_on(bus.call_method(Some(SYSTEMD), ROOT, Some(MANAGER), method, &unit));
-    if answer.as_ref().is_err_and(|e| !matches!(e, zbus::Error::MethodError(..))) {
+    match &answer {
+        Ok(_) | Err(zbus::Error::MethodError(..)) => {}
+        // systemd is busy, and will take the request later. A new connection would lose all references.
+        Err(zbus::Error::InputOutput(e)) if e.kind() == ErrorKind::TimedOut => return Ok(()),
         // The bus may have been restarted.
-        *lock(&CONNECTION) = None;
+        Err(_) => *lock(&CONNECTION) = None,
     }
     answer.map(drop)
 }
