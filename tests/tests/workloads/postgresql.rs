@@ -223,6 +223,12 @@ fn neither_a_reader_nor_a_stalled_process_deceives_the_keeper() -> Result<()> {
         signal(lab, "b", "checkpointer", Signal::SIGCONT)?;
         settled(lab, &commits)?;
 
+        // The standby must stay good throughout the preparation, also on a slow host.
+        for node in &lab.nodes {
+            let address = node.address(Wire::Public);
+            sql(lab, address, "ALTER SYSTEM SET wal_receiver_timeout = '25s'")?;
+            sql(lab, address, "SELECT pg_reload_conf()")?;
+        }
         // A fast stop would wait for this process.
         signal(lab, "b", "walsender", Signal::SIGSTOP)?;
         run(lab, "group move shop --wait")?;

@@ -60,10 +60,17 @@ create_database() { wolfpack role create "$1-replicated" web --address 10.77.0.5
 stays() { fails wolfpack group move web --to b --wait --force; eventually has_address; }
 has_key() { redis-cli -h 10.77.0.50 get key | says kept; }
 
-# A paused standby still sends its acknowledgements.
+# It outlasts the preparation of a move.
+start_long_script() {
+    systemd-run -q -E REDISCLI_AUTH redis-cli eval "local last = redis.call('time')[1] + 58; repeat until redis.call('time')[1] + 0 > last" 0
+    sleep 1
+}
+
+# A paused standby still sends its acknowledgements. The arguments run before the move.
 a_lagging_redis_is_not_promoted() {
     redis-cli -h 10.77.0.2 client pause 600000 write
     redis-cli set key kept
+    "$@"
     stays
     has_key
     redis-cli -h 10.77.0.2 client unpause

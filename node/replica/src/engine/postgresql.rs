@@ -301,11 +301,12 @@ impl<'a> Postgresql<'a> {
     }
 }
 
-/// A statement that waits until the standby has the log so far, or fails after 30 s.
-fn has_all(standby: NodeId) -> String {
+/// A statement that waits until the standby has the log so far, or fails after that time.
+fn has_all(standby: NodeId, seconds: u8) -> String {
     let name = name_of(standby);
     format!(
-        "DO $$ DECLARE goal pg_lsn = pg_current_wal_flush_lsn(); BEGIN FOR i IN 1..3000 LOOP \
+        "DO $$ DECLARE goal pg_lsn = pg_current_wal_flush_lsn(); BEGIN \
+         WHILE clock_timestamp() < now() + '{seconds} s' LOOP \
          IF EXISTS (SELECT FROM pg_stat_replication WHERE application_name = '{name}' AND flush_lsn >= goal) \
          THEN RETURN; END IF; PERFORM pg_sleep(0.01), pg_stat_clear_snapshot(); END LOOP; RAISE 'it lags'; END $$"
     )
@@ -465,17 +466,18 @@ impl Engine for Postgresql<'_> {
         let (mut command, name) = (self.local(), name_of(standby));
         let is_set =
             format!("SELECT 1 / (current_setting('synchronous_standby_names') = '{name}')::int");
-        command.args(["-c", &is_set, "-cCHECKPOINT", "-c", &has_all(standby)]);
+        command.args(["-c", &is_set, "-cCHECKPOINT", "-c", &has_all(standby, 30)]);
         command
     }
 
     /// The second checkpoint writes what has changed during the first. A successor whose receiver hangs
-    /// could not be promoted, and ceases to be good during the wait.
+    /// could not be promoted, and ceases to be good after `wal_sender_timeout`. A longer lag may be a hung
+    /// sender, which blocks all commits until the move.
     fn before_move(&self, successor: Option<NodeId>) -> Option<Command> {
         let mut command = self.local();
         command
             .args(["-cCHECKPOINT"; 2])
-            .args(successor.map(|node| format!("-c{}", has_all(node))));
+            .args(successor.map(|node| format!("-c{}", has_all(node, 7))));
         Some(command)
     }
 

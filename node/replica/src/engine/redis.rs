@@ -87,6 +87,11 @@ impl<'a> Redis<'a> {
         Ok(())
     }
 
+    fn runs_script(&self) -> bool {
+        output(self.client(Ipv4Addr::LOCALHOST.into(), &["PING"]))
+            .is_err_and(|e| format!("{e:#}").contains("BUSY"))
+    }
+
     fn set_source(&mut self, source: &str) -> Result<()> {
         self.order(&format!("REPLICAOF {source}"))
     }
@@ -212,7 +217,15 @@ impl Engine for Redis<'_> {
 
     /// A stop would save all data inside the outage.
     fn pause(&mut self) -> Result<bool> {
-        self.order(&format!("CLIENT PAUSE {PAUSE_MS} WRITE")).map(|()| true)
+        let (pause, mut time) = (format!("CLIENT PAUSE {PAUSE_MS} WRITE"), Stopwatch::default());
+        if self.order(&pause).is_err() {
+            // A stop would wait for the script too, but not for a standby that lags.
+            while time.elapsed() < 2 * PATIENCE && self.runs_script() {
+                std::thread::sleep(Duration::from_millis(100));
+            }
+            self.order(&pause)?;
+        }
+        Ok(true)
     }
 
     fn await_successor(&mut self, successor: &Peer, limit: Duration) -> Result<bool> {

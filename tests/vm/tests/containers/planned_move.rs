@@ -63,6 +63,12 @@ fn a_redis_that_lags_is_not_promoted() -> Result<()> {
 }
 
 #[test]
+fn a_redis_that_lags_is_not_promoted_after_a_long_script() -> Result<()> {
+    let story = "create_database redis; a_lagging_redis_is_not_promoted start_long_script";
+    play("script", &[("a b", "set_password"), ("a", story)])
+}
+
+#[test]
 fn a_postgresql_whose_receiver_hangs_is_not_promoted() -> Result<()> {
     play("receiver", &[("a", "create_database postgresql"), ("b", "hang_receiver_and_move")])
 }
