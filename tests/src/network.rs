@@ -182,6 +182,14 @@ impl Switch {
         ))
     }
 
+    /// All frames from a machine are lost, from the same instant on all wires, until [`Self::heal`].
+    ///
+    /// # Errors
+    /// What `nft` says.
+    pub fn isolate(&self, label: &str) -> Result<()> {
+        self.ns.nft(&format!("add rule bridge faults forward iifname \"{label}-*\" drop"))
+    }
+
     /// Frames from one machine to another on one wire are lost, in this direction alone.
     ///
     /// # Errors

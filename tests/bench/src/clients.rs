@@ -143,7 +143,11 @@ impl Site {
             [("power cut", "a"), ("power cut of the idle node", "b")].repeat(options.n.into())
         {
             self.measure(event, all, true, |site| {
-                site.cluster.lab.machine_mut(node).power_cut().map(drop)
+                // A container's kernel would accept connections until the last cable is out.
+                let lab = &mut site.cluster.lab;
+                lab.switch.isolate(node)?;
+                lab.machine_mut(node).power_cut()?;
+                lab.switch.heal()
             })?;
             power_on(&mut self.cluster, &[node])?;
             self.gather()?;
