@@ -13,8 +13,9 @@ use wolfpack_types::{Instant, NodeId, ResourceId};
 const SYNS_MAX: usize = 2_000;
 /// A move that takes longer is forgotten.
 const MOVE_MAX: Duration = Duration::from_mins(1);
-/// Some clients follow the announcement late.
-const AFTERWARDS: Duration = Duration::from_millis(500);
+/// Some clients follow the announcement late. And the kernel defers for so long, which must be ended
+/// if the group fails back meanwhile.
+const AFTERWARDS: Duration = Duration::from_secs(2);
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Step {
@@ -187,6 +188,16 @@ mod tests {
         moves.arrived(NOW, ADDRESS, Mac([2; 6]), &[vec![0x45; 60]]);
         let packets = syns(3001..5000).into_iter().filter_map(|syn| syn.packet).collect();
         assert_eq!(moves.steps, [Step::Repeat { interface: "e".into(), to: Mac([2; 6]), packets }]);
+    }
+
+    #[test]
+    fn a_group_that_fails_back_at_once_admits_its_clients() {
+        let (mut moves, home) = (leaving(), Home { address: ADDRESS, interface: "e".into() });
+        moves.arrived(NOW, ADDRESS, Mac([2; 6]), &[]);
+        moves.tick(NOW + Duration::from_millis(1999), |_| false);
+        moves.start("web", ResourceId(Guid(1)), home.clone());
+        moves.settle("web");
+        assert_eq!(moves.steps.last(), Some(&Step::Admit(home)));
     }
 
     #[test]
