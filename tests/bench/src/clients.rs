@@ -167,6 +167,7 @@ impl Site {
         act(self)?;
         self.tell(WITNESS, "end_clients")?;
         for line in self.cluster.lab.machine(WITNESS).read("/run/clients.out")?.lines() {
+            eprintln!("    {}, {event}: {line}", self.manager.name);
             let (name, numbers) = line.split_once(' ').context("the clients' report is cut off")?;
             let columns = self.results.entry((event, name.into())).or_default();
             for (column, number) in columns.iter_mut().zip(numbers.split(' ')) {
