@@ -86,3 +86,15 @@ hang_receiver_and_move() {
     eventually pg_isready -h 10.77.0.50
     fails has_address
 }
+
+# The former primary needs 5 s to load its keys again, and the standby answers meanwhile.
+a_loading_redis_stays_good() {
+    printf '%s\n' 'key-load-delay 1000' 'loading-process-events-interval-bytes 1024' >> /etc/redis/redis.conf
+    seq -f 'set %g x' 5000 | redis-cli > /dev/null
+    redis-cli set key kept
+    wolfpack group offline web --wait
+    sleep 1
+    wolfpack group online web --wait
+    has_address
+    has_key
+}

@@ -31,6 +31,8 @@ pub(super) struct Redis<'a> {
     full_copies: Option<u64>,
     /// Too many have failed since it last followed.
     cannot_copy: bool,
+    /// It has stopped as the primary and saved all writes, so it is not behind while it loads them.
+    has_saved_all: bool,
 }
 
 /// How much of the stream of writes a server has. A snapshot keeps the number; an append-only file does not.
@@ -40,7 +42,13 @@ fn offset(info: &str) -> u64 {
 
 impl<'a> Redis<'a> {
     pub(super) fn new(site: &'a Site<'a>) -> Self {
-        Self { site, session: Session::default(), full_copies: None, cannot_copy: false }
+        Self {
+            site,
+            session: Session::default(),
+            full_copies: None,
+            cannot_copy: false,
+            has_saved_all: false,
+        }
     }
 
     fn client(&self, host: IpAddr, arguments: &[&str]) -> Command {
@@ -110,7 +118,7 @@ impl Engine for Redis<'_> {
     }
 
     fn prepare(&mut self) -> Result<Command> {
-        *self = Self::new(self.site);
+        *self = Self { has_saved_all: self.has_saved_all, ..Self::new(self.site) };
         self.make_runtime_directory().context("making its directory in /run")?;
         let Site { properties, password, .. } = self.site;
         self.site.configure(&format!(
@@ -190,6 +198,9 @@ impl Engine for Redis<'_> {
     }
 
     fn is_behind(&mut self, other: &Peer) -> bool {
+        if self.has_saved_all {
+            return false;
+        }
         let ask = |ip| output(self.client(ip, &["INFO", "replication", "persistence"]));
         let Ok(theirs) = self.site.address(other).and_then(ask) else { return false };
         let own = self.ask("INFO replication persistence").unwrap_or_default();
@@ -258,10 +269,12 @@ impl Engine for Redis<'_> {
     fn stop(&mut self, server: &mut Child, limit: Duration) -> Result<()> {
         let has_no_successor =
             limit == crate::driver::LEISURE && self.site.inbox.state().health.promoted;
+        self.has_saved_all = false;
         if has_no_successor || self.site.inbox.state().stops {
             // A server without persistence would return with the snapshot of its last full copy, and its
             // copy may be the only one. The signal follows in any case.
-            let _ = output(self.client(Ipv4Addr::LOCALHOST.into(), &["SHUTDOWN", "SAVE"]));
+            let saved = output(self.client(Ipv4Addr::LOCALHOST.into(), &["SHUTDOWN", "SAVE"]));
+            self.has_saved_all = has_no_successor && saved.is_ok();
         }
         end(server, &[(Signal::SIGTERM, 8 * PATIENCE), (Signal::SIGKILL, PATIENCE)])
     }

@@ -72,3 +72,9 @@ fn a_redis_that_lags_is_not_promoted_after_a_long_script() -> Result<()> {
 fn a_postgresql_whose_receiver_hangs_is_not_promoted() -> Result<()> {
     play("receiver", &[("a", "create_database postgresql"), ("b", "hang_receiver_and_move")])
 }
+
+#[test]
+fn a_redis_that_was_stopped_in_order_does_not_move() -> Result<()> {
+    let story = "create_database redis; a_loading_redis_stays_good";
+    play("loading", &[("a b", "set_password"), ("a", story)])
+}
