@@ -94,7 +94,10 @@ fn a_project_in_use_moves_in(debian: Debian) -> Result<()> {
 
         on("a", "project; docker exec worker sh -c 'echo mine > /note'")?;
         says(cluster, "b", "status", "docker stop worker")?;
-        on("a", &format!("wolfpack group move {GROUP} --to a --wait=300"))?;
+        // The disk would hide these files, which is a warning of its own.
+        on("a", "rm -r '/srv/My app 100%u'")?;
+        // A rehearsal may have found the containers by now.
+        on("a", &format!("wolfpack group move {GROUP} --to a --force --wait=300"))?;
         on(
             "a",
             "docker run --rm $(docker images -q 'wolfpack-kept:worker-*') cat /note | grep -x mine",
@@ -135,7 +138,7 @@ fn a_container_never_runs_twice(debian: Debian) -> Result<()> {
             "docker inspect -f '{{.HostConfig.RestartPolicy.Name}}' worker | grep -x no",
         )?;
         // With the directory of its volume, only the slice is in the way.
-        cluster.shown("a", &format!("mkdir /srv/docker-volumes/{GROUP}/worker.declared"))?;
+        cluster.shown("a", &format!("mkdir -p /srv/docker-volumes/{GROUP}/worker.declared"))?;
         cluster.shown("a", "! docker start worker 2>&1 && [ -z \"$(docker ps -q)\" ]").map(drop)
     })
 }
