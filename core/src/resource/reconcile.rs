@@ -107,7 +107,7 @@ impl ResourceManager {
                 || self.leaving;
             let forget = matches!(local.phase, Phase::Failed { .. })
                 && (unwanted || going)
-                && group.failed.is_none();
+                && (group.failed.is_none() || resource.wanted == Wanted::Offline);
             if forget {
                 self.set(*id, Phase::Offline, String::new());
             }

@@ -99,8 +99,7 @@ fn a_restart_that_cannot_come_online_moves_the_group_at_once() {
     );
 }
 
-#[test]
-fn with_nowhere_to_go_the_group_fails_until_an_administrator_acts() {
+fn failed_with_nowhere_to_go() -> Rig {
     let mut rig = Rig::online();
     rig.up = [node(1)].into();
     rig.failed(3);
@@ -120,6 +119,23 @@ fn with_nowhere_to_go_the_group_fails_until_an_administrator_acts() {
     rig.apply_proposals();
     rig.apply_proposals();
     assert!(rig.db.groups[&gid(1)].failed.is_some());
+    rig
+}
+
+#[test]
+fn a_resource_that_has_failed_its_group_can_be_taken_offline() {
+    let mut rig = failed_with_nowhere_to_go();
+    rig.update(Update::SetResourceWanted { resource: rid(3), wanted: Wanted::Offline });
+    rig.apply_proposals();
+    rig.apply_proposals();
+    assert_eq!(rig.db.resources[&rid(3)].state, ResourceState::Offline);
+    let group = &rig.db.groups[&gid(1)];
+    assert!(rig.db.is_as_wanted(group) && group.moving.is_none());
+}
+
+#[test]
+fn with_nowhere_to_go_the_group_fails_until_an_administrator_acts() {
+    let mut rig = failed_with_nowhere_to_go();
     assert_eq!(rig.db.resources[&rid(1)].state, ResourceState::Online, "it runs without the other");
     assert_eq!(rig.db.resources[&rid(3)].state, ResourceState::Failed, "it shows what failed");
     assert_eq!(rig.db.group_state(gid(1)), GroupState::PartialOnline);
