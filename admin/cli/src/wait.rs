@@ -97,8 +97,10 @@ fn troubles(session: &Session, group: &str) -> Vec<StampedEvent> {
 }
 
 /// In a row. A program that exits as soon as it is started is online for a moment, at each of its restarts.
-const fn looks_needed(goal: &Goal) -> u32 {
+/// A busy machine prolongs that moment, so a failure during the wait calls for more looks.
+const fn looks_needed(goal: &Goal, has_failed: bool) -> u32 {
     match goal {
+        Goal::Group(_, Target::Online) | Goal::Resource(_, Target::Online) if has_failed => 20,
         Goal::Group(_, Target::Online) | Goal::Resource(_, Target::Online) => 3,
         _ => 1,
     }
@@ -115,12 +117,14 @@ pub(crate) fn wait(
     let mut said = String::new();
     let mut failed_since: Option<Instant> = None;
     let mut last = None;
-    let mut seen = 1;
+    let (mut seen, mut has_failed) = (1, false);
     loop {
         let answer = ask(&goal.question());
         let state = match &answer {
             Ok(reply) => match goal.progress(reply) {
-                Progress::There if seen < looks_needed(goal) && Instant::now() < deadline => {
+                Progress::There
+                    if seen < looks_needed(goal, has_failed) && Instant::now() < deadline =>
+                {
                     (seen, failed_since) = (seen + 1, None);
                     thread::sleep(PERIOD);
                     continue;
@@ -131,6 +135,7 @@ pub(crate) fn wait(
                     state
                 }
                 Progress::Failed(state, because) => {
+                    has_failed = true;
                     let since = *failed_since.get_or_insert_with(Instant::now);
                     if since.elapsed() >= FAILED_FOR {
                         let said = goal.reasons(Some(reply), &mut ask);
@@ -238,7 +243,8 @@ mod tests {
         let goal = Goal::Group("web".into(), Target::Online);
         let [online, failed] =
             [GroupState::Online, GroupState::Failed].map(|state| group(state, "a", Wanted::Online));
-        let replies = vec![online.clone(), failed.clone(), online.clone(), online, failed];
+        let mut replies = vec![online; 10];
+        (replies[2], replies[9]) = (failed.clone(), failed);
         assert_eq!(run(&goal, LONG, replies).unwrap_err().exit, Exit::Failed);
     }
 
