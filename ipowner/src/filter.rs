@@ -49,8 +49,9 @@ pub const LEASE_BATCH: usize = 16;
 /// which raced the removal can have given it (see [`IpOwner::renew`](crate::IpOwner::renew)).
 const LINGER: Duration = LEASE_MAX.saturating_add(Duration::from_secs(10));
 
-/// A group that takes longer to stop or start may have a server that works meanwhile.
-const DEFERRED_MAX: Duration = Duration::from_secs(2);
+/// How long the kernel defers new connections. A group that takes longer to stop or start may have a
+/// server that works meanwhile.
+pub const DEFERRED_MAX: Duration = Duration::from_secs(2);
 
 /// Where nft is installed; the search path of a daemon need not name them.
 pub(crate) const NFT: [&str; 5] =

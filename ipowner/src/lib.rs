@@ -45,7 +45,7 @@ pub use address::{Address, AddressError};
 pub use arp::Mac;
 pub use connections::connections;
 pub use error::IpError;
-pub use filter::{LEASE_BATCH, LEASE_MAX, LEASE_MIN, Renewal};
+pub use filter::{DEFERRED_MAX, LEASE_BATCH, LEASE_MAX, LEASE_MIN, Renewal};
 pub use flows::reset_clients_of;
 pub use knock::{Answer, knock, source_for};
 pub use links::Links;

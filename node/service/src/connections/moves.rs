@@ -15,7 +15,7 @@ const SYNS_MAX: usize = 2_000;
 const MOVE_MAX: Duration = Duration::from_mins(1);
 /// Some clients follow the announcement late. And the kernel defers for so long, which must be ended
 /// if the group fails back meanwhile.
-const AFTERWARDS: Duration = Duration::from_secs(2);
+const AFTERWARDS: Duration = wolfpack_ipowner::DEFERRED_MAX;
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Step {
