@@ -64,6 +64,7 @@ has_key() { redis-cli -h 10.77.0.50 get key | says kept; }
 start_long_script() {
     systemd-run -q -E REDISCLI_AUTH redis-cli eval "local last = redis.call('time')[1] + 58; repeat until redis.call('time')[1] + 0 > last" 0
     sleep 1
+    redis-cli ping | says BUSY
 }
 
 # A paused standby still sends its acknowledgements. The arguments run before the move.
