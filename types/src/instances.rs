@@ -1,9 +1,12 @@
 //! Groups that run on several nodes at once. Such a group is a *definition*, which has no owner. The
 //! leader makes one ordinary group of it for each node: an *instance*, which never moves.
 
+use std::collections::BTreeMap;
+
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::condition::Concern;
 use crate::objects::GroupState;
 use crate::replica::Role;
 
@@ -47,6 +50,9 @@ pub struct InstanceStatus {
     pub expected: bool,
     /// Why it is not online; may be empty.
     pub why: String,
+    /// What is wrong with its resources that are online, by their names.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub concerns: BTreeMap<String, Vec<Concern>>,
     /// Present if the group has a primary.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replica: Option<ReplicaStatus>,

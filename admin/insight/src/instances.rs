@@ -1,6 +1,7 @@
 //! Groups that run on several nodes: where they run, and what is wrong with their instances and copies.
 
 use wolfpack_types::api::{GroupStatus, ResourceStatus};
+use wolfpack_types::condition::Concern;
 use wolfpack_types::copies::size;
 use wolfpack_types::instances::{InstanceStatus, ReplicaStatus};
 use wolfpack_types::kinds::replica::{self, Options};
@@ -67,6 +68,19 @@ pub(crate) fn waiting_commits(r: &ResourceStatus, groups: &[GroupStatus]) -> Opt
         r.name
     );
     Some(Code::CommitsWait.error(&[&r.group], what, advice))
+}
+
+/// A node on which the resource is online and has concerns, the primary's first. The status of the
+/// resource is that of its worst instance, so a rebuild of a standby would hide them for hours.
+pub(crate) fn concerns<'a>(
+    r: &ResourceStatus,
+    groups: &[&'a GroupStatus],
+) -> Option<(&'a String, &'a [Concern])> {
+    let all = groups.iter().find(|g| g.name == r.group)?.instances.iter();
+    let (instance, concerns) = all
+        .filter_map(|i| Some((i, i.concerns.get(&r.name)?)))
+        .max_by_key(|(i, _)| i.replica.is_some_and(|replica| replica.role == Role::Primary))?;
+    Some((&instance.node, concerns))
 }
 
 /// Why no instance serves, if none does.

@@ -47,7 +47,8 @@ pub fn present(s: &ClusterStatus) -> Vec<Problem> {
         out.extend(s.resources.iter().flat_map(servers::problems));
         out.extend(s.groups.iter().filter_map(unproven));
         out.extend(s.resources.iter().filter_map(|r| resource(r, &s.groups)));
-        out.extend(s.resources.iter().flat_map(concerns));
+        let spread = Vec::from_iter(s.groups.iter().filter(|g| !g.instances.is_empty()));
+        out.extend(s.resources.iter().flat_map(|r| concerns(r, &spread)));
         out.extend(s.resources.iter().filter_map(unstable));
         out.extend(nodes(s));
         out.extend(s.joining.iter().filter(|j| j.since_ms >= JOINING_MS).map(joining));
@@ -316,10 +317,12 @@ fn resource(r: &ResourceStatus, groups: &[GroupStatus]) -> Option<Problem> {
 }
 
 /// What is wrong with a resource that is online.
-fn concerns(r: &ResourceStatus) -> Vec<Problem> {
-    let (name, Some(on), ResourceState::Online) = (&r.name, &r.node, r.state) else {
-        return Vec::new();
+fn concerns(r: &ResourceStatus, groups: &[&GroupStatus]) -> Vec<Problem> {
+    let found = match r.state {
+        ResourceState::Online => r.node.as_ref().map(|on| (on, r.concerns.as_slice())),
+        _ => instances::concerns(r, groups),
     };
+    let (name, Some((on, all))) = (&r.name, found) else { return Vec::new() };
     let one = |concern: &Concern| {
         let code = match concern.kind {
             ConcernKind::Properties => Code::ChangePending,
@@ -342,7 +345,7 @@ fn concerns(r: &ResourceStatus) -> Vec<Problem> {
             advice,
         ))
     };
-    r.concerns.iter().filter_map(one).collect()
+    all.iter().filter_map(one).collect()
 }
 
 fn unstable(r: &ResourceStatus) -> Option<Problem> {

@@ -33,6 +33,10 @@ fn one(facts: &Facts<'_>, database: &Database, group: &Group, node: NodeId) -> I
             r.filter(|r| r.shown_state() != ResourceState::Online && !r.shown_reason().is_empty())?;
         Some(format!("resource '{}': {}", of.name, r.shown_reason()))
     });
+    let concerns = matter.iter().filter_map(|(of, r)| {
+        let all = &r.filter(|r| r.shown_state() == ResourceState::Online)?.condition.concerns;
+        (!all.is_empty()).then(|| (of.name.clone(), all.clone()))
+    });
     let replica = database.replicated(group.id).map(|resource| {
         let report = database.report_of(resource, node);
         let role = present(facts, database, resource, node).map_or(Role::Stopped, |_| report.role);
@@ -73,6 +77,7 @@ fn one(facts: &Facts<'_>, database: &Database, group: &Group, node: NodeId) -> I
         state,
         expected,
         why: why.unwrap_or_default(),
+        concerns: concerns.collect(),
         replica,
     }
 }
