@@ -99,3 +99,30 @@ a_loading_redis_stays_good() {
     has_address
     has_key
 }
+
+status_has() { wolfpack status | grep -q "$1"; }
+
+fail_to_save_without_standby() {
+    wolfpack node pause b --drain --wait
+    redis-cli set key kept
+    rm -f /var/lib/redis/dump.rdb
+    mkdir /var/lib/redis/dump.rdb
+    redis-cli bgsave
+    eventually status_has 'on a: it cannot save'
+}
+
+# The port is taken, so the standby stays pending.
+a_pending_standby_hides_no_warning() {
+    systemd-run -q -u squatter redis-server --save ''
+    eventually redis-cli ping
+    wolfpack node resume b
+    eventually status_has 'on b is pending: '
+    status_has 'on a: it cannot save'
+    systemctl stop squatter
+}
+
+the_standby_takes_over() {
+    eventually status_has 'b (standby, may lack'
+    move b
+    has_key
+}

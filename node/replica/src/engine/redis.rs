@@ -21,6 +21,8 @@ const SILENCE_S: u64 = 3;
 const FULL_COPIES_MAX: u64 = 3;
 /// Writes stay paused for longer than a hold can interrupt a demotion.
 const PAUSE_MS: u64 = 3_600_000;
+/// A server that cannot save refuses PING, and needs its standbys all the more.
+const GREETING: [&str; 2] = ["ECHO", "hello"];
 /// Keeps a server a standby.
 const NOBODY: &str = "127.0.0.1 0";
 
@@ -177,7 +179,7 @@ impl Engine for Redis<'_> {
     }
 
     fn reach(&self, source: IpAddr) -> Result<()> {
-        output(self.client(source, &["PING"])).map(drop)
+        output(self.client(source, &GREETING)).map(drop)
     }
 
     fn follow(&mut self, source: IpAddr) -> Result<()> {
@@ -223,7 +225,7 @@ impl Engine for Redis<'_> {
 
     /// No write waits, so all that can be shown is that the standby has been synchronised, as `look` has.
     fn proof(&self, _: NodeId) -> Command {
-        self.client(Ipv4Addr::LOCALHOST.into(), &["PING"])
+        self.client(Ipv4Addr::LOCALHOST.into(), &GREETING)
     }
 
     /// A stop would save all data inside the outage.

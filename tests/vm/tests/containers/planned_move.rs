@@ -78,3 +78,15 @@ fn a_redis_that_was_stopped_in_order_does_not_move() -> Result<()> {
     let story = "create_database redis; a_loading_redis_stays_good";
     play("loading", &[("a b", "set_password"), ("a", story)])
 }
+
+#[test]
+fn a_redis_that_cannot_save_says_so_and_gets_a_standby() -> Result<()> {
+    play(
+        "unsaved",
+        &[
+            ("a b", "set_password"),
+            ("a", "create_database redis; fail_to_save_without_standby"),
+            ("b", "a_pending_standby_hides_no_warning; the_standby_takes_over"),
+        ],
+    )
+}
