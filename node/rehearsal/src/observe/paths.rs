@@ -59,6 +59,13 @@ fn is_local(path: &Path) -> bool {
     })
 }
 
+/// Compose makes a project's network where it starts. Any other network of podman must exist already.
+fn is_network_of_compose(path: &Path) -> bool {
+    path.starts_with("/etc/containers/networks")
+        && path.is_file()
+        && fs::read_to_string(path).is_ok_and(|text| text.contains("com.docker.compose.project"))
+}
+
 fn is_scratch(path: &Path) -> bool {
     SCRATCH.iter().any(|top| path.starts_with(top))
         || path.ancestors().take(2).any(|part| text::is_output(name_of(part)))
@@ -121,7 +128,7 @@ impl Observer<'_> {
         if self.travels(path) {
             self.found.carried.insert(path.into());
         }
-        if is_local(&real) || self.is_shared(&real, how, because) {
+        if is_local(&real) || is_network_of_compose(&real) || self.is_shared(&real, how, because) {
             return;
         }
         if self.travels(&real) {
