@@ -19,6 +19,8 @@ use crate::spread::spread;
 const CLIENTS: &[u8] = include_bytes!("../../vm/container/clients.py");
 const VERSIONS: &str =
     "dpkg-query -W corosync haproxy keepalived nginx pacemaker patroni postgresql-17 redis-server";
+/// A node that returns needs two snapshots of Redis on its small disk.
+const SAVED_MB_MAX: u32 = 500;
 
 #[derive(Args, Debug)]
 pub(crate) struct Options {
@@ -28,7 +30,7 @@ pub(crate) struct Options {
     /// Power cuts of each node, and moves in each direction.
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u8).range(1..))]
     n: u8,
-    /// Megabytes in the busy Redis.
+    /// Megabytes in the busy Redis. Above 500, the power cuts are left out.
     #[arg(long, default_value_t = 270)]
     redis_mb: u32,
     /// Take the programs from this directory, instead of building them.
@@ -138,6 +140,9 @@ impl Site {
                     self.measure(event, one, is_busy, |site| site.move_to(one, to))?;
                 }
             }
+        }
+        if options.redis_mb > SAVED_MB_MAX {
+            return Ok(());
         }
         for (event, node) in
             [("power cut", "a"), ("power cut of the idle node", "b")].repeat(options.n.into())
