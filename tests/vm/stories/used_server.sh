@@ -63,7 +63,7 @@ roles_change_and_end() {
     move a
     wolfpack role add web cron --set 'schedule=* * * * *' --set "command=printf %s $(printf %q "$text") > /var/www/typed"
     fails wolfpack role set web --set cron.schedule=daily --yes | says 'is no schedule'
-    fails wolfpack role set web --address 10.77.0.61/24 | says "check 'http://10.77.0.60/' -> 'http://10.77.0.61/'" 'add --yes'
+    fails wolfpack role set web --address 10.77.0.61/24 | says "check 'alive:http://10.77.0.60/' -> 'alive:http://10.77.0.61/'" 'add --yes'
     wolfpack role set web --address 10.77.0.61/24 --yes
     curl -fsS http://10.77.0.61/ | says newest
     wolfpack role set web --nodes a --yes | says '- node b'
