@@ -1,11 +1,13 @@
 //! Groups that run on several nodes: where they run, and what is wrong with their instances and copies.
 
+use std::collections::BTreeSet;
+
 use wolfpack_types::api::{GroupStatus, ResourceStatus};
 use wolfpack_types::condition::Concern;
 use wolfpack_types::copies::size;
 use wolfpack_types::instances::{InstanceStatus, ReplicaStatus};
 use wolfpack_types::kinds::replica::{self, Options};
-use wolfpack_types::objects::{GroupState, Wanted};
+use wolfpack_types::objects::{GroupState, ResourceState, Wanted};
 use wolfpack_types::replica::Role;
 
 use crate::problems::{Code, Problem};
@@ -70,17 +72,25 @@ pub(crate) fn waiting_commits(r: &ResourceStatus, groups: &[GroupStatus]) -> Opt
     Some(Code::CommitsWait.error(&[&r.group], what, advice))
 }
 
-/// A node on which the resource is online and has concerns, the primary's first. The status of the
-/// resource is that of its worst instance, so a rebuild of a standby would hide them for hours.
+/// Each concern of a resource, with the nodes that have it. The status of the resource is that of its
+/// worst instance, so a rebuild of a standby would hide the primary's concerns for hours.
 pub(crate) fn concerns<'a>(
-    r: &ResourceStatus,
+    r: &'a ResourceStatus,
     groups: &[&'a GroupStatus],
-) -> Option<(&'a String, &'a [Concern])> {
-    let all = groups.iter().find(|g| g.name == r.group)?.instances.iter();
-    let (instance, concerns) = all
-        .filter_map(|i| Some((i, i.concerns.get(&r.name)?)))
-        .max_by_key(|(i, _)| i.replica.is_some_and(|replica| replica.role == Role::Primary))?;
-    Some((&instance.node, concerns))
+) -> Vec<(&'a Concern, BTreeSet<&'a str>)> {
+    let shown = r.node.as_ref().filter(|_| r.state == ResourceState::Online);
+    let instances = groups.iter().filter(|g| g.name == r.group).flat_map(|g| &g.instances);
+    let of_instances = instances.filter_map(|i| Some((&i.node, i.concerns.get(&r.name)?)));
+    let mut found: Vec<(&Concern, BTreeSet<&str>)> = Vec::new();
+    for (node, concerns) in of_instances.chain(shown.map(|node| (node, &r.concerns))) {
+        for concern in concerns {
+            match found.iter_mut().find(|(known, _)| *known == concern) {
+                Some((_, nodes)) => drop(nodes.insert(node)),
+                None => found.push((concern, BTreeSet::from([node.as_str()]))),
+            }
+        }
+    }
+    found
 }
 
 /// Why no instance serves, if none does.

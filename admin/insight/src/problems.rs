@@ -4,7 +4,7 @@
 mod code;
 mod problem;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use wolfpack_types::api::{
     ClusterStatus, GroupStatus, JoiningNode, NodeState, NodeStatus, ResourceStatus, ServiceState,
@@ -318,12 +318,9 @@ fn resource(r: &ResourceStatus, groups: &[GroupStatus]) -> Option<Problem> {
 
 /// What is wrong with a resource that is online.
 fn concerns(r: &ResourceStatus, groups: &[&GroupStatus]) -> Vec<Problem> {
-    let found = match r.state {
-        ResourceState::Online => r.node.as_ref().map(|on| (on, r.concerns.as_slice())),
-        _ => instances::concerns(r, groups),
-    };
-    let (name, Some((on, all))) = (&r.name, found) else { return Vec::new() };
-    let one = |concern: &Concern| {
+    let name = &r.name;
+    let one = |(concern, nodes): (&Concern, BTreeSet<&str>)| {
+        let on = Vec::from_iter(nodes).join(", ");
         let code = match concern.kind {
             ConcernKind::Properties => Code::ChangePending,
             ConcernKind::Program => Code::ProgramReplaced,
@@ -345,7 +342,7 @@ fn concerns(r: &ResourceStatus, groups: &[&GroupStatus]) -> Vec<Problem> {
             advice,
         ))
     };
-    all.iter().filter_map(one).collect()
+    instances::concerns(r, groups).into_iter().filter_map(one).collect()
 }
 
 fn unstable(r: &ResourceStatus) -> Option<Problem> {

@@ -1,6 +1,7 @@
 //! Tests of each kind of problem, its rank and its advice.
 
 use wolfpack_types::api::StuckNode;
+use wolfpack_types::instances::InstanceStatus;
 use wolfpack_types::membership::Stage;
 
 use super::*;
@@ -195,4 +196,27 @@ fn the_remedy_of_a_witness_machine_is_the_advice() {
     s.waiting_for = Some(format!("the witness; the last attempt failed: {remedy}"));
     let problem = present(&s).remove(0);
     assert!(problem.what.ends_with("the witness") && problem.advice == remedy, "{problem:?}");
+}
+
+#[test]
+fn no_instance_hides_the_concerns_of_another() {
+    let concern = |what: &&str| Concern { kind: ConcernKind::Other, what: (*what).into() };
+    let instance = |node: &str, concerns: &[&str]| InstanceStatus {
+        node: node.into(),
+        addresses: Vec::new(),
+        state: GroupState::Online,
+        expected: true,
+        why: String::new(),
+        concerns: [("ip".into(), concerns.iter().map(concern).collect())].into(),
+        replica: None,
+    };
+    let mut s = status();
+    s.groups[0].instances = vec![instance("a", &["slow"]), instance("b", &["slow", "full"])];
+    for state in [ResourceState::Online, ResourceState::OnlinePending] {
+        s.resources[0] = ResourceStatus { concerns: vec![concern(&"slow")], ..resource(state, "") };
+        assert_eq!(
+            told(&s),
+            ["Warning resource 'ip' on a, b: slow", "Warning resource 'ip' on b: full"]
+        );
+    }
 }
