@@ -83,7 +83,7 @@ fn follower(cluster: &Cluster, postgres: &Postgres) -> Result<String> {
     let leader = cluster.wait_status("a", "a leader", |s| Some(s.view.as_ref()?.leader.clone()))?;
     let node = cluster.other(&leader);
     if cluster.wait_online("a", GROUP)? != node {
-        cluster.long("a", &format!("group move {GROUP} --to {node} --wait"))?;
+        cluster.long("a", &format!("group move {GROUP} --to {node} --wait=200"))?;
     }
     postgres.check()?;
     Ok(node)
