@@ -111,12 +111,12 @@ fail_to_save_without_standby() {
     eventually status_has 'on a: it cannot save'
 }
 
-# The port is taken, so the standby stays pending.
-a_pending_standby_hides_no_warning() {
+# The port is taken, so the standby fails at each of its starts.
+a_failed_standby_hides_no_warning() {
     systemd-run -q -u squatter redis-server --save ''
     eventually redis-cli ping
     wolfpack node resume b
-    eventually status_has 'on b is pending: '
+    eventually status_has 'on b is failed: '
     status_has 'on a: it cannot save'
     systemctl stop squatter
 }
@@ -124,5 +124,15 @@ a_pending_standby_hides_no_warning() {
 the_standby_takes_over() {
     eventually status_has 'b (standby, may lack'
     move b
+    has_key
+}
+
+all_is_well_once_it_can_save() {
+    journalctl --cursor-file /run/read > /dev/null
+    wolfpack role check web
+    journalctl --cursor-file /run/read | fails grep 'does not answer a login'
+    rmdir /var/lib/redis/dump.rdb
+    redis-cli bgsave
+    eventually is_well
     has_key
 }

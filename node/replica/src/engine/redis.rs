@@ -158,7 +158,8 @@ impl Engine for Redis<'_> {
             (self.full_copies, self.cannot_copy) = (None, false);
         }
         let concern = match saves {
-            false => Some("it cannot save its data: see its log"),
+            // By itself it tries again only at its next save point, which may be an hour away.
+            false => Some("it cannot save its data: see its log, and run BGSAVE after the repair"),
             true => {
                 self.cannot_copy.then_some("its full copies from the primary fail: see its log")
             }

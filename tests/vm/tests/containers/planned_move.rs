@@ -86,7 +86,8 @@ fn a_redis_that_cannot_save_says_so_and_gets_a_standby() -> Result<()> {
         &[
             ("a b", "set_password"),
             ("a", "create_database redis; fail_to_save_without_standby"),
-            ("b", "a_pending_standby_hides_no_warning; the_standby_takes_over"),
+            ("b", "a_failed_standby_hides_no_warning; the_standby_takes_over"),
+            ("a", "all_is_well_once_it_can_save"),
         ],
     )
 }
