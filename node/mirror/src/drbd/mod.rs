@@ -223,7 +223,9 @@ impl Drbd {
         // A write outside the activity log waits for a flush of the metadata. The kernel lowers this to what they
         // have room for: 6,433 extents of 4 MiB, unless an adopted volume was made with more.
         const ALL_EXTENTS: u32 = 65_534;
-        const DISCARD_BYTES: u32 = 1 << 20;
+        // Each step of 100 ms ends inside one such unit, whose zeroes are then written. So this is the smallest chunk of
+        // a thin pool; the kernel raises it to the pool's own.
+        const DISCARD_BYTES: u32 = 64 << 10;
         let named = Attributes::default().text(2, resource);
         // A primary without its volume does not freeze when it loses the peer. It would acknowledge a write that only
         // the failed volume has.

@@ -249,14 +249,14 @@ fn a_mirror_in_thin_pools_carries_lvm_through_a_tunnel() -> Result<()> {
         ensure!(validated.contains("the module drbd has version 8.4"), "{validated}");
         ensure!(validated.contains("which stops after the mirrors"), "{validated}");
 
+        // The slower a copy is, the more zeroes DRBD writes.
+        cluster.wolfpack("a", "disk set data --rate 5M")?;
         cluster.long("a", "disk replace data --node b --on b:vg0/pool")?;
         whole(cluster, ["a", "b"])?;
         let filled =
             cluster.lab.machine("b").sh("lvs --noheadings -o data_percent vg0/wolfpack-data")?;
-        ensure!(
-            filled.parse::<f32>()? < 50.0,
-            "a full copy has filled {filled} % of a thin volume"
-        );
+        println!("a full copy has filled {filled} % of a thin volume");
+        ensure!(filled.parse::<f32>()? < 50.0);
         a.sh("lvcreate -qV 128M -n other -T vg0/pool")?;
         let used: f32 = a.sh("lvs --noheadings -o data_percent vg0/pool")?.parse()?;
         let megabytes = ((92.0 - used) * 1.28).ceil();
