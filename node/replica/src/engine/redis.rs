@@ -150,19 +150,17 @@ impl Engine for Redis<'_> {
                 peer.report.addresses.iter().any(|ip| line.contains(&format!("ip={ip},")))
             })
         };
-        let saves = ["rdb_last_bgsave_status", "aof_last_write_status"]
-            .iter()
-            .all(|name| field(&state, name) != "err");
         let streams = field(&state, "master_link_status") == "up";
         if streams {
             (self.full_copies, self.cannot_copy) = (None, false);
         }
-        let concern = match saves {
+        let concern = if field(&state, "rdb_last_bgsave_status") == "err" {
             // By itself it tries again only at its next save point, which may be an hour away.
-            false => Some("it cannot save its data: see its log, and run BGSAVE after the repair"),
-            true => {
-                self.cannot_copy.then_some("its full copies from the primary fail: see its log")
-            }
+            Some("it cannot save its data: see its log, and run BGSAVE after the repair")
+        } else if field(&state, "aof_last_write_status") == "err" {
+            Some("it cannot write its append-only file: see its log")
+        } else {
+            self.cannot_copy.then_some("its full copies from the primary fail: see its log")
         };
         // Valkey names a version of Redis too.
         let version = ["valkey_version", "redis_version"].map(|name| series(field(&state, name)));
