@@ -34,6 +34,14 @@ const LONG: [&str; 7] = [
     "shared_disk_guide",
     "upgrade",
 ];
+/// Others that take more than ten minutes on a slow host.
+const SLOW: [&str; 5] = [
+    "hold::postgresql_on_a_mirror_rides_through_blips",
+    "mirror::a_mirror_in_thin_pools_carries_lvm_through_a_tunnel",
+    "mirror::a_resource_of_drbd_is_taken_over",
+    "mirror::an_old_copy_waits_for_a_person",
+    "nfs::an_nfs_client_keeps_its_locks",
+];
 /// How the names of scenarios end that play one fault after the other.
 const MANY_FAULTS: &str = "_through_faults";
 
@@ -83,7 +91,9 @@ impl Scenario {
     }
 
     fn is_long(&self) -> bool {
-        LONG.contains(&self.program.as_str()) || self.name.ends_with(MANY_FAULTS)
+        LONG.contains(&self.program.as_str())
+            || SLOW.contains(&self.full_name().as_str())
+            || self.name.ends_with(MANY_FAULTS)
     }
 
     /// Starts the test program itself: cargo would check the whole workspace for each scenario.
@@ -188,6 +198,7 @@ mod tests {
             "cluster::cut",
             "mirror::grows",
             "mirror::xfs_through_faults",
+            "nfs::an_nfs_client_keeps_its_locks",
             "roles::nfs",
         ];
         let names = ALWAYS.into_iter().filter(|name| !name.ends_with("::")).chain(more);
