@@ -39,11 +39,12 @@ impl<'a> Job<'a> {
         .with_context(|| self.machine.to_owned())
     }
 
-    /// Waits for its end.
+    /// Waits for its end, longer on a [slow](crate::cluster::slow) host.
     ///
     /// # Errors
     /// The machine does not answer, or the command does not end in time. It runs on then.
     pub fn wait(self, patience: Duration) -> Result<Output> {
+        let patience = patience * crate::cluster::slow();
         let end = Instant::now() + patience;
         let mut pause = Duration::from_millis(20);
         let longest = match self.process {

@@ -25,6 +25,8 @@ use super::{sim, verify};
 const SLOW_VARIABLE: &str = "WOLFPACK_VM_SLOW";
 /// The largest such factor: leases are waited for again and again.
 const SLOWEST: usize = 2;
+/// Emulated machines are busy even while they wait. With fewer cores, little is left for their work.
+const CORES_OF_A_LAB: usize = 2;
 /// Scenarios in containers wait about half of their time.
 const CONTAINERS_AT_ONCE: usize = 2;
 
@@ -105,7 +107,8 @@ fn all(run: &Run) -> Result<()> {
         run.play(&Part::xtask(&["verify", "dependencies"])?)?;
         run.play(&Part::xtask(&["verify", "api"])?)?;
         run.play(&Part::xtask(&["verify", "console", "--keep-pictures"])?)?;
-        on_machines(run, &machines, 2)
+        let labs = thread::available_parallelism()?.get() / CORES_OF_A_LAB;
+        on_machines(run, &machines, labs.clamp(1, 2))
     })
 }
 
@@ -198,12 +201,12 @@ fn on_machines(run: &Run, scenarios: &[&Scenario], at_once: usize) -> Result<()>
     run.play_all(&parts.collect::<Vec<_>>(), at_once)
 }
 
-/// Measures the factor for [`SLOW_VARIABLE`]. The pace is that of one lab, which fills two cores.
+/// Measures the factor for [`SLOW_VARIABLE`]. The pace is that of one lab.
 fn slowness(labs: usize) -> Result<usize> {
     eprintln!("==> image of the virtual machines, and how fast they are emulated here");
     let lab = programs::directory("debug")?.join("wplab-vm");
     let said = output(&lab.to_string_lossy(), &["pace"])?;
     let pace: usize = said.trim().parse().with_context(|| format!("the pace '{said}'"))?;
-    let crowding = (2 * labs).div_ceil(thread::available_parallelism()?.get());
+    let crowding = (CORES_OF_A_LAB * labs).div_ceil(thread::available_parallelism()?.get());
     Ok((pace * crowding).min(SLOWEST))
 }
