@@ -159,14 +159,15 @@ impl ClusterOptions {
 /// machine's processor, of which there is little.
 ///
 /// # Errors
-/// It did not come in [`PATIENCE`]: what was seen instead.
+/// It did not come in [`PATIENCE`], times [`slow`]: what was seen instead.
 pub fn wait_for<T>(what: &str, mut look: impl FnMut() -> Result<T, String>) -> Result<T> {
-    let end = Instant::now() + PATIENCE;
+    let patience = PATIENCE * slow();
+    let end = Instant::now() + patience;
     loop {
         match look() {
             Ok(found) => return Ok(found),
             Err(seen) if Instant::now() >= end => {
-                bail!("waited {} s for {what}, but {seen}", PATIENCE.as_secs())
+                bail!("waited {} s for {what}, but {seen}", patience.as_secs())
             }
             Err(_) => std::thread::sleep(ASK_EVERY),
         }
