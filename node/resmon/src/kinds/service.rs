@@ -190,11 +190,12 @@ impl GenericService {
         if !drop_in::is_in_force(&state, &self.permits) {
             let _turn = lock(&RELOAD);
             // systemd forgets a unit that nothing refers to, and reads it again by itself.
-            if !drop_in::is_in_force(&unit.state()?, &self.permits) {
+            state = unit.state()?;
+            if !drop_in::is_in_force(&state, &self.permits) {
                 // A reload that takes too long still ends, and the next request waits for it.
                 systemd::reload().unwrap_or_else(|fault| tracing::warn!("{fault}"));
+                state = unit.state()?;
             }
-            state = unit.state()?;
         }
         if !drop_in::is_in_force(&state, &self.permits) {
             tracing::warn!(
@@ -314,11 +315,19 @@ impl ResourceType for GenericService {
         self.online_s = std::time::UNIX_EPOCH.elapsed().map_or(0, |since| since.as_secs());
         (self.pin, self.interruption, self.is_unchecked) = (None, None, false);
         let wait = |span| authority.wait(span);
-        // Otherwise systemd loads the unit anew for each request. A first drop-in relies on that.
-        let pin = drop_in::exists(&self.name).then(|| Pin::new(&self.name)).flatten();
+        let is_adopted = drop_in::exists(&self.name);
+        // Otherwise systemd loads the unit anew for each request.
+        let mut pin = Pin::new(&self.name);
         let unit = patiently(&wait, || Self::unit(&self.name));
         self.unfit = unit.is_err();
         let unit = unit?;
+        if !is_adopted {
+            // `adopt` tries again, and reports a failure.
+            let _ = drop_in::write(&patiently(&wait, || unit.state())?, &self.permits);
+            // systemd forgets the unit and reads it with its drop-in, which saves a reload of all units.
+            drop(pin);
+            pin = Pin::new(&self.name);
+        }
         let mut state = patiently(&wait, || self.adopt(&unit, drop_in::write))?;
         let started = patiently(&wait, || self.started_by(&state));
         self.unfit = started.is_err();
