@@ -44,8 +44,9 @@ struct Own {
     /// The members that have this list.
     told: BTreeSet<NodeId>,
     former: Option<Former>,
-    /// Tickles reach the former owner for so long, so one more round follows.
     drain: Option<Duration>,
+    /// Until then the former owner gets the answers to tickles, so the rounds begin again afterwards.
+    drain_end: Option<Instant>,
 }
 
 impl Own {
@@ -92,7 +93,8 @@ impl Lists {
                     let drain =
                         kinds::announced_address(resource.kind.name(), &resource.properties)
                             .and_then(|p| p.drain);
-                    let own = Own { address, phase, listed: None, told, former: None, drain };
+                    let (listed, former, drain_end) = (None, None, None);
+                    let own = Own { address, phase, listed, told, former, drain, drain_end };
                     self.own.insert(resource.id, own);
                 }
             }
@@ -124,6 +126,7 @@ impl Lists {
                     return false;
                 }
                 own.phase = Phase::Online;
+                own.drain_end = own.drain.map(|span| now + span);
                 let mut connections = Vec::new();
                 self.theirs.retain(|&(_, address), (_, list)| {
                     if address == own.address {
@@ -245,9 +248,10 @@ impl Lists {
         for own in self.own.values_mut() {
             let Some(former) = own.former.take_if(|former| former.next <= now) else { continue };
             out.push((own.address, former.connections.clone()));
-            let rounds = former.rounds + 1;
-            let pause = PAUSES.iter().chain(&own.drain).nth(former.rounds);
-            own.former = pause.map(|&pause| Former { next: now + pause, rounds, ..former });
+            let next = PAUSES.get(former.rounds).map(|&pause| (now + pause, former.rounds + 1));
+            let again = own.drain_end.filter(|&end| now < end).map(|end| (end, 0));
+            let first = next.into_iter().chain(again).min();
+            own.former = first.map(|(next, rounds)| Former { next, rounds, ..former });
         }
         out
     }

@@ -29,8 +29,17 @@ fn list(count: usize) -> ConnectionList {
 
 /// Starts the address, and returns how many connections are tickled then.
 fn start(lists: &mut Lists, now: Instant, outcome: Result<(), String>) -> usize {
+    start_draining(lists, now, outcome, None)
+}
+
+fn start_draining(
+    lists: &mut Lists,
+    now: Instant,
+    outcome: Result<(), String>,
+    drain_ms: Option<u32>,
+) -> usize {
     let properties = [("address", "10.0.0.5/24"), ("network", "public")];
-    let resource = ResourceSpec {
+    let mut resource = ResourceSpec {
         id: RESOURCE,
         name: "r".into(),
         group: "g".into(),
@@ -40,6 +49,7 @@ fn start(lists: &mut Lists, now: Instant, outcome: Result<(), String>) -> usize 
         origin: Origin::BuiltIn,
         hold: None,
     };
+    resource.properties.extend(drain_ms.map(|ms| ("drain_ms".into(), ms.to_string())));
     lists.on_command(&MonitorCommand::Online { call: 7, resource, mode: OnlineMode::Restore });
     assert!(lists.due(now).is_empty(), "it is not online yet");
     lists.on_monitor(now, &MonitorEvent::Done { call: 7, resource: RESOURCE, outcome });
@@ -96,6 +106,17 @@ fn a_former_owners_connections_are_tickled_a_few_times_and_ones_own_never() {
     assert_eq!(lists.due(at(100)), [(ADDRESS, list(3).connections)], "late lists");
     lists.listed([(ADDRESS, list(2).connections)].into(), |_| true);
     assert_eq!(start(&mut lists, at(101), Ok(())), 0, "the same node has it again");
+}
+
+#[test]
+fn what_outlasts_a_drain_is_tickled_at_its_end() {
+    for (seconds, wanted) in [(2, &[1, 2, 3, 5, 11][..]), (60, &[1, 3, 9, 60, 61, 63, 69])] {
+        let mut lists = Lists::default();
+        lists.heard(at(0), node(2), list(3));
+        assert_eq!(start_draining(&mut lists, at(0), Ok(()), Some(seconds * 1000)), 3);
+        let rounds: Vec<u64> = (0..100).filter(|&s| !lists.due(at(s)).is_empty()).collect();
+        assert_eq!(rounds, wanted);
+    }
 }
 
 #[test]
