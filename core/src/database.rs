@@ -23,6 +23,7 @@ mod key;
 mod large_tests;
 mod lookup;
 mod mirrors;
+mod moves;
 pub(crate) mod newer_nodes;
 mod object_log;
 pub(crate) mod properties;

@@ -454,10 +454,15 @@ impl Database {
                 }
                 Ok(())
             }
-            Update::CancelMove { group, since } => match self.group(*group)? {
-                g if g.owned_since == *since && self.awaited_guest(g).is_some() => Ok(()),
-                _ => late("the move is over, or its guest has left"),
-            },
+            Update::CancelMove { group, since } => {
+                let g = self.group(*group)?;
+                let is_open = self.awaited_guest(g).is_some() || self.cancellable_move(g).is_some();
+                if g.owned_since == *since && is_open {
+                    Ok(())
+                } else {
+                    late("the move is over, or its guest has left")
+                }
+            }
             Update::RetryGroup { group, since } => {
                 let g = self.group(*group)?;
                 if g.failed.is_some() && g.owned_since == *since {

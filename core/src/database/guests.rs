@@ -12,6 +12,7 @@ use wolfpack_types::{GroupId, NodeId};
 
 use super::Database;
 use super::check::invalid;
+use super::moves::planned_move;
 
 impl Database {
     pub(super) fn is_guest(&self, resource: &Resource) -> bool {
@@ -30,15 +31,8 @@ impl Database {
 
     /// V4: the guest for which a planned move waits, as long as it runs.
     pub(crate) fn awaited_guest(&self, group: &Group) -> Option<&Resource> {
-        let cause = &group.moving.as_ref().filter(|_| !group.released)?.cause;
-        let is_planned = matches!(
-            cause,
-            Cause::Administrator
-                | Cause::OwnerLeft { .. }
-                | Cause::Failback { .. }
-                | Cause::Room { .. }
-        );
-        self.guest_of(group.id).filter(|r| is_planned && !self.stage_of(r).lets_go())
+        planned_move(group)?;
+        self.guest_of(group.id).filter(|r| !self.stage_of(r).lets_go())
     }
 
     /// Whether the group's guest is paused on this node.

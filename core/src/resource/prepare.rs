@@ -1,34 +1,45 @@
 //! Before a planned move a group goes on serving, while its resources do what would prolong their stop.
-//! That only saves time, so any trouble ends the wait.
+//! That only saves time, so any trouble of the group ends the wait. A move that loses its target
+//! meanwhile is cancelled, because the group would stop for nothing.
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use wolfpack_types::event::Severity;
 use wolfpack_types::monitor::{CONTROL_PREPARE, MonitorCommand, PREPARATION_MAX, PREPARING};
 use wolfpack_types::objects::{Group, Wanted};
+use wolfpack_types::update::Update;
 use wolfpack_types::{GroupId, Instant, ResourceId, kinds};
 
 use super::local::Phase;
-use super::{Here, ResourceManager};
+use super::{Here, REPEAT, ResourceManager, ResourceOutput};
 
 /// The requests of clients have lower numbers.
 pub(crate) const FIRST_REQUEST: u64 = 1 << 63;
 
-/// Of one move. It is over when no request is left.
+/// Of one move.
 #[derive(Debug)]
 pub(super) struct Preparation {
+    /// The resource whose events report a cancellation.
+    first: ResourceId,
     requests: BTreeMap<u64, ResourceId>,
+    /// While the target cannot take the group: when to propose the cancellation again.
+    cancel_again: Option<Instant>,
     until: Instant,
 }
 
 impl Preparation {
     pub(super) fn deadline(&self) -> Option<Instant> {
-        (!self.requests.is_empty()).then_some(self.until)
+        self.lasts().then(|| self.cancel_again.map_or(self.until, |again| again.min(self.until)))
+    }
+
+    fn lasts(&self) -> bool {
+        !self.requests.is_empty() || self.cancel_again.is_some()
     }
 }
 
 impl ResourceManager {
     pub(super) fn is_preparing(&self, group: GroupId) -> bool {
-        self.preparations.get(&group).is_some_and(|p| !p.requests.is_empty())
+        self.preparations.get(&group).is_some_and(Preparation::lasts)
     }
 
     pub(super) fn mind_preparations(&mut self, now: Instant, here: &Here<'_>) {
@@ -50,12 +61,45 @@ impl ResourceManager {
             }
         }
         self.preparations.retain(|group, _| moving.contains(group));
-        self.preparations.values_mut().filter(|p| now >= p.until).for_each(|p| p.requests.clear());
+        for preparation in self.preparations.values_mut().filter(|p| now >= p.until) {
+            preparation.requests.clear();
+            preparation.cancel_again = None;
+        }
         for (group, id) in due.into_iter().filter(|(group, _)| moving.contains(group)) {
             let request = FIRST_REQUEST + self.next_call();
-            let new = Preparation { requests: BTreeMap::new(), until: now + PREPARATION_MAX };
+            let (requests, until) = (BTreeMap::new(), now + PREPARATION_MAX);
+            let new = Preparation { first: id, requests, cancel_again: None, until };
             self.preparations.entry(group).or_insert(new).requests.insert(request, id);
             self.ask_to_prepare(request, id, "");
+        }
+        self.cancel_moves_without_target(now, here);
+    }
+
+    fn cancel_moves_without_target(&mut self, now: Instant, here: &Here<'_>) {
+        let (database, mut nodes, mut warnings) = (here.database, None, Vec::new());
+        for (id, preparation) in self.preparations.iter_mut().filter(|(_, p)| now < p.until) {
+            let Some(group) = database.groups.get(id) else { continue };
+            let Some(to) = database.cancellable_move(group).map(|going| going.to) else { continue };
+            let Some(why) = nodes.get_or_insert_with(|| here.nodes()).bars(group, to) else {
+                preparation.cancel_again = None;
+                continue;
+            };
+            if preparation.cancel_again.is_some_and(|again| now < again) {
+                continue;
+            }
+            if preparation.cancel_again.replace(now + REPEAT).is_none() {
+                let (name, to, why) = (&group.name, database.node_name(to), why.in_words());
+                let text = format!(
+                    "the move of group '{name}' is cancelled, because node {to} can no longer \
+                     take the group: {why}"
+                );
+                warnings.push((preparation.first, text));
+            }
+            let update = Update::CancelMove { group: *id, since: group.owned_since };
+            self.output.push_back(ResourceOutput::Propose(update));
+        }
+        for (resource, text) in warnings {
+            self.state_event(resource, Severity::Warning, text);
         }
     }
 

@@ -189,6 +189,7 @@ impl Rig {
             }
             Update::GroupOffline { .. } => "release web".into(),
             Update::MoveGroup { to, .. } => format!("move web to {to}"),
+            Update::CancelMove { .. } => "keep web".into(),
             Update::GroupFailed { .. } => "fail web".into(),
             Update::RetryGroup { .. } => "retry web".into(),
             Update::ResourceLoad { resource, load, .. } => {

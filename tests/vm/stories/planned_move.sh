@@ -80,12 +80,35 @@ a_lagging_redis_is_not_promoted() {
     has_key
 }
 
+open_session() {
+    systemd-run -q -u session --uid postgres psql -c 'select pg_sleep(3600)'
+    eventually pgrep -f '^postgres.*SELECT'
+}
+
+session_is_open() { systemctl is-active session; }
+
 # The server drops that standby after 5 s.
 hang_receiver_and_move() {
     pkill -STOP -f '^postgres.*walreceiver'
-    fails wolfpack group move web --to b --wait --force
-    eventually pg_isready -h 10.77.0.50
+    fails wolfpack group move web --to b --wait --force | says 'is cancelled, because node b .* a good copy'
+    pg_isready -h 10.77.0.50
     fails has_address
+}
+
+a_slow_preparation_is_a_stage() {
+    wolfpack resource set db --set 'prepare=sleep 15'
+    move a
+    wolfpack log --incident 1 | says 'groups prepare, and still serve'
+}
+
+a_move_to_a_paused_node_stops_nothing() {
+    local pid
+    pid=$(systemctl show -P MainPID postgresql@17-main)
+    wolfpack group move web --to b
+    wolfpack node pause b
+    eventually fails status_has ' to b'
+    wolfpack log | says 'is cancelled, because node b .* paused'
+    [ "$(systemctl show -P MainPID postgresql@17-main)" = "$pid" ]
 }
 
 # The former primary needs 5 s to load its keys again, and the standby answers meanwhile.

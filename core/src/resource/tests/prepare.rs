@@ -1,5 +1,6 @@
 //! Tests of the wait before a planned move.
 
+use wolfpack_types::VersionRange;
 use wolfpack_types::monitor::{PREPARATION_MAX, PREPARING};
 use wolfpack_types::objects::{Resource, ResourceType};
 
@@ -51,6 +52,46 @@ fn a_group_serves_until_it_is_prepared_or_anything_goes_wrong() {
         assert!(["offline db", "terminate db"].contains(&&*out[0]), "{out:?}");
         assert!(rig.done(1, Ok(())).contains(&"release web".into()));
     }
+}
+
+/// The target of a move is lost during the preparation.
+fn without_target(level: u16) -> (Rig, Vec<String>) {
+    let mut rig = serving();
+    apply(&mut rig.db, crate::level::first(level).unwrap());
+    rig.update(go(2));
+    rig.up.remove(&node(2));
+    let out = rig.pass(1);
+    (rig, out)
+}
+
+#[test]
+fn a_move_that_loses_its_target_is_cancelled_and_stops_nothing() {
+    let (mut rig, out) = without_target(VersionRange::FOURTH);
+    assert_eq!(out, ["keep web"]);
+    assert_eq!(answer(&mut rig, Ok(String::new())), [""; 0]);
+    rig.proposals.clear();
+    assert_eq!(rig.pass(2_000), ["keep web"], "the first proposal may be lost");
+    assert_eq!(rig.apply_proposals(), [""; 0]);
+    assert_eq!(rig.db.groups[&gid(1)].moving, None);
+    assert_eq!(rig.pass(60_000), [""; 0]);
+
+    rig.up.insert(node(2));
+    assert_eq!(rig.update(go(2)), ["prepare db"]);
+    assert_eq!(answer(&mut rig, Ok(String::new()))[0], "offline db");
+}
+
+#[test]
+fn a_move_goes_on_if_it_cannot_be_cancelled() {
+    let (mut rig, out) = without_target(VersionRange::THIRD);
+    assert_eq!(out, [""; 0], "nodes of 0.2.0 would refuse that update");
+    assert_eq!(answer(&mut rig, Ok(String::new()))[0], "offline db");
+
+    let (mut rig, _) = without_target(VersionRange::FOURTH);
+    assert_eq!(rig.pass(30_000)[0], "offline db");
+    let late = rig.proposals.remove(0);
+    rig.done(1, Ok(()));
+    rig.apply_proposals();
+    assert!(rig.db.check_one(&late).is_err(), "the group is released");
 }
 
 #[test]

@@ -50,6 +50,7 @@ fn a_database_is_prepared_while_it_serves() -> Result<()> {
         &[
             ("a b", "disable_database"),
             ("a", "a_checkpoint_comes_first; a_failed_preparation_only_warns"),
+            ("a", "a_slow_preparation_is_a_stage; a_move_to_a_paused_node_stops_nothing"),
         ],
     )
 }
@@ -70,7 +71,14 @@ fn a_redis_that_lags_is_not_promoted_after_a_long_script() -> Result<()> {
 
 #[test]
 fn a_postgresql_whose_receiver_hangs_is_not_promoted() -> Result<()> {
-    play("receiver", &[("a", "create_database postgresql"), ("b", "hang_receiver_and_move")])
+    play(
+        "receiver",
+        &[
+            ("a", "create_database postgresql; open_session"),
+            ("b", "hang_receiver_and_move"),
+            ("a", "session_is_open"),
+        ],
+    )
 }
 
 #[test]
