@@ -83,15 +83,14 @@ pub(crate) fn samples(context: &Context, _: &Call) -> Result<Answer, Problem> {
     Answer::json(&json!({ "round_trips": *lock(round_trips), "lags": *lock(lags) }))
 }
 
-/// When each failover and move of the last week began, and its length in microseconds.
+/// When each failover and move of the last week began, and its longest outage in microseconds.
 pub(crate) fn outages(context: &Context, _: &Call) -> Result<Answer, Problem> {
     let (story, now_s) = (source::story(&context.service)?, clock::now_us() / clock::SECOND);
     let all = incidents(&story);
-    let points = all
-        .iter()
-        .rev()
-        .map(|one| one.report(0, None))
-        .map(|r| (r.from_us / clock::SECOND, r.took_ms * 1000));
+    let points = all.iter().rev().map(|one| {
+        let longest = one.outages().into_values().map(|(us, _)| us).max();
+        (one.began_us() / clock::SECOND, longest.unwrap_or(0))
+    });
     Answer::json(&points.filter(|&(at, _)| now_s < at + KEPT_S).collect::<Vec<_>>())
 }
 

@@ -24,17 +24,17 @@ pub fn last_start(story: &Story, group: &str) -> Option<u64> {
     Some(online.wall_us.saturating_sub(began.wall_us))
 }
 
-/// Microseconds of each group's incidents, the newest first. Groups that moved together all have the
-/// time of the slowest.
+/// Microseconds of each group's outages that have ended, the newest first.
 #[must_use]
 pub fn outages(story: &Story, since_us: u64, only_planned: bool) -> BTreeMap<&str, Vec<u64>> {
     let mut all: BTreeMap<&str, Vec<u64>> = BTreeMap::new();
     for incident in incidents(story) {
         let counts =
             incident.began_us() >= since_us && (!only_planned || incident.planned() == Some(true));
-        if let Some(online_us) = incident.online_us().filter(|_| counts) {
-            let took = online_us.saturating_sub(incident.began_us());
-            incident.groups.iter().for_each(|group| all.entry(group).or_default().push(took));
+        for (group, (us, is_online)) in incident.outages() {
+            if counts && is_online {
+                all.entry(group).or_default().push(us);
+            }
         }
     }
     all

@@ -18,6 +18,8 @@ use crate::story::Story;
 const PAUSE_US: u64 = 300_000_000;
 /// The same for a move that follows from nothing but the view, such as one away from a failed network.
 const PAUSE_OF_MOVE_US: u64 = 2_000_000;
+/// A shorter preparation is no stage of its own.
+const NOTICEABLE_US: u64 = 10_000;
 
 /// One failover, move or failure, from its first sign on.
 #[derive(Debug)]
@@ -175,7 +177,7 @@ pub fn is_failure(e: &StampedEvent) -> bool {
     ) && e.event.severity == Severity::Warning
 }
 
-impl Incident<'_> {
+impl<'a> Incident<'a> {
     pub fn failures(&self) -> impl Iterator<Item = &StampedEvent> {
         self.events.iter().copied().filter(|e| is_failure(e))
     }
@@ -205,9 +207,9 @@ impl Incident<'_> {
     }
 
     /// For each group its last event that counts, and whether it is online with that.
-    fn ends(&self) -> BTreeMap<&str, (u64, bool)> {
+    fn ends(&self) -> BTreeMap<&'a str, (u64, bool)> {
         let mut ends = BTreeMap::new();
-        for e in &self.events {
+        for &e in &self.events {
             let Some(group) = e.about.group.as_deref() else { continue };
             let online =
                 matches!(&e.event.kind, EventKind::GroupState { state, .. } if state == "online");
@@ -219,6 +221,40 @@ impl Incident<'_> {
             }
         }
         ends
+    }
+
+    /// Each group's microseconds without service, and whether it was online after them.
+    #[must_use]
+    pub fn outages(&self) -> BTreeMap<&'a str, (u64, bool)> {
+        let (began_us, prepared, mut ends) = (self.began_us(), self.preparations(), self.ends());
+        for (group, (us, _)) in &mut ends {
+            *us = us.saturating_sub(began_us + prepared.get(group).unwrap_or(&0));
+        }
+        ends
+    }
+
+    /// For how many microseconds each group went on serving after its move had begun. Both times are
+    /// by the owner's clock.
+    fn preparations(&self) -> BTreeMap<&str, u64> {
+        let (mut moves, mut all) = (BTreeMap::new(), BTreeMap::new());
+        for e in &self.events {
+            let Some(group) = e.about.group.as_deref() else { continue };
+            match &e.event.kind {
+                EventKind::GroupMoving { .. } => {
+                    moves.entry((group, e.id.node)).or_insert(e.wall_us);
+                }
+                EventKind::GroupState { state, .. } if state == "pending" => {
+                    let moved_us = moves.get(&(group, e.id.node)).unwrap_or(&e.wall_us);
+                    all.entry(group).or_insert(e.wall_us.saturating_sub(*moved_us));
+                }
+                // The group was not serving, or the former owner's log is missing.
+                EventKind::GroupState { .. } | EventKind::GroupOwner { .. } => {
+                    all.entry(group).or_insert(0);
+                }
+                _ => {}
+            }
+        }
+        all
     }
 
     #[must_use]
@@ -278,6 +314,10 @@ impl Incident<'_> {
             ));
             ends.push(("wait for the lease of the lost node", owner, None));
         } else {
+            let prepared = self.preparations().into_values().min();
+            let served_us =
+                prepared.filter(|&us| us >= NOTICEABLE_US).map(|us| self.began_us() + us);
+            ends.push(("groups prepare, and still serve", served_us, None));
             ends.push(("groups go offline on the old owner", owner, None));
         }
         ends.push(("groups come online on the new owner", online, None));
@@ -373,6 +413,29 @@ mod tests {
         assert_eq!((whole.took_us / 1000, whole.budget_ms), (2410, Some(2505)));
         let report = serde_json::to_value(all[0].report(1, None)).unwrap();
         assert_eq!(report["stages"][1]["took_ms"], 300);
+    }
+
+    #[test]
+    fn the_preparation_of_a_move_is_no_outage() {
+        let (group, name, to) = (Default::default(), "web".into(), crate::fixtures::node_id(1));
+        let mut moving = event((1, 0), 0, EventKind::GroupMoving { group, name, to }, "moves");
+        moving.about.group = Some("web".into());
+        let mut events = vec![
+            moving,
+            event((2, 1), 7000, group_state("pending"), "stops"),
+            event((3, 2), 7100, power_cut()[6].event.kind.clone(), "has a new owner"),
+            event((4, 3), 7100, group_state("pending"), "starts"),
+            event((5, 4), 7300, group_state("online"), "is online"),
+        ];
+        let story = Story::new(events.clone());
+        assert_eq!(incidents(&story)[0].outages()["web"], (300_000, true));
+        let stages = incidents(&story)[0].stages(None);
+        assert_eq!(Vec::from_iter(stages.iter().map(|s| s.took_us / 1000)), [7000, 100, 200]);
+
+        let stop = events.remove(1);
+        events[1].cause = stop.cause;
+        assert_eq!(incidents(&Story::new(events))[0].outages()["web"], (7_300_000, true));
+        assert_eq!(incidents(&Story::new(power_cut()))[0].outages()["web"], (2_500_000, true));
     }
 
     #[test]
