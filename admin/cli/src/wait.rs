@@ -282,6 +282,11 @@ mod tests {
         let err = err.unwrap_err();
         assert_eq!(err.exit, Exit::Failed);
         assert!(err.what.contains("pending on a"), "{}", err.what);
+
+        let goal = Goal::Group("web".into(), Target::Online);
+        let waits = vec![group(GroupState::Offline, "a", Wanted::Online)];
+        let err = run(&goal, Duration::ZERO, waits).unwrap_err();
+        assert!(err.what.ends_with("offline on a (disk broke)"), "{}", err.what);
     }
 
     #[test]

@@ -115,13 +115,23 @@ impl Goal {
         }
     }
 
-    /// What the failed resources say that keep it from its goal.
+    /// What keeps it from its goal: mostly what failed resources say.
     pub fn reasons<E>(
         &self,
         reply: Option<&Reply>,
         ask: &mut impl FnMut(&Request) -> Result<Reply, E>,
     ) -> String {
         let groups: Vec<&str> = match (self, reply) {
+            // It waits for a node, so none of its resources has been tried.
+            (
+                Self::Group(_, Target::Online | Target::Moved { .. }),
+                Some(Reply::Groups { groups }),
+            ) if let [g] = &groups[..]
+                && (g.state, g.wanted) == (GroupState::Offline, Wanted::Online)
+                && g.instances.is_empty() =>
+            {
+                return g.because.clone();
+            }
             (Self::Group(name, _), _) => vec![name.as_str()],
             (Self::Drained(node), Some(Reply::Groups { groups })) => {
                 left(node, groups).map(|g| g.name.as_str()).collect()
@@ -196,8 +206,12 @@ fn group_progress(target: &Target, group: &GroupStatus) -> Progress {
             if let Some(why) = group.guest.as_ref().and_then(|guest| guest.failure.clone()) {
                 return Progress::Failed(format!("it stays {state}"), why);
             }
-            let end = if moved { state } else { format!("it did not stay there, and is {state}") };
-            Progress::Failed(end, group.because.clone())
+            if moved {
+                return Progress::Failed(state, group.because.clone());
+            }
+            // After a cancelled move, `because` is older than that move.
+            let end = format!("the move has failed, and it is {state} because {}", group.because);
+            Progress::Failed(end, String::new())
         }
         _ => Progress::Under(state),
     }

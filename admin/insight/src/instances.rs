@@ -58,6 +58,23 @@ pub fn single_copy(g: &GroupStatus) -> Option<String> {
     })
 }
 
+/// The node for which all running servers wait: none of them has a good copy.
+pub(crate) fn awaited_copy(g: &GroupStatus) -> Option<&String> {
+    let is_down = |i: &InstanceStatus| matches!(i.state, GroupState::Offline | GroupState::Failed);
+    let stands_by = |i: &InstanceStatus| i.replica.is_none_or(|r| r.role != Role::Primary);
+    let mut running = g.instances.iter().filter(|i| i.state == GroupState::Online).peekable();
+    let waits = running.peek().is_some() && running.all(stands_by) && good(g).all(is_down);
+    good(g).next().filter(|_| waits).map(|i| &i.node)
+}
+
+fn choice(group: &str) -> String {
+    format!("'wolfpack group choose {group} --keep NODE' gives up what only the other copies have")
+}
+
+fn start_or_choose(group: &str, node: &str) -> String {
+    format!("start or repair node {node}, which has a good copy. If it is lost, {}", choice(group))
+}
+
 /// To its writers such a database is down, although all of it is online.
 pub(crate) fn waiting_commits(r: &ResourceStatus, groups: &[GroupStatus]) -> Option<Problem> {
     if r.kind != replica::NAME || !Options::read(&r.properties).ok()?.is_strict {
@@ -103,27 +120,21 @@ pub(crate) fn outage(g: &GroupStatus) -> Option<Problem> {
         return None;
     }
     let what = format!("group '{name}' is online on no node: {}", g.because);
-    let choose = format!(
-        "'wolfpack group choose {name} --keep NODE' gives up what only the other copies have"
-    );
     let is_starting = |i: &InstanceStatus| i.state == GroupState::Pending && i.why.is_empty();
     let why = format!("'wolfpack why group {name}' has the details");
     Some(match good(g).next() {
         _ if g.instances.iter().any(is_starting) => Code::GroupDown.warning(&[name], what, why),
-        Some(i) => Code::GroupDown.error(
-            &[name],
-            what,
-            format!(
-                "start or repair node {}, which has a good copy. If it is lost, {choose}",
-                i.node
-            ),
-        ),
+        Some(i) => Code::GroupDown.error(&[name], what, start_or_choose(name, &i.node)),
         None if g
             .instances
             .iter()
             .any(|i| i.replica.is_some() && i.state == GroupState::Pending) =>
         {
-            Code::GroupDown.error(&[name], what, format!("no copy is known to be good: {choose}"))
+            Code::GroupDown.error(
+                &[name],
+                what,
+                format!("no copy is known to be good: {}", choice(name)),
+            )
         }
         None => Code::GroupDown.error(&[name], what, why),
     })
@@ -148,6 +159,13 @@ pub(crate) fn problems(g: &GroupStatus) -> Vec<Problem> {
         };
         let what = format!("group '{name}' on {} {what}", i.node);
         all.push(code.warning(&[name, &i.node], what, advice()).explained_by(&i.node));
+    }
+    if let Some(node) = awaited_copy(g) {
+        let what = format!(
+            "no server of group '{name}' can become the primary: node {node} may have \
+             acknowledged writes that the others lack"
+        );
+        all.push(Code::SingleCopy.warning(&[name], what, start_or_choose(name, node)));
     }
     let remedy = || format!("it cannot fail over until a standby has caught up; {}", advice());
     // A standby that should work is not excused by another one's absence.

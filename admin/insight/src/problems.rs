@@ -319,6 +319,8 @@ fn resource(r: &ResourceStatus, groups: &[GroupStatus]) -> Option<Problem> {
 /// What is wrong with a resource that is online.
 fn concerns(r: &ResourceStatus, groups: &[&GroupStatus]) -> Vec<Problem> {
     let name = &r.name;
+    let awaited =
+        groups.iter().find(|g| g.name == r.group).and_then(|g| instances::awaited_copy(g));
     let one = |(concern, nodes): (&Concern, BTreeSet<&str>)| {
         let on = Vec::from_iter(nodes).join(", ");
         let code = match concern.kind {
@@ -333,7 +335,10 @@ fn concerns(r: &ResourceStatus, groups: &[&GroupStatus]) -> Vec<Problem> {
             Code::ChangePending | Code::ProgramReplaced => format!(
                 "run 'wolfpack resource restart {name}'; otherwise the next failover applies it untried"
             ),
-            Code::ResourceImpaired => format!("correct it on {on}"),
+            Code::ResourceImpaired => match awaited {
+                Some(node) => format!("first start or repair node {node}, which has a good copy"),
+                None => format!("correct it on {on}"),
+            },
             _ => format!("correct it on {on}, before group '{}' fails", r.group),
         };
         Some(code.warning(

@@ -1,8 +1,9 @@
 //! Tests of each kind of problem, its rank and its advice.
 
 use wolfpack_types::api::StuckNode;
-use wolfpack_types::instances::InstanceStatus;
+use wolfpack_types::instances::{InstanceStatus, ReplicaStatus};
 use wolfpack_types::membership::Stage;
+use wolfpack_types::replica::Role;
 
 use super::*;
 use crate::fixtures::{group, node, quorum, resource, status};
@@ -219,4 +220,29 @@ fn no_instance_hides_the_concerns_of_another() {
             ["Warning resource 'ip' on a, b: slow", "Warning resource 'ip' on b: full"]
         );
     }
+}
+
+#[test]
+fn a_standby_that_waits_for_the_good_copy_sends_the_reader_there() {
+    let instance = |node: &str, state, role, good: bool| InstanceStatus {
+        node: node.into(),
+        addresses: Vec::new(),
+        state,
+        expected: state == GroupState::Online,
+        why: String::new(),
+        concerns: [("ip".into(), ConcernKind::Other.of((!good).then(|| "it waits".into())))].into(),
+        replica: Some(ReplicaStatus { role, good, lag_bytes: 0, may_lose: false }),
+    };
+    let mut s = status();
+    s.groups[0].instances = vec![
+        instance("a", GroupState::Online, Role::Standby, false),
+        instance("b", GroupState::Offline, Role::Standby, true),
+    ];
+    let all = present(&s);
+    assert_eq!(all.len(), 2, "{all:?}");
+    assert!(all.iter().all(|p| p.advice.contains("start or repair node b")), "{all:?}");
+    assert!(all.iter().any(|p| p.advice.contains("group choose web")), "{all:?}");
+
+    s.groups[0].instances[1].state = GroupState::Online;
+    assert!(present(&s).iter().all(|p| !p.advice.contains("repair")));
 }
