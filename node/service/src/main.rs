@@ -18,7 +18,7 @@
 //! All channels are bounded, and the core never blocks on a send. A message that cannot be sent is
 //! dropped and counted if the protocol repeats it; otherwise the service exits.
 
-#![forbid(unsafe_code)]
+#![deny(unsafe_code)]
 
 mod api;
 mod args;
@@ -63,6 +63,7 @@ mod stall;
 mod strain;
 mod supervise;
 mod surroundings;
+mod sys;
 mod systemd;
 mod twin;
 mod upkeep;
@@ -83,6 +84,7 @@ const PANIC_PATIENCE: Duration = Duration::from_millis(250);
 const BACK_OFF: Duration = Duration::from_secs(5);
 
 fn main() -> ExitCode {
+    sys::return_large_buffers();
     let args = Args::parse();
     // Before any thread: they all inherit the mask.
     let signals = match signals::block() {
