@@ -2,10 +2,11 @@
 //! the machines said is kept below `target/`.
 
 use std::fs;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, anyhow, ensure};
 use wolfpack_lab::released;
 use wolfpack_skip::skip;
 
@@ -41,8 +42,7 @@ pub fn on_machines(
         return Ok(());
     }
     let mut lab = make()?;
-    let done = body(&mut lab);
-    done.with_context(|| keep(&lab, name))
+    without_panic(|| body(&mut lab)).with_context(|| keep(&lab, name))
 }
 
 /// Runs a scenario on a cluster with its group online on node `a`; in the end the watchers are
@@ -102,7 +102,12 @@ pub fn with_cluster(
         return Ok(());
     }
     let mut cluster = Cluster::new(options)?;
-    body(&mut cluster).with_context(|| keep(&cluster.lab, name))
+    without_panic(|| body(&mut cluster)).with_context(|| keep(&cluster.lab, name))
+}
+
+/// Assertions and the browser panic, and the machines' logs are wanted then too.
+fn without_panic(body: impl FnOnce() -> Result<()>) -> Result<()> {
+    catch_unwind(AssertUnwindSafe(body)).unwrap_or_else(|_| Err(anyhow!("the panic above")))
 }
 
 /// As [`with_cluster`], with the packages of an earlier release. Without them the scenario is skipped.

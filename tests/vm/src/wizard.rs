@@ -38,7 +38,10 @@ pub fn create_and_move(
     browser.click("nav a[href='#/groups']");
     browser.click("[aria-label='Move, group cache']");
     browser.click("dialog button.main:enabled");
-    browser.shows("Done");
+    wait_for("the end of the move", || {
+        let shown = browser.run("document.body.innerText").to_string();
+        if shown.contains("Done") { Ok(()) } else { Err(shown) }
+    })?;
     ensure!(redis("b", "get answer")?.trim() == "42");
     if cluster.options.lab.containers {
         change_and_remove(&browser)?;
