@@ -30,6 +30,8 @@ struct Story {
     drive: Option<Mark>,
     /// The last resource that reached its state.
     done: Option<Mark>,
+    /// The beginning of its last move.
+    moving: Option<EventId>,
 }
 
 impl Story {
@@ -300,6 +302,12 @@ impl Causes {
         let pending = last.filter(|r| {
             matches!(r.1, Some(ResourceState::OnlinePending | ResourceState::OfflinePending))
         });
+        let story = group.and_then(|group| self.groups.get(&group));
+        let prepares = story.and_then(|s| s.moving.filter(|&id| s.newest() == Some(id)));
+        if state == ResourceState::Online && prepares.is_some() {
+            // A warning about the preparation must not cut the move off from its request.
+            return prepares;
+        }
         if severity > Severity::Info && last.is_some_and(|r| r.1 == Some(ResourceState::Online)) {
             // It ran and failed: that begins a story, unless something made it fail.
             return self.ambient;
@@ -384,10 +392,12 @@ impl Causes {
             | EventKind::Paused { .. }
             | EventKind::StoreFailed { .. }
             | EventKind::ResourcesTerminated { .. } => self.end = Some(id),
-            EventKind::GroupOwner { .. }
-            | EventKind::GroupMoving { .. }
-            | EventKind::GroupPreempted { .. } => {
+            EventKind::GroupOwner { .. } | EventKind::GroupPreempted { .. } => {
                 self.drives(id.number, group.unwrap_or_default(), Some(id));
+            }
+            EventKind::GroupMoving { group, .. } => {
+                let story = self.groups.entry(*group).or_default();
+                (story.drive, story.moving) = (Some(mark), Some(id));
             }
             EventKind::ResourceState { resource, state, .. } => {
                 self.note_resource(mark, *resource, *state, severity, group);

@@ -49,7 +49,7 @@ a_failed_preparation_only_warns() {
     wolfpack resource set db --set "prepare=sh -c 'sleep 1; ls /absent'"
     move a
     move b
-    wolfpack log | says 'it moves unprepared: .*No such file'
+    wolfpack log --incident 1 | says 'it moves unprepared: .*No such file' '; requested by an admin' 'groups prepare, and still serve'
     nothing_has_failed
 }
 
@@ -95,14 +95,10 @@ hang_receiver_and_move() {
     fails has_address
 }
 
-a_slow_preparation_is_a_stage() {
-    wolfpack resource set db --set 'prepare=sleep 15'
-    move a
-    wolfpack log --incident 1 | says 'groups prepare, and still serve'
-}
-
 a_move_to_a_paused_node_stops_nothing() {
     local pid
+    wolfpack resource set db --set 'prepare=sleep 25'
+    move a
     pid=$(systemctl show -P MainPID postgresql@17-main)
     wolfpack group move web --to b
     wolfpack node pause b

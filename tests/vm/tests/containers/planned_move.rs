@@ -50,7 +50,7 @@ fn a_database_is_prepared_while_it_serves() -> Result<()> {
         &[
             ("a b", "disable_database"),
             ("a", "a_checkpoint_comes_first; a_failed_preparation_only_warns"),
-            ("a", "a_slow_preparation_is_a_stage; a_move_to_a_paused_node_stops_nothing"),
+            ("a", "a_move_to_a_paused_node_stops_nothing"),
         ],
     )
 }
