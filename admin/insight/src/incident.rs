@@ -245,7 +245,7 @@ impl<'a> Incident<'a> {
                 }
                 EventKind::GroupState { state, .. } if state == "pending" => {
                     let moved_us = moves.get(&(group, e.id.node)).unwrap_or(&e.wall_us);
-                    all.entry(group).or_insert(e.wall_us.saturating_sub(*moved_us));
+                    all.entry(group).or_insert_with(|| e.wall_us.saturating_sub(*moved_us));
                 }
                 // The group was not serving, or the former owner's log is missing.
                 EventKind::GroupState { .. } | EventKind::GroupOwner { .. } => {
