@@ -32,7 +32,8 @@ pub fn force(cluster: &mut Cluster) -> Result<bool, Violation> {
         let Some(best) = newest_copy(cluster) else { return Ok(false) };
         let Some(who) = cluster.instance(best) else { return Ok(false) };
         let down = cluster.ids().into_iter().filter(|&id| cluster.instance(id).is_none());
-        let dead = down.map(name_of).collect();
+        // An evicted machine need not be named, and one that is still heard is not taken for dead.
+        let dead = down.filter(|&id| !is_evicted(cluster, best, id)).map(name_of).collect();
         cluster.ask(who, u64::MAX - attempt, Request::QuorumForce { dead });
         let step = cluster.params.times.heartbeat;
         if cluster.run_while_not(PATIENCE, step, is_forced) {
@@ -49,6 +50,12 @@ pub fn force(cluster: &mut Cluster) -> Result<bool, Violation> {
     }
     let what = format!("a quorum was forced {TRIES} times, and there is none");
     Err(Violation { invariant: "P10.21 liveness", what })
+}
+
+fn is_evicted(cluster: &Cluster, at: NodeId, node: NodeId) -> bool {
+    let database = cluster.node(at).instance.as_ref().map(|instance| instance.core.database());
+    cluster.node(node).evicted
+        && database.is_some_and(|database| database.active_nodes().all(|other| other.id != node))
 }
 
 fn is_forced(cluster: &Cluster) -> bool {

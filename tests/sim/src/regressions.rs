@@ -215,4 +215,5 @@ pub const SEEDS: &[(u64, &str)] = &[
     ),
     (18_014_399_279_490_748, "P10.14: a returning node kept updates that a forced quorum had lost"),
     (18_014_399_279_496_546, "P10.14: the same"),
+    (18_288_947_236_991_197, "P10.21: an evicted machine that was still heard was named as dead"),
 ];
