@@ -69,6 +69,8 @@ pub(crate) struct Escapee<T> {
     pub(crate) pid: i32,
     pub(crate) cgroup: Cgroup,
     pub(crate) owner: T,
+    /// Kept, because the process may end at any moment.
+    tag: Tag,
 }
 
 /// The escapees with one of these tags.
@@ -84,12 +86,12 @@ fn escapees_among<T: Copy>(
     owners: &BTreeMap<Tag, T>,
 ) -> Vec<Escapee<T>> {
     let escapee = |pid| {
-        let owner = *owners.get(&Tag::on(pid)?)?;
+        let (&tag, &owner) = owners.get_key_value(&Tag::on(pid)?)?;
         let cgroup = Cgroup::of_process(pid).filter(|cgroup| !cgroup.is_home())?;
         let process = tree::process(pid)?;
         let is_shared = process.name == SHARED_PROGRAM
             || SHARED_SCOPES.iter().any(|scope| cgroup.name().starts_with(scope));
-        (!is_shared && !process.zombie).then_some(Escapee { pid, cgroup, owner })
+        (!is_shared && !process.zombie).then_some(Escapee { pid, cgroup, owner, tag })
     };
     pids.filter_map(escapee).collect()
 }
@@ -111,18 +113,42 @@ pub(crate) fn known_escapees_of(cgroup: &Cgroup) -> Vec<Escapee<()>> {
 pub(crate) fn cgroups_of<T: Copy>(escapees: &[Escapee<T>]) -> BTreeMap<&Cgroup, T> {
     let one_in_each: BTreeMap<&Cgroup, _> = escapees.iter().map(|e| (&e.cgroup, e)).collect();
     let exclusive = one_in_each.into_iter().filter(|(cgroup, escapee)| {
-        let (tag, all) = (Tag::on(escapee.pid), BTreeSet::from_iter(cgroup.processes()));
-        // A child may have set a slack of its own.
-        let is_child =
-            |pid| tree::process(pid).is_none_or(|p| p.parent > 1 && all.contains(&p.parent));
-        all.iter().all(|&pid| Tag::on(pid) == tag || is_child(pid))
+        let all = BTreeSet::from_iter(cgroup.processes());
+        // A child may have set a slack of its own. A process that is being reaped shows no parent.
+        let is_stranger =
+            |p: tree::Process| !p.zombie && (p.parent <= 1 || !all.contains(&p.parent));
+        let mut untagged = all.iter().filter(|&&pid| Tag::on(pid) != Some(escapee.tag));
+        !untagged.any(|&pid| tree::process(pid).is_some_and(is_stranger))
     });
     exclusive.map(|(cgroup, escapee)| (cgroup, escapee.owner)).collect()
 }
 
 #[cfg(test)]
 mod tests {
+    use std::process::Command;
+
     use super::*;
+
+    #[test]
+    fn a_process_that_ends_during_the_search_makes_no_cgroup_shared() {
+        let dir = tempfile::tempdir().unwrap();
+        let cgroup: Cgroup =
+            serde_json::from_value(serde_json::json!({ "path": dir.path() })).unwrap();
+        let (own, mut child) = (tree::own_id().pid, Command::new("true").spawn().unwrap());
+        let (tag, ended) = (Tag::on(own).unwrap(), i32::try_from(child.id()).unwrap());
+        let is_exclusive = |member: i32, tag| {
+            fs::write(dir.path().join("cgroup.procs"), member.to_string()).unwrap();
+            let escapee = Escapee { pid: ended, cgroup: cgroup.clone(), owner: (), tag };
+            !cgroups_of(&[escapee]).is_empty()
+        };
+        while !tree::process(ended).unwrap().zombie {
+            std::thread::yield_now();
+        }
+        assert!(is_exclusive(ended, Tag(1)), "a process that has ended is no stranger");
+        child.wait().unwrap();
+        assert!(is_exclusive(own, tag));
+        assert!(!is_exclusive(own, Tag(1)));
+    }
 
     #[test]
     fn no_two_resources_get_one_tag_and_each_keeps_its_own() {
