@@ -30,11 +30,16 @@ struct Story {
     drive: Option<Mark>,
     /// The last resource that reached its state.
     done: Option<Mark>,
-    /// The beginning of its last move.
+    /// The beginning of its last move, or the last warning about that move's preparation.
     moving: Option<EventId>,
 }
 
 impl Story {
+    /// The last event of a move for which nothing has stopped yet.
+    fn preparation(&self) -> Option<EventId> {
+        self.moving.filter(|&id| self.newest() == Some(id))
+    }
+
     fn newest(&self) -> Option<EventId> {
         self.drive.max(self.done).map(|m| m.id)
     }
@@ -303,7 +308,7 @@ impl Causes {
             matches!(r.1, Some(ResourceState::OnlinePending | ResourceState::OfflinePending))
         });
         let story = group.and_then(|group| self.groups.get(&group));
-        let prepares = story.and_then(|s| s.moving.filter(|&id| s.newest() == Some(id)));
+        let prepares = story.and_then(Story::preparation);
         if state == ResourceState::Online && prepares.is_some() {
             // A warning about the preparation must not cut the move off from its request.
             return prepares;
@@ -436,6 +441,9 @@ impl Causes {
         self.resources.insert(resource, (mark.id, Some(state)));
         let Some(group) = group else { return };
         let story = self.groups.entry(group).or_default();
+        if state == ResourceState::Online && story.preparation().is_some() {
+            story.moving = Some(mark.id);
+        }
         if severity > Severity::Info {
             story.drive = Some(mark);
         } else if matches!(state, ResourceState::Online | ResourceState::Offline) {
