@@ -93,10 +93,10 @@ impl Core {
         match self.may_force(now, dead, restores) {
             Ok(dead) => {
                 let names: Vec<&str> = dead.iter().map(|&n| self.name(n)).collect();
-                let text = format!(
-                    "an administrator forces a quorum and asserts that these are dead: {}",
-                    names.join(", ")
-                );
+                let mut text = String::from("an administrator forces a quorum");
+                if !names.is_empty() {
+                    text += &format!(" and asserts that these are dead: {}", names.join(", "));
+                }
                 let kind = EventKind::QuorumForced { dead: dead.iter().copied().collect() };
                 self.event(Severity::Warning, kind, text);
                 let wait = self.longest_lease() + self.config.times.margin;
