@@ -20,6 +20,8 @@ pub const PASSWORD_VALUE: &str = "Password";
 pub const PROMOTED: &str = "promoted";
 /// A job leaves this file in a copy that it chooses, if no server has continued that copy's timeline.
 pub const KEEPS_TIMELINE: &str = "wolfpack-keeps-timeline";
+/// The concern of a server that only another node can help.
+pub const AWAITS_PRIMARY: &str = "it has no good copy, and waits for a primary";
 
 #[must_use]
 pub fn key(resource: impl fmt::Display) -> String {

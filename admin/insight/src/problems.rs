@@ -14,6 +14,7 @@ use wolfpack_types::condition::{Concern, ConcernKind};
 use wolfpack_types::heartbeat::Reach;
 use wolfpack_types::monitor::WatchdogState;
 use wolfpack_types::objects::{GroupState, ResourceState, Wanted};
+use wolfpack_types::replica::AWAITS_PRIMARY;
 use wolfpack_types::{legacy, millis};
 
 pub use self::code::Code;
@@ -335,7 +336,7 @@ fn concerns(r: &ResourceStatus, groups: &[&GroupStatus]) -> Vec<Problem> {
             Code::ChangePending | Code::ProgramReplaced => format!(
                 "run 'wolfpack resource restart {name}'; otherwise the next failover applies it untried"
             ),
-            Code::ResourceImpaired => match awaited {
+            Code::ResourceImpaired => match awaited.filter(|_| concern.what == AWAITS_PRIMARY) {
                 Some(node) => format!("first start or repair node {node}, which has a good copy"),
                 None => format!("correct it on {on}"),
             },

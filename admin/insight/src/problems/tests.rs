@@ -230,7 +230,8 @@ fn a_standby_that_waits_for_the_good_copy_sends_the_reader_there() {
         state,
         expected: state == GroupState::Online,
         why: String::new(),
-        concerns: [("ip".into(), ConcernKind::Other.of((!good).then(|| "it waits".into())))].into(),
+        concerns: [("ip".into(), ConcernKind::Other.of((!good).then(|| AWAITS_PRIMARY.into())))]
+            .into(),
         replica: Some(ReplicaStatus { role, good, lag_bytes: 0, may_lose: false }),
     };
     let mut s = status();
@@ -242,6 +243,11 @@ fn a_standby_that_waits_for_the_good_copy_sends_the_reader_there() {
     assert_eq!(all.len(), 2, "{all:?}");
     assert!(all.iter().all(|p| p.advice.contains("start or repair node b")), "{all:?}");
     assert!(all.iter().any(|p| p.advice.contains("group choose web")), "{all:?}");
+
+    let mut other = s.clone();
+    other.groups[0].instances[0].concerns =
+        [("ip".into(), ConcernKind::Other.of(Some("it cannot save".into())))].into();
+    assert!(present(&other).iter().any(|p| p.advice == "correct it on a"));
 
     s.groups[0].instances[1].state = GroupState::Online;
     assert!(present(&s).iter().all(|p| !p.advice.contains("repair")));

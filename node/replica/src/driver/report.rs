@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use wolfpack_replica::keeper::{Data, Server};
 use wolfpack_types::kinds::replica::Engine;
-use wolfpack_types::replica::{Answers, Record, Role};
+use wolfpack_types::replica::{AWAITS_PRIMARY, Answers, Record, Role};
 
 use super::Driver;
 use super::watch::Run;
@@ -88,8 +88,7 @@ impl Driver<'_> {
             lost.then(|| {
                 format!("its copy is no longer in {}", self.site.properties.data.display())
             }),
-            (!is_named && source.is_none())
-                .then(|| "it has no good copy, and waits for a primary".into()),
+            (!is_named && source.is_none()).then(|| AWAITS_PRIMARY.into()),
             self.trouble.clone(),
             silence.map(|(why, _)| format!("the server does not answer: {why}")),
             self.run.restart_refusal.as_ref().map(|why| format!("it is not restarted: {why}")),
