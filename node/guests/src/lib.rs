@@ -6,6 +6,7 @@
 pub mod files;
 pub mod handover;
 pub mod images;
+pub mod port;
 pub mod power;
 pub mod socket;
 pub mod storage;

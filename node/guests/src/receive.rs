@@ -9,9 +9,9 @@ use serde::{Deserialize, Serialize};
 use wolfpack_diskarb::gate::stand_in;
 use wolfpack_guests::files::Files;
 use wolfpack_guests::handover::is_expected;
+use wolfpack_guests::port;
 use wolfpack_guests::stored::Stored;
 use wolfpack_os::lock;
-use wolfpack_types::config::{Config, Role};
 use wolfpack_types::guest::{NEEDS_VALUE, Record, Stage, Way, way_value};
 
 use crate::evacuate::LEAVING;
@@ -21,8 +21,6 @@ use crate::tunnel::{Identity, Tunnel};
 use crate::virsh;
 
 pub(crate) const ANSWER_VALUE: &str = "Answer";
-/// Above the port of the cluster.
-const PORT_OFFSET: u16 = 3;
 /// There is one port.
 static TURN: Mutex<()> = Mutex::new(());
 
@@ -34,13 +32,6 @@ pub(crate) struct Answer {
     pub(crate) certificate: String,
     /// The best network first.
     pub(crate) addresses: Vec<SocketAddr>,
-}
-
-fn addresses(config: &Config) -> Vec<SocketAddr> {
-    let mut networks: Vec<_> = config.networks.iter().filter(|n| n.role != Role::Client).collect();
-    networks.sort_by_key(|n| (n.role != Role::Internal, n.priority));
-    let own = networks.iter().filter_map(|n| config.nodes.get(&config.me)?.addresses.get(&n.id));
-    own.map(|&ip| SocketAddr::new(ip, config.port.wrapping_add(PORT_OFFSET))).collect()
 }
 
 /// Ends a QEMU that will never be resumed. `is_wanted`: its group is to be online.
@@ -72,8 +63,8 @@ pub(crate) fn run(guest: &Guest<'_>, record: &Record) -> Result<()> {
         return Ok(());
     }
     let needs: Needs = stored.get(NEEDS_VALUE)?.context("the source has not described it")?;
-    let (way, identity, addresses) =
-        (needs.way_here(guest.subject), Identity::new()?, addresses(config));
+    let (way, identity) = (needs.way_here(guest.subject), Identity::new()?);
+    let addresses = Vec::from_iter(port::addresses(config).map(|(_, address)| address));
     stored.put(&way_value(&config.name), &way)?;
     let is_leaving = Files::new(&config.run_dir, LEAVING).is_locked();
     let way = if is_leaving { Way::Impossible("that node is shutting down".into()) } else { way };

@@ -1,6 +1,8 @@
 //! The clients' path to a group: over the network to its owner, and through the firewall of each node.
 //! These findings only warn, because a node is not a client.
 
+mod migration;
+
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
@@ -110,7 +112,7 @@ impl Clients<'_> {
     /// None: the report says why the firewall cannot be asked.
     fn ask(
         &mut self,
-        address: &Address,
+        network: &str,
         sources: BTreeSet<IpAddr>,
         targets: BTreeSet<Target>,
         server: Option<SocketAddr>,
@@ -121,7 +123,7 @@ impl Clients<'_> {
                 .config
                 .networks
                 .iter()
-                .find(|network| network.name == address.network)
+                .find(|known| known.name == network)
                 .context("it lacks the network")?;
             // Rules know an interface only by its first name.
             let interface = if_indextoname(if_nametoindex(&*network.interface)?)?
@@ -175,7 +177,7 @@ impl Clients<'_> {
             let mut sources = self.sample_of_clients(address);
             let others = self.machine.config.nodes.values().filter(|other| other.name != node);
             sources.extend(others.filter_map(|other| self.address_of(&other.name, address)));
-            let passed = self.ask(address, sources, targets.clone(), None);
+            let passed = self.ask(&address.network, sources, targets.clone(), None);
             for target in targets {
                 let passed = passed
                     .as_ref()
@@ -249,7 +251,7 @@ impl Clients<'_> {
                 },
             );
             match self
-                .ask(address, sources, [target].into(), Some(forward.server))
+                .ask(&address.network, sources, [target].into(), Some(forward.server))
                 .map(|passed| passed.is_empty())
             {
                 Some(true) => {
@@ -303,8 +305,12 @@ impl Clients<'_> {
                 .iter()
                 .flat_map(|port| at_own(port).into_iter().chain([port.target()]))
                 .collect();
-            let passed =
-                self.ask(address, clients.iter().copied().chain(owners).collect(), targets, None);
+            let passed = self.ask(
+                &address.network,
+                clients.iter().copied().chain(owners).collect(),
+                targets,
+                None,
+            );
             for port in offered {
                 passed.iter().for_each(|passed| self.compare(owner, port, &clients, passed));
                 // A filter in front of the nodes shows only to real packets, and should treat the nodes alike.

@@ -159,6 +159,7 @@ impl Session {
         let mut clients = Clients { machine, subject, report: &mut report };
         self.needs.ports = clients.offered(&found.listeners);
         clients.try_forwarding();
+        clients.try_migration();
         invitations.iter().for_each(|(node, invitations)| clients.visit(node, invitations));
         (self.needs.all, self.needs.scripts, self.needs.empty_digest) =
             (all, orders.clone(), machine.files.digest(&[]));
@@ -242,6 +243,7 @@ impl Session {
         let mut clients = Clients { machine, subject, report: &mut report };
         let invitations = clients.try_ports(&needs.owner, &needs.ports);
         clients.try_forwarding();
+        clients.try_migration();
         try_steering(subject, &node, &mut report);
         self.needs = needs;
         (report, invitations)

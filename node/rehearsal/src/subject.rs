@@ -39,6 +39,9 @@ pub(crate) struct Subject<'a> {
     /// A guest's disks, and what it only reads.
     pub(crate) images: Vec<String>,
     pub(crate) media: Vec<String>,
+    pub(crate) has_guest: bool,
+    /// The other nodes that rehearse the group.
+    pub(crate) peers: Vec<&'a String>,
     pub(crate) addresses: Vec<Address>,
     /// Those that fit no subnet of this node.
     pub(crate) misplaced: Vec<&'a String>,
@@ -81,6 +84,8 @@ impl<'a> Subject<'a> {
                 .extend(role.data.iter().map(PathBuf::from).chain([role.mount_point().into()]));
         }
         subject.carried.extend(subject.on_disk.clone());
+        let peers = s.rehearsals.iter().filter(|r| r.group == group.name && r.node != s.node);
+        subject.peers.extend(peers.map(|r| &r.node));
         for lack in s.lacks.iter().filter(|lack| lack.group == group.name) {
             match &lack.of {
                 Lacking::Subnet { address, .. } => subject.misplaced.push(address),
@@ -119,6 +124,7 @@ impl<'a> Subject<'a> {
             }
             virtual_machine::NAME => {
                 let Ok(guest) = virtual_machine::read(given) else { return };
+                self.has_guest = true;
                 self.images.extend(
                     guest
                         .domain

@@ -62,6 +62,14 @@ move_in() {
     is_well
 }
 
+a_closed_port_is_named() {
+    nft 'table inet closed { chain input { type filter hook input priority 0; tcp dport 3346 drop; }; }'
+    eventually status_says "node '$(hostname)' has port 3346/tcp closed"
+    nft insert rule inet closed input iifname public accept
+    is_well
+    nft delete table inet closed
+}
+
 change_and_move() {
     EDITOR='sed -i s/16384/32768/' virsh edit erp
     snapshot before-upgrade
