@@ -8,11 +8,13 @@ says() {
     local said pattern
     said=$(cat)
     echo "$said"
+    [[ $said != *'has not failed: '* ]] || return
     for pattern; do grep -Eq -- "$pattern" <<< "$said" || { echo "lacks: $pattern" >&2; return 1; }; done
 }
 
+# A pipe hides the exit status, so 'says' looks for the complaint.
 fails() {
-    if "$@" 2>&1; then echo "has not failed: $*" >&2; return 1; fi
+    if "$@" 2>&1; then echo "has not failed: $*"; return 1; fi
 }
 
 eventually() {

@@ -50,5 +50,6 @@ begin_with_a_wrong_check() {
 
 cancel() {
     wolfpack job cancel
-    fails wolfpack job show | says 'undo: on a: bring back' | fails grep 'not be undone'
+    fails wolfpack job show | says 'undo: on a: bring back'
+    wolfpack job show 2>&1 | fails grep 'not be undone'
 }

@@ -35,6 +35,15 @@ all_have_succeeded() {
     fails grep -vx 0 /run/asked /run/download
 }
 
+# The client sends nothing. nginx would close the connection in order, and cat would succeed.
+begin_listener() {
+    systemd-run -q bash -c 'exec 3<> /dev/tcp/10.77.0.50/80; touch /run/listens; cat <&3; echo $? > /run/listened'
+    eventually test -e /run/listens
+}
+
+drain_briefly() { wolfpack resource set address --set drain_ms=2000; wolfpack resource restart address; }
+listener_was_reset() { eventually test -s /run/listened; says '^1$' < /run/listened; }
+
 disable_database() { echo manual > /etc/postgresql/17/main/start.conf; systemctl daemon-reload; }
 
 a_checkpoint_comes_first() {
@@ -47,6 +56,8 @@ a_checkpoint_comes_first() {
 
 a_failed_preparation_only_warns() {
     wolfpack resource set db --set "prepare=sh -c 'sleep 1; ls /absent'"
+    wolfpack resource create second --group web --type generic-service --set unit=nginx --set "prepare=sh -c 'sleep 2; false'"
+    wolfpack group online web --wait
     move a
     move b
     wolfpack log --incident 1 | says 'it moves unprepared: .*No such file' '; requested by an admin' 'groups prepare, and still serve'
@@ -105,6 +116,19 @@ a_move_to_a_paused_node_stops_nothing() {
     eventually fails status_has ' to b'
     wolfpack log | says 'is cancelled, because node b .* paused'
     [ "$(systemctl show -P MainPID postgresql@17-main)" = "$pid" ]
+}
+
+a_drain_waits_for_another_chance() {
+    local pid
+    pid=$(systemctl show -P MainPID postgresql@17-main)
+    wolfpack node resume b
+    wolfpack node pause a --drain
+    eventually status_has ' to b'
+    wolfpack node pause b
+    eventually fails status_has ' to b'
+    [ "$(systemctl show -P MainPID postgresql@17-main)" = "$pid" ]
+    wolfpack node resume b
+    eventually fails systemctl is-active postgresql@17-main
 }
 
 # The former primary needs 5 s to load its keys again, and the standby answers meanwhile.

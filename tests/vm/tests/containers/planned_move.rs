@@ -38,7 +38,11 @@ fn a_download_outlasts_the_moves_of_an_address_that_drains() -> Result<()> {
             ("c", "begin_clients"),
             ("a", "there_and_back; move b"),
             ("c", "all_have_succeeded"),
-            ("a", "eventually fails has_address"),
+            ("a", "eventually fails has_address; drain_briefly"),
+            ("c", "begin_listener"),
+            ("a", "move a"),
+            ("c", "listener_was_reset"),
+            ("b", "eventually fails has_address"),
         ],
     )
 }
@@ -50,7 +54,7 @@ fn a_database_is_prepared_while_it_serves() -> Result<()> {
         &[
             ("a b", "disable_database"),
             ("a", "a_checkpoint_comes_first; a_failed_preparation_only_warns"),
-            ("a", "a_move_to_a_paused_node_stops_nothing"),
+            ("a", "a_move_to_a_paused_node_stops_nothing; a_drain_waits_for_another_chance"),
         ],
     )
 }
