@@ -521,6 +521,8 @@ fn a_quorum_is_forced_from_the_copy_of_an_evicted_node_that_then_goes() {
     rig.run(Duration::from_secs(6));
     assert_eq!(members(&rig, 4), 0, "the others have lost their stores\n{}", rig.tell());
     done(&mut rig, 4, Request::QuorumForce { dead: vec![] });
+    let told = rig.tell();
+    assert!(told.contains("forces a quorum") && !told.contains("these are dead"), "{told}");
     rig.until(LONG, "it goes", |r| r.nodes[&n(4)].exit == Some(ExitReason::Evicted));
     rig.until(LONG, "the others go on", |r| (1..=3).all(|i| members(r, i) == 3));
     create_group(&mut rig, 2, "after");
