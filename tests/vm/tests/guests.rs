@@ -92,8 +92,8 @@ fn a_guest_on_a_mirror_migrates_and_fails_over() -> Result<()> {
 
         // The guard ends it while libvirt hangs.
         on(cluster, "a", "pkill -STOP libvirtd; systemctl kill -s STOP wolfpackd")?;
-        // Until the lease has expired, the guest rightly answers on node a.
-        says(cluster, "b", "events", "owned by node b because node a was lost")?;
+        // The guest rightly answers on node a until its lease expires, or its guard reports the stop.
+        says(cluster, "b", "events", "owned by node b because node a ")?;
         ensure!(writer.look()?.boots == 2);
         on(
             cluster,
