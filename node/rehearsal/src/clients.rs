@@ -14,8 +14,8 @@ use wolfpack_ipowner::{Answer, knock, source_for};
 use wolfpack_types::rehearsal::{Drift, DriftCode, Report};
 
 use crate::firewall::{Passed, Question, Target};
-use crate::machine::Machine;
 use crate::machine::sockets::{Socket, interface_with};
+use crate::machine::{Machine, answers};
 use crate::subject::{Address, Subject};
 
 const ADDRESSES_MAX: usize = 8;
@@ -49,10 +49,6 @@ impl Port {
 
 fn name(Target { address, is_udp }: Target) -> String {
     format!("port {}/{}", address.port(), if is_udp { "udp" } else { "tcp" })
-}
-
-fn answers(address: SocketAddr) -> bool {
-    knock(address).is_ok_and(|answer| answer != Answer::Silent)
 }
 
 fn subnet(address: &Address) -> IpNet {
@@ -437,7 +433,15 @@ impl Clients<'_> {
 
     /// On the owner.
     pub(crate) fn visit(&mut self, node: &str, invitations: &Invitations) {
-        for &(address, is_admitted) in invitations.iter().filter(|_| !self.subject.is_cut_off) {
+        if self.subject.is_cut_off {
+            return;
+        }
+        let migration =
+            self.subject.has_guest.then(|| wolfpack_guests::port::number(&self.machine.config));
+        let (for_guest, for_clients): (Invitations, Invitations) =
+            invitations.iter().partition(|(address, _)| Some(address.port()) == migration);
+        self.visit_for_migration(node, &for_guest);
+        for (address, is_admitted) in for_clients {
             let port = name(Target { address, is_udp: false });
             if knock(address).is_ok_and(|answer| answer == Answer::Silent)
                 && answers(SocketAddr::new(address.ip(), self.machine.config.port))

@@ -40,6 +40,8 @@ pub(crate) struct Machine {
     pub(crate) mounts: Mounts,
     pub(crate) firewall: Firewall,
     sockets: OnceCell<Sockets>,
+    /// The ports of other nodes that were asked in this round.
+    answered: BTreeMap<SocketAddr, bool>,
     /// The processes of each resource.
     running: BTreeMap<String, Vec<i32>>,
 }
@@ -55,10 +57,16 @@ fn present(is_there: bool) -> Option<State> {
     is_there.then(State::new)
 }
 
+/// Whether the machine at that address answers a SYN, also with a reset.
+pub(crate) fn answers(address: SocketAddr) -> bool {
+    knock(address).is_ok_and(|answer| answer != Answer::Silent)
+}
+
 impl Machine {
     pub(crate) fn new(config: Config) -> Self {
-        let (files, packages, units, mounts, firewall, sockets, running) = Default::default();
-        Self { config, files, packages, units, mounts, firewall, sockets, running }
+        let (files, packages, units, mounts, firewall, sockets, answered, running) =
+            Default::default();
+        Self { config, files, packages, units, mounts, firewall, sockets, answered, running }
     }
 
     /// Forgets what may have changed.
@@ -74,12 +82,18 @@ impl Machine {
         self.mounts.refresh()?;
         self.firewall.begin_round();
         self.sockets.take();
+        self.answered.clear();
         self.running = wolfpack_resmon::running(&config.run_dir)?;
         Ok(())
     }
 
     pub(crate) fn sockets(&self) -> &Sockets {
         self.sockets.get_or_init(Sockets::read)
+    }
+
+    /// [`answers`], once for all groups, because a silent port costs over a second.
+    pub(crate) fn is_answered(&mut self, address: SocketAddr) -> bool {
+        *self.answered.entry(address).or_insert_with(|| answers(address))
     }
 
     pub(crate) fn processes_of(&self, subject: &Subject<'_>) -> Vec<i32> {

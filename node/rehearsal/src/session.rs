@@ -159,7 +159,7 @@ impl Session {
         let mut clients = Clients { machine, subject, report: &mut report };
         self.needs.ports = clients.offered(&found.listeners);
         clients.try_forwarding();
-        clients.try_migration();
+        clients.try_migration(&node);
         invitations.iter().for_each(|(node, invitations)| clients.visit(node, invitations));
         (self.needs.all, self.needs.scripts, self.needs.empty_digest) =
             (all, orders.clone(), machine.files.digest(&[]));
@@ -241,9 +241,9 @@ impl Session {
         report.unknown.extend(unknown);
         report.findings.extend(findings);
         let mut clients = Clients { machine, subject, report: &mut report };
-        let invitations = clients.try_ports(&needs.owner, &needs.ports);
+        let mut invitations = clients.try_ports(&needs.owner, &needs.ports);
         clients.try_forwarding();
-        clients.try_migration();
+        invitations.extend(clients.try_migration(&needs.owner));
         try_steering(subject, &node, &mut report);
         self.needs = needs;
         (report, invitations)

@@ -70,6 +70,15 @@ a_closed_port_is_named() {
     nft delete table inet closed
 }
 
+# Node b's firewall is open, so only a real packet shows this.
+a_filter_on_the_way_is_named() {
+    nft 'table inet way { chain input { type filter hook input priority 0; tcp sport 3346 drop; }; }'
+    eventually status_says "port 3346/tcp of node 'b' does not answer node 'a'"
+    nft insert rule inet way input iifname public accept
+    is_well
+    nft delete table inet way
+}
+
 change_and_move() {
     EDITOR='sed -i s/16384/32768/' virsh edit erp
     snapshot before-upgrade

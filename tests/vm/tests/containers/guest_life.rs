@@ -72,7 +72,7 @@ fn a_guest_moves_in_is_changed_and_moves_out() -> Result<()> {
             &writer,
             &[
                 ("b", "a_closed_port_is_named"),
-                ("a", "change_and_move"),
+                ("a", "a_filter_on_the_way_is_named; change_and_move"),
                 ("b", "has_everything; a_local_overlay_is_an_error"),
                 (
                     "a",
