@@ -17,6 +17,7 @@ use std::sync::OnceLock;
 use std::time::{Duration, SystemTime};
 
 use serde::{Deserialize, Serialize};
+use wolfpack_os::replace_file;
 use wolfpack_types::{Guid, NodeInc, ResourceId};
 
 use crate::action::Action;
@@ -250,8 +251,29 @@ impl Ledger {
         &self.dir
     }
 
-    fn path(&self, resource: ResourceId) -> PathBuf {
+    pub(crate) fn path(&self, resource: ResourceId) -> PathBuf {
         self.dir.join(format!("{resource}.json"))
+    }
+
+    fn stop_failure_path(&self, resource: ResourceId) -> PathBuf {
+        self.dir.join(format!(".{resource}.stop-failure"))
+    }
+
+    /// Why the guard's clean-up has failed to stop the resource.
+    pub(crate) fn stop_failure(&self, resource: ResourceId) -> Option<String> {
+        fs::read_to_string(self.stop_failure_path(resource)).ok()
+    }
+
+    /// Records that, and returns whether the reason is new. Other times or process ids do not make it new.
+    pub(crate) fn record_stop_failure(&self, resource: ResourceId, why: &str) -> bool {
+        let without_digits = |text: &str| text.replace(|c: char| c.is_ascii_digit(), "");
+        let known = self.stop_failure(resource);
+        let is_new = known.is_none_or(|known| without_digits(&known) != without_digits(why));
+        if is_new {
+            // At worst the reason is logged again.
+            let _ = replace_file(&self.stop_failure_path(resource), why.as_bytes(), 0o600);
+        }
+        is_new
     }
 
     /// Writes an entry, replacing an older one.
@@ -273,6 +295,8 @@ impl Ledger {
     /// # Errors
     /// It cannot be removed.
     pub(crate) fn remove(&self, resource: ResourceId) -> Result<(), LedgerError> {
+        // There is seldom one.
+        let _ = fs::remove_file(self.stop_failure_path(resource));
         let path = self.path(resource);
         match fs::remove_file(&path) {
             Err(source) if source.kind() != ErrorKind::NotFound => {

@@ -6,9 +6,10 @@
 
 mod warnings;
 
+use std::collections::BTreeSet;
 use std::io::{self, Write};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::thread;
 use std::time::Duration;
 
@@ -18,6 +19,7 @@ use tracing::{Level, Metadata};
 use tracing_subscriber::filter::dynamic_filter_fn;
 use tracing_subscriber::fmt::MakeWriter;
 use tracing_subscriber::layer::SubscriberExt;
+use wolfpack_os::lock;
 use wolfpack_types::config::Config;
 use wolfpack_types::log::{LEVEL_FILE, LogLevel};
 
@@ -53,6 +55,7 @@ struct OneLine {
 
 static LINES: OnceLock<Lines> = OnceLock::new();
 static DEBUG: AtomicBool = AtomicBool::new(false);
+static LOGGED_ERRORS: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
 
 /// Sends all log events of the process to standard error from now on.
 pub fn start() {
@@ -95,6 +98,20 @@ pub(crate) fn set_level(level: LogLevel) {
 pub(crate) fn follow_level(config: &Config) {
     let asked = std::fs::read_to_string(config.run_dir.join(LEVEL_FILE));
     set_level(asked.ok().and_then(|text| text.parse().ok()).unwrap_or(config.log.level));
+}
+
+/// Logs the error of an act that is repeated until it works, unless it was logged since
+/// [`forget_errors`].
+pub(crate) fn error_once(text: String) {
+    let mut logged = lock(&LOGGED_ERRORS);
+    if logged.len() < QUEUE && !logged.contains(&text) {
+        tracing::error!("{text}");
+        logged.insert(text);
+    }
+}
+
+pub(crate) fn forget_errors() {
+    lock(&LOGGED_ERRORS).clear();
 }
 
 /// Waits a little until what was logged is written: before the process ends.

@@ -10,6 +10,7 @@ mod state;
 
 use std::collections::HashMap;
 use std::fs;
+use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 use std::time::Duration;
@@ -257,7 +258,8 @@ impl Unit {
                 pause()?;
             }
             let state = patiently(wait, || self.state())?;
-            if !state.busy && !pending::is_under_way(&state.active) {
+            let is_changing = matches!(&*state.active, "activating" | "deactivating");
+            if !state.busy && (!is_changing || state.is_stopped()) {
                 return Ok(state);
             }
             pause()?;
@@ -295,15 +297,26 @@ impl Unit {
             Self::load(name)?.stop_alone(wait)?;
         }
         for name in triggers.iter().chain(&work_slice) {
-            let active = Self::load(name)?.stop(wait)?.active;
-            if !matches!(active.as_str(), "inactive" | "failed") {
-                return Err(Fault(format!("{name} is still {active}")));
-            }
+            has_stopped(&Self::load(name)?.stop(wait)?)?;
         }
         Ok(state)
     }
 
     fn stop_alone(&self, wait: &dyn Fn(Duration) -> Result<(), Fault>) -> Result<State, Fault> {
+        let state = self.run_stop_job(wait)?;
+        match &*state.active {
+            // After 'systemctl freeze'. systemd 252 thaws a unit to stop it, but 257 refuses the stop.
+            "active" if state.is_frozen => {
+                self.request("ThawUnit")?;
+                self.run_stop_job(wait)
+            }
+            // systemd forgets the freeze only with the unit, and keeps a unit that has failed.
+            "failed" if state.is_frozen => self.request("ResetFailedUnit").map(|()| state),
+            _ => Ok(state),
+        }
+    }
+
+    fn run_stop_job(&self, wait: &dyn Fn(Duration) -> Result<(), Fault>) -> Result<State, Fault> {
         self.job("StopUnit", "replace")?;
         // The order of `drop_in`, and that of the guard's unit, is for stops that the cluster
         // has not asked for. One that it asks for while it leaves would wait for the very unit that waits for
@@ -327,6 +340,21 @@ impl Unit {
         });
         asked.map_err(|e| fault(&e).while_doing(format_args!("{method} of {}", self.name)))
     }
+
+    /// Calls a method that makes no job.
+    fn request(&self, method: &'static str) -> Result<(), Fault> {
+        let asked = bus::ask(async |bus| {
+            bus.call_method(Some(SYSTEMD), ROOT, Some(MANAGER), method, &self.name).await.map(drop)
+        });
+        asked.map_err(|e| fault(&e).while_doing(format_args!("{method} of {}", self.name)))
+    }
+}
+
+fn has_stopped(unit: &State) -> Result<(), Fault> {
+    if unit.is_stopped() {
+        return Ok(());
+    }
+    Err(Fault(format!("{} is still {}", unit.id, unit.active)))
 }
 
 /// Has a unit stopped, and waits for it as long as that takes: whoever ends a resource without its monitor
@@ -339,15 +367,13 @@ pub fn stop_unit(name: &str) -> Result<(), Fault> {
         // It is missing after a former stop, and nothing may keep the unit from being stopped.
         let _ = fs::remove_file(permit);
     }
+    // The caller quotes this line if the wait takes too long. The stop must happen also if the caller is gone.
+    let _ = writeln!(io::stdout(), "asking systemd to stop it; see 'systemctl status {name}'");
     let wait = |span| {
         std::thread::sleep(span);
         Ok(())
     };
-    let state = Unit::load(name)?.stop(&wait)?;
-    match state.active.as_str() {
-        "inactive" | "failed" => Ok(()),
-        active => Err(Fault(format!("{name} is still {active}"))),
-    }
+    has_stopped(&Unit::load(name)?.stop(&wait)?)
 }
 
 /// Those of these units that run or are starting. It loads none.
@@ -364,7 +390,10 @@ pub(crate) fn active(names: &[&str]) -> Result<Vec<String>, Fault> {
         let answer = bus.call_method(Some(SYSTEMD), ROOT, Some(MANAGER), method, &body).await?;
         answer.body().deserialize::<Vec<Row>>()
     });
-    Ok(asked.map_err(|e| fault(&e))?.into_iter().map(|row| row.0).collect())
+    let mut rows = asked.map_err(|e| fault(&e))?;
+    // The restart of a unit that died frozen was refused: see `State::is_stopped`.
+    rows.retain(|(_, _, _, _, sub, .., job, _, _)| sub != "auto-restart-queued" || *job != 0);
+    Ok(rows.into_iter().map(|row| row.0).collect())
 }
 
 /// Has systemd read all units' files again.

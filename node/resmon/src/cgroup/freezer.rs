@@ -56,6 +56,20 @@ impl Cgroup {
         self.path.join("cgroup.freeze")
     }
 
+    /// Whether a process is directly in it. True if that cannot be read.
+    pub(crate) fn has_own_processes(&self) -> bool {
+        !fs::read(self.path.join("cgroup.procs")).is_ok_and(|pids| pids.is_empty())
+    }
+
+    /// Wakes those who watch `cgroup.events`. The kernel does that up to 10 ms after a change, but
+    /// reports a truncation at once, and ignores the new size.
+    ///
+    /// # Errors
+    /// The control group does not exist.
+    pub(crate) fn notify_watchers(&self) -> io::Result<()> {
+        Ok(nix::unistd::truncate(&self.path.join("cgroup.events"), 0)?)
+    }
+
     /// Moves the processes that are directly in it. They must be frozen, or one might fork meanwhile.
     ///
     /// # Errors

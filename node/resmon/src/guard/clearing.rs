@@ -19,11 +19,13 @@ use std::time::Duration;
 
 use nix::sys::signal::Signal;
 use wolfpack_os::boottime;
+use wolfpack_resource::kind::Fault;
 use wolfpack_types::{Instant, ResourceId};
 
 use crate::cgroup::Base;
 use crate::kinds;
 use crate::ledger::{Entry, Held, Ledger, LedgerError};
+use crate::log::error_once;
 use crate::sys;
 use crate::tree::{self, ProcessId};
 
@@ -36,12 +38,15 @@ const PAUSE: Duration = Duration::from_secs(1);
 pub(super) struct Clearing {
     /// Until when the process under way is left alone, and when the next one may start.
     attempt: Option<(Instant, Instant)>,
+    /// What the last step has returned.
+    left: Vec<String>,
 }
 
 impl Clearing {
-    /// Whether what runs below the guard is only what clears up, within its time.
-    pub(super) fn under_way(&self, now: Instant, childless: bool) -> bool {
-        !childless && self.attempt.is_some_and(|(until, _)| now < until)
+    /// What is being cleaned up, if nothing else runs below the guard and the attempt is within its time.
+    pub(super) fn under_way(&self, now: Instant, childless: bool) -> Option<&[String]> {
+        let is_under_way = !childless && self.attempt.is_some_and(|(until, _)| now < until);
+        (is_under_way && !self.left.is_empty()).then_some(&self.left)
     }
 
     /// To be called when no process is left: what is still to be cleared up, in words.
@@ -54,15 +59,28 @@ impl Clearing {
     ) -> Vec<String> {
         let ours = entries.iter().filter(|e| e.of_this_boot());
         let ours = ours.filter(|e| matches!(e.what, Held::Program { .. }));
-        let left: Vec<String> = ours.map(|e| format!("the remains of '{}'", e.name)).collect();
-        if !left.is_empty() && self.attempt.is_none_or(|(_, next)| now >= next) {
+        self.left = ours.map(|entry| describe(entry, ledger)).collect();
+        if !self.left.is_empty() && self.attempt.is_none_or(|(_, next)| now >= next) {
             self.attempt = Some((now + ATTEMPT, now + PAUSE));
             if let Err(e) = start(ledger.dir(), cgroups) {
-                tracing::error!("cannot start the clean-up: {e}");
+                error_once(format!("cannot start the clean-up: {e}"));
             }
         }
-        left
+        self.left.clone()
     }
+}
+
+/// Names a resource that the guard waits for. If its stop has failed, adds why and what to do.
+fn describe(entry: &Entry, ledger: &Ledger) -> String {
+    let name = &entry.name;
+    let Some(why) = ledger.stop_failure(entry.resource) else {
+        return format!("resource '{name}' (its stop is under way)");
+    };
+    format!(
+        "resource '{name}' ({why}; the stop is repeated: remove the cause, or stop the resource by \
+         hand and delete {})",
+        ledger.path(entry.resource).display()
+    )
 }
 
 /// The same for the groups that end during a hold (H14). Its process runs outside the node's frozen control group.
@@ -137,7 +155,7 @@ impl PartialClearing {
                 self.waiting.clear();
                 self.attempts.push(attempt);
             }
-            Err(e) => tracing::error!("cannot start the clean-up: {e}"),
+            Err(e) => error_once(format!("cannot start the clean-up: {e}")),
         }
     }
 }
@@ -160,7 +178,8 @@ fn start(ledger: &Path, cgroups: Option<&Base>) -> std::io::Result<()> {
 /// # Errors
 /// The ledger cannot be read.
 pub fn clear_some(ledger: &Path, resources: &[String]) -> Result<bool, LedgerError> {
-    let (mut entries, _) = Ledger::at(ledger).all()?;
+    let ledger = Ledger::at(ledger);
+    let (mut entries, _) = ledger.all()?;
     entries.retain(|e| {
         resources.contains(&e.resource.to_string()) && !matches!(e.what, Held::Disk { .. })
     });
@@ -168,12 +187,7 @@ pub fn clear_some(ledger: &Path, resources: &[String]) -> Result<bool, LedgerErr
         if let Held::Program { end, .. } = &mut entry.what {
             end.inside = false;
         }
-        let ended = kinds::clearer_of(&entry).terminate();
-        ended
-            .inspect_err(|fault| {
-                tracing::error!(resource = entry.name, "it is not cleaned up: {fault}")
-            })
-            .is_ok()
+        stop(&entry, &ledger)
     };
     Ok(thread::scope(|scope| {
         let threads =
@@ -192,17 +206,26 @@ pub fn clear(ledger: &Path) -> Result<(), LedgerError> {
     let ours = entries.iter().filter(|e| matches!(e.what, Held::Program { .. }));
     thread::scope(|scope| {
         for entry in ours {
-            scope.spawn(|| match kinds::clearer_of(entry).terminate() {
-                Ok(()) => {
-                    if let Err(e) = ledger.remove(entry.resource) {
-                        tracing::error!("{e}");
-                    }
-                }
-                Err(fault) => {
-                    tracing::error!(resource = entry.name, "it is not cleaned up: {fault}");
+            scope.spawn(|| {
+                if stop(entry, &ledger)
+                    && let Err(e) = ledger.remove(entry.resource)
+                {
+                    report(entry, &ledger, &Fault::of(&e));
                 }
             });
         }
     });
     Ok(())
+}
+
+/// Returns whether the resource has stopped.
+fn stop(entry: &Entry, ledger: &Ledger) -> bool {
+    kinds::clearer_of(entry).terminate().inspect_err(|fault| report(entry, ledger, fault)).is_ok()
+}
+
+/// Each attempt is a process of its own, so the ledger remembers what was logged.
+fn report(entry: &Entry, ledger: &Ledger, fault: &Fault) {
+    if ledger.record_stop_failure(entry.resource, &fault.to_string()) {
+        tracing::error!(resource = entry.name, "the guard waits for {}", describe(entry, ledger));
+    }
 }

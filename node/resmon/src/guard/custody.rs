@@ -125,6 +125,18 @@ impl Custody {
         Some(thaws)
     }
 
+    /// Precedes a kill of the chosen resources, so that it does not interrupt a `systemctl thaw`.
+    pub(super) fn finish_thaws(&self, is_chosen: impl Fn(ResourceId) -> bool) {
+        if !*SYSTEMD_VERIFIES_THAWS {
+            return;
+        }
+        for ward in &self.wards {
+            if ward.cgroup.is_service() && is_chosen(ward.resource) {
+                ward.finish_thaw();
+            }
+        }
+    }
+
     /// Kills and forgets what belongs to these resources.
     pub(super) fn kill(&mut self, resources: &BTreeSet<ResourceId>) -> io::Result<()> {
         let mut dead = self.wards.extract_if(.., |ward| resources.contains(&ward.resource));
@@ -159,6 +171,17 @@ impl Ward {
             }
             _ => Err("was thawed".into()),
         }
+    }
+
+    /// If a unit dies before systemd has seen the end of its thaw, systemd keeps it frozen and refuses
+    /// to start it. So systemd gets that news first, and a later request finds nothing to thaw. The
+    /// processes stay frozen in their anchors.
+    fn finish_thaw(&self) {
+        // Both calls fail if systemd has just removed the control group.
+        if self.is_anchored && !self.cgroup.has_own_processes() {
+            let _ = self.cgroup.thaw();
+        }
+        let _ = self.cgroup.notify_watchers();
     }
 
     fn count_members(&mut self) -> Result<(), String> {

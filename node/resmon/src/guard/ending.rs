@@ -36,6 +36,7 @@ use crate::addresses::address_of;
 use crate::cgroup::{Base, Cgroup};
 use crate::footprint::Footprint;
 use crate::ledger::{Entry, Held, Ledger};
+use crate::log::error_once;
 use crate::processes::Processes;
 use crate::systemd::permits::Permits;
 use crate::tag;
@@ -45,6 +46,9 @@ use crate::tree::{self, Process, ProcessId};
 /// often: the dying need the processor, and SIGCHLD tells when they are dead.
 const SOON: Duration = Duration::from_millis(5);
 const LATER: Duration = Duration::from_millis(100);
+
+/// A refusal must fit one packet, and systemd's status line.
+const NAMED_MAX: usize = 5;
 
 /// When the round that was `planned` at `began` is due, now that this one has `ended`. A round reads all of `/proc`,
 /// which can take longer than the pause. The guard has real-time priority, and would then leave a single processor
@@ -67,7 +71,7 @@ pub(super) struct Ending {
     /// What is left was said.
     pub(super) reported: bool,
     /// What was left after the last step.
-    pub(super) left: Vec<String>,
+    left: Vec<String>,
     /// What others may run on for a resource that has ended, in words: then it is not proven that nothing
     /// runs.
     pub(super) unproven: Vec<String>,
@@ -159,6 +163,20 @@ impl Ending {
         Self { frozen, footprint, ..self }
     }
 
+    /// What is left, and what to do about it. The text changes only when that does, so that the service,
+    /// which asks again and again, logs it once.
+    pub(super) fn obstacle(&self) -> String {
+        let (named, others) = self.left.split_at(self.left.len().min(NAMED_MAX));
+        let mut left = named.join(", ");
+        if !others.is_empty() {
+            left += &format!(" and {} more", others.len());
+        }
+        format!(
+            "the resources of an earlier service instance have not stopped; still running: {left}. \
+             This node rejoins when that has ended, or after a reboot"
+        )
+    }
+
     /// When to make the next step, at the latest.
     pub(super) const fn next_deadline(&self) -> Instant {
         self.next_step
@@ -168,22 +186,22 @@ impl Ending {
     /// [`unproven`](Self::unproven).
     pub(super) fn step(&mut self, now: Instant, hands: &mut Hands<'_>) -> Vec<String> {
         let planned = self.next_step;
-        let left = self.round(now, hands);
+        self.left = self.round(now, hands);
         if self.next_step != planned {
             self.next_step = after_round(now, self.next_step, boottime());
         }
-        left
+        self.left.clone()
     }
 
     fn round(&mut self, now: Instant, hands: &mut Hands<'_>) -> Vec<String> {
-        if self.clearing.under_way(now, hands.childless) {
+        if let Some(left) = self.clearing.under_way(now, hands.childless) {
             // A unit that systemd starts again after it was killed runs until systemd has stopped it.
             for unit in &self.units {
                 kill(unit, "a unit");
             }
             self.next_step =
                 now + if self.units.is_empty() || now >= self.until { LATER } else { SOON };
-            return vec!["the remains of agents and scripts".into()];
+            return left.to_vec();
         }
         let mut left = Vec::new();
         let entries = match hands.ledger.all() {
@@ -267,10 +285,10 @@ impl Ending {
         if let Some(whole) = &whole
             && let Err(e) = whole.kill_frozen()
         {
-            tracing::warn!("cgroup.kill failed, so processes are killed one by one: {e}");
+            error_once(format!("cgroup.kill failed, so processes are killed one by one: {e}"));
         }
         if let Err(e) = hands.permits.withdraw_all() {
-            tracing::warn!("the permits of units cannot be withdrawn: {e}");
+            error_once(format!("the permits of units cannot be withdrawn: {e}"));
         }
         let (is_first, mut tags) = (self.sockets == Sockets::Open, BTreeMap::new());
         // Services of systemd are no descendants of the guard, and a hold may have frozen any of these.
@@ -338,7 +356,7 @@ fn children() -> Vec<String> {
 
 fn kill(cgroup: &Cgroup, of: &str) {
     if let Err(e) = cgroup.kill_frozen() {
-        tracing::warn!(resource = of, "its cgroup could not be killed: {e}");
+        error_once(format!("the cgroup of '{of}' could not be killed: {e}"));
     }
 }
 

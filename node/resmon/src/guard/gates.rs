@@ -18,6 +18,7 @@ use wolfpack_diskarb::gate::{self, Gate, State};
 use wolfpack_os::lock;
 
 use super::priority;
+use crate::log::error_once;
 use crate::storage;
 
 /// How often it is looked again while something is left.
@@ -63,7 +64,7 @@ impl Gates {
         });
         match made {
             Ok(work) => self.work = Some(work),
-            Err(e) => tracing::error!("cannot start a thread to close gates: {e}"),
+            Err(e) => error_once(format!("cannot start a thread to close gates: {e}")),
         }
     }
 
@@ -179,7 +180,7 @@ fn do_it(
                 return None;
             }
             Some(Err(why)) => {
-                tracing::error!(gate = name, "{what:?} failed and is repeated: {why}")
+                error_once(format!("gate {name}: {what:?} failed and is repeated: {why}"));
             }
         }
     }
@@ -195,7 +196,7 @@ fn do_it(
         What::TakeAway => thread::Builder::new().name("gate".into()).spawn(work),
     };
     if let Err(e) = started {
-        tracing::error!(gate = name, "cannot start a worker thread: {e}");
+        error_once(format!("gate {name}: cannot start a worker thread: {e}"));
         acts.remove(name);
     }
     Some(Duration::ZERO)

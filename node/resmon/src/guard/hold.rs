@@ -197,8 +197,10 @@ impl Hold {
         self.custody.alarm()
     }
 
-    /// For the ending: where sockets may be left, and the control groups that no ledger names.
+    /// Hands over to the ending, which kills next. Returns where sockets may be left, and the control
+    /// groups that no ledger names.
     pub(super) fn remains(self) -> (Footprint, Vec<Cgroup>) {
+        self.custody.finish_thaws(|_| true);
         let mut all = Footprint::default();
         self.entries.iter().for_each(|entry| all.merge(&entry.footprint));
         (all, self.custody.cgroups().map(|(_, cgroup)| cgroup.clone()).collect())
@@ -405,6 +407,7 @@ impl Hold {
     }
 
     fn kill(&mut self, resources: &BTreeSet<ResourceId>) -> Result<(), String> {
+        self.custody.finish_thaws(|resource| resources.contains(&resource));
         for entry in self.entries.iter().filter(|entry| resources.contains(&entry.resource)) {
             self.dropped.insert(entry.resource);
             let withdrawn = entry.units().try_for_each(|unit| self.permits.withdraw(unit));

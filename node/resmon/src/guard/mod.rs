@@ -161,6 +161,8 @@ struct Guard {
     service: Option<Service>,
     /// Connections that have not attached (yet).
     callers: Vec<Caller>,
+    /// Why the last caller could not attach. A service asks until it can.
+    last_refusal: String,
     /// The instance that was attached last; only a later one may attach.
     last: Option<NodeInc>,
     monitors: Monitors,
@@ -253,6 +255,7 @@ impl Guard {
             deferred: Vec::new(),
             service: None,
             callers: Vec::new(),
+            last_refusal: String::new(),
             last: None,
             monitors: Monitors::default(),
             childless: true,
@@ -511,13 +514,13 @@ impl Guard {
         };
         ending.continues.iter().for_each(|section| section.beat(now));
         let left = ending.step(now, &mut hands);
-        ending.left.clone_from(&left);
         let (instance, why) = (ending.instance, ending.why.clone());
         if left.is_empty() {
             let took = boottime().since(ending.since);
             let unproven = std::mem::take(&mut ending.unproven);
             let continues = ending.continues.take();
             tracing::info!(took_us = took.as_micros(), "all resources have stopped: {why}");
+            crate::log::forget_errors();
             self.state = State::Idle;
             (self.claims, self.ports) = Default::default();
             self.claims_of = None;

@@ -194,7 +194,7 @@ impl Shared {
                 drop(orders);
                 let shut = kernel.shut(ip);
                 if let Err(e) = &shut {
-                    tracing::warn!(%ip, "cannot block the address yet, trying again: {e}");
+                    crate::log::error_once(format!("cannot block {ip} yet, trying again: {e}"));
                     thread::sleep(AGAIN);
                 }
                 orders = self.lock();

@@ -135,23 +135,21 @@ impl Guard {
                     waiting.push(caller);
                     continue;
                 }
-                State::Ending(ending) => Some(format!(
-                    "stopping the resources of an earlier service instance has taken {} ms so far; \
-                     still running: {}",
-                    now.since(ending.since).as_millis(),
-                    ending.left.join(", ")
-                )),
+                State::Ending(ending) => Some(ending.obstacle()),
                 State::Vacant => Some(
                     "the resources of an earlier service instance are held, but a request to a \
-                     disk has not ended yet"
+                     disk has not ended yet; this node rejoins when the disk answers, or after a reboot"
                         .to_owned(),
                 ),
                 State::Idle => self.objection(me),
             };
             match refusal {
                 Some(why) => {
-                    tracing::warn!(pid = caller.peer.pid, life = %me, "attach refused: {why}");
+                    if why != self.last_refusal {
+                        tracing::warn!(pid = caller.peer.pid, life = %me, "attach refused: {why}");
+                    }
                     refuse(&caller, &why);
+                    self.last_refusal = why;
                 }
                 None => self.attach(caller, me, margin),
             }
@@ -199,6 +197,7 @@ impl Guard {
         let now = boottime();
         section.beat(now);
         self.last = Some(me);
+        self.last_refusal.clear();
         self.lease = Some(lease);
         self.next_renewal = now;
         self.service = Some(Service { channel: caller.channel, peer: caller.peer, margin });

@@ -269,6 +269,18 @@ impl GenericService {
         Err(Fault(format!("systemd reports: {} ({}{why})", state.active, state.sub)))
     }
 
+    /// Fails if a unit is still frozen after its start, which systemd has then refused. `unit` may be outdated.
+    fn refuse_frozen(&mut self, unit: &State) -> Result<(), Fault> {
+        if !unit.is_frozen || !Unit::load(&unit.id)?.state()?.is_frozen {
+            return Ok(());
+        }
+        self.unfit = true;
+        Err(Fault(format!(
+            "systemd refuses to start {}, because the unit died while it was frozen; reboot this node",
+            unit.id
+        )))
+    }
+
     fn main_runs(&self) -> bool {
         self.main.as_ref().is_some_and(|(_, fd)| {
             poll(&mut [PollFd::new(fd.as_fd(), PollFlags::POLLIN)], 0_u8) == Ok(0)
@@ -348,7 +360,7 @@ impl ResourceType for GenericService {
         let permitted = self.permitted.iter().try_for_each(|unit| self.permits.grant(unit));
         permitted.map_err(|e| Fault::of(&e).while_doing("permitting its start"))?;
         let runs = self.health(&state).is_ok();
-        let works = started.as_ref().is_some_and(|s| !matches!(&*s.active, "inactive" | "failed"));
+        let works = started.as_ref().is_some_and(|service| !service.is_stopped());
         if (runs || works) && mode != OnlineMode::Restore {
             // Started by hand: perhaps before its disk was there.
             tracing::warn!(resource = self.spec.name, "it is stopped before it is started");
@@ -361,6 +373,9 @@ impl ResourceType for GenericService {
             authority.remaining()?;
             patiently(&wait, || unit.start())?;
             state = unit.settled(&wait)?;
+            for unit in started.iter().chain([&state]).chain(&components) {
+                self.refuse_frozen(unit)?;
+            }
         }
         self.health(&state)?;
         if self.declare_outside(delegation::of_main_process(&state), authority)? {

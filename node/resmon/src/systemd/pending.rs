@@ -17,7 +17,7 @@ const REST: u32 = 3;
 const REST_MAX: Duration = Duration::from_millis(50);
 
 struct Listing {
-    /// The units that were starting or stopping, and those that have begun since.
+    /// The units that had a job, and those that have begun since.
     pending: BTreeSet<String>,
     /// None while a thread asks.
     due: Option<Instant>,
@@ -25,10 +25,6 @@ struct Listing {
 
 static LISTING: Mutex<Listing> =
     Mutex::new(Listing { pending: BTreeSet::new(), due: Some(Instant::ZERO) });
-
-pub(super) fn is_under_way(active: &str) -> bool {
-    matches!(active, "activating" | "deactivating")
-}
 
 /// The unit counts as pending until a listing shows otherwise.
 pub(super) fn follow(name: &str) {
@@ -58,7 +54,6 @@ fn busy_among(names: &BTreeSet<String>) -> Result<BTreeSet<&String>, Fault> {
     });
     // By position, because the row of an alias has the unit's own name.
     let rows = names.iter().zip(rows.map_err(|e| fault(&e))?);
-    let busy =
-        rows.filter(|(_, (_, _, _, active, .., job, _, _))| *job != 0 || is_under_way(active));
+    let busy = rows.filter(|(_, (.., job, _, _))| *job != 0);
     Ok(busy.map(|(name, _)| name).collect())
 }

@@ -25,6 +25,8 @@ pub(crate) struct State {
     pub(crate) result: String,
     /// A start or stop is under way.
     pub(crate) busy: bool,
+    /// By systemd's own records, which may be wrong: see [`Self::is_stopped`].
+    pub(crate) is_frozen: bool,
     pub(crate) main_pid: u32,
     pub(crate) cgroup: String,
     /// Whether systemd starts it again by itself: `no`, `always`, `on-failure`, ...
@@ -105,6 +107,7 @@ impl State {
             sub: all.take("SubState"),
             result,
             busy: all.take::<(u32, OwnedObjectPath)>("Job").0 != 0,
+            is_frozen: !matches!(&*all.take::<String>("FreezerState"), "" | "running"),
             main_pid: all.take("MainPID"),
             cgroup: all.take("ControlGroup"),
             restart: all.take("Restart"),
@@ -130,6 +133,13 @@ impl State {
             components,
             work_slice,
         }
+    }
+
+    /// Nothing of it runs, and systemd will not start it unasked. systemd 257 neither thaws, stops nor
+    /// starts a unit that died frozen, so such a unit waits for its automatic restart for ever.
+    pub(crate) fn is_stopped(&self) -> bool {
+        let cannot_restart = self.is_frozen && self.sub.starts_with("auto-restart");
+        matches!(&*self.active, "inactive" | "failed") || cannot_restart
     }
 
     /// A stop was asked for and has not begun. That of a unit which has ended by itself waits for its turn too.

@@ -1,5 +1,7 @@
 //! From the end of its lease nothing of a group runs on a node, whoever asks for it.
 
+mod frozen_units;
+
 use std::fs;
 use std::thread::sleep;
 use std::time::Duration;
