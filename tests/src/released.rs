@@ -18,6 +18,8 @@ pub const FIRST: &str = "f1f24e1";
 pub const SECOND: &str = "04ec63d";
 /// The release of functional level 3, with roles, replicas, guests, balancers, receivers and jobs.
 pub const THIRD: &str = "2ac9d62";
+/// The release of functional level 4, with rehearsals, silences and the options of receivers and replicas.
+pub const FOURTH: &str = "91af520";
 
 /// What the release wrote, in the repository: unpacked into this directory.
 ///

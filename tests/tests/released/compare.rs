@@ -18,8 +18,8 @@ pub(crate) fn compare(place: &str, then: &Value, now: &Value, missing: &mut Vec<
                 match now.get(name) {
                     Some(_) if BY_NAME.contains(&name.as_str()) => {}
                     Some(now) => compare(&place, value, now, missing),
-                    // An event that nothing led to has none.
-                    None if name == "cause" => {}
+                    // An event that nothing led to has no cause, and a sound resource no failures.
+                    None if name == "cause" || name == "failures" => {}
                     None => missing.push(place),
                 }
             }

@@ -1,5 +1,5 @@
 //! The two promises to users of earlier releases: what a release stored opens whole, and what was
-//! written against it (programs, texts, plug-ins) works. `tests/vm/tests/upgrade.rs` has the mirror.
+//! written against it (programs, texts, plug-ins) works. `tests/vm/tests/machines/upgrade.rs` has the mirror.
 
 mod compare;
 mod record;
@@ -15,7 +15,7 @@ use serde_json::Value;
 use wolfpack_lab::binaries::Binaries;
 use wolfpack_lab::lab::{Lab, LabOptions};
 use wolfpack_lab::netns;
-use wolfpack_lab::released::{self, FIRST, SECOND, THIRD};
+use wolfpack_lab::released::{self, FIRST, FOURTH, SECOND, THIRD};
 use wolfpack_lab::san::Lun;
 
 use self::compare::compare;
@@ -24,8 +24,13 @@ use self::compare::compare;
 const NODES: [&str; 2] = ["a", "b"];
 
 /// The questions whose answers a release's archive lacks.
-const NOT_ASKED: [(&str, &str); 4] =
-    [(FIRST, "api-status"), (FIRST, "access-list"), (SECOND, "events"), (THIRD, "events")];
+const NOT_ASKED: [(&str, &str); 5] = [
+    (FIRST, "api-status"),
+    (FIRST, "access-list"),
+    (SECOND, "events"),
+    (THIRD, "events"),
+    (FOURTH, "events"),
+];
 
 /// What a program asked for, and the file with the answer that it got.
 const QUESTIONS: [(&str, &[&str]); 16] = [
@@ -157,6 +162,11 @@ macro_rules! for_each_release {
             fn third() {
                 super::$check(super::THIRD);
             }
+
+            #[test]
+            fn fourth() {
+                super::$check(super::FOURTH);
+            }
         }
     )*};
 }
@@ -168,7 +178,7 @@ fn stores_open_whole_and_programs_are_answered(release: &str) {
     let Some(mut lab) = stored_cluster(release, dir.path()) else { return };
     same_configuration(&lab, dir.path());
     // Its recorded status has the nodes' APIs, whose stored reports lapse unless they run.
-    let _apis = (release == THIRD).then(|| {
+    let _apis = [THIRD, FOURTH].contains(&release).then(|| {
         let apis = NODES.map(|node| wolfpack_lab::api::Api::start(&lab, node).unwrap());
         let listen = || {
             let nodes = ask(&lab, &["status"])[0]["api"]["nodes"].clone();

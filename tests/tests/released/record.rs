@@ -28,10 +28,11 @@ chown -R redis: ."#;
 
 const COMMANDS: &str = "api enable
     notify add pager --run /bin/cat
+    notify add errors --run /bin/cat --min-severity error
     node update b --reboot never --command true
     role create sleeper nap --address 10.77.0.51/24 --set greeting=awake
     group create front
-    resource create door --group front --type ip-address --set address=10.77.0.52/24
+    resource create door --group front --type ip-address --set address=10.77.0.52/24 --set drain_ms=100
     resource create balancer --group front --type load-balancer --depends-on door --set port=80 \
         --set mode=direct --set servers=10.77.0.11,10.77.0.12
     group online front --wait

@@ -11,7 +11,7 @@ use wolfpack_lab::clock::wait_for;
 use wolfpack_lab::lab::{Lab, PATIENCE};
 use wolfpack_lab::netns::output;
 use wolfpack_lab::network::Wire;
-use wolfpack_lab::released::{SECOND, THIRD};
+use wolfpack_lab::released::{FOURTH, SECOND, THIRD};
 use xtask::step::root;
 
 use crate::compare::compare;
@@ -100,6 +100,11 @@ fn clients_of_the_third_release_are_answered() {
     clients_are_answered(THIRD);
 }
 
+#[test]
+fn clients_of_the_fourth_release_are_answered() {
+    clients_are_answered(FOURTH);
+}
+
 fn clients_are_answered(release: &str) {
     let dir = tempfile::tempdir().unwrap();
     let Some(lab) = stored_cluster(release, dir.path()) else { return };
@@ -126,12 +131,14 @@ fn clients_are_answered(release: &str) {
 
 /// The third release added `/openapi.json`. A test of the API keeps today's file equal to what it serves.
 #[test]
-fn the_third_releases_description_still_holds() {
-    let packed = root().join("tests/released").join(THIRD).join("openapi.json.xz");
-    let then = output("xz", &["-dc", packed.to_str().unwrap()], None).unwrap();
+fn released_descriptions_still_hold() {
     let now = read(&root().join("admin/api/openapi.json"));
-    let missing = not_described("openapi", &serde_json::from_str(&then).unwrap(), &now);
-    assert!(missing.is_empty(), "clients look for these in vain:\n  {}", missing.join("\n  "));
+    for release in [THIRD, FOURTH] {
+        let packed = root().join("tests/released").join(release).join("openapi.json.xz");
+        let then = output("xz", &["-dc", packed.to_str().unwrap()], None).unwrap();
+        let missing = not_described(release, &serde_json::from_str(&then).unwrap(), &now);
+        assert!(missing.is_empty(), "clients look for these in vain:\n  {}", missing.join("\n  "));
+    }
 }
 
 #[test]

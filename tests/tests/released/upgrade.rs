@@ -10,7 +10,7 @@ use wolfpack_lab::far::FarWitness;
 use wolfpack_lab::lab::{Lab, LabOptions, PATIENCE};
 use wolfpack_lab::libvirt::Hosts;
 use wolfpack_lab::netns;
-use wolfpack_lab::released::{FIRST, SECOND, THIRD};
+use wolfpack_lab::released::{FIRST, FOURTH, SECOND, THIRD};
 use wolfpack_lab::replicated::run;
 use wolfpack_lab::san::{Lun, San};
 use wolfpack_lab::scenarios::{GROUP, Stage};
@@ -22,7 +22,8 @@ use crate::{NODES, only_with};
 /// A release's programs, if they can use this lab's disks.
 fn programs(release: &str, dir: &Path) -> Option<Binaries> {
     let library = netns::output("dpkg-query", &["-Wf", "${Version}", "libiscsi7"], None);
-    if library.is_ok_and(|version| !version.starts_with("1.19")) {
+    let is_before_0_3 = [FIRST, SECOND, THIRD].contains(&release);
+    if is_before_0_3 && library.is_ok_and(|version| !version.starts_with("1.19")) {
         wolfpack_skip::skip("releases before 0.3.0 need the libiscsi of Debian 12");
         return None;
     }
@@ -143,6 +144,11 @@ fn from_the_third_release_with_its_witness_machine() {
     with_witness_machine(THIRD, 3);
 }
 
+#[test]
+fn from_the_fourth_release_with_its_witness_machine() {
+    with_witness_machine(FOURTH, 4);
+}
+
 fn with_witness_machine(release: &str, level: u16) {
     let (dir, mut say) = (tempfile::tempdir().unwrap(), |line: &str| eprintln!("{line}"));
     let Some((mut stage, former)) = cluster_of(release, dir.path(), &mut say) else { return };
@@ -168,7 +174,7 @@ fn with_witness_machine(release: &str, level: u16) {
     far.wait_status("nodes 1, 2 are connected").unwrap();
     fail_over_from(&mut stage, "b");
     replace(&mut stage, "a", &today);
-    stage.lab.wolfpack("a", &["cluster", "upgrade"]).unwrap();
+    stage.lab.wolfpack("a", &["cluster", "upgrade", "--if-needed"]).unwrap();
     assert_eq!(versions(&stage.lab, "a"), (4, None));
     fail_over_from(&mut stage, "a");
     stage.lab.check_watchers().unwrap();
@@ -176,6 +182,15 @@ fn with_witness_machine(release: &str, level: u16) {
 
 #[test]
 fn a_guest_migrates_between_the_third_release_and_today() -> Result<()> {
+    a_guest_migrates(THIRD)
+}
+
+#[test]
+fn a_guest_migrates_between_the_fourth_release_and_today() -> Result<()> {
+    a_guest_migrates(FOURTH)
+}
+
+fn a_guest_migrates(release: &str) -> Result<()> {
     if let Err(e) = netns::requirements() {
         wolfpack_skip::skip(e);
         return Ok(());
@@ -185,7 +200,7 @@ fn a_guest_migrates_between_the_third_release_and_today() -> Result<()> {
         return Ok(());
     }
     let (dir, mut say) = (tempfile::tempdir()?, |line: &str| eprintln!("{line}"));
-    let Some(former) = programs(THIRD, dir.path()) else { return Ok(()) };
+    let Some(former) = programs(release, dir.path()) else { return Ok(()) };
     let mut stage = Stage::new(only_with(&former)?, &mut say)?;
     let (mut hosts, lab) = (Hosts::create(&mut stage)?, &mut stage.lab);
     run(lab, "group online erp --wait")?;

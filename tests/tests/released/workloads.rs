@@ -1,4 +1,4 @@
-//! What functional level 3 added: a release's roles, jobs, receivers, replicas, load balancers and
+//! What exists from functional level 3 on: a release's roles, jobs, receivers, replicas, load balancers and
 //! guests. They are in `workloads.tar.xz`, which [`crate::record`] makes.
 
 use std::fs;
@@ -12,7 +12,7 @@ use wolfpack_lab::binaries::Binaries;
 use wolfpack_lab::clock::wait_for;
 use wolfpack_lab::lab::{Lab, PATIENCE, cluster_address};
 use wolfpack_lab::netns::output;
-use wolfpack_lab::released::THIRD;
+use wolfpack_lab::released::{FOURTH, THIRD};
 use wolfpack_lab::replicated::{client, run, whole};
 use xtask::step::root;
 
@@ -51,8 +51,8 @@ pub(crate) fn redis(lab: &Lab, command: &[&str]) -> Result<String> {
     client(lab, &[&["redis-cli", "-e", "-h", &cluster_address().to_string()], command].concat())
 }
 
-fn unpacked() -> Result<TempDir> {
-    let (dir, archive) = (tempfile::tempdir()?, archive(THIRD));
+fn unpacked(release: &str) -> Result<TempDir> {
+    let (dir, archive) = (tempfile::tempdir()?, archive(release));
     output(
         "tar",
         &["-xJf", &archive.to_string_lossy(), "-C", &dir.path().to_string_lossy()],
@@ -88,13 +88,22 @@ fn has_role_jobs_and_receiver(lab: &Lab) -> Result<()> {
 }
 
 #[test]
-fn stored_workloads_run_again() -> Result<()> {
+fn stored_workloads_of_the_third_release_run_again() -> Result<()> {
+    stored_workloads_run_again(THIRD)
+}
+
+#[test]
+fn stored_workloads_of_the_fourth_release_run_again() -> Result<()> {
+    stored_workloads_run_again(FOURTH)
+}
+
+fn stored_workloads_run_again(release: &str) -> Result<()> {
     if !Path::new("/usr/bin/redis-cli").exists() {
         wolfpack_skip::skip("redis-cli is missing (package redis-tools)");
         return Ok(());
     }
     let Some(mut lab) = lab() else { return Ok(()) };
-    let dir = unpacked()?;
+    let dir = unpacked(release)?;
     give_disks(&lab, dir.path());
     for node in NODES {
         let (from, to) = (dir.path().join(node).join("srv"), lab.node(node).root_files());
@@ -108,9 +117,13 @@ fn stored_workloads_run_again() -> Result<()> {
     lab.wait_online("a", "front")?;
     same_configuration(&lab, dir.path());
     has_role_jobs_and_receiver(&lab)?;
+    if release != THIRD {
+        let receivers = run(&lab, "--json notify list")?;
+        ensure!(receivers.contains(r#""min_severity":"error""#), "no severity in {receivers}");
+    }
 
     run(&lab, "group move shop --wait")?;
-    assert_eq!(redis(&lab, &["get", "written-by"])?, THIRD);
+    assert_eq!(redis(&lab, &["get", "written-by"])?, release);
     run(&lab, "notify test pager")?;
     // Some fields appear only after the first report of a node.
     wait_for("the release's answers", PATIENCE, || {
@@ -123,19 +136,26 @@ fn stored_workloads_run_again() -> Result<()> {
 
 #[test]
 fn a_backup_restores_them() -> Result<()> {
-    let Some(mut lab) = lab() else { return Ok(()) };
-    restore(&mut lab, unpacked()?.path());
-    has_role_jobs_and_receiver(&lab)
+    for release in [THIRD, FOURTH] {
+        let Some(mut lab) = lab() else { return Ok(()) };
+        restore(&mut lab, unpacked(release)?.path());
+        has_role_jobs_and_receiver(&lab)?;
+    }
+    Ok(())
 }
 
 /// Administrators have copied and changed them.
 #[test]
 fn released_role_files_are_accepted() -> Result<()> {
-    let (dir, cli) = (unpacked()?, Binaries::find()?.cli);
-    let files = dir.path().join("roles").read_dir()?.collect::<Result<Vec<_>, _>>()?;
-    assert_eq!(files.len(), 20);
-    for file in files {
-        output(&cli.to_string_lossy(), &["role", "show", &file.path().to_string_lossy()], None)?;
+    let cli = Binaries::find()?.cli;
+    for (release, count) in [(THIRD, 20), (FOURTH, 27)] {
+        let dir = unpacked(release)?;
+        let files = dir.path().join("roles").read_dir()?.collect::<Result<Vec<_>, _>>()?;
+        assert_eq!(files.len(), count);
+        for file in files {
+            let file = file.path();
+            output(&cli.to_string_lossy(), &["role", "show", &file.to_string_lossy()], None)?;
+        }
     }
     Ok(())
 }

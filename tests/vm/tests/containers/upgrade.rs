@@ -2,7 +2,7 @@
 
 use anyhow::{Result, ensure};
 use wolfpack_lab::clock::now_us;
-use wolfpack_lab::released::{FIRST, THIRD};
+use wolfpack_lab::released::{FIRST, FOURTH, THIRD};
 use wolfpack_vmlab::cluster::{Path, QUORUM_LUN, WITNESS, wait_for};
 use wolfpack_vmlab::role_disk::RoleDisk;
 use wolfpack_vmlab::roles::{self, Trial};
@@ -52,8 +52,8 @@ wolfpack group online front --wait
 wolfpack notify add file --run 'tee -a /run/notified'";
 
 /// Gives the witness machine today's package, and returns the command of `docs/updates.md` for the nodes.
-fn begin_update(cluster: &Cluster) -> Result<String> {
-    cluster.runs_version("a", "0.2.0")?;
+fn begin_update(cluster: &Cluster, version: &str) -> Result<String> {
+    cluster.runs_version("a", version)?;
     cluster.install_witness()?;
     cluster.wait_witness()?;
     let package = cluster.share_todays_package()?;
@@ -64,13 +64,22 @@ fn begin_update(cluster: &Cluster) -> Result<String> {
 
 fn is_updated(cluster: &Cluster) -> Result<()> {
     ["a", "b"].iter().try_for_each(|node| cluster.runs_version(node, env!("CARGO_PKG_VERSION")))?;
-    cluster.wolfpack("a", "cluster upgrade")?;
+    cluster.wolfpack("a", "cluster upgrade --if-needed")?;
     cluster.wait_well("a")
 }
 
 #[test]
 fn node_update_carries_the_roles_balancers_and_receivers_of_the_third_release() -> Result<()> {
-    with_release("upgrade-roles", THIRD, roles::containers(Debian::Twelve), |cluster| {
+    update_roles(THIRD, "0.2.0")
+}
+
+#[test]
+fn node_update_carries_the_roles_balancers_and_receivers_of_the_fourth_release() -> Result<()> {
+    update_roles(FOURTH, "0.3.0")
+}
+
+fn update_roles(release: &str, version: &str) -> Result<()> {
+    with_release("upgrade-roles", release, roles::containers(Debian::Twelve), |cluster| {
         let _disk = RoleDisk::attach(&mut cluster.lab)?;
         cluster.make_with_witness()?;
         let names = [
@@ -88,7 +97,7 @@ fn node_update_carries_the_roles_balancers_and_receivers_of_the_third_release() 
         cluster.shown("a", "wolfpack config export > /root/before.toml")?;
 
         // The former release begins this job, and today's ends it.
-        trials[0].during(cluster, &begin_update(cluster)?)?;
+        trials[0].during(cluster, &begin_update(cluster, version)?)?;
         is_updated(cluster)?;
         cluster.shown("a", "wolfpack config export | diff -I '^#' /root/before.toml -")?;
         let jobs = cluster.shown("b", "wolfpack job list")?;
@@ -118,9 +127,18 @@ fn node_update_carries_the_roles_balancers_and_receivers_of_the_third_release() 
 
 #[test]
 fn node_update_carries_a_running_guest_of_the_third_release() -> Result<()> {
-    with_release("upgrade-guest", THIRD, guest::options(Debian::Twelve), |cluster| {
+    update_guest(THIRD, "0.2.0")
+}
+
+#[test]
+fn node_update_carries_a_running_guest_of_the_fourth_release() -> Result<()> {
+    update_guest(FOURTH, "0.3.0")
+}
+
+fn update_guest(release: &str, version: &str) -> Result<()> {
+    with_release("upgrade-guest", release, guest::options(Debian::Twelve), |cluster| {
         guest::outlives(cluster, |cluster| {
-            cluster.shown("a", &begin_update(cluster)?)?;
+            cluster.shown("a", &begin_update(cluster, version)?)?;
             is_updated(cluster)
         })
     })
