@@ -1,8 +1,10 @@
 //! Where the programs under test are: beside the program that runs the lab, as cargo builds them.
 
 use std::path::{Path, PathBuf};
+use std::sync::Once;
 
 use anyhow::{Context, Result, bail};
+use xtask::programs::AS_FOR_TESTS;
 
 /// The programs.
 #[derive(Clone, Debug)]
@@ -16,6 +18,16 @@ pub struct Binaries {
 /// Names the directory with the programs, where they are not beside the running one.
 pub const DIRECTORY_VARIABLE: &str = "WOLFPACK_BIN_DIR";
 
+/// `cargo test` builds only the programs of packages with integration tests, so others would be missing
+/// or outdated. `cargo xtask test` builds all, and sets no such variable.
+fn build_for_cargo_test() {
+    static BUILT: Once = Once::new();
+    if std::env::var_os("CARGO_MANIFEST_DIR").is_some() {
+        let build = [&AS_FOR_TESTS[..], &["--bins", "--quiet"]].concat();
+        BUILT.call_once(|| xtask::step::run("cargo", &build).expect("the programs are built"));
+    }
+}
+
 impl Binaries {
     /// Finds them: in `$WOLFPACK_BIN_DIR`, else beside the running program, else (as for tests,
     /// which are in `deps/`) one directory up.
@@ -28,6 +40,9 @@ impl Binaries {
         }
         let me = std::env::current_exe().context("the path of the running program")?;
         let beside = me.parent().context("the running program has no directory")?;
+        if beside.ends_with("debug/deps") {
+            build_for_cargo_test();
+        }
         match Self::in_dir(beside) {
             Ok(found) => Ok(found),
             Err(e) => match beside.parent().map(Self::in_dir) {

@@ -16,7 +16,7 @@ use crate::binaries::Binaries;
 use crate::clock::wait_for;
 use crate::netns::{self, Netns};
 use crate::network::{Switch, Wire};
-use crate::node::{LabQuorum, Node, NodeOptions};
+use crate::node::{Daemon, LabQuorum, Node, NodeOptions};
 use crate::reaper::{Reaper, directories};
 use crate::san::{Lun, San};
 use crate::timeline::Timeline;
@@ -310,10 +310,21 @@ impl Lab {
         mut look: impl FnMut(&ClusterStatus) -> Option<T>,
     ) -> Result<T> {
         let waited = wait_for(&format!("{what} (as node {node} sees it)"), PATIENCE, || {
+            if let Err(lost) = self.can_answer(node) {
+                return Ok(Err(lost.context(format!("waiting for {what}"))));
+            }
             let status = self.status(node).map_err(|e| format!("{e:#}"))?;
-            look(&status).ok_or_else(|| summary(&status))
+            look(&status).map(Ok).ok_or_else(|| summary(&status))
         });
-        waited.with_context(|| self.diagnosis())
+        waited.flatten().with_context(|| self.diagnosis())
+    }
+
+    /// Fails if a wait for this node is in vain: the node has no power, or its service is gone for good.
+    fn can_answer(&self, node: &str) -> Result<()> {
+        if let Some(how) = self.node(node).daemon(Daemon::Service)?.final_end() {
+            bail!("the service of node {node} has ended ({how}), and is not started again");
+        }
+        Ok(())
     }
 
     /// Waits until these nodes are the members of one view, all say so, none regroups, and the view
@@ -354,14 +365,17 @@ impl Lab {
         let waited = wait_for(&format!("an answer from node {from}"), PATIENCE, || {
             let answers = self.client.answers_since(since_us);
             if answers.iter().any(|a| a.asked_us >= since_us && a.node == from) {
-                return Ok(());
+                return Ok(Ok(()));
+            }
+            if let Err(lost) = self.can_answer(from) {
+                return Ok(Err(lost));
             }
             Err(match answers.last() {
                 Some(a) => format!("the newest answer is from node {}", a.node),
                 None => "nobody answered".into(),
             })
         });
-        waited.with_context(|| self.diagnosis())
+        waited.flatten().with_context(|| self.diagnosis())
     }
 
     /// From now on compares each node's status with the answers of this application. Benchmarks do without, because

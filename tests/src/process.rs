@@ -148,6 +148,14 @@ impl Supervisor {
         })
     }
 
+    /// How it has ended, if it will not be started again.
+    #[must_use]
+    pub fn final_end(&self) -> Option<String> {
+        let state = self.shared.lock();
+        let is_final = state.pid.is_none() && !state.restart;
+        state.ends.last().filter(|_| is_final).map(|end| end.how.clone())
+    }
+
     /// Whether it is to be started again when it ends.
     pub fn set_restart(&self, restart: bool) {
         self.shared.lock().restart = restart;

@@ -27,7 +27,7 @@ struct Arguments {
 enum Command {
     /// A cluster of two nodes in network namespaces, a fault, and what a client sees of it.
     Demo(demo::Options),
-    /// What CI runs: format, lints, simulator, tests, and some scenarios in containers and on machines.
+    /// The tests of all crates and drivers, clusters in network namespaces, and the simulator.
     Test(test::Options),
     /// A cluster of virtual machines to play with.
     #[command(disable_help_flag = true)]
@@ -63,8 +63,9 @@ struct PassedOn {
 }
 
 impl PassedOn {
-    fn to(&self, package: &str, program: &str) -> Result<()> {
-        step::run("cargo", &["build", "-p", package, "--bin", program])?;
+    fn to(&self, program: &str) -> Result<()> {
+        setup::package()?;
+        step::run("cargo", &[&programs::AS_FOR_TESTS[..], &["--bin", program]].concat())?;
         programs::continue_as(&programs::directory("debug")?.join(program), &self.args)
     }
 }
@@ -81,6 +82,8 @@ enum Verified {
     },
     /// Licences, sources and advisories of the dependencies, by cargo-deny.
     Dependencies,
+    /// Clippy, on all crates and tests.
+    Lints,
     /// Linters and type checkers for Python, shell and JavaScript.
     Scripts,
 }
@@ -93,9 +96,9 @@ fn run(command: Command) -> Result<()> {
     match command {
         Command::Demo(options) => demo::run(&options),
         Command::Test(options) => test::run(&options),
-        Command::Vm(args) => args.to("wolfpack-vmlab", "wplab-vm"),
+        Command::Vm(args) => args.to("wplab-vm"),
         Command::Sim(options) => sim::run(&options),
-        Command::Bench(args) => args.to("wolfpack-bench", "wolfpack-bench"),
+        Command::Bench(args) => args.to("wolfpack-bench"),
         Command::Fuzz(options) => fuzz::run(&options),
         Command::Verify { part: None } => verify::verify(),
         Command::Verify { part: Some(Verified::Api) } => api::verify(),
@@ -103,6 +106,7 @@ fn run(command: Command) -> Result<()> {
             console::verify(keep_pictures)
         }
         Command::Verify { part: Some(Verified::Dependencies) } => verify::deny(),
+        Command::Verify { part: Some(Verified::Lints) } => verify::lints(),
         Command::Verify { part: Some(Verified::Scripts) } => verify::scripts(),
         Command::Fix => verify::fix(),
         Command::Tidy => verify::tidy(),

@@ -14,10 +14,9 @@ use crate::step::Steps;
 pub const BUILD: [&str; 2] = ["build", "--bins"];
 
 /// The packages whose programs run a cluster in network namespaces.
-pub const CLUSTER: [&str; 4] =
-    ["wolfpack-service", "wolfpack-resmon", "wolfpack-cli", "wolfpack-lab"];
+const CLUSTER: [&str; 4] = ["wolfpack-service", "wolfpack-resmon", "wolfpack-cli", "wolfpack-lab"];
 
-/// The directory of a profile's programs (`debug`, `release`, `quick`), wherever cargo builds.
+/// The directory of a profile's programs (`debug`, `release`), wherever cargo builds.
 ///
 /// # Errors
 /// The running program is not in cargo's target directory.
@@ -26,15 +25,10 @@ pub fn directory(profile: &str) -> Result<PathBuf> {
     Ok(me.ancestors().nth(2).context("no target directory")?.join(profile))
 }
 
-/// Builds the programs of these packages, as the next step.
-///
-/// # Errors
-/// The build fails.
-pub fn build(steps: &mut Steps, profile: &str, packages: &[&str]) -> Result<()> {
-    let mut args = [&BUILD[..], &["--profile", profile]].concat();
-    args.extend(packages.iter().flat_map(|package| ["-p", package]));
-    steps.run("build", "cargo", &args)
-}
+/// Cargo's arguments to build some programs as a build of the tests does, so that neither builds
+/// anything again. Features depend on the packages that are named, and on whether a test is among the
+/// targets; this one is the smallest.
+pub const AS_FOR_TESTS: [&str; 3] = ["build", "--workspace", "--test=house_rules"];
 
 /// The directory of the programs that a benchmark measures: the given one, or that of a release
 /// build of [`CLUSTER`] and `more` packages.
@@ -47,7 +41,9 @@ pub fn to_measure(steps: &mut Steps, given: Option<&Path>, more: &[&str]) -> Res
         // Nodes run in other directories.
         return Ok(std::path::absolute(directory)?);
     }
-    build(steps, "release", &[&CLUSTER[..], more].concat())?;
+    let mut args = [&BUILD[..], &["--release"]].concat();
+    args.extend(CLUSTER.iter().chain(more).flat_map(|package| ["-p", package]));
+    steps.run("build", "cargo", &args)?;
     directory("release")
 }
 

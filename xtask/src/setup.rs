@@ -1,5 +1,5 @@
 //! Installs the Debian packages that a command needs. A user who is not root gets one complete
-//! `apt install` line instead.
+//! `apt install` line instead. No package is ever removed.
 
 use std::collections::BTreeMap;
 use std::os::unix::fs::PermissionsExt;
@@ -26,24 +26,33 @@ const LAB: &[Package] = &[
     ISCSI,
 ];
 
-/// What the tests need beside [`LIBRARIES`] and [`LAB`].
-const TESTS: &[Package] = &[
+/// What `cargo xtask test` needs beside [`LIBRARIES`] and [`LAB`].
+const BASIC_TESTS: &[Package] = &[
     ("git", "the commit, which chooses seeds and scenarios"),
     ("procps", "what looks at processes (ps)"),
+    ("e2fsprogs", "file systems of images and disks (mke2fs)"),
+    ("resource-agents", "the OCF agents that are tested as resource types"),
+    ("systemd", "a manager of services to test with"),
+    ("dbus-daemon", "the bus to speak with it"),
+    ("curl", "a client of the Cluster API"),
+    ("python3", "small clients"),
+];
+
+/// What all other tests need beside those.
+const TESTS: &[Package] = &[
     ("rsync", "what copies the data of a role"),
     ("lintian", "the checker of Debian packages"),
     ("qemu-system-x86", "the virtual machines of their laboratory"),
     ("mmdebstrap", "what runs in them, made from Debian packages"),
     ("xz-utils", "their kernel, unpacked"),
     ("zstd", "the same on Debian 13"),
-    ("e2fsprogs", "file systems of images and disks (mke2fs)"),
     ("systemd-container", "the lab of containers (systemd-nspawn)"),
     ("debian-archive-keyring", "the keys of the Debian releases in its images"),
     ("dpkg-dev", "a repository of packages for them (dpkg-scanpackages)"),
-    ("resource-agents", "the OCF agents that are tested as resource types"),
-    ("systemd", "a manager of services to test with"),
-    ("dbus-daemon", "the bus to speak with it"),
-    ("redis-tools", "a real application for them (its server is in it, under another name)"),
+    (
+        "redis-tools",
+        "a real application for agents and units (its server is in it, under another name)",
+    ),
     ("nfs-kernel-server", "exports of file shares (exportfs)"),
     ("samba", "the other server of file shares"),
     ("smbclient", "a client of it"),
@@ -73,7 +82,6 @@ const TESTS: &[Package] = &[
     ("prometheus", "what tests the alert rules (promtool)"),
     ("chromium", "a browser for the console"),
     ("chromium-driver", "what drives it (chromedriver)"),
-    ("curl", "a client of the Cluster API"),
     ("python3-aiosmtpd", "a mail server for notifications"),
     ("openssl", "certificates of the servers in tests"),
     ("mypy", "the type checker for Python"),
@@ -239,12 +247,20 @@ const SERVERS: &[(&str, &str)] = &[
     ("libvirt-daemon-common", "libvirt-guests"),
 ];
 
-/// Installs what the tests need.
+/// Installs what `cargo xtask test` needs.
+///
+/// # Errors
+/// As [`run`].
+pub fn basic_tests() -> Result<()> {
+    install_quietly(&[LIBRARIES, LAB, BASIC_TESTS].concat())
+}
+
+/// Installs what all tests need.
 ///
 /// # Errors
 /// Not root (with the line to run), or apt-get fails.
 pub fn run() -> Result<()> {
-    install_quietly(&[LIBRARIES, LAB, TESTS, &[fence_dummy()]].concat())
+    install_quietly(&[LIBRARIES, LAB, BASIC_TESTS, TESTS, &[fence_dummy()]].concat())
 }
 
 /// From Debian 13 on each agent has its own package, and `fence-agents` brings all of them, with
@@ -313,24 +329,23 @@ fn install(packages: &[Package]) -> Result<()> {
     if !nix::unistd::geteuid().is_root() {
         bail!(
             "packages are missing; run this, then try again:\n\n    \
-             sudo apt update && sudo apt install --no-install-recommends {}\n",
+             sudo apt update && sudo apt install --no-remove --no-install-recommends {}\n",
             names.join(" ")
         );
     }
     for (name, purpose) in missing {
-        eprintln!("    installing {name}: {purpose}");
+        eprintln!("    will install {name}: {purpose}");
     }
     // A fresh machine has no package lists. One source that is down need not stop the rest.
     if let Err(e) = apt(&["update"]) {
         eprintln!("    {e}: trying with the package lists that are here");
     }
     let install =
-        |names: &[&str]| apt(&[&["install", "-y", "--no-install-recommends"], names].concat());
-    install(&names)?;
-    // apt removes what conflicts with the new packages, such as a qemu-utils from backports.
-    let removed: Vec<_> =
-        packages.iter().map(|(name, _)| *name).filter(|name| !installed(name)).collect();
-    if removed.is_empty() { Ok(()) } else { install(&removed) }
+        [&["install", "-y", "--no-remove", "--no-install-recommends"], &names[..]].concat();
+    apt(&install).context(
+        "nothing was removed. If apt wanted to remove a package, such as a qemu-utils from \
+         backports, replace or remove that yourself, and try again",
+    )
 }
 
 fn apt(args: &[&str]) -> Result<()> {

@@ -423,6 +423,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "extended: needs Prometheus"]
     fn alerts_are_raised_when_they_should() {
         let mut promtool = Command::new("promtool");
         promtool.args(["test", "rules", "wolfpack.rules.test.yml"]).current_dir(examples());

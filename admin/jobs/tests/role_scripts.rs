@@ -37,6 +37,7 @@ fn has(program: &str) -> bool {
 }
 
 #[test]
+#[ignore = "extended: needs ShellCheck"]
 fn shellcheck_finds_nothing() {
     if !has("shellcheck") {
         return;
@@ -144,6 +145,7 @@ fn dovecot_names_its_own_mistakes() {
 }
 
 #[test]
+#[ignore = "extended: needs Samba"]
 fn samba_gets_a_share_only_if_it_has_none() {
     if !has("testparm") {
         return;

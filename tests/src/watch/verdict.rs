@@ -1,5 +1,5 @@
 //! What becomes of the breaches that watchers saw. A breach is never a matter of luck, so no test
-//! is tried twice (`.config/nextest.toml`).
+//! is tried twice.
 
 use anyhow::{Result, ensure};
 

@@ -5,6 +5,7 @@ mod guests;
 mod instances;
 mod postgresql;
 mod routed;
+mod scenarios;
 mod servers;
 mod sites;
 

@@ -25,6 +25,8 @@ use crate::target::Target;
 
 /// How long anything may take before a scenario gives up. Generous: it only ends what hangs.
 pub const PATIENCE: Duration = Duration::from_secs(300);
+/// The guard repeats a stop that has failed, which may work at last.
+const STOP_PATIENCE: Duration = Duration::from_secs(30);
 /// The group of all scenarios.
 pub const GROUP: &str = "web";
 /// The third machine of two nodes, and its number.
@@ -451,10 +453,22 @@ impl Cluster {
         what: &str,
         mut look: impl FnMut(&ClusterStatus) -> Option<T>,
     ) -> Result<T> {
-        wait_for(&format!("{what} (as node {node} sees it)"), || {
-            let status = self.status(node).map_err(|e| format!("{e:#}"))?;
-            look(&status).ok_or_else(|| summary(&status))
-        })
+        ensure!(self.lab.machine(node).is_on(), "node {node} is off, so it cannot report {what}");
+        let began = Instant::now();
+        let is_stuck = || began.elapsed() > STOP_PATIENCE * slow() && self.guard_is_stuck(node);
+        let waited =
+            wait_for(&format!("{what} (as node {node} sees it)"), || match self.status(node) {
+                Ok(status) => look(&status).map(Ok).ok_or_else(|| summary(&status)),
+                Err(e) if is_stuck() => Ok(Err(e.context("the guard is stuck"))),
+                Err(e) => Err(format!("{e:#}")),
+            });
+        waited.flatten()
+    }
+
+    /// Whether the node's service waits for a stop that has failed.
+    fn guard_is_stuck(&self, node: &str) -> bool {
+        let ask = "systemctl show -P StatusText wolfpackd | grep -q 'the stop is repeated'";
+        self.lab.machine(node).sh(ask).is_ok()
     }
 
     /// Waits until these nodes are the members of one view, all say so and none regroups.

@@ -21,7 +21,7 @@ pub(crate) fn verify() -> Result<()> {
     let tools = format!("{place}/bin");
     steps.run("tools", "python3", &["-m", "venv", &place])?;
     run(&format!("{tools}/pip"), &["install", "--quiet", SCHEMATHESIS, GENERATOR])?;
-    steps.run("build", "cargo", &["build", "--workspace", "--bins", "--test", "api"])?;
+    steps.run("build", "cargo", &["build", "--workspace", "--bins", "--test=administration"])?;
     steps.announce("the API and its description");
     let mut cargo = Command::new("cargo");
     cargo.args([
@@ -30,7 +30,7 @@ pub(crate) fn verify() -> Result<()> {
         "--no-fail-fast",
         "--workspace",
         "--bin=wolfpack-api",
-        "--test=api",
+        "--test=administration",
     ]);
     cargo.args(["--", "--ignored", "--nocapture", "as_described", "generated_client"]);
     let done = step::wait_for(cargo.env("WOLFPACK_PYTHON_TOOLS", &tools).current_dir(root()))?;

@@ -21,12 +21,20 @@ pub(crate) fn verify(keep_pictures: bool) -> Result<()> {
         let place = tools.display().to_string();
         run("npm", &["install", "--silent", "--no-save", "--prefix", &place, AXE])?;
     }
-    steps.run("build", "cargo", &["build", "--workspace", "--bins", "--test", "console"])?;
+    steps.run("build", "cargo", &["build", "--workspace", "--bins", "--test=administration"])?;
     steps.announce("the pages of the console");
     let pictures = root().join("target/console");
     std::fs::create_dir_all(&pictures)?;
     let mut cargo = Command::new("cargo");
-    cargo.args(["test", "--quiet", "--workspace", "--test", "console", "--", "--ignored"]);
+    cargo.args([
+        "test",
+        "--quiet",
+        "--workspace",
+        "--test=administration",
+        "--",
+        "--ignored",
+        "console::",
+    ]);
     cargo.env("WOLFPACK_AXE", &program).env("WOLFPACK_PICTURES", &pictures).current_dir(root());
     ensure!(step::wait_for(&mut cargo)?.success(), "a page is not as it should be: see above");
     if !keep_pictures {

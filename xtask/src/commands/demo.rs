@@ -2,12 +2,13 @@
 
 use anyhow::Result;
 use clap::Args;
-use xtask::programs::{self, CLUSTER};
+use xtask::programs::{self, AS_FOR_TESTS};
 use xtask::setup::{self, Package};
 use xtask::step::Steps;
 
-/// Builds soonest; see the workspace's manifest.
-const PROFILE: &str = "quick";
+/// What every scenario runs.
+const PROGRAMS: [&str; 5] =
+    ["wolfpackd", "wolfpack-resmon", "wolfpack", "wolfpack-demo", "wolfpack-demo-app"];
 
 const REDIS: Package = ("redis-tools", "Redis");
 const AGENTS: Package = ("resource-agents", "OCF agents");
@@ -36,19 +37,21 @@ pub(crate) struct Options {
 
 pub(crate) fn run(options: &Options) -> Result<()> {
     let Options { list, scenario, verbose, keep, json, profile } = options;
-    let (debian, crates) = needs(scenario);
+    let (debian, more_programs) = needs(scenario);
     let mut steps = Steps::new(3);
     steps.announce("set-up");
     setup::demo(debian)?;
-    programs::build(&mut steps, PROFILE, &[&CLUSTER[..], crates].concat())?;
+    let mut build = AS_FOR_TESTS.to_vec();
+    build.extend(PROGRAMS.iter().chain(more_programs).flat_map(|program| ["--bin", program]));
+    steps.run("build", "cargo", &build)?;
     steps.announce("demo");
     let flags = [("--list", list), ("--verbose", verbose), ("--keep", keep), ("--json", json)];
     let mut args: Vec<&str> = vec![scenario, "--profile", profile];
     args.extend(flags.iter().filter(|(_, given)| **given).map(|(flag, _)| flag));
-    programs::continue_as(&programs::directory(PROFILE)?.join("wolfpack-demo"), &args)
+    programs::continue_as(&programs::directory("debug")?.join("wolfpack-demo"), &args)
 }
 
-/// The Debian packages and the crates that a scenario needs beyond those of every scenario.
+/// The Debian packages and the programs that a scenario needs beyond those of every scenario.
 fn needs(scenario: &str) -> (&'static [Package], &'static [&'static str]) {
     match scenario {
         "applications" => (&[REDIS, AGENTS], &[]),

@@ -1,25 +1,27 @@
 //! `cargo xtask test` and its variants: which parts each plays, and what runs beside what.
 //!
-//! Work that mostly waits runs beside work that computes: downloads beside the build, and the labs
-//! beside the linter and the simulator. The kinds of lab take turns, because their leases are short.
+//! Each test is a process of its own. Work that mostly waits runs beside work that computes: downloads
+//! beside the build, and the labs beside the linter and the simulator. The kinds of lab take turns,
+//! because their leases are short.
 
+mod catalogue;
 mod journal;
 mod part;
 mod run;
-mod scenarios;
 mod skips;
 
+use std::ops::Range;
 use std::thread;
 
 use anyhow::{Context, Result};
 use clap::{Args, Subcommand};
-use xtask::step::{self, commit_number, output, works};
+use xtask::step::{self, commit_number, output};
 use xtask::{programs, setup};
 
+use self::catalogue::{Lab, Test, Tier};
 use self::part::Part;
-use self::run::Run;
-use self::scenarios::{Lab, Scenario};
-use super::{sim, verify};
+use self::run::{Run, beside};
+use super::sim;
 
 /// Read by the lab of virtual machines: the factor by which it lengthens the cluster's times.
 const SLOW_VARIABLE: &str = "WOLFPACK_VM_SLOW";
@@ -29,6 +31,18 @@ const SLOWEST: usize = 2;
 const CORES_OF_A_LAB: usize = 2;
 /// Scenarios in containers wait about half of their time.
 const CONTAINERS_AT_ONCE: usize = 2;
+/// A cluster in namespaces needs a fifth of a core; with a database or a guest, twice as much.
+const CLUSTERS_ON_A_CORE: usize = 2;
+
+/// Which of the commit's fresh seeds each run simulates. A failure is a fault that was there before:
+/// it is mended, and its seed becomes a regression.
+const BASIC_SEEDS: Range<u64> = 0..100;
+const EXTENDED_SEEDS: Range<u64> = 100..750;
+const MIRROR_SEEDS: Range<u64> = 0..3000;
+
+/// Cargo's arguments for what plain `cargo test` runs, and for all integration tests.
+const BASIC_TARGETS: &[&str] = &["--lib", "--tests"];
+const INTEGRATION_TARGETS: &[&str] = &["--test=*"];
 
 #[derive(Args, Debug)]
 pub(crate) struct Options {
@@ -41,6 +55,8 @@ pub(crate) struct Options {
 
 #[derive(Subcommand, Debug)]
 enum Suite {
+    /// The rest of CI: linters, real servers, a browser, some containers and a virtual machine.
+    Extended,
     /// Everything. Resumes an interrupted run of the same sources, and keeps its failures.
     All,
     /// The scenarios in containers, as root.
@@ -70,7 +86,8 @@ enum Suite {
 pub(crate) fn run(options: &Options) -> Result<()> {
     let run = if matches!(options.suite, Some(Suite::All)) { Run::resume()? } else { Run::new()? };
     let played = match &options.suite {
-        None => gate(&run),
+        None => basic(&run),
+        Some(Suite::Extended) => extended(&run),
         Some(Suite::All) => all(&run),
         Some(Suite::Containers { name }) => one_lab(&run, Lab::Containers, name.as_deref()),
         Some(Suite::Vm { name }) => one_lab(&run, Lab::Machines, name.as_deref()),
@@ -79,50 +96,100 @@ pub(crate) fn run(options: &Options) -> Result<()> {
     [played, run.finish(options.strict)].into_iter().collect()
 }
 
-/// What every change must pass.
-fn gate(run: &Run) -> Result<()> {
-    let built = build_everything(run)?;
-    let in_containers = scenarios::always(&built)?;
-    let short = scenarios::short_one(&built, commit_number()?)?;
-    run.beside(&computing()?, || {
-        run.play_all(&quiet_parts(&in_containers), CONTAINERS_AT_ONCE)?;
-        run.play(&other_tests(&built))?;
+/// What needs nothing but the lab in namespaces.
+fn basic(run: &Run) -> Result<()> {
+    eprintln!("On two cores the first build takes about 11 minutes, and the tests 6.");
+    setup::basic_tests()?;
+    let tests = catalogue::build(&[BASIC_TARGETS])?;
+    run.note("set-up and build", true, step::age()?)?;
+    play_basic(run, &tests)
+}
+
+fn play_basic(run: &Run, tests: &[Test]) -> Result<()> {
+    let of_lab = |lab| parts(&catalogue::of_lab(tests, lab, &[Tier::Basic]));
+    let mut simulated = of_lab(Lab::Simulator);
+    simulated.push(simulate(BASIC_SEEDS, &[])?);
+    let simulated = Vec::from_iter(simulated.into_iter().map(Part::idle));
+    let cores = cores()?;
+    let clusters = CLUSTERS_ON_A_CORE * cores;
+    beside(
+        || run.play_all("simulator", &simulated, cores),
+        || {
+            beside(
+                || run.play_all("crates", &of_lab(Lab::Crate), cores),
+                || run.play_all("drivers and clusters", &of_lab(Lab::Namespaces), clusters),
+            )
+        },
+    )
+}
+
+/// What every change must pass beside [`basic`].
+fn extended(run: &Run) -> Result<()> {
+    eprintln!("On two cores this takes about 30 minutes after `cargo xtask test`.");
+    let tests = build_everything(run)?;
+    let in_containers = catalogue::always(&tests)?;
+    let short = catalogue::short_one(&tests, commit_number()?)?;
+    play_extended(run, &tests, &computing()?, || {
+        run.play_all("containers", &parts(&in_containers), CONTAINERS_AT_ONCE)?;
         on_machines(run, &[short], 1)
     })
 }
 
+/// Plays the extended tests in namespaces, and then `more`, with `idle` beside them.
+fn play_extended(
+    run: &Run,
+    tests: &[Test],
+    idle: &[Part],
+    more: impl FnOnce() -> Result<()>,
+) -> Result<()> {
+    let of_lab = |lab| catalogue::of_lab(tests, lab, &[Tier::Extended]);
+    let with_servers = parts(&[of_lab(Lab::Namespaces), of_lab(Lab::Crate)].concat());
+    let cores = cores()?;
+    beside(
+        || run.play_all("linters and simulator", idle, cores),
+        || {
+            run.play_all("real servers in namespaces", &with_servers, CLUSTERS_ON_A_CORE * cores)?;
+            more()
+        },
+    )
+}
+
 fn all(run: &Run) -> Result<()> {
-    let built = build_everything(run)?;
+    eprintln!("On two cores this takes many hours. Run it again to resume it.");
+    let tests = build_everything(run)?;
     // A scenario that CI would miss is an error here too.
-    scenarios::always(&built)?;
+    catalogue::always(&tests)?;
     setup::checkers()?;
-    let in_containers = scenarios::matching(&built, Lab::Containers, "")?;
-    let machines = scenarios::matching(&built, Lab::Machines, "")?;
+    play_basic(run, &tests)?;
+    let in_containers = catalogue::matching(&tests, Lab::Containers, "")?;
+    let machines = catalogue::matching(&tests, Lab::Machines, "")?;
     let fuzz = ["check", "--manifest-path=tests/fuzz/Cargo.toml", "--target-dir=target/fuzz"];
     let mut idle = computing()?;
     idle.push(Part::new("fuzz targets compile", "cargo", &fuzz).idle());
-    run.beside(&idle, || {
-        run.play(&other_tests(&built))?;
-        run.play_all(&quiet_parts(&in_containers), CONTAINERS_AT_ONCE)?;
+    play_extended(run, &tests, &idle, || {
+        run.play_all("containers", &parts(&in_containers), CONTAINERS_AT_ONCE)?;
         run.play(&Part::xtask(&["verify", "dependencies"])?)?;
         run.play(&Part::xtask(&["verify", "api"])?)?;
         run.play(&Part::xtask(&["verify", "console", "--keep-pictures"])?)?;
-        let labs = thread::available_parallelism()?.get() / CORES_OF_A_LAB;
-        on_machines(run, &machines, labs.clamp(1, 2))
+        on_machines(run, &machines, (cores()? / CORES_OF_A_LAB).clamp(1, 2))
     })
 }
 
 fn one_lab(run: &Run, lab: Lab, name: Option<&str>) -> Result<()> {
     setup::run()?;
-    let built = scenarios::build(&lab.targets()?)?;
-    let chosen = scenarios::matching(&built, lab, name.unwrap_or_default())?;
-    chosen.iter().try_for_each(|scenario| run.play(&scenario.part()))
+    let targets: &[&str] = match lab {
+        Lab::Machines => &["--test=machines"],
+        _ => &["--test=containers", "--test=chores"],
+    };
+    let tests = catalogue::build(&[targets])?;
+    let chosen = catalogue::matching(&tests, lab, name.unwrap_or_default())?;
+    chosen.iter().try_for_each(|scenario| run.play(&scenario.part().live()))
 }
 
 fn chores(run: &Run, seed: Option<u64>, minutes: Option<u32>, is_dba: bool) -> Result<()> {
     setup::run()?;
-    let built = scenarios::build(&["--bins", "--test=chores"])?;
-    let mut part = scenarios::by_hand(&built)?.part();
+    let tests = catalogue::build(&[&["--test=chores"]])?;
+    let mut part = catalogue::by_hand(&tests)?.part().live();
     if let Some(seed) = seed {
         part = part.variable("WOLFPACK_SEED", seed);
     }
@@ -136,60 +203,53 @@ fn chores(run: &Run, seed: Option<u64>, minutes: Option<u32>, is_dba: bool) -> R
     run.play(&part)
 }
 
-/// Builds all targets. Meanwhile it installs packages, and runs the checks that need no build.
-fn build_everything(run: &Run) -> Result<Vec<Scenario>> {
-    eprintln!("==> set-up and build");
+/// Builds all targets, and meanwhile installs packages.
+fn build_everything(run: &Run) -> Result<Vec<Test>> {
     // Root installs the rest during the build. Other users get one complete list.
     if nix::unistd::geteuid().is_root() {
         setup::package()?;
     } else {
         setup::run()?;
     }
-    let built = thread::scope(|scope| {
-        let build = scope.spawn(|| scenarios::build(&["--all-targets"]));
-        run.play(&Part::new("format", "cargo", &["fmt", "--all", "--check"]))?;
-        setup::run()?;
-        run.play(&Part::xtask(&["verify", "scripts"])?)?;
-        build.join().expect("the build does not panic")
+    let mut tests = Vec::new();
+    beside(setup::run, || {
+        catalogue::build(&[BASIC_TARGETS, INTEGRATION_TARGETS]).map(|built| tests = built)
     })?;
-    run.note("set-up and build", step::age()?)?;
-    Ok(built)
+    run.note("set-up and build", true, step::age()?)?;
+    Ok(tests)
 }
 
 /// The checks that only compute. They get the processor time that the labs leave.
 fn computing() -> Result<Vec<Part>> {
-    // A release build would take longer than these seeds.
-    let simulator = programs::directory("debug")?.join("wolfpack-sim");
-    let (seeds, minutes) = sim::gate()?;
     let parts = [
-        Part::new("lints", "cargo", &verify::CLIPPY),
-        Part::new("simulator of mirrors", &simulator, &["--mirror", "--seeds", &seeds]),
-        Part::new("simulator", &simulator, &["--seeds", &seeds, "--minutes", &minutes.to_string()]),
+        Part::new("format", "cargo", &["fmt", "--all", "--check"]),
+        Part::xtask(&["verify", "scripts"])?,
+        Part::xtask(&["verify", "lints"])?,
+        simulate(MIRROR_SEEDS, &["--mirror"])?,
+        simulate(EXTENDED_SEEDS, &[])?,
     ];
     Ok(parts.map(Part::idle).into())
 }
 
-/// All tests but the scenarios in containers and on machines.
-fn other_tests(scenarios: &[Scenario]) -> Part {
-    let mut args = Vec::new();
-    if works("cargo", &["nextest", "--version"]) {
-        // Which tests may run beside each other is in .config/nextest.toml.
-        let filter = "not (package(wolfpack-vmlab) and kind(test))";
-        args.extend(["nextest", "run", "--workspace", "--retries=0", "-E", filter]);
-    } else {
-        eprintln!("    without cargo-nextest the labs take turns, which takes longer");
-        args.extend(["test", "--workspace", "--no-fail-fast", "--", "--exact"]);
-        args.extend(scenarios.iter().flat_map(|scenario| ["--skip", &scenario.name]));
-    }
-    Part::new("unit tests and namespace lab", "cargo", &args)
+/// A release build would take longer than these seeds.
+fn simulate(fresh_seeds: Range<u64>, options: &[&str]) -> Result<Part> {
+    let simulator = programs::directory("debug")?.join("wolfpack-sim");
+    let seeds =
+        sim::seeds(sim::first_seed()? + fresh_seeds.start, fresh_seeds.end - fresh_seeds.start);
+    let args = [options, &["--seeds", &seeds]].concat();
+    Ok(Part::new(&format!("wolfpack-sim {}", args.join(" ")), simulator, &args))
 }
 
-fn quiet_parts(scenarios: &[&Scenario]) -> Vec<Part> {
-    scenarios.iter().map(|scenario| scenario.part().quiet()).collect()
+fn cores() -> Result<usize> {
+    Ok(thread::available_parallelism()?.get())
 }
 
-fn on_machines(run: &Run, scenarios: &[&Scenario], at_once: usize) -> Result<()> {
-    let parts = quiet_parts(scenarios);
+fn parts(tests: &[&Test]) -> Vec<Part> {
+    tests.iter().map(|test| test.part()).collect()
+}
+
+fn on_machines(run: &Run, scenarios: &[&Test], at_once: usize) -> Result<()> {
+    let parts = parts(scenarios);
     if parts.iter().all(|part| run.has_played(part)) {
         return Ok(());
     }
@@ -198,7 +258,7 @@ fn on_machines(run: &Run, scenarios: &[&Scenario], at_once: usize) -> Result<()>
         Err(_) => slowness(at_once)?.to_string(),
     };
     let parts = parts.into_iter().map(|part| part.variable(SLOW_VARIABLE, &slow));
-    run.play_all(&parts.collect::<Vec<_>>(), at_once)
+    run.play_all("virtual machines", &parts.collect::<Vec<_>>(), at_once)
 }
 
 /// Measures the factor for [`SLOW_VARIABLE`]. The pace is that of one lab.
@@ -207,6 +267,6 @@ fn slowness(labs: usize) -> Result<usize> {
     let lab = programs::directory("debug")?.join("wplab-vm");
     let said = output(&lab.to_string_lossy(), &["pace"])?;
     let pace: usize = said.trim().parse().with_context(|| format!("the pace '{said}'"))?;
-    let crowding = (CORES_OF_A_LAB * labs).div_ceil(thread::available_parallelism()?.get());
+    let crowding = (CORES_OF_A_LAB * labs).div_ceil(cores()?);
     Ok((pace * crowding).min(SLOWEST))
 }

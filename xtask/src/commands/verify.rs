@@ -8,7 +8,8 @@ use super::{dependencies, pages, tidy as rules};
 pub(crate) fn verify() -> Result<()> {
     let mut steps = Steps::new(5);
     steps.run("format", "cargo", &["fmt", "--all", "--check"])?;
-    steps.run("lints", "cargo", &CLIPPY)?;
+    steps.announce("lints");
+    lints()?;
     steps.announce("lints of scripts");
     scripts()?;
     steps.announce("tidiness");
@@ -25,16 +26,17 @@ pub(crate) fn deny() -> Result<()> {
     Ok(())
 }
 
-/// In a directory of its own, so that a test that builds something does not wait for it.
-pub(crate) const CLIPPY: [&str; 7] = [
-    "clippy",
-    "--quiet",
-    "--workspace",
-    "--all-targets",
-    "--target-dir=target/lints",
-    "--",
-    "-Dwarnings",
-];
+pub(crate) fn lints() -> Result<()> {
+    clippy(&["--quiet", "--", "-Dwarnings"])
+}
+
+fn clippy(options: &[&str]) -> Result<()> {
+    // The first leaves out the test programs with `test = false`, and cargo ignores the second beside it.
+    for targets in ["--all-targets", "--test=*"] {
+        run("cargo", &[&["clippy", "--workspace", targets], options].concat())?;
+    }
+    Ok(())
+}
 
 /// Linters and type checkers of the other languages.
 pub(crate) fn scripts() -> Result<()> {
@@ -56,9 +58,8 @@ pub(crate) fn scripts() -> Result<()> {
 
 pub(crate) fn fix() -> Result<()> {
     let mut steps = Steps::new(2);
-    let fix =
-        ["clippy", "--fix", "--allow-dirty", "--allow-staged", "--workspace", "--all-targets"];
-    steps.run("lints", "cargo", &fix)?;
+    steps.announce("lints");
+    clippy(&["--fix", "--allow-dirty", "--allow-staged"])?;
     steps.run("format", "cargo", &["fmt", "--all"])
 }
 
@@ -68,7 +69,7 @@ pub(crate) fn tidy() -> Result<()> {
     problems.extend(dependencies::problems(root())?);
     if problems.is_empty() {
         // The rules that need the product's types are tests.
-        return run("cargo", &["test", "--profile=quick", "-p", "xtask", "--test", "*"]);
+        return run("cargo", &["test", "--workspace", "--test=house_rules"]);
     }
     bail!("{} untidy places:\n  {}", problems.len(), problems.join("\n  "));
 }

@@ -1,4 +1,4 @@
-//! Browser tests of the console against a mock cluster. `tests/tests/console.rs` tests it against a
+//! Browser tests of the console against a mock cluster. `tests/tests/administration/console.rs` tests it against a
 //! real one.
 
 use std::collections::BTreeMap;
@@ -113,6 +113,7 @@ fn news(lab: &Lab, number: u64) {
 }
 
 #[test]
+#[ignore = "extended: needs a browser"]
 fn a_person_logs_in_by_a_link_sees_a_loss_live_and_moves_a_group() {
     let Some(browser) = Browser::open() else { return };
     let world = World::new();
@@ -176,6 +177,7 @@ fn a_person_logs_in_by_a_link_sees_a_loss_live_and_moves_a_group() {
 }
 
 #[test]
+#[ignore = "extended: needs a browser"]
 fn a_group_is_made_of_parts_that_are_checked_while_one_types() {
     let Some(browser) = Browser::open() else { return };
     let world = World::new();
@@ -233,6 +235,7 @@ fn a_group_is_made_of_parts_that_are_checked_while_one_types() {
 }
 
 #[test]
+#[ignore = "extended: needs a browser"]
 fn a_mirror_shows_which_copies_can_serve() {
     let Some(browser) = Browser::open() else { return };
     let world = World::new();

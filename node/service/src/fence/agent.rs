@@ -382,6 +382,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "extended: needs the fencing agents"]
     fn a_real_agent_understands_and_is_understood() {
         let dir = tempfile::tempdir().unwrap();
         let status = dir.path().join("status");

@@ -9,7 +9,7 @@ use wolfpack_types::event::{EventKind, StampedEvent};
 use wolfpack_types::objects::{GroupState, ResourceState};
 use wolfpack_vmlab::cluster::{Array, GROUP, Path, wait_for};
 use wolfpack_vmlab::{Cluster, ClusterOptions};
-use xtask::programs::BUILD;
+use xtask::programs::AS_FOR_TESTS;
 use xtask::{setup, step};
 
 const MOUNT: &str = "/srv/data";
@@ -21,7 +21,7 @@ pub(super) fn run(rounds: u32, json: bool) -> Result<()> {
     let mut steps = step::Steps::new(4);
     steps.announce("set-up");
     setup::run()?;
-    steps.run("build", "cargo", &BUILD)?;
+    steps.run("build", "cargo", &[&AS_FOR_TESTS[..], &["--bins"]].concat())?;
     let mut all = Vec::new();
     for (array, name) in [(Array::Tgt, "tgt"), (Array::Lio, "LIO")] {
         steps.announce(&format!("a disk of {name}"));

@@ -1,7 +1,7 @@
 //! `cargo xtask bench resources`: what resource monitors cost, and how long a cluster of two nodes takes
 //! to start many resources and to start those of a dead node on the other, beside Pacemaker.
 //!
-//! The monitor alone is measured in `node/resmon/tests/figures.rs`, where a guard and a monitor run without a
+//! The monitor alone is measured in `node/resmon/tests/node/figures.rs`, where a guard and a monitor run without a
 //! cluster around them.
 
 mod ours;
@@ -89,8 +89,8 @@ pub(crate) fn run(options: &Options) -> Result<()> {
     wolfpack_lab::netns::requirements()?;
     let release = xtask::programs::to_measure(&mut steps, options.binaries.as_deref(), &[])?;
     if wanted(Part::Monitor) {
-        let build = ["test", "--quiet", "--release", "-p", "wolfpack-resmon", "--test", "figures"];
-        let only = if options.quick { "quick_" } else { "figures_" };
+        let build = ["test", "--quiet", "--release", "-p", "wolfpack-resmon", "--test", "node"];
+        let only = if options.quick { "figures::quick_" } else { "figures::figures_" };
         let how = ["--", only, "--ignored", "--nocapture", "--test-threads=1"];
         steps.run("a monitor alone", "cargo", &[&build[..], &how[..]].concat())?;
     }

@@ -11,7 +11,7 @@ use wolfpack_vmlab::cluster::{self, Cluster, ClusterOptions};
 use wolfpack_vmlab::image;
 use wolfpack_vmlab::pace;
 use wolfpack_vmlab::visit::{self, Running};
-use xtask::programs::BUILD;
+use xtask::programs::AS_FOR_TESTS;
 use xtask::{setup, step};
 
 /// How long a single command in a machine may take.
@@ -82,7 +82,7 @@ fn up(options: &Up) -> Result<()> {
     let mut steps = step::Steps::new(3);
     steps.announce("set-up");
     setup::run()?;
-    steps.run("build", "cargo", &BUILD)?;
+    steps.run("build", "cargo", &[&AS_FOR_TESTS[..], &["--bins"]].concat())?;
     steps.announce("machines");
     let way = if options.kernel_disks { cluster::Path::Kernel } else { cluster::Path::Userspace };
     let nodes = options.nodes;

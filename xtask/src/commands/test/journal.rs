@@ -1,45 +1,51 @@
 //! What a test run has played, and its summary. Entries are only added, so a failure stays.
 
-use std::collections::BTreeSet;
+use std::cmp::Reverse;
 use std::fmt::{self, Display};
 
+const SLOWEST_SHOWN: usize = 10;
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Kind {
+    Test,
+    /// A build, a linter, or a whole group of tests.
+    Step,
+}
+
+/// A test or step that has ended.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(super) enum Entry {
-    Ended {
-        part: String,
-        passed: bool,
-        seconds: u64,
-    },
-    /// Recorded at once, because its part may be interrupted and played again.
-    TestFailed {
-        part: String,
-        test: String,
-    },
+pub(super) struct Entry {
+    pub(super) kind: Kind,
+    pub(super) name: String,
+    pub(super) passed: bool,
+    pub(super) seconds: u64,
 }
 
 impl Entry {
     fn parse(line: &str) -> Option<Self> {
-        match line.split('\t').collect::<Vec<_>>()[..] {
-            ["ended", part, passed, seconds] => {
-                let (passed, seconds) = (passed.parse().ok()?, seconds.parse().ok()?);
-                Some(Self::Ended { part: part.into(), passed, seconds })
-            }
-            ["failed", part, test] => {
-                Some(Self::TestFailed { part: part.into(), test: test.into() })
-            }
-            _ => None,
-        }
+        let [name, passed, seconds, kind] = line.split('\t').collect::<Vec<_>>()[..] else {
+            return None;
+        };
+        // The kind is last, because a number that was cut short would still parse.
+        let kind = [Kind::Test, Kind::Step].into_iter().find(|k| format!("{k:?}") == kind)?;
+        Some(Self {
+            kind,
+            name: name.into(),
+            passed: passed.parse().ok()?,
+            seconds: seconds.parse().ok()?,
+        })
+    }
+
+    /// Its line in the journal's file.
+    pub(super) fn record(&self) -> String {
+        format!("{}\t{}\t{}\t{:?}\n", self.name, self.passed, self.seconds, self.kind)
     }
 }
 
 impl Display for Entry {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Ended { part, passed, seconds } => {
-                write!(f, "ended\t{part}\t{passed}\t{seconds}")
-            }
-            Self::TestFailed { part, test } => write!(f, "failed\t{part}\t{test}"),
-        }
+        let result = if self.passed { "ok" } else { "FAILED" };
+        write!(f, "{result:6} {:3}:{:02}  {}", self.seconds / 60, self.seconds % 60, self.name)
     }
 }
 
@@ -56,77 +62,67 @@ impl Journal {
         self.0.push(entry);
     }
 
-    pub(super) fn has_ended(&self, name: &str) -> bool {
-        self.0.iter().any(|entry| matches!(entry, Entry::Ended { part, .. } if part == name))
+    /// Whether it has passed; none if it has not ended.
+    pub(super) fn result(&self, name: &str) -> Option<bool> {
+        self.0.iter().find(|entry| entry.name == name).map(|entry| entry.passed)
     }
 
-    pub(super) fn failed_parts(&self) -> BTreeSet<&str> {
-        let failed = self.0.iter().filter_map(|entry| match entry {
-            Entry::Ended { passed: true, .. } => None,
-            Entry::Ended { part, .. } | Entry::TestFailed { part, .. } => Some(part.as_str()),
-        });
-        failed.collect()
+    pub(super) fn failed(&self) -> Vec<&str> {
+        self.0.iter().filter(|entry| !entry.passed).map(|entry| entry.name.as_str()).collect()
     }
 
-    /// A line for each part with its time, then one for each failed test.
+    fn of_kind(&self, kind: Kind) -> impl Iterator<Item = &Entry> {
+        self.0.iter().filter(move |entry| entry.kind == kind)
+    }
+
+    /// The slowest tests, all steps with their times, and the tests that have failed.
     pub(super) fn summary(&self) -> Vec<String> {
-        let failed = self.failed_parts();
-        let (mut parts, mut tests) = (Vec::new(), BTreeSet::new());
-        for entry in &self.0 {
-            match entry {
-                Entry::Ended { part, seconds, .. } => {
-                    parts.push(result_line(part, !failed.contains(part.as_str()), *seconds));
-                }
-                Entry::TestFailed { test, .. } => {
-                    tests.insert(format!("failed test: {test}"));
-                }
+        let mut slowest = Vec::from_iter(self.of_kind(Kind::Test));
+        slowest.sort_by_key(|test| Reverse(test.seconds));
+        slowest.truncate(SLOWEST_SHOWN);
+        let steps = self.of_kind(Kind::Step).collect();
+        let failed = self.of_kind(Kind::Test).filter(|test| !test.passed).collect();
+        let mut lines = Vec::new();
+        for (title, entries) in [("slowest tests", slowest), ("steps", steps), ("failed", failed)] {
+            if !entries.is_empty() {
+                lines.push(format!("{title}:"));
+                lines.extend(entries.iter().map(|entry| format!("    {entry}")));
             }
         }
-        parts.into_iter().chain(tests).collect()
+        lines
     }
-}
 
-pub(super) fn result_line(part: &str, passed: bool, seconds: u64) -> String {
-    let result = if passed { "ok" } else { "FAILED" };
-    format!("{result:6} {:3}:{:02}  {part}", seconds / 60, seconds % 60)
-}
-
-/// The test that this line of nextest or `cargo test` reports as failed.
-pub(super) fn failed_test(line: &str) -> Option<&str> {
-    if let Some(rest) = line.strip_prefix("test ") {
-        return rest.trim_end().strip_suffix(" ... FAILED");
+    /// The closing line. `skipped`: how many tests left something out; their programs report a pass.
+    pub(super) fn count(&self, skipped: usize) -> String {
+        let failed = self.of_kind(Kind::Test).filter(|test| !test.passed).count();
+        let passed = (self.of_kind(Kind::Test).count() - failed).saturating_sub(skipped);
+        format!("{passed} passed, {failed} failed, {skipped} skipped")
     }
-    let (status, rest) = line.trim().split_once(" [")?;
-    let (_, test) = rest.split_once("s] ")?;
-    let without_counter = test.split_once(") ").map_or(test, |(_, test)| test);
-    let failed = ["FAIL", "TIMEOUT", "ABORT", "SIG"].iter().any(|word| status.starts_with(word));
-    failed.then_some(without_counter)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    #[test]
-    fn a_test_that_failed_before_an_interruption_fails_its_part() {
-        let failure = Entry::TestFailed { part: "lab".into(), test: "power_cut".into() };
-        let mut journal = Journal::parse(&format!("{failure}\n{failure}\nended\tlab\ttr"));
-        assert!(!journal.has_ended("lab"));
-        journal.add(Entry::Ended { part: "lab".into(), passed: true, seconds: 65 });
-        assert_eq!(journal.summary(), ["FAILED   1:05  lab", "failed test: power_cut"]);
+    fn test(seconds: u64) -> Entry {
+        Entry { kind: Kind::Test, name: format!("t{seconds}"), passed: seconds != 1, seconds }
     }
 
     #[test]
-    fn failed_tests_are_recognised_in_the_output_of_both_runners() {
-        for (line, test) in [
-            ("test a::b ... FAILED\n", Some("a::b")),
-            ("        FAIL [   0.031s] (  7/900) xtask a::b\n", Some("xtask a::b")),
-            ("     TIMEOUT [ 480.002s] xtask a::b\n", Some("xtask a::b")),
-            ("        SLOW [> 60.000s] xtask a::b\n", None),
-            ("        PASS [   0.031s] (  7/900) xtask a::b\n", None),
-            ("test a::b ... ok\n", None),
-        ] {
-            assert_eq!(failed_test(line), test, "{line}");
+    fn a_line_that_was_cut_short_is_ignored() {
+        let line = test(65).record();
+        assert_eq!(Journal::parse(&line).result("t65"), Some(true));
+        for cut in 0..line.len() - 1 {
+            assert_eq!(Journal::parse(&line[..cut]).result("t65"), None, "cut at {cut}");
         }
+    }
+
+    #[test]
+    fn the_summary_has_the_ten_slowest_tests_and_each_failure() {
+        let journal = Journal((0..66).map(test).collect());
+        let summary = journal.summary();
+        assert_eq!(summary[1], "    ok       1:05  t65");
+        assert_eq!(summary[10..], ["    ok       0:56  t56", "failed:", "    FAILED   0:01  t1"]);
+        assert_eq!(journal.count(2), "63 passed, 1 failed, 2 skipped");
     }
 }

@@ -2,15 +2,17 @@
 
 use std::ffi::{OsStr, OsString};
 use std::fmt::Display;
-use std::fs::{self, File};
-use std::io::{BufRead, BufReader};
+use std::fs::File;
+use std::io;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use anyhow::{Context, Result};
-use xtask::as_from_a_shell;
 use xtask::step::root;
+use xtask::{as_from_a_shell, programs};
+
+use super::journal::Kind;
 
 /// Runs a program at the lowest priority. Where the kernel shares the processor among sessions, as it does with
 /// autogroups, the priority of a process counts only within its own; so the session gets the lowest too.
@@ -29,6 +31,7 @@ enum Shown {
 pub(super) struct Part {
     /// Identifies it in the journal.
     pub(super) name: String,
+    pub(super) kind: Kind,
     pub(super) directory: PathBuf,
     /// Only ends what hangs.
     pub(super) minutes_max: u64,
@@ -43,6 +46,7 @@ impl Part {
         let words = [program.as_ref()].into_iter().chain(args.iter().map(OsStr::new));
         Self {
             name: name.into(),
+            kind: Kind::Step,
             directory: root().into(),
             minutes_max: 240,
             words: words.map(OsString::from).collect(),
@@ -54,17 +58,21 @@ impl Part {
 
     /// Another command of this program.
     pub(super) fn xtask(args: &[&str]) -> Result<Self> {
-        let me = std::env::current_exe().context("the path of the running program")?;
-        Ok(Self::new(&args.join(" "), me, args))
+        Ok(Self::new(&args.join(" "), programs::directory("debug")?.join("xtask"), args))
     }
 
     /// At the lowest priority, to run beside other parts.
     pub(super) fn idle(self) -> Self {
-        Self { is_idle: true, shown: Shown::AtTheEnd, ..self }
+        let shown = if self.shown == Shown::Live { Shown::AtTheEnd } else { self.shown };
+        Self { is_idle: true, shown, ..self }
     }
 
     pub(super) fn quiet(self) -> Self {
         Self { shown: Shown::IfFailed, ..self }
+    }
+
+    pub(super) fn live(self) -> Self {
+        Self { shown: Shown::Live, ..self }
     }
 
     pub(super) fn variable(mut self, name: &'static str, value: impl Display) -> Self {
@@ -72,43 +80,25 @@ impl Part {
         self
     }
 
-    /// Runs it, gives `watch` each line as it is written, and answers whether it passed.
-    pub(super) fn execute(
-        &self,
-        log: &Path,
-        skips: &Path,
-        mut watch: impl FnMut(&str) -> Result<()>,
-    ) -> Result<bool> {
-        // Not a pipe: a server that a test leaves behind would keep it open.
+    /// Runs it, and answers whether it passed.
+    pub(super) fn execute(&self, log: &Path, skips: &Path) -> Result<bool> {
+        // Not a pipe: a server that a test leaves behind would keep it open. What an interrupted run
+        // wrote stays, because it may explain a failure.
         let file = File::options().create(true).append(true).open(log);
         let file = file.with_context(|| log.display().to_string())?;
-        let mut written = BufReader::new(File::open(log)?);
-        // What an interrupted run wrote stays, because it may explain a failure.
-        written.seek_relative(file.metadata()?.len().try_into()?)?;
+        let mut written = File::open(log)?;
         let mut command = self.command();
         command.env(wolfpack_skip::FILE_VARIABLE, skips).stderr(file.try_clone()?).stdout(file);
         let mut child = as_from_a_shell(&mut command).spawn().context("starting 'setpriv'")?;
-        let mut line = Vec::new();
-        let status = loop {
-            let ended = child.try_wait()?;
-            written.read_until(b'\n', &mut line)?;
-            if line.ends_with(b"\n") || ended.is_some() && !line.is_empty() {
-                let text = String::from_utf8_lossy(&line);
-                if self.shown == Shown::Live {
-                    eprintln!("{}", text.trim_end());
-                }
-                watch(&text)?;
-                line.clear();
-            } else if let Some(status) = ended {
-                break status;
-            } else {
-                std::thread::sleep(READ_EVERY);
-            }
-        };
-        if self.shown == Shown::AtTheEnd || self.shown == Shown::IfFailed && !status.success() {
-            eprint!("{}", String::from_utf8_lossy(&fs::read(log)?));
+        while self.shown == Shown::Live && child.try_wait()?.is_none() {
+            io::copy(&mut written, &mut io::stderr())?;
+            std::thread::sleep(READ_EVERY);
         }
-        Ok(status.success())
+        let passed = child.wait()?.success();
+        if self.shown != Shown::IfFailed || !passed {
+            io::copy(&mut written, &mut io::stderr().lock())?;
+        }
+        Ok(passed)
     }
 
     /// `timeout` makes a process group, which Ctrl-C does not reach. The part ends only after this
@@ -126,8 +116,8 @@ impl Part {
             &format!("{}m", self.minutes_max),
         ]);
         command.args(&self.words).current_dir(&self.directory).stdin(Stdio::null());
-        // Colours would hide the lines that name failed tests.
-        command.env("CARGO_TERM_COLOR", "never").envs(self.variables.iter().cloned());
+        // A backtrace of each error would push the failure out of the end of the log.
+        command.env("RUST_LIB_BACKTRACE", "0").envs(self.variables.iter().cloned());
         command
     }
 }

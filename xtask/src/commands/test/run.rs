@@ -1,6 +1,7 @@
 //! A test run: plays parts, goes on after those that fail, and gives the verdict. Its journal, skips
 //! and logs are in a directory below `target/test-runs/`.
 
+use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::io::Write;
@@ -14,9 +15,12 @@ use anyhow::{Context, Result, ensure};
 use xtask::programs;
 use xtask::step::{output, root};
 
-use super::journal::{Entry, Journal, failed_test, result_line};
+use super::journal::{Entry, Journal, Kind};
 use super::part::Part;
 use super::skips::Skips;
+
+/// A test that takes longer gets a line when it ends, so that a run shows its progress.
+const NOTED_FROM: Duration = Duration::from_secs(5);
 
 #[derive(Debug)]
 pub(super) struct Run {
@@ -52,7 +56,7 @@ impl Run {
     }
 
     pub(super) fn has_played(&self, part: &Part) -> bool {
-        self.journal().has_ended(&part.name)
+        self.journal().result(&part.name).is_some()
     }
 
     /// Plays a part unless it has been played. Its failure is no error: [`Self::finish`] reports it.
@@ -60,20 +64,30 @@ impl Run {
         if self.has_played(part) {
             return Ok(());
         }
-        let (name, began) = (&part.name, Instant::now());
-        eprintln!("==> {name}");
-        let log = self.directory.join(name.replace("::", "-").replace(' ', "-") + ".log");
-        let passed = part.execute(&log, &self.directory.join("skips"), |line| {
-            let Some(test) = failed_test(line) else { return Ok(()) };
-            self.record(Entry::TestFailed { part: name.clone(), test: test.into() })
-        })?;
-        let seconds = began.elapsed().as_secs();
-        eprintln!("    {}", result_line(name, passed, seconds));
-        self.record(Entry::Ended { part: name.clone(), passed, seconds })
+        if part.kind == Kind::Step {
+            eprintln!("==> {}", part.name);
+        }
+        let began = Instant::now();
+        let log =
+            self.directory.join(part.name.replace("::", "-").replace([' ', '/'], "-") + ".log");
+        let passed = part.execute(&log, &self.directory.join("skips"))?;
+        let took = began.elapsed();
+        let entry =
+            Entry { kind: part.kind, name: part.name.clone(), passed, seconds: took.as_secs() };
+        if part.kind == Kind::Step || !passed || took >= NOTED_FROM {
+            eprintln!("    {entry}");
+        }
+        self.record(entry)
     }
 
-    /// Plays parts in their order, so many at once.
-    pub(super) fn play_all(&self, parts: &[Part], at_once: usize) -> Result<()> {
+    /// Plays a group of parts in their order, so many at once. The summary has the group's time.
+    pub(super) fn play_all(&self, group: &str, parts: &[Part], at_once: usize) -> Result<()> {
+        let left = parts.iter().filter(|part| !self.has_played(part)).count();
+        if left == 0 {
+            return Ok(());
+        }
+        eprintln!("==> {group}: {left} to play, {at_once} at once");
+        let began = Instant::now();
         let next = AtomicUsize::new(0);
         let work = || {
             while let Some(part) = parts.get(next.fetch_add(1, Ordering::Relaxed)) {
@@ -84,39 +98,35 @@ impl Run {
         thread::scope(|scope| {
             let workers: Vec<_> = (0..at_once).map(|_| scope.spawn(work)).collect();
             workers.into_iter().try_for_each(join)
-        })
+        })?;
+        let passed = parts.iter().all(|part| self.journal().result(&part.name) == Some(true));
+        self.note(group, passed, began.elapsed())
     }
 
-    /// Plays all these parts at once while `main` runs.
-    pub(super) fn beside(&self, parts: &[Part], main: impl FnOnce() -> Result<()>) -> Result<()> {
-        thread::scope(|scope| {
-            let others = scope.spawn(|| self.play_all(parts, parts.len()));
-            [main(), join(others)].into_iter().collect()
-        })
-    }
-
-    /// Adds the time of something that is no part to the summary.
-    pub(super) fn note(&self, what: &str, took: Duration) -> Result<()> {
-        self.record(Entry::Ended { part: what.into(), passed: true, seconds: took.as_secs() })
+    /// Adds something that is no part to the summary.
+    pub(super) fn note(&self, name: &str, passed: bool, took: Duration) -> Result<()> {
+        self.record(Entry { kind: Kind::Step, name: name.into(), passed, seconds: took.as_secs() })
     }
 
     /// Prints the summary. `strict`: an unexpected skip is a failure.
     pub(super) fn finish(&self, strict: bool) -> Result<()> {
         let records = fs::read_to_string(self.directory.join("skips"))?;
-        let (journal, skips) = (self.journal(), Skips::parse(&records));
+        let skips = Skips::parse(&records);
+        let journal = self.journal();
         let lines = [journal.summary(), skips.summary()].concat();
         if !lines.is_empty() {
             eprintln!("==> summary; the logs are in {}", self.directory.display());
             eprintln!("    {}", lines.join("\n    "));
+            println!("{}", journal.count(skips.count()));
         }
-        let failed = Vec::from_iter(journal.failed_parts());
+        let failed = Vec::from_iter(BTreeSet::from_iter(journal.failed()));
         ensure!(failed.is_empty(), "failed: {}", failed.join(", "));
         ensure!(!strict || skips.are_expected(), "tests were skipped unexpectedly: see above");
         Ok(())
     }
 
     fn record(&self, entry: Entry) -> Result<()> {
-        let line = format!("{entry}\n");
+        let line = entry.record();
         self.journal().add(entry);
         (&self.journal_file).write_all(line.as_bytes()).context("writing the journal")
     }
@@ -124,6 +134,17 @@ impl Run {
     fn journal(&self) -> MutexGuard<'_, Journal> {
         self.journal.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+/// Does both at the same time.
+pub(super) fn beside(
+    side: impl FnOnce() -> Result<()> + Send,
+    main: impl FnOnce() -> Result<()>,
+) -> Result<()> {
+    thread::scope(|scope| {
+        let side = scope.spawn(side);
+        [main(), join(side)].into_iter().collect()
+    })
 }
 
 fn join(worker: ScopedJoinHandle<'_, Result<()>>) -> Result<()> {
@@ -153,20 +174,16 @@ mod tests {
         let shell = |name, script| Part::new(name, "sh", &["-c", script]).quiet();
         let resume = |parts: &[Part]| {
             let run = Run::open(directory.clone()).unwrap();
-            run.play_all(parts, 2).unwrap();
+            run.play_all("group", parts, 2).unwrap();
             run
         };
         resume(&[shell("a", r#"printf 'a\tno curl\n' >>"$WOLFPACK_SKIPS""#)]);
         let run = resume(&[shell("a", "false")]);
         assert!(run.finish(false).is_ok() && run.finish(true).is_err());
 
-        resume(&[
-            shell("b", "false"),
-            shell("c", "printf 'test x ... FAILED'"),
-            shell("d", "true"),
-        ]);
+        resume(&[shell("b", "false"), shell("d", "true")]);
         let run = resume(&[shell("b", "true"), shell("e", "false")]);
-        assert_eq!(run.finish(false).unwrap_err().to_string(), "failed: b, c, e");
+        assert_eq!(run.finish(false).unwrap_err().to_string(), "failed: b, e, group");
         fs::remove_dir_all(directory).unwrap();
     }
 }

@@ -34,6 +34,11 @@ impl<'a> Skips<'a> {
         self.0.keys().all(|reason| is_expected(reason))
     }
 
+    /// How many tests have left something out.
+    pub(super) fn count(&self) -> usize {
+        self.0.values().flatten().collect::<BTreeSet<_>>().len()
+    }
+
     pub(super) fn summary(&self) -> Vec<String> {
         let mut lines = Vec::new();
         for (reason, tests) in &self.0 {

@@ -1,0 +1,55 @@
+//! A mirror that an earlier release's package made is upgraded node by node, as `docs/install.md`
+//! says, while it serves.
+
+use anyhow::Result;
+use wolfpack_lab::released::{FOURTH, SECOND, THIRD};
+use wolfpack_vmlab::Debian;
+use wolfpack_vmlab::cluster::GROUP;
+use wolfpack_vmlab::mirror::{options, power_on, set_up, volume_groups, whole};
+use wolfpack_vmlab::scenario::with_release;
+
+const NODES: [&str; 2] = ["a", "b"];
+
+#[test]
+fn a_mirror_of_the_second_release_is_upgraded_under_load() -> Result<()> {
+    under_load(SECOND, "0.1.0")
+}
+
+#[test]
+fn a_mirror_of_the_third_release_is_upgraded_under_load() -> Result<()> {
+    under_load(THIRD, "0.2.0")
+}
+
+#[test]
+fn a_mirror_of_the_fourth_release_is_upgraded_under_load() -> Result<()> {
+    under_load(FOURTH, "0.3.0")
+}
+
+fn under_load(release: &str, version: &str) -> Result<()> {
+    with_release("upgrade-mirror", release, options(2).on(&[Debian::Twelve]), |cluster| {
+        cluster.make_by_commands()?;
+        cluster.runs_version("a", version)?;
+        volume_groups(cluster)?;
+        let heard = set_up(cluster, "--size 64M --on a:vg0,b:vg0")?;
+        heard.more(Some("a"))?;
+        whole(cluster, NODES)?;
+
+        let package = cluster.share_todays_package()?;
+        cluster.upgrade("b", &package)?;
+        whole(cluster, NODES)?;
+        // Each release is the primary for the other.
+        heard.more(Some("a"))?;
+        cluster.long("a", &format!("group move {GROUP} --to b --wait=200"))?;
+        heard.more(Some("b"))?;
+        cluster.upgrade("a", &package)?;
+        whole(cluster, NODES)?;
+
+        heard.more(Some("b"))?;
+        cluster.lab.machine_mut("b").power_cut()?;
+        heard.more(Some("a"))?;
+        power_on(cluster, &["b"])?;
+        cluster.wait_members(&NODES)?;
+        whole(cluster, NODES)?;
+        heard.check(cluster)
+    })
+}

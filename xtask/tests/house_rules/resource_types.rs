@@ -1,0 +1,101 @@
+//! House rule: built-in resource types are named in their own files only. A test, because it needs
+//! the crate `types`, which `xtask` itself does not link.
+
+use wolfpack_types::kinds;
+use xtask::step::{output, root};
+
+/// Code that names built-in resource types, and why it must. All other code of the product knows types by their
+/// schemas, so that a new type needs no change there.
+const NAMES_TYPES: [(&str, &str); 23] = [
+    ("types/src/kinds/", "their schemas"),
+    ("types/src/kinds.rs", "the table of them"),
+    ("types/src/properties/outside.rs", "advice: what to use instead of some commands"),
+    ("node/resmon/src/kinds/", "what their resources do"),
+    ("node/replica/", "what the resources of one type do"),
+    ("node/guests/", "the same"),
+    ("ipowner/src/balance", "the same"),
+    ("core/src/database/balancers.rs", "checks the resources of one type against other objects"),
+    ("node/resmon/src/sentry/units.rs", "the start guards and strays of one type"),
+    ("node/resmon/src/sentry/guests.rs", "the same"),
+    ("node/resmon/src/systemd/permits.rs", "the permits of one type"),
+    ("node/resmon/src/daemons.rs", "advice"),
+    ("node/resmon/src/storage/", "mounts and checks what is on a disk"),
+    ("node/rehearsal/src/subject.rs", "what the properties of each type say about its needs"),
+    ("admin/cli/src/import.rs", "makes resources of what other clusters have"),
+    ("admin/cli/src/import/", "the same"),
+    ("admin/jobs/src/role/", "gives every role its address and disk, and guards its units"),
+    ("admin/jobs/src/replicas", "the jobs of one type"),
+    ("admin/jobs/src/keeper.rs", "the same"),
+    ("admin/insight/src/instances.rs", "the problems of one type"),
+    ("node/service/src/records/replicas.rs", "the instructions for the keepers of one type"),
+    ("admin/cli/src/validate/", "advice"),
+    ("admin/api/src/openapi/operation.rs", "an example"),
+];
+
+/// What is not part of the product creates resources of any type.
+const LABS: [&str; 2] = ["tests/", "xtask/"];
+
+/// Built-in resource types that a file names though it is none of [`NAMES_TYPES`]. Tests may name them.
+fn types_named(file: &str, text: &str) -> Vec<(usize, String)> {
+    let is_test = file.contains("/tests/")
+        || ["tests.rs", "fixtures.rs"].iter().any(|end| file.ends_with(end));
+    let mut places = NAMES_TYPES.iter().map(|(place, _)| place).chain(&LABS);
+    if is_test || places.any(|place| file.starts_with(place)) {
+        return Vec::new();
+    }
+    let lines: Vec<&str> = text.lines().collect();
+    let tests = lines.windows(2).position(|two| two[0] == "#[cfg(test)]" && two[1].ends_with('{'));
+    let mut found = Vec::new();
+    for (i, line) in lines[..tests.unwrap_or(lines.len())].iter().enumerate() {
+        let code = line.split("//").next().unwrap_or_default();
+        let named = |name: &str| {
+            let module = name.replace('-', "_");
+            match name.contains('-') {
+                true => code.contains(name) || code.contains(&format!("{module}::")),
+                // An ordinary word.
+                false => {
+                    [format!("kinds::{name}"), format!("{name}::NAME"), format!("== {name:?}")]
+                        .iter()
+                        .any(|text| code.contains(text))
+                }
+            }
+        };
+        if let Some(schema) = kinds::all().iter().find(|schema| named(&schema.name)) {
+            let what =
+                format!("names the resource type '{}': use a trait of its schema", schema.name);
+            found.push((i + 1, what));
+        }
+    }
+    found
+}
+
+#[test]
+fn the_product_knows_resource_types_by_their_schemas() {
+    let files = ["ls-files", "--cached", "--others", "--exclude-standard", "*.rs"];
+    let files = output("git", &files).unwrap();
+    assert!(files.lines().count() > 100, "{files}");
+    let mut found = Vec::new();
+    for file in files.lines() {
+        // Git also lists files whose deletion is not staged yet.
+        let text = std::fs::read_to_string(root().join(file)).unwrap_or_default();
+        found
+            .extend(types_named(file, &text).iter().map(|(n, what)| format!("{file}:{n}: {what}")));
+    }
+    assert!(found.is_empty(), "{}", found.join("\n"));
+}
+
+#[test]
+fn a_resource_type_is_named_in_its_own_files_only() {
+    let named = |file: &str| {
+        let code = "//! Not an ip-address.\nif kind == \"ip-address\" {}\n";
+        let tests = "use kinds::ip_address::NAME;\n#[cfg(test)]\nmod tests {\n\"ip-address\"";
+        let found = types_named(file, &format!("{code}{tests}"));
+        found.into_iter().map(|(n, _)| n).collect::<Vec<_>>()
+    };
+    assert_eq!(named("core/src/resource.rs"), [2, 3]);
+    for file in
+        ["core/src/resource/tests.rs", "core/tests/cluster/rig/mod.rs", "admin/cli/src/import.rs"]
+    {
+        assert!(named(file).is_empty(), "{file}");
+    }
+}
