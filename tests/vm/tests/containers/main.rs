@@ -17,6 +17,7 @@ mod node_update;
 mod on_call;
 mod package;
 mod planned_move;
+mod readme;
 mod rehearsal;
 mod roles;
 mod routed;
