@@ -64,6 +64,9 @@ struct Args {
     /// With --seeds: begin no further run after so many minutes.
     #[arg(long, value_name = "N", requires = "seeds")]
     minutes: Option<u64>,
+    /// With --seeds: leave out those that draw more nodes. The largest clusters take many minutes.
+    #[arg(long, value_name = "N", requires = "seeds")]
+    nodes_max: Option<u8>,
     /// With --seeds: print the digest of each run. Two versions of the core that behave alike print the
     /// same.
     #[arg(long, requires = "seeds")]
@@ -173,7 +176,7 @@ fn main() -> ExitCode {
     } else if let Some(scene) = args.scene {
         tell(&scene.play(&rules, args.story))
     } else if let Some(seeds) = args.seeds {
-        campaign(seeds, args.jobs, &rules, args.minutes, args.digests, args.away)
+        campaign(seeds, args.jobs, &rules, args.minutes, args.digests, args.away, args.nodes_max)
     } else {
         play_all(&rules)
     };
@@ -201,12 +204,16 @@ fn campaign(
     minutes: Option<u64>,
     digests: bool,
     only_away: bool,
+    nodes_max: Option<u8>,
 ) -> bool {
     let started = Instant::now();
     let most = minutes.map_or(Duration::MAX, |m| Duration::from_secs(m.saturating_mul(60)));
     let go_on = || started.elapsed() < most;
     println!("seeds {} to {}, {jobs} at a time", seeds.start, seeds.end - 1);
-    let seeds = seeds.filter(|&seed| !only_away || Params::draw(seed).away);
+    let seeds = seeds.filter(|&seed| {
+        let params = Params::draw(seed);
+        (params.away || !only_away) && nodes_max.is_none_or(|max| params.nodes <= max)
+    });
     let Summary { runs, tally, kinds, violations, digests: each } =
         many::run_all(seeds, usize::from(jobs), rules, &go_on, &|seed, violation| {
             println!(

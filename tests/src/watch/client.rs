@@ -21,6 +21,9 @@ use crate::netns::Netns;
 
 /// Between two requests: 200 a second.
 pub const PERIOD: Duration = Duration::from_millis(5);
+/// Until the first answer. Many scenarios have no such server, and the nodes report each new connection
+/// to each other, which costs them much processor time.
+const UNSERVED_PERIOD_US: u64 = 100_000;
 /// A request without an answer is given up after this.
 const PATIENCE_US: u64 = 1_000_000;
 const REQUEST: &[u8] = b"GET / HTTP/1.1\r\nHost: web\r\nConnection: close\r\n\r\n";
@@ -148,7 +151,8 @@ fn ask(shared: &Shared<Notes>, server: SocketAddrV4, period: Duration) {
         let now = now_us();
         if now >= next {
             // Not caught up after a stall: the rate is a rate, not a count.
-            next = now.max(next + period_us);
+            let is_served = !shared.notes().answers.is_empty();
+            next = now.max(next + if is_served { period_us } else { UNSERVED_PERIOD_US });
             shared.notes().asked += 1;
             match begin(server) {
                 Ok(stream) => {

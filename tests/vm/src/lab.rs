@@ -191,10 +191,7 @@ impl Lab {
     }
 
     /// As [`Self::boot`], from the kernel on: no machine begins from a snapshot.
-    ///
-    /// # Errors
-    /// As there.
-    pub fn boot_cold(&mut self) -> Result<()> {
+    fn boot_cold(&mut self) -> Result<()> {
         let mut off: Vec<_> = self.machines.iter_mut().filter(|m| !m.is_on()).collect();
         off.iter_mut().try_for_each(|machine| machine.power_on())?;
         off.iter_mut().try_for_each(|machine| machine.wait_up())?;

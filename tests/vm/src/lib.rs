@@ -59,7 +59,6 @@ pub mod lab;
 pub mod lio;
 pub mod machine;
 pub mod mirror;
-pub mod pace;
 pub mod packages;
 pub mod postgres;
 mod qemu;

@@ -13,9 +13,9 @@ mod skips;
 use std::ops::Range;
 use std::thread;
 
-use anyhow::{Context, Result};
+use anyhow::Result;
 use clap::{Args, Subcommand};
-use xtask::step::{self, commit_number, output};
+use xtask::step::{self, commit_number};
 use xtask::{programs, setup};
 
 use self::catalogue::{Lab, Test, Tier};
@@ -25,8 +25,8 @@ use super::sim;
 
 /// Read by the lab of virtual machines: the factor by which it lengthens the cluster's times.
 const SLOW_VARIABLE: &str = "WOLFPACK_VM_SLOW";
-/// The largest such factor: leases are waited for again and again.
-const SLOWEST: usize = 2;
+/// Enough for a slow host. More would cost much, because leases are waited for again and again.
+const SLOW: &str = "2";
 /// Emulated machines are busy even while they wait. With fewer cores, little is left for their work.
 const CORES_OF_A_LAB: usize = 2;
 /// Scenarios in containers wait about half of their time.
@@ -108,7 +108,8 @@ fn basic(run: &Run) -> Result<()> {
 fn play_basic(run: &Run, tests: &[Test]) -> Result<()> {
     let of_lab = |lab| parts(&catalogue::of_lab(tests, lab, &[Tier::Basic]));
     let mut simulated = of_lab(Lab::Simulator);
-    simulated.push(simulate(BASIC_SEEDS, &[])?);
+    // One seed in 2,000 draws 32 or 64 nodes, and takes longer than all the rest of this run.
+    simulated.push(simulate(BASIC_SEEDS, &["--nodes-max", "16"])?);
     let simulated = Vec::from_iter(simulated.into_iter().map(Part::idle));
     let cores = cores()?;
     let clusters = CLUSTERS_ON_A_CORE * cores;
@@ -249,24 +250,7 @@ fn parts(tests: &[&Test]) -> Vec<Part> {
 }
 
 fn on_machines(run: &Run, scenarios: &[&Test], at_once: usize) -> Result<()> {
-    let parts = parts(scenarios);
-    if parts.iter().all(|part| run.has_played(part)) {
-        return Ok(());
-    }
-    let slow = match std::env::var(SLOW_VARIABLE) {
-        Ok(given) => given,
-        Err(_) => slowness(at_once)?.to_string(),
-    };
-    let parts = parts.into_iter().map(|part| part.variable(SLOW_VARIABLE, &slow));
-    run.play_all("virtual machines", &parts.collect::<Vec<_>>(), at_once)
-}
-
-/// Measures the factor for [`SLOW_VARIABLE`]. The pace is that of one lab.
-fn slowness(labs: usize) -> Result<usize> {
-    eprintln!("==> image of the virtual machines, and how fast they are emulated here");
-    let lab = programs::directory("debug")?.join("wplab-vm");
-    let said = output(&lab.to_string_lossy(), &["pace"])?;
-    let pace: usize = said.trim().parse().with_context(|| format!("the pace '{said}'"))?;
-    let crowding = (CORES_OF_A_LAB * labs).div_ceil(cores()?);
-    Ok((pace * crowding).min(SLOWEST))
+    let slow = std::env::var(SLOW_VARIABLE).unwrap_or_else(|_| SLOW.into());
+    let parts = scenarios.iter().map(|scenario| scenario.part().variable(SLOW_VARIABLE, &slow));
+    run.play_all("virtual machines", &Vec::from_iter(parts), at_once)
 }

@@ -8,8 +8,6 @@ use anyhow::{Context, Result};
 use clap::{Args, Parser};
 use wolfpack_lab::reaper;
 use wolfpack_vmlab::cluster::{self, Cluster, ClusterOptions};
-use wolfpack_vmlab::image;
-use wolfpack_vmlab::pace;
 use wolfpack_vmlab::visit::{self, Running};
 use xtask::programs::AS_FOR_TESTS;
 use xtask::{setup, step};
@@ -29,8 +27,6 @@ enum Vm {
     Shell(Shell),
     /// Which machines run.
     List,
-    /// Makes the image, boots two machines, and prints how many times slower than usual that was.
-    Pace,
 }
 
 #[derive(Args, Debug)]
@@ -65,17 +61,7 @@ fn run(what: &Vm) -> Result<()> {
         Vm::Down => down(),
         Vm::Shell(options) => shell(options),
         Vm::List => list(),
-        Vm::Pace => measure_pace(),
     }
-}
-
-fn measure_pace() -> Result<()> {
-    // Where no machine can run, the scenarios say so.
-    if image::requirements().is_ok() {
-        wolfpack_vmlab::LabOptions::default().image(0)?;
-    }
-    println!("{}", pace::measure()?);
-    Ok(())
 }
 
 fn up(options: &Up) -> Result<()> {
