@@ -177,8 +177,10 @@ impl Ward {
     /// to start it. So systemd gets that news first, and a later request finds nothing to thaw. The
     /// processes stay frozen in their anchors.
     fn finish_thaw(&self) {
+        let anchors_hold =
+            self.cgroup.children().is_ok_and(|all| !all.iter().any(Cgroup::is_thawed));
         // Both calls fail if systemd has just removed the control group.
-        if self.is_anchored && !self.cgroup.has_own_processes() {
+        if anchors_hold && !self.cgroup.has_own_processes() {
             let _ = self.cgroup.thaw();
         }
         let _ = self.cgroup.notify_watchers();
