@@ -311,7 +311,7 @@ impl Unit {
                 self.run_stop_job(wait)
             }
             // systemd forgets the freeze only with the unit, and keeps a unit that has failed.
-            "failed" if state.is_frozen => self.request("ResetFailedUnit").map(|()| state),
+            "failed" if state.is_frozen => self.reset_failed().map(|()| state),
             _ => Ok(state),
         }
     }
@@ -339,6 +339,14 @@ impl Unit {
             bus.call_method(Some(SYSTEMD), ROOT, Some(MANAGER), method, &body).await.map(drop)
         });
         asked.map_err(|e| fault(&e).while_doing(format_args!("{method} of {}", self.name)))
+    }
+
+    /// Clears its failure, and the count for its start limit.
+    ///
+    /// # Errors
+    /// systemd does not answer, or has not loaded the unit.
+    pub(crate) fn reset_failed(&self) -> Result<(), Fault> {
+        self.request("ResetFailedUnit")
     }
 
     /// Calls a method that makes no job.

@@ -370,6 +370,12 @@ impl ResourceType for GenericService {
             self.record(&service, &components)?;
         }
         if !runs || mode != OnlineMode::Restore {
+            // A component that the guard has killed restarts in vain until it reaches its start limit.
+            for component in &components {
+                if let Err(fault) = Unit::load(&component.id).and_then(|unit| unit.reset_failed()) {
+                    tracing::debug!(resource = self.spec.name, "{fault}");
+                }
+            }
             authority.remaining()?;
             patiently(&wait, || unit.start())?;
             state = unit.settled(&wait)?;
