@@ -98,7 +98,7 @@ pub(crate) fn run(options: &Options) -> Result<()> {
 
 /// What needs nothing but the lab in namespaces.
 fn basic(run: &Run) -> Result<()> {
-    eprintln!("On two cores the first build takes about 11 minutes, and the tests 6.");
+    eprintln!("On two cores the first build takes about 13 minutes, and the tests 5.");
     setup::basic_tests()?;
     let tests = catalogue::build(&[BASIC_TARGETS])?;
     run.note("set-up and build", true, step::age()?)?;
@@ -126,7 +126,7 @@ fn play_basic(run: &Run, tests: &[Test]) -> Result<()> {
 
 /// What every change must pass beside [`basic`].
 fn extended(run: &Run) -> Result<()> {
-    eprintln!("On two cores this takes about 30 minutes after `cargo xtask test`.");
+    eprintln!("On two cores this takes about half an hour after `cargo xtask test`.");
     let tests = build_everything(run)?;
     let in_containers = catalogue::always(&tests)?;
     let short = catalogue::short_one(&tests, commit_number()?)?;
