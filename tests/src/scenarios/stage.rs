@@ -15,6 +15,7 @@ use crate::timeline::Timeline;
 
 /// The group of all scenarios.
 pub const GROUP: &str = "web";
+const LOG_LINES_SHOWN: usize = 25;
 
 /// A lab with a cluster on it, and whom to tell.
 pub struct Stage<'a> {
@@ -236,9 +237,19 @@ impl<'a> Stage<'a> {
         self.lab.timeline(&fault, at)
     }
 
-    /// Copies the nodes' logs, events and configurations to where they outlive the lab.
+    /// Copies the nodes' logs, events and configurations to where they outlive the lab. Also prints the
+    /// end of each log, because CI keeps no files.
     #[must_use]
     pub fn keep_logs(&self, name: &str) -> String {
+        for node in &self.lab.nodes {
+            for file in ["service.log", "guard.log"] {
+                let log = std::fs::read(node.dir().join(file)).unwrap_or_default();
+                let log = String::from_utf8_lossy(&log);
+                let lines = Vec::from_iter(log.lines());
+                let end = lines[lines.len().saturating_sub(LOG_LINES_SHOWN)..].join("\n");
+                eprintln!("--- the end of {file} on node {}\n{end}", node.name());
+            }
+        }
         let to = std::env::temp_dir().join(format!("wolfpack-{name}-{}", std::process::id()));
         let copy = || -> std::io::Result<()> {
             for node in &self.lab.nodes {

@@ -16,9 +16,10 @@ const AGENTS: &str = "/usr/lib/ocf/resource.d/heartbeat";
 const HOSTS: &str =
     "mkdir ../root; cp -a /etc ../root; printf '10.77.0.1 a\\n10.77.0.2 b\\n' >> ../root/etc/hosts
 echo $NODE > ../root/etc/node-name";
-const MARIADB: &str = r#"printf '%s\n' '[client-server]' "socket=$DIR/socket" '[mariadbd]' innodb_log_file_size=8M skip_name_resolve > my.cnf
+/// A server that starts deletes all temporary tables in its `tmpdir`, also those of other servers.
+const MARIADB: &str = r#"printf '%s\n' '[client-server]' "socket=$DIR/socket" '[mariadbd]' "tmpdir=$DIR" innodb_log_file_size=8M skip_name_resolve > my.cnf
 printf '%s;\n' 'FLUSH PRIVILEGES' 'CREATE DATABASE lab' 'CREATE TABLE lab.t (n int)' "GRANT ALL ON *.* TO lab IDENTIFIED BY 'lab'" > lab.sql
-mariadb-install-db --defaults-file=my.cnf --datadir="$PWD/data" --skip-test-db --extra-file="$PWD/lab.sql"; chown -R daemon: ."#;
+mariadb-install-db --defaults-file=my.cnf --datadir="$PWD/data" --tmpdir="$PWD" --skip-test-db --extra-file="$PWD/lab.sql"; chown -R daemon: ."#;
 /// Debian's server is in the package of the tools, under another name.
 const REDIS: &str = r#"mkdir data; ln -s /usr/bin/redis-check-rdb redis-server
 printf '%s\n' 'requirepass lab' 'masterauth lab' "dir $DIR/data" 'repl-diskless-sync-delay 0' > redis.conf; chown -R redis ."#;
@@ -251,7 +252,7 @@ fn agent_redis() -> Result<()> {
 fn agent_mariadb() -> Result<()> {
     // The agent elects only among servers that have a position.
     let own = r#"echo 'INSERT INTO mysql.gtid_slave_pos VALUES (0, 1, 1, 1);' |
-            mariadbd --defaults-file=my.cnf --datadir="$PWD/data" --user=daemon --bootstrap
+            mariadbd --defaults-file=my.cnf --datadir="$PWD/data" --tmpdir="$PWD" --user=daemon --bootstrap
         printf '%s\n' log_bin=log log_slave_updates "server_id=$(printf %d "'$NODE")" >> my.cnf"#;
     let resource = "ocf:heartbeat:mariadb promoted=true node_list=a+b binary=/usr/sbin/mariadbd config=$DIR/my.cnf \
         datadir=$DIR/data socket=$DIR/socket pid=$DIR/pid log=$DIR/log user=daemon group=daemon \

@@ -129,9 +129,12 @@ fn mariadb(dir: &Path) -> Option<Parameters> {
     let home = dir.join("mariadb");
     run("install", &["-d", "-o", user, "-g", group, &home.display().to_string()]);
     let at = |name: &str| home.join(name).display().to_string();
-    fs::write(home.join("my.cnf"), "[mysqld]\nskip-networking\n").unwrap();
+    // A server that starts deletes all temporary tables in its `tmpdir`, also those of other servers.
+    fs::write(at("my.cnf"), format!("[mysqld]\nskip-networking\ntmpdir={}\n", home.display()))
+        .unwrap();
+    let config = format!("--defaults-file={}", at("my.cnf"));
     let data = format!("--datadir={}", at("data"));
-    run("mariadb-install-db", &["--no-defaults", "--skip-test-db", "--user=nobody", &data]);
+    run("mariadb-install-db", &[&config, "--skip-test-db", "--user=nobody", &data]);
     Some(vec![
         ("binary", PROGRAM.into()),
         ("client_binary", "/usr/bin/mariadb".into()),
