@@ -34,13 +34,13 @@ const BASIC_TESTS: &[Package] = &[
     ("resource-agents", "the OCF agents that are tested as resource types"),
     ("systemd", "a manager of services to test with"),
     ("dbus-daemon", "the bus to speak with it"),
+    ("rsync", "what copies the data of a role"),
     ("curl", "a client of the Cluster API"),
     ("python3", "small clients"),
 ];
 
 /// What all other tests need beside those.
 const TESTS: &[Package] = &[
-    ("rsync", "what copies the data of a role"),
     ("lintian", "the checker of Debian packages"),
     ("qemu-system-x86", "the virtual machines of their laboratory"),
     ("mmdebstrap", "what runs in them, made from Debian packages"),

@@ -82,6 +82,7 @@ mod tests {
     use crate::xml::local_image;
 
     #[test]
+    #[ignore = "extended: needs qemu-img"]
     fn a_backing_file_does_not_replace_its_overlay() {
         let dir = tempfile::tempdir().unwrap();
         let sight = |name: &str, more: &[&str]| {

@@ -11,14 +11,7 @@ use wolfpack_types::schema::Origin;
 use crate::lab::{self, Lab, Monitor, Service, ask_to_attach, eventually, instance, runs, spec};
 
 fn setup() -> Option<(Lab, Service, Monitor)> {
-    let needed = ["/usr/lib/ocf/resource.d/heartbeat/Dummy", "/usr/bin/redis-check-rdb"];
-    if let Some(missing) = needed.into_iter().find(|p| !std::path::Path::new(p).exists()) {
-        wolfpack_skip::skip(format!(
-            "{missing} is missing (packages resource-agents, redis-tools)"
-        ));
-        return None;
-    }
-    lab::can_run().then(|| {
+    (lab::has_agents() && lab::can_run()).then(|| {
         let lab = Lab::new();
         let service = Service::with_lease(&lab, 1);
         let monitor = service.start_monitor(1);
@@ -79,7 +72,7 @@ fn what_can_never_run_here_says_so_at_once() {
     let Some((_lab, _service, monitor)) = setup() else { return };
     let cases = [
         (agent(1, "redis", &[("bin", "/no/such/redis")]), "not installed on this node"),
-        (agent(2, "pgsql", &[("pgctl", "/no/such/pg_ctl")]), "couldn't find command"),
+        (agent(2, "mysql", &[("binary", "/no/such")]), "couldn't find command"),
         (agent(3, "IPaddr2", &[("ip", "not-an-address")]), "configuration is invalid"),
     ];
     for (spec, want) in cases {
@@ -98,8 +91,7 @@ fn what_can_never_run_here_says_so_at_once() {
 /// As 'resource create' and 'resource set' ask: the words of the agent, and whether they hold everywhere.
 #[test]
 fn parameters_are_judged_before_there_is_a_resource() {
-    if !std::path::Path::new("/usr/lib/ocf/resource.d/heartbeat/Dummy").exists() {
-        wolfpack_skip::skip("the package resource-agents is missing");
+    if !lab::has_agents() {
         return;
     }
     let judge = |agent: &str, parameters: &str| {
@@ -115,7 +107,7 @@ fn parameters_are_judged_before_there_is_a_resource() {
     assert_eq!(code, 1, "{why}");
     for (agent, parameters, want) in [
         ("ocf:heartbeat:redis", r#"{"bin": "/no/such"}"#, "is not executable"),
-        ("ocf:heartbeat:nginx", r#"{"configfile": "/no"}"#, "Cannot parse config file"),
+        ("ocf:heartbeat:mysql", r#"{"binary": "/no/such"}"#, "couldn't find command"),
         ("ocf:heartbeat:NoSuchAgent", "{}", "there is no agent"),
         ("ocf:heartbeat:Dummy", "{", "EOF"),
     ] {
@@ -142,8 +134,7 @@ fn what_an_agent_prints_is_shown_without_its_secret() {
 /// What an agent writes while it looks at parameters is in a directory of its own, and gone afterwards.
 #[test]
 fn parameters_are_judged_in_a_private_directory() {
-    if !lab::can_run() || !std::path::Path::new("/usr/lib/ocf/resource.d/heartbeat").is_dir() {
-        wolfpack_skip::skip("needs root and the package resource-agents");
+    if !lab::can_run() || !lab::has_agents() {
         return;
     }
     let dir = tempfile::tempdir().unwrap();
@@ -276,6 +267,9 @@ fn at_lease_end_nothing_of_an_agent_is_left() {
 #[test]
 #[ignore = "extended: needs Redis"]
 fn agents_with_daemons_come_and_go() {
+    if !lab::is_installed("/usr/bin/redis-check-rdb", "redis-tools") {
+        return;
+    }
     let Some((lab, _service, monitor)) = setup() else { return };
     let dir = lab.dir.path();
     // The server is in the package redis-tools too, under another name.

@@ -1,7 +1,7 @@
 //! The Physical Disk type with a real target: reserved, served to applications, lost, taken again.
 
 use std::fs::File;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 
 use wolfpack_diskarb::data::{DataDisk, TakeError};
@@ -22,8 +22,7 @@ struct Target {
 
 impl Target {
     fn start(lab: &Lab) -> Option<Self> {
-        if !Path::new("/usr/sbin/tgtd").exists() {
-            wolfpack_skip::skip("missing tgtd (Debian package tgt)");
+        if !lab::is_installed("/usr/sbin/tgtd", "tgt") {
             return None;
         }
         let socket = lab.path("tgt");

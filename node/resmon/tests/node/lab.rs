@@ -53,6 +53,19 @@ fn run(program: &str, args: &[&str]) {
     assert!(out.status.success(), "{program} {args:?}: {}", String::from_utf8_lossy(&out.stderr));
 }
 
+/// Whether a file of this Debian package is there. Records a skip if it is not.
+pub(crate) fn is_installed(file: &str, package: &str) -> bool {
+    let is_there = Path::new(file).exists();
+    if !is_there {
+        wolfpack_skip::skip(format!("{file} is missing (package {package})"));
+    }
+    is_there
+}
+
+pub(crate) fn has_agents() -> bool {
+    is_installed("/usr/lib/ocf/resource.d/heartbeat/Dummy", "resource-agents")
+}
+
 /// Says loudly why the tests cannot run; they need root and these programs.
 pub(crate) fn can_run() -> bool {
     if !nix::unistd::geteuid().is_root() {

@@ -2,7 +2,6 @@
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
-use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
 use wolfpack_types::monitor::{GuardEvent, MonitorCommand, ResourceSpec};
@@ -70,12 +69,6 @@ fn name(n: u128, properties: &[(&str, &str)]) -> ResourceSpec {
 }
 
 fn setup() -> Option<(Lab, Service, lab::Monitor)> {
-    for program in ["/usr/sbin/named", "/usr/bin/nsupdate", "/usr/bin/dig"] {
-        if !Path::new(program).exists() {
-            wolfpack_skip::skip(format!("missing {program} (packages bind9, bind9-dnsutils)"));
-            return None;
-        }
-    }
     lab::can_run().then(|| {
         let lab = Lab::new();
         let service = Service::with_lease(&lab, 1);
@@ -87,6 +80,11 @@ fn setup() -> Option<(Lab, Service, lab::Monitor)> {
 #[test]
 #[ignore = "extended: needs BIND"]
 fn a_name_is_in_dns_and_is_put_right() {
+    if !lab::is_installed("/usr/sbin/named", "bind9")
+        || !lab::is_installed("/usr/bin/nsupdate", "bind9-dnsutils")
+    {
+        return;
+    }
     let Some((lab, _instance, monitor)) = setup() else { return };
     for number in [1, 2] {
         let file = lab.path(&format!("key{number}"));

@@ -87,19 +87,10 @@ fn prepare(dir: &Path) -> Vec<(&'static str, Parameters)> {
     all
 }
 
-/// Whether the file is there, which is said if it is not.
-fn installed(file: &str, agent: &str, package: &str) -> bool {
-    let there = Path::new(file).exists();
-    if !there {
-        wolfpack_skip::skip(format!("{agent}: the package {package} is missing"));
-    }
-    there
-}
-
 /// A server of its own, with the page that the agent reads.
 fn apache(dir: &Path) -> Option<Parameters> {
     const PROGRAM: &str = "/usr/sbin/apache2";
-    if !installed(PROGRAM, "apache", "apache2-bin") {
+    if !lab::is_installed(PROGRAM, "apache2-bin") {
         return None;
     }
     let modules: String = ["mpm_event", "authz_core", "status"]
@@ -122,7 +113,7 @@ fn apache(dir: &Path) -> Option<Parameters> {
 /// A database of its own.
 fn mariadb(dir: &Path) -> Option<Parameters> {
     const PROGRAM: &str = "/usr/sbin/mariadbd";
-    if !installed(PROGRAM, "mysql", "mariadb-server-core") {
+    if !lab::is_installed(PROGRAM, "mariadb-server-core") {
         return None;
     }
     let (user, group) = ("nobody", "nogroup");
@@ -223,8 +214,7 @@ fn the_monitor_judges_agents_as_ocf_tester_does() {
         ("/usr/bin/xmllint", "libxml2-utils"),
         ("/usr/bin/redis-check-rdb", "redis-tools"),
     ] {
-        if !Path::new(file).exists() {
-            wolfpack_skip::skip(format!("{file} is missing (package {package})"));
+        if !lab::is_installed(file, package) {
             return;
         }
     }
@@ -269,8 +259,7 @@ fn the_monitor_judges_agents_as_ocf_tester_does() {
 /// Not installed here, or not for this kernel: the agents' own `validate-all` and what is made of it.
 #[test]
 fn parameters_are_judged_as_the_agents_do() {
-    if !Path::new(AGENTS).join("Dummy").exists() {
-        wolfpack_skip::skip("the package resource-agents is missing");
+    if !lab::has_agents() {
         return;
     }
     for (agent, name, value) in [

@@ -71,6 +71,16 @@ fn remove(dir: &Path) -> bool {
     fs::remove_dir(dir).is_ok() || !dir.exists()
 }
 
+/// The package that has these units, dbus-user-session, would also replace the machine's init.
+const BUS_UNITS: [(&str, &str); 2] = [
+    ("dbus.socket", "[Socket]\nListenStream=%t/bus\n"),
+    (
+        "dbus.service",
+        "[Unit]\nRequires=dbus.socket\n[Service]\nType=notify\n\
+         ExecStart=/usr/bin/dbus-daemon --session --address=systemd: --nofork --systemd-activation\n",
+    ),
+];
+
 struct Systemd {
     process: Child,
     _cgroups: Cgroups,
@@ -90,6 +100,11 @@ impl Systemd {
             fs::create_dir_all(path.parent().unwrap()).unwrap();
             fs::write(path, text).unwrap();
         }
+        for (name, text) in BUS_UNITS {
+            fs::write(home.join(name), text).unwrap();
+        }
+        fs::create_dir_all(home.join("sockets.target.wants")).unwrap();
+        symlink("../dbus.socket", home.join("sockets.target.wants/dbus.socket")).unwrap();
         let wants = home.join("default.target.wants");
         fs::create_dir_all(&wants).unwrap();
         symlink("../enabled.service", wants.join("enabled.service")).unwrap();
@@ -134,13 +149,9 @@ fn service(n: u128, unit: &str) -> ResourceSpec {
 }
 
 fn can_run() -> bool {
-    for program in ["/lib/systemd/systemd", "/usr/bin/dbus-daemon", "/usr/bin/unshare"] {
-        if !Path::new(program).exists() {
-            wolfpack_skip::skip(format!("missing {program}"));
-            return false;
-        }
-    }
-    lab::can_run()
+    lab::is_installed("/lib/systemd/systemd", "systemd")
+        && lab::is_installed("/usr/bin/dbus-daemon", "dbus-daemon")
+        && lab::can_run()
 }
 
 #[test]
