@@ -3,8 +3,11 @@
 //! lives in the lab's namespaces, by process id, and removes namespaces, control groups and directories.
 //!
 //! What a lab of a process that died together with its helper left behind is found by name at the
-//! start of the next lab.
+//! start of the next lab. Labs in other process namespaces, such as those of a user who is not root, may
+//! share the directories and repeat a pid. So a lab also locks its directories.
 
+use std::fs::{self, File};
+use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::sync::{Arc, Mutex};
@@ -47,6 +50,7 @@ done
 pub struct Reaper {
     prefix: String,
     child: Arc<Mutex<Option<Child>>>,
+    _locks: Vec<File>,
 }
 
 static ACTIVE: Mutex<Vec<Arc<Mutex<Option<Child>>>>> = Mutex::new(Vec::new());
@@ -64,16 +68,21 @@ impl Reaper {
     /// Starts the helper for a new lab; to be done before anything else is made.
     ///
     /// # Errors
-    /// There is no shell.
+    /// There is no shell, or the lab's directories cannot be made.
     pub fn start() -> Result<Self> {
         static NUMBER: std::sync::atomic::AtomicU32 = std::sync::atomic::AtomicU32::new(0);
         clean_stale();
-        let number = NUMBER.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
-        let prefix = format!("{PREFIX}{}x{number}", std::process::id());
+        let (prefix, locks) = loop {
+            let number = NUMBER.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
+            let prefix = format!("{PREFIX}{}x{number}", std::process::id());
+            if let Some(locks) = claim(&prefix)? {
+                break (prefix, locks);
+            }
+        };
         let child = helper(&prefix)?;
         let child = Arc::new(Mutex::new(Some(child)));
         lock(&ACTIVE).push(Arc::clone(&child));
-        Ok(Self { prefix, child })
+        Ok(Self { prefix, child, _locks: locks })
     }
 
     /// What all names of this lab begin with.
@@ -88,6 +97,29 @@ impl Drop for Reaper {
         finish(&self.child);
         lock(&ACTIVE).retain(|c| !Arc::ptr_eq(c, &self.child));
     }
+}
+
+/// Makes and locks the directories of a lab. Returns none if another lab has that name.
+fn claim(prefix: &str) -> Result<Option<Vec<File>>> {
+    let (directories, mut locks) = (directories(prefix), Vec::new());
+    for (index, dir) in directories.iter().enumerate() {
+        match fs::create_dir(dir) {
+            Err(e) if e.kind() == ErrorKind::AlreadyExists => {
+                directories[..index].iter().try_for_each(fs::remove_dir)?;
+                return Ok(None);
+            }
+            made => made.with_context(|| format!("making the directory {}", dir.display()))?,
+        }
+        let file = File::open(dir)?;
+        file.lock()?;
+        locks.push(file);
+    }
+    Ok(Some(locks))
+}
+
+fn is_claimed(prefix: &str) -> bool {
+    let is_locked = |dir| File::open(dir).is_ok_and(|file| file.try_lock_shared().is_err());
+    directories(prefix).into_iter().any(is_locked)
 }
 
 fn helper(prefix: &str) -> Result<Child> {
@@ -124,11 +156,13 @@ pub fn clean_up_all() {
 fn clean_stale() {
     let mut prefixes = std::collections::BTreeSet::new();
     for dir in [PathBuf::from("/run/netns"), std::env::temp_dir(), PathBuf::from("/dev/shm")] {
-        let Ok(entries) = std::fs::read_dir(dir) else { continue };
+        let Ok(entries) = fs::read_dir(dir) else { continue };
         for entry in entries.flatten() {
             let name = entry.file_name().to_string_lossy().into_owned();
             let prefix = name.split('-').next().unwrap_or_default();
-            if owner(prefix).is_some_and(|pid| !Path::new(&format!("/proc/{pid}")).exists()) {
+            let is_gone =
+                owner(prefix).is_some_and(|pid| !Path::new(&format!("/proc/{pid}")).exists());
+            if is_gone && !is_claimed(prefix) {
                 prefixes.insert(prefix.to_owned());
             }
         }
@@ -155,5 +189,15 @@ mod tests {
         assert_eq!(owner("wplab"), None);
         assert_eq!(owner("wplabax0"), None);
         assert_eq!(owner("other12x0"), None);
+    }
+
+    #[test]
+    fn a_name_is_claimed_once_and_until_its_lab_ends() {
+        let lab = Reaper::start().unwrap();
+        let prefix = lab.prefix().to_owned();
+        assert!(is_claimed(&prefix));
+        assert!(claim(&prefix).unwrap().is_none());
+        drop(lab);
+        assert!(!is_claimed(&prefix));
     }
 }
