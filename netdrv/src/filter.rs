@@ -223,6 +223,9 @@ mod tests {
             (1..=n).flat_map(other).collect()
         };
         for (own, local) in [(v4, "127.0.0.1:0"), (v6, "[::1]:0")] {
+            if own == v6 && std::net::UdpSocket::bind(local).is_err() {
+                return wolfpack_skip::skip("this kernel has no IPv6 on its loopback");
+            }
             // The last of as many peers as there can be.
             let peers = [others(63), vec![own]].concat();
             assert_eq!(passed(&peers, local, &good, 100), 100);

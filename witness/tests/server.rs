@@ -167,7 +167,12 @@ fn a_witness_calls_again_when_its_connection_falls_silent() {
     let (mut first, _) = node.accept().unwrap();
     first.read_exact(&mut [0; 16]).unwrap();
     // As behind a router that has forgotten the connection: BPF_RET 0 drops all its packets.
-    SockRef::from(&first).attach_filter(&[SockFilter::new(0x06, 0, 0, 0)]).unwrap();
+    match SockRef::from(&first).attach_filter(&[SockFilter::new(0x06, 0, 0, 0)]) {
+        Err(e) if e.kind() == std::io::ErrorKind::PermissionDenied => {
+            return wolfpack_skip::skip("needs root (a filter on a TCP socket)");
+        }
+        attached => attached.unwrap(),
+    }
     node.accept().expect("a second call");
 }
 

@@ -134,7 +134,9 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let cgroup: Cgroup =
             serde_json::from_value(serde_json::json!({ "path": dir.path() })).unwrap();
-        let (own, mut child) = (tree::own_id().pid, Command::new("true").spawn().unwrap());
+        // Only root may read the slack of another thread.
+        let (own, mut child) =
+            (nix::unistd::gettid().as_raw(), Command::new("true").spawn().unwrap());
         let (tag, ended) = (Tag::on(own).unwrap(), i32::try_from(child.id()).unwrap());
         let is_exclusive = |member: i32, tag| {
             fs::write(dir.path().join("cgroup.procs"), member.to_string()).unwrap();
