@@ -1,6 +1,7 @@
-//! The parts of `cargo xtask` that labs and benchmarks use too: installing Debian packages, running
-//! and timing steps, building the programs, packing them, and handling Ctrl-C.
+//! The parts of `cargo xtask` that labs and benchmarks use too: checking the host, installing Debian
+//! packages, running and timing steps, building the programs, packing them, and handling Ctrl-C.
 
+pub mod host;
 pub mod package;
 pub mod programs;
 pub mod setup;

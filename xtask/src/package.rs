@@ -18,7 +18,7 @@ use anyhow::{Context, Result, ensure};
 
 pub use self::rpm::too_new_glibc;
 pub use self::witness::build_witness_rpm;
-use crate::step::output;
+use crate::step::{git, output};
 
 /// What the programs are linked with or start, beside the C library. `ip` is not needed, and util-linux is essential.
 const DEPENDS: &str = "libgcc-s1, libiscsi7, libpam0g, nftables, systemd, udev";
@@ -257,7 +257,7 @@ fn kilobytes(dir: &Path) -> Result<u64> {
 /// The time that everything in a package has: that of the commit.
 fn epoch(sources: &Path) -> String {
     let sources = sources.display().to_string();
-    let asked = output("git", &["-C", &sources, "log", "-1", "--format=%ct"]);
+    let asked = git(&["-C", &sources, "log", "-1", "--format=%ct"]);
     asked.map_or_else(|_| "0".to_owned(), |time| time.trim().to_owned())
 }
 

@@ -329,7 +329,7 @@ fn install(packages: &[Package]) -> Result<()> {
     if !nix::unistd::geteuid().is_root() {
         bail!(
             "packages are missing; run this, then try again:\n\n    \
-             sudo apt update && sudo apt install --no-remove --no-install-recommends {}\n",
+             sudo apt update; sudo apt install --no-remove --no-install-recommends {}\n",
             names.join(" ")
         );
     }

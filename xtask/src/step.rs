@@ -22,14 +22,28 @@ pub fn root() -> &'static Path {
     here.parent().unwrap_or(here)
 }
 
-/// A number that is fresh with every commit, and the same for everybody who has that commit.
+/// A number that is fresh with every commit, and the same for everybody who has that commit. A source
+/// archive has no commit, and gets 0.
 ///
 /// # Errors
-/// This is no checkout of git, or git is missing.
+/// git is missing, or cannot read the checkout.
 pub fn commit_number() -> Result<u64> {
-    let text = output("git", &["rev-parse", "--short=12", "HEAD"])?;
+    if !root().join(".git").exists() {
+        return Ok(0);
+    }
+    let text = git(&["rev-parse", "--short=12", "HEAD"])?;
     let hex = text.trim().get(..12);
     hex.and_then(|hex| u64::from_str_radix(hex, 16).ok()).context("git names no commit")
+}
+
+/// What git prints about the repository. Git would refuse root a checkout of another user, whose code
+/// root is running already.
+///
+/// # Errors
+/// As [`output`].
+pub fn git(args: &[&str]) -> Result<String> {
+    let trusted = format!("safe.directory={}", root().display());
+    output("git", &[&["-c", &trusted], args].concat())
 }
 
 /// How long this process has run. It was cargo before, so the build of `xtask` counts.

@@ -40,6 +40,7 @@ pub(crate) fn run(options: &Options) -> Result<()> {
     let (debian, more_programs) = needs(scenario);
     let mut steps = Steps::new(3);
     steps.announce("set-up");
+    xtask::host::allows_namespaces()?;
     setup::demo(debian)?;
     let mut build = AS_FOR_TESTS.to_vec();
     build.extend(PROGRAMS.iter().chain(more_programs).flat_map(|program| ["--bin", program]));

@@ -13,7 +13,7 @@ use xtask::package::{
 };
 use xtask::programs::BUILD;
 use xtask::setup;
-use xtask::step::{Steps, output, root, run as run_program, wait_for};
+use xtask::step::{Steps, git, root, run as run_program, wait_for};
 
 const WITNESS: &str = "wolfpack-witness";
 const ARM64: &str = "aarch64-unknown-linux-gnu";
@@ -48,7 +48,7 @@ pub(crate) fn run(options: &Options) -> Result<()> {
     }
     let target = root().join("target");
     if options.twice {
-        let changed = output("git", &["status", "--porcelain"])?;
+        let changed = git(&["status", "--porcelain"])?;
         ensure!(changed.is_empty(), "commit first: the second build is of what is committed");
     }
     let packages = make(&mut steps, options, root(), &target)?;

@@ -2,7 +2,7 @@
 //!
 //! The seeds are printed by the simulator itself, so that a red run says how to play it again.
 
-use anyhow::{Context, Result};
+use anyhow::Result;
 use clap::Args;
 use xtask::step::{Steps, commit_number};
 
@@ -51,6 +51,5 @@ pub(crate) fn seeds(first: u64, count: u64) -> String {
 const LATE: u64 = 1 << 54;
 
 pub(crate) fn first_seed() -> Result<u64> {
-    let number = commit_number().context("give the first seed with --first N")?;
-    Ok(LATE + number)
+    Ok(LATE + commit_number()?)
 }

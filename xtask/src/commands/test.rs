@@ -16,7 +16,7 @@ use std::thread;
 use anyhow::Result;
 use clap::{Args, Subcommand};
 use xtask::step::{self, commit_number};
-use xtask::{programs, setup};
+use xtask::{host, programs, setup};
 
 use self::catalogue::{Lab, Test, Tier};
 use self::part::Part;
@@ -84,6 +84,8 @@ enum Suite {
 }
 
 pub(crate) fn run(options: &Options) -> Result<()> {
+    host::allows_namespaces()?;
+    host::runs_temporary_files()?;
     let run = if matches!(options.suite, Some(Suite::All)) { Run::resume()? } else { Run::new()? };
     let played = match &options.suite {
         None => basic(&run),

@@ -1,7 +1,7 @@
 //! `verify` reads, `fix` writes, `tidy` checks the rules that no compiler checks.
 
 use anyhow::{Result, bail};
-use xtask::step::{Steps, output, root, run, works};
+use xtask::step::{Steps, git, root, run, works};
 
 use super::{dependencies, pages, tidy as rules};
 
@@ -41,7 +41,7 @@ fn clippy(options: &[&str]) -> Result<()> {
 /// Linters and type checkers of the other languages.
 pub(crate) fn scripts() -> Result<()> {
     let on = |patterns: &[&str], program: &str, options: &[&str]| {
-        let files = output("git", &[&["ls-files"], patterns].concat())?;
+        let files = git(&[&["ls-files"], patterns].concat())?;
         run(program, &options.iter().copied().chain(files.lines()).collect::<Vec<_>>())
     };
     on(&["*.py"], "pyflakes3", &[])?;

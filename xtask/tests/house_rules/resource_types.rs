@@ -71,13 +71,14 @@ fn types_named(file: &str, text: &str) -> Vec<(usize, String)> {
 
 #[test]
 fn the_product_knows_resource_types_by_their_schemas() {
-    let files = ["ls-files", "--cached", "--others", "--exclude-standard", "*.rs"];
-    let files = output("git", &files).unwrap();
+    // Not with git: the basic tests also run in a source archive.
+    let files =
+        [".", "-name", "target", "-prune", "-o", "-type", "f", "-name", "*.rs", "-printf", "%P\n"];
+    let files = output("find", &files).unwrap();
     assert!(files.lines().count() > 100, "{files}");
     let mut found = Vec::new();
     for file in files.lines() {
-        // Git also lists files whose deletion is not staged yet.
-        let text = std::fs::read_to_string(root().join(file)).unwrap_or_default();
+        let text = std::fs::read_to_string(root().join(file)).unwrap();
         found
             .extend(types_named(file, &text).iter().map(|(n, what)| format!("{file}:{n}: {what}")));
     }

@@ -13,7 +13,7 @@ use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use anyhow::{Context, Result, ensure};
 use xtask::programs;
-use xtask::step::{output, root};
+use xtask::step::{git, root};
 
 use super::journal::{Entry, Journal, Kind};
 use super::part::Part;
@@ -45,7 +45,12 @@ impl Run {
     }
 
     fn open(directory: PathBuf) -> Result<Self> {
-        fs::create_dir_all(&directory).with_context(|| directory.display().to_string())?;
+        fs::create_dir_all(&directory).with_context(|| {
+            format!(
+                "cannot make {}. If an earlier run was root's, take its files back with 'sudo chown -R $USER target'",
+                directory.display()
+            )
+        })?;
         let append = |name| File::options().create(true).append(true).open(directory.join(name));
         append("skips")?;
         let mut journal_file = append("journal")?;
@@ -155,9 +160,9 @@ fn join(worker: ScopedJoinHandle<'_, Result<()>>) -> Result<()> {
 fn sources() -> Result<u64> {
     let mut hasher = DefaultHasher::new();
     nix::unistd::geteuid().hash(&mut hasher);
-    output("git", &["rev-parse", "HEAD"])?.hash(&mut hasher);
-    output("git", &["diff", "--binary", "--no-ext-diff", "HEAD"])?.hash(&mut hasher);
-    let untracked = output("git", &["ls-files", "-z", "--others", "--exclude-standard"])?;
+    git(&["rev-parse", "HEAD"])?.hash(&mut hasher);
+    git(&["diff", "--binary", "--no-ext-diff", "HEAD"])?.hash(&mut hasher);
+    let untracked = git(&["ls-files", "-z", "--others", "--exclude-standard"])?;
     for file in untracked.split_terminator('\0') {
         (file, fs::read(root().join(file)).ok()).hash(&mut hasher);
     }
