@@ -111,12 +111,12 @@ fn play_basic(run: &Run, tests: &[Test]) -> Result<()> {
     let of_lab = |lab| parts(&catalogue::of_lab(tests, lab, &[Tier::Basic]));
     let mut simulated = of_lab(Lab::Simulator);
     // One seed in 2,000 draws 32 or 64 nodes, and takes longer than all the rest of this run.
-    simulated.push(simulate(BASIC_SEEDS, &["--nodes-max", "16"])?);
-    let simulated = Vec::from_iter(simulated.into_iter().map(Part::idle));
+    simulated.push(simulate(BASIC_SEEDS, &["--nodes-max", "16"])?.quiet());
     let cores = cores()?;
     let clusters = CLUSTERS_ON_A_CORE * cores;
     beside(
-        || run.play_all("simulator", &simulated, cores),
+        // Not at idle priority: on a machine with other work, the simulator would never end.
+        || run.play_all("simulator", &simulated, 1),
         || {
             beside(
                 || run.play_all("crates", &of_lab(Lab::Crate), cores),
