@@ -56,6 +56,11 @@ fn run(options: &Options) -> Result<()> {
     }
     // For a user who is not root, the program continues in namespaces of its own.
     rootless::enter()?;
+    if rootless::is_inside() {
+        eprintln!(
+            "Without root there is no real-time scheduling, so the cluster keeps its slower times.\n"
+        );
+    }
     let mut say = |line: &str| eprintln!("{line}");
     let run = Run { profile: options.profile.into(), verbose: options.verbose, say: &mut say };
     let (stage, timeline) = scenario.run(run)?;

@@ -118,7 +118,7 @@ impl Run {
         let records = fs::read_to_string(self.directory.join("skips"))?;
         let skips = Skips::parse(&records);
         let journal = self.journal();
-        let lines = [journal.summary(), skips.summary()].concat();
+        let lines = [journal.summary(), skips.summary(strict)].concat();
         if !lines.is_empty() {
             eprintln!("==> summary; the logs are in {}", self.directory.display());
             eprintln!("    {}", lines.join("\n    "));

@@ -39,11 +39,12 @@ impl<'a> Skips<'a> {
         self.0.values().flatten().collect::<BTreeSet<_>>().len()
     }
 
-    pub(super) fn summary(&self) -> Vec<String> {
+    /// `strict`: marks the reasons that fail the run.
+    pub(super) fn summary(&self, strict: bool) -> Vec<String> {
         let mut lines = Vec::new();
         for (reason, tests) in &self.0 {
-            let kind = if is_expected(reason) { "expected" } else { "UNEXPECTED" };
-            lines.push(format!("skipped ({kind}): {reason}"));
+            let mark = if strict && !is_expected(reason) { " (UNEXPECTED)" } else { "" };
+            lines.push(format!("skipped{mark}: {reason}"));
             lines.extend(tests.iter().map(|test| format!("    {test}")));
         }
         lines
@@ -61,7 +62,7 @@ mod tests {
     #[test]
     fn each_test_is_listed_once_under_its_reason() {
         let skips = Skips::parse("b\tneeds root\na\tneeds root\nb\tneeds root\n");
-        assert_eq!(skips.summary(), ["skipped (UNEXPECTED): needs root", "    a", "    b"]);
+        assert_eq!(skips.summary(true), ["skipped (UNEXPECTED): needs root", "    a", "    b"]);
     }
 
     #[test]
