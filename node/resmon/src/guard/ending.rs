@@ -201,7 +201,9 @@ impl Ending {
             }
             self.next_step =
                 now + if self.units.is_empty() || now >= self.until { LATER } else { SOON };
-            return left.to_vec();
+            // The same words as between two attempts, or the service would log each attempt.
+            let gates = if now >= self.until { self.gates.seen() } else { Vec::new() };
+            return [left, &gates].concat();
         }
         let mut left = Vec::new();
         let entries = match hands.ledger.all() {

@@ -50,13 +50,14 @@ impl Gates {
             return;
         }
         let made = poke.try_clone_to_owned().and_then(|poke| {
+            let is_done = !gate::possible();
             let work = Arc::new(Work {
-                left: Mutex::new(None),
+                left: Mutex::new(is_done.then(Vec::new)),
                 childless: AtomicBool::new(false),
-                done: AtomicBool::new(!gate::possible()),
+                done: AtomicBool::new(is_done),
                 poke,
             });
-            if !work.done.load(Ordering::Acquire) {
+            if !is_done {
                 let own = Arc::clone(&work);
                 priority::spawn_urgent("gates", move || own.run())?;
             }
@@ -221,5 +222,6 @@ mod tests {
             return;
         }
         assert!(gates.left().is_empty(), "where there can be no gate there is none");
+        assert!(gates.seen().is_empty());
     }
 }
