@@ -37,7 +37,7 @@ use wolfpack_types::{
     VoteTable, millis,
 };
 
-use crate::database::Database;
+use crate::database::{Database, is_down};
 use crate::failover::{Nodes, reasons};
 use crate::fencing::waits_for_proof;
 use crate::lengths::Lengths;
@@ -534,6 +534,7 @@ fn resource(facts: &Facts<'_>, database: &Database, resource: &Resource) -> Reso
             .filter(|_| state == ResourceState::Failed)
             .map(millis),
         not_ended: condition.not_ended,
+        may_still_run: owner.is_some() && known.is_none() && !is_down(resource.state),
         concerns: condition.concerns,
         failures: facts
             .since

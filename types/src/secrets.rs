@@ -162,6 +162,7 @@ mod tests {
             since_ms: None,
             restarts_in_ms: None,
             not_ended: false,
+            may_still_run: false,
             concerns: Vec::new(),
             failures: None,
             reported_load: None,

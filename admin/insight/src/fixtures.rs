@@ -77,6 +77,7 @@ pub(crate) fn resource(state: ResourceState, why: &str) -> ResourceStatus {
         since_ms: None,
         restarts_in_ms: None,
         not_ended: false,
+        may_still_run: false,
         concerns: Vec::new(),
         failures: None,
         reported_load: None,

@@ -121,6 +121,12 @@ pub(crate) fn stopped(s: &ClusterStatus, r: &ResourceStatus) -> Result<(), Delay
     }
 }
 
+/// The core deletes no resource that a lost owner may still run. [`stopped`] does not wait for
+/// that, because a restore must go on while no other node can take the group.
+pub(crate) fn deletable(r: &ResourceStatus) -> Result<(), Delay> {
+    if r.may_still_run { Err(Delay::Waiting(describe(r))) } else { Ok(()) }
+}
+
 fn describe(r: &ResourceStatus) -> String {
     let colon = if r.why.is_empty() { "" } else { ": " };
     format!("resource '{}' is {}{colon}{}", r.name, r.state, r.why)
@@ -224,4 +230,21 @@ pub(crate) fn can_spare(s: &ClusterStatus, node: &String) -> Result<(), Delay> {
         return Err(Delay::Waiting(format!("the quorum cannot do without node '{node}'")));
     }
     Goal::Drained(node.clone()).check(s)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::fixtures;
+
+    #[test]
+    fn a_lost_owner_delays_a_deletion_but_no_restore() {
+        let offline = fixtures::resource(ResourceState::Offline, "its owner 'a' is lost");
+        assert_eq!(deletable(&offline), Ok(()));
+        let lost = ResourceStatus { may_still_run: true, ..offline };
+        let why = "resource 'ip' is offline: its owner 'a' is lost";
+        assert_eq!(deletable(&lost), Err(Delay::Waiting(why.into())));
+        let status = ClusterStatus { resources: vec![lost], ..fixtures::status() };
+        assert_eq!(Goal::Offline("web".into()).check(&status), Ok(()));
+    }
 }

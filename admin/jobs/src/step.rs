@@ -276,8 +276,9 @@ impl Attempt {
         for &group in &groups {
             self.change(service, s, &offline, Some(&Goal::Offline(group.clone())))?;
         }
-        let names =
-            || groups.iter().flat_map(|group| goal::resources(s, group)).map(|r| r.name.clone());
+        let all = || groups.iter().flat_map(|group| goal::resources(s, group));
+        self.wait(all().try_for_each(goal::deletable))?;
+        let names = || all().map(|r| r.name.clone());
         let detached = names().map(|resource| role::set(&resource, "depends_on", ""));
         let deleted = names().map(|resource| Request::ResourceDelete { resource, force: false });
         let last = groups.iter().map(|&group| Request::GroupDelete { group: group.clone() });

@@ -263,6 +263,11 @@ fn a_group_whose_owner_is_lost_is_not_shown_as_running() {
         (resource.state, resource.why.as_str()),
         (ResourceState::Offline, "its owner 'n2' is lost")
     );
+    let may_still_run =
+        |db: &Database| resources(&s.facts(), db, Some("ip")).unwrap()[0].may_still_run;
+    let mut stopped = web(2);
+    assign(&mut stopped, 1, instance(2, 1), Cause::Administrator);
+    assert_eq!([&db, &stopped, &running(1)].map(may_still_run), [true, false, false]);
     let failed = failure(&db, 1, "broke");
     apply(&mut db, failed);
     let group = &groups(&s.facts(), &db, Some("web")).unwrap()[0];

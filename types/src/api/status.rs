@@ -356,6 +356,9 @@ pub struct ResourceStatus {
     /// It has failed and could not be ended: something of it may still run there.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub not_ended: bool,
+    /// Its owner was lost before it reported a stop. `state` says offline all the same.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub may_still_run: bool,
     /// What is wrong with it although it has not failed. `why` has them too.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub concerns: Vec<Concern>,
