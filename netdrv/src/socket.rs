@@ -1,5 +1,5 @@
-//! The socket of one network: bound to its interface, address and port, and reopened after they
-//! were lost.
+//! The socket of one network: bound to its address and port, sending by its interface, and reopened
+//! after they were lost.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr, SocketAddrV6};
@@ -53,17 +53,6 @@ impl NetworkSocket {
             let result = socket.set_recv_buffer_size(RECEIVE_BUFFER_BYTES);
             result.map_err(system("cannot size the receive buffer"))?;
         }
-        if let Err(source) = socket.bind_device(Some(interface.as_bytes())) {
-            // Without CAP_NET_RAW (before Linux 5.7) the routes decide which interface is used.
-            if source.raw_os_error() != Some(libc::EPERM) {
-                return Err(BindError::System { step: "cannot bind to the interface", source });
-            }
-            tracing::warn!(
-                interface,
-                "not allowed to bind the socket to its interface: packets use the interface that \
-                 the routing table selects"
-            );
-        }
         if address.is_ipv6() {
             let result = socket.set_only_v6(true);
             result.map_err(system("cannot make an IPv6 socket"))?;
@@ -73,6 +62,14 @@ impl NetworkSocket {
         errors::whole_datagrams_only(fd, address.is_ipv6())
             .map_err(system("cannot forbid fragments"))?;
         let here = SockAddr::from(place(address, port, index));
+        // Linux answers ARP on every card of a switch, so IPv4 datagrams may arrive by any of them.
+        // An address in a VRF can only be bound together with its interface.
+        let is_bound = address.is_ipv4()
+            && errors::send_by(fd, index).and_then(|()| socket.bind(&here)).is_ok();
+        if is_bound {
+            return Ok(Self { socket, port, index });
+        }
+        bind_device(&socket, interface).map_err(system("cannot bind to the interface"))?;
         socket.bind(&here).map_err(|source| match source.raw_os_error() {
             Some(libc::EADDRINUSE) => BindError::PortInUse { address, port },
             Some(libc::EADDRNOTAVAIL) => BindError::NoAddress { address },
@@ -109,6 +106,21 @@ impl NetworkSocket {
 
     pub(crate) fn fd(&self) -> BorrowedFd<'_> {
         self.socket.as_fd()
+    }
+}
+
+fn bind_device(socket: &Socket, interface: &str) -> io::Result<()> {
+    match socket.bind_device(Some(interface.as_bytes())) {
+        // Without CAP_NET_RAW (before Linux 5.7) the routes decide which interface is used.
+        Err(e) if e.raw_os_error() == Some(libc::EPERM) => {
+            tracing::warn!(
+                interface,
+                "not allowed to bind the socket to its interface: packets use the interface that \
+                 the routing table selects"
+            );
+            Ok(())
+        }
+        result => result,
     }
 }
 

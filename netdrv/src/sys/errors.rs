@@ -19,6 +19,11 @@ pub(crate) fn whole_datagrams_only(socket: BorrowedFd<'_>, v6: bool) -> io::Resu
     set(socket, level, name, value)
 }
 
+/// Sends IPv4 datagrams by this interface, without restricting where they are received.
+pub(crate) fn send_by(socket: BorrowedFd<'_>, interface: u32) -> io::Result<()> {
+    set(socket, libc::IPPROTO_IP, libc::IP_UNICAST_IF, interface.to_be().cast_signed())
+}
+
 /// Asks for the error queue.
 pub(crate) fn queue_errors(socket: BorrowedFd<'_>, v6: bool) -> io::Result<()> {
     let (level, name) = if v6 {
