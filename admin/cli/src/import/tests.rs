@@ -606,3 +606,26 @@ fn a_file_system_is_not_put_on_the_only_drbd_resource_that_can_be_imported() {
         assert_eq!(text.contains("disk = \"vm\""), is_used, "{text}");
     }
 }
+
+#[test]
+fn a_file_system_on_a_shared_disk_becomes_a_physical_disk() {
+    for (device, disk, partition) in [
+        ("/dev/sdb", Some("/dev/sdb"), false),
+        ("/dev/sdb2", Some("/dev/sdb"), true),
+        ("/dev/mapper/mpatha-part2", Some("/dev/mapper/mpatha"), true),
+        ("/dev/disk/by-id/wwn-0x60014052", Some("/dev/disk/by-id/wwn-0x60014052"), false),
+        ("/dev/disk/by-id/scsi-360014051-part2", Some("/dev/disk/by-id/scsi-360014051"), true),
+        ("/dev/vg/www", None, false),
+    ] {
+        let mount = format!(
+            "<primitive id='www' class='ocf' provider='heartbeat' type='Filesystem'><instance_attributes>\
+             <nvpair name='device' value='{device}'/><nvpair name='directory' value='/srv'/>\
+             <nvpair name='fstype' value='ext4'/></instance_attributes></primitive>"
+        );
+        let (text, report) = two_nodes(&mount, "");
+        let step = disk.map(|disk| format!("'wolfpack disk add www --disk {disk}'"));
+        says(&report, &[step.as_deref().unwrap_or("may still write")]);
+        assert_eq!(text.contains("physical-disk"), disk.is_some(), "{text}");
+        assert_eq!(text.contains("partition = "), partition, "{text}");
+    }
+}

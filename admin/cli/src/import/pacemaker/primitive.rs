@@ -6,6 +6,8 @@ use std::path::Path;
 
 use roxmltree::Node;
 use wolfpack_types::domain::Domain;
+use wolfpack_types::kinds::physical_disk;
+use wolfpack_types::valid_name;
 
 use super::circles::Waits;
 use super::times::{Times, unmanaged};
@@ -25,6 +27,28 @@ const KNOWN: [&str; 8] = [
     "ordered",
     "collocated",
 ];
+
+/// The disk that a device's name stands for, and the number of its partition. None for what the name
+/// does not tell from a logical volume or an array of disks.
+fn disk_of(device: &str) -> Option<(&str, Option<&str>)> {
+    let disks = ["sd", "vd", "mapper/mpath", "mapper/3", "disk/by-id/wwn-", "disk/by-id/scsi-"];
+    let kind = disks
+        .iter()
+        .find(|kind| device.strip_prefix("/dev/").is_some_and(|name| name.starts_with(**kind)))?;
+    let stem = device.trim_end_matches(|c: char| c.is_ascii_digit());
+    let number = Some(&device[stem.len()..]).filter(|number| !number.is_empty());
+    Some(
+        match stem
+            .strip_suffix("-part")
+            .or_else(|| stem.strip_suffix('p').filter(|_| *kind == "mapper/3"))
+        {
+            Some(disk) if number.is_some() => (disk, number),
+            // An identity may end in digits; these names end in letters.
+            _ if ["sd", "vd", "mapper/mpath"].contains(kind) => (stem, number),
+            _ => (device, None),
+        },
+    )
+}
 
 impl<'a> Cib<'a> {
     /// The resource; none where there is nothing like it here, which is said.
@@ -134,7 +158,9 @@ impl<'a> Cib<'a> {
                 return None;
             }
             ("ocf", "Filesystem") if self.is_on_a_volume(line, id, parameters) => return None,
-            ("ocf", "Filesystem") => self.mirrored(line, id, parameters),
+            ("ocf", "Filesystem") => self
+                .mirrored(line, id, parameters)
+                .or_else(|| self.shared_disk(line, id, parameters)),
             ("ocf", "VirtualDomain") => self.guest(line, id, parameters),
             ("ocf", _) => None,
             _ => {
@@ -148,13 +174,47 @@ impl<'a> Cib<'a> {
             let agent = format!("ocf:{provider}:{kind}");
             if kind == "Filesystem" {
                 let what = format!(
-                    "'{id}' mounts by an agent, which does not keep other nodes out: use 'wolfpack \
-                     disk add' and a 'physical-disk'"
+                    "'{id}' mounts by an agent, which may still write when the next owner mounts: use \
+                     'wolfpack disk add' and a 'physical-disk', or set runs_outside=true"
                 );
                 self.report.changed(line, what);
             }
             BTreeMap::from([("type", agent)])
         }))
+    }
+
+    /// The resource for a `Filesystem` on a whole shared disk, whose name is the same on all nodes.
+    fn shared_disk(
+        &mut self,
+        line: usize,
+        id: &str,
+        parameters: &mut Texts,
+    ) -> Option<BTreeMap<&'static str, String>> {
+        let get = |name: &str| parameters.get(name).map(|value| value.trim().to_owned());
+        let (device, kind, point) = (get("device")?, get("fstype")?, get("directory")?);
+        let fits = ["ext4", "xfs"].contains(&&*kind) && valid_name(id);
+        let (disk, partition) = disk_of(&device).filter(|_| fits)?;
+        let mut fields = BTreeMap::from([
+            ("type", physical_disk::NAME.into()),
+            ("disk", id.to_owned()),
+            ("mount_point", point.trim_end_matches('/').to_owned()),
+            ("filesystem", kind),
+        ]);
+        fields.extend(partition.map(|number| ("partition", number.to_owned())));
+        fields.extend(get("options").map(|options| ("mount_options", options)));
+        let what = format!(
+            "'{id}' becomes a '{}', which keeps other nodes out: once Pacemaker has unmounted it, run \
+             'wolfpack disk add {id} --disk {disk}'",
+            physical_disk::NAME
+        );
+        self.report.changed(line, what);
+        let known = ["device", "directory", "fstype", "options"];
+        for name in std::mem::take(parameters).keys().filter(|name| !known.contains(&name.as_str()))
+        {
+            self.report
+                .left_out(line, format!("parameter '{name}' of '{id}': only the agent has it"));
+        }
+        Some(fields)
     }
 
     /// The CIB has only the path of a guest's definition.
