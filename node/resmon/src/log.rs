@@ -10,15 +10,17 @@ use std::collections::BTreeSet;
 use std::io::{self, Write};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
-use std::thread;
 use std::time::Duration;
+use std::{fmt, thread};
 
 use crossbeam_channel::{Receiver, Sender, bounded};
 use nix::sys::signal::{SigSet, SigmaskHow};
-use tracing::{Level, Metadata};
+use tracing::{Event, Level, Metadata, Subscriber};
 use tracing_subscriber::filter::dynamic_filter_fn;
-use tracing_subscriber::fmt::MakeWriter;
+use tracing_subscriber::fmt::format::Writer;
+use tracing_subscriber::fmt::{FmtContext, FormatEvent, FormatFields, MakeWriter, format};
 use tracing_subscriber::layer::SubscriberExt;
+use tracing_subscriber::registry::LookupSpan;
 use wolfpack_os::lock;
 use wolfpack_types::config::Config;
 use wolfpack_types::log::{LEVEL_FILE, LogLevel};
@@ -76,12 +78,45 @@ pub fn start() {
         return;
     }
     let lines = LINES.get_or_init(|| lines).clone();
-    let format = tracing_subscriber::fmt().with_ansi(false).with_target(false);
+    let format = Format { is_journal: std::env::var_os("JOURNAL_STREAM").is_some() };
+    let format = tracing_subscriber::fmt().with_ansi(false).event_format(format);
     let subscriber = format.with_max_level(Level::DEBUG).with_writer(lines).finish();
     let subscriber = subscriber.with(warnings::Warnings);
     let subscriber = subscriber.with(dynamic_filter_fn(|line, _| is_wanted(line)));
     // An error means that there is a subscriber already, which is as good.
     let _ = tracing::subscriber::set_global_default(subscriber);
+}
+
+/// The journal keeps time and priority itself; a file needs them in each line.
+struct Format {
+    is_journal: bool,
+}
+
+impl<S, N> FormatEvent<S, N> for Format
+where
+    S: Subscriber + for<'a> LookupSpan<'a>,
+    N: for<'a> FormatFields<'a> + 'static,
+{
+    fn format_event(
+        &self,
+        context: &FmtContext<'_, S, N>,
+        mut writer: Writer<'_>,
+        event: &Event<'_>,
+    ) -> fmt::Result {
+        if !self.is_journal {
+            return format().with_target(false).format_event(context, writer, event);
+        }
+        // sd-daemon(3)
+        let priority = match *event.metadata().level() {
+            Level::ERROR => 3,
+            Level::WARN => 4,
+            Level::INFO => 6,
+            _ => 7,
+        };
+        write!(writer, "<{priority}>")?;
+        context.field_format().format_fields(writer.by_ref(), event)?;
+        writeln!(writer)
+    }
 }
 
 /// Libraries have much to say that helps nobody here.

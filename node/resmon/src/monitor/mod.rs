@@ -556,8 +556,11 @@ impl Supervisor {
                 hand.hangs_at = None;
             }
             match &outcome {
-                Ok(()) => tracing::info!(resource = name, call, "done"),
-                Err(why) => tracing::warn!(resource = name, call, "failed: {why}"),
+                Ok(()) if purpose == Some(Purpose::End) => {
+                    tracing::info!(resource = name, "stopped")
+                }
+                Ok(()) => tracing::info!(resource = name, "online"),
+                Err(why) => tracing::warn!(resource = name, "failed: {why}"),
             }
             // Nothing of it is here any more; thousands may pass through in an instance.
             if outcome.is_ok() && purpose == Some(Purpose::End) && hand.open.is_empty() {
