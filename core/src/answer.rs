@@ -107,6 +107,7 @@ impl Core {
         let waiting = self.waiting_for(now);
         let heard = m.peers.iter().map(|(&n, p)| (n, p.inc)).collect();
         let reach = m.peers.iter().map(|(&n, p)| (n, p.reach)).collect();
+        let paths = self.networks.two_way_paths(m, self.config.me.node);
         let accepted = m.record.accepted.as_ref();
         let without_witness = self.members_without_witness();
         let new_at_witness = self.newcomers.waiting(now, &self.config.times);
@@ -130,7 +131,7 @@ impl Core {
             protocol: self.database.functional_level(),
             heard: &heard,
             reach: &reach,
-            paths: self.networks.paths(),
+            paths: &paths,
             waits: self.failover.waits(),
             votes: accepted.map_or(&self.config.votes, |v| &v.votes),
             quorum: self.quorum_type(),

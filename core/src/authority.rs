@@ -29,7 +29,8 @@ impl Core {
     /// The guard holds what runs, or ends it and this instance if it cannot. Where the database
     /// shows that it cannot, the instance does not wait for the guard.
     fn lease_has_ended(&mut self) {
-        let silent = self.membership.peers.iter().filter(|(_, p)| p.reach != Reach::Up);
+        let (peers, me) = (self.membership.peers.iter(), self.config.me.node);
+        let silent = peers.filter(|(_, p)| p.reach != Reach::Up || !p.is_linked_to(me));
         let silent: Vec<&str> = silent.map(|(&node, _)| self.name(node)).collect();
         let why = match silent.is_empty() {
             true => "it was not renewed in time although all nodes are reachable: the witness or \

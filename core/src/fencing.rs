@@ -18,7 +18,6 @@ use std::time::Duration;
 
 use wolfpack_types::event::{EventKind, Severity};
 use wolfpack_types::fence::FenceReport;
-use wolfpack_types::heartbeat::Reach;
 use wolfpack_types::objects::{GroupState, Wanted};
 use wolfpack_types::{GroupId, Instant, NodeId, NodeInc, Rule};
 
@@ -95,7 +94,7 @@ impl Fencing {
         // One that this instance has never heard may just be booting.
         let silent = |node: &NodeId| {
             let peer = cx.membership.peers.get(node);
-            peer.is_some_and(|p| p.reach == Reach::Unreachable)
+            peer.is_some_and(|p| !p.is_linked_to(cx.config.me.node))
         };
         let mut lost: BTreeMap<NodeId, BTreeSet<NodeInc>> = BTreeMap::new();
         for who in ripe {

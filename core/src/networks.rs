@@ -2,9 +2,10 @@
 //! waits for each verdict to settle, and sends it to every member. This module also builds what
 //! administrators see of them.
 //!
-//! Membership does not depend on these states: it counts a node as reachable over *any* path. Where
-//! addresses run does: see [`own`] and [`outage`].
+//! Membership counts a node as reachable over *any* path. These states decide where addresses run
+//! ([`own`], [`outage`]), and who wins a split ([`clients`]).
 
+mod clients;
 mod judge;
 mod outage;
 mod own;
@@ -31,6 +32,7 @@ use wolfpack_types::{
 };
 
 use crate::context::{Context, Outbox, context};
+use crate::membership::Membership;
 use crate::resource::ResourceInput;
 use crate::{Core, CoreConfig, Output};
 use judge::{Reports, judge};
@@ -327,9 +329,16 @@ impl Networks {
             .any(|((node, over), up)| *up && *over == network && cx.config.nodes.contains_key(node))
     }
 
-    /// What the detector said of each path.
-    pub(crate) const fn paths(&self) -> &BTreeMap<(NodeId, NetworkId), bool> {
-        &self.paths
+    /// For each path, whether this node hears the peer over it, and the peer this node.
+    pub(crate) fn two_way_paths(
+        &self,
+        membership: &Membership,
+        me: NodeId,
+    ) -> BTreeMap<(NodeId, NetworkId), bool> {
+        let is_heard = |(node, network)| {
+            membership.peers.get(&node).is_none_or(|peer| peer.networks.row(network).contains(me))
+        };
+        self.paths.iter().map(|(&path, &up)| (path, up && is_heard(path))).collect()
     }
 }
 

@@ -41,6 +41,7 @@ mod waits;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
+use wolfpack_types::disks::DISK_IS_SILENT;
 use wolfpack_types::event::{Cause, Event, EventKind, Severity};
 use wolfpack_types::hold::{HoldCommand, HoldEvent};
 use wolfpack_types::instances::definition;
@@ -369,9 +370,16 @@ impl ResourceManager {
             }
             Change::Retry(id) | Change::NextAttempt(id) => self.on_retry(now, here, *id),
             Change::FailRequested(id) => {
-                let why = "an administrator requested it";
+                let mut concerns = self.locals.get(id).into_iter().flat_map(|l| &l.concerns);
+                let is_silent = concerns.any(|concern| concern.what == DISK_IS_SILENT);
+                let why = match is_silent {
+                    true => "its disk does not answer on this node",
+                    false => "an administrator requested it",
+                };
                 match self.locals.get(id).filter(|l| l.phase == Phase::Online) {
                     Some(l) if l.maintenance => self.ignore(now, *id, why),
+                    // A restart here would wait for the same disk.
+                    Some(_) if is_silent => self.give_up(now, here, *id, why.into()),
                     Some(_) => self.fail(now, here, *id, why.into()),
                     None => {}
                 }
@@ -441,8 +449,8 @@ impl ResourceManager {
                     None => {}
                 }
             }
-            MonitorEvent::Crashed { monitor, blame } => {
-                self.on_crash(now, here, *monitor, blame.as_ref());
+            MonitorEvent::Crashed { monitor, blame, how } => {
+                self.on_crash(now, here, *monitor, blame.as_ref(), how);
             }
             MonitorEvent::Load { resource, load } => self.on_load(now, *resource, *load),
             MonitorEvent::Remark { resource, trouble, text } => {

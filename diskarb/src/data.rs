@@ -9,25 +9,27 @@
 //! ```
 //! One thread owns the session, so the defence never waits for more than one request. The thread
 //! never reacquires a lost disk: the new holder is either an owner that the cluster chose, or an
-//! initiator that the administrator must know about. A disk that stops responding, or whose session
-//! ends, also counts as lost. The resource then fails, and its restart acquires the disk again
-//! under the lease that is valid at that time.
+//! initiator that the administrator must know about. While the array says "not now", or a session is
+//! opened again, requests wait.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, bounded, select};
+use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, after, bounded, never, select};
+use wolfpack_os::lock;
 use wolfpack_types::disk::{DiskOp, DiskOutcome};
 use wolfpack_types::disks::DiskId;
 use wolfpack_types::register::Exclusion;
 use wolfpack_types::{Incarnation, NodeInc, Times};
 
-use crate::arbiter::{Arbiter, Claim, Event, Failure, Flow, Holder, Input, Output};
-use crate::device::{Capacity, Device, NEXUS_QUARANTINE, Naming, OpenError, open_known};
+use crate::arbiter::{Arbiter, Claim, Event, Failure, Flow, Holder, Input, Output, PATIENCE};
+use crate::device::{
+    Capacity, Device, KERNEL_DEADLINE, Late, NEXUS_QUARANTINE, Naming, OpenError, open_known,
+};
 use crate::find;
-use crate::sense::words;
+use crate::sense::{not_now, words};
 
 /// Whether the owner may still act; must not block.
 pub type Authority = Arc<dyn Fn() -> bool + Send + Sync>;
@@ -48,6 +50,14 @@ pub struct Host {
 
 /// So often it is looked for paths that came or went, though the kernel has not told of any.
 const PATHS_EVERY: Duration = Duration::from_secs(2);
+/// A session that has not answered for so long is replaced: its controller may be gone without a reset.
+const SESSION_SILENCE: Duration = Duration::from_secs(10);
+/// Before a request is repeated that the array had no time for.
+const PAUSE: Duration = Duration::from_millis(50);
+/// A check waits so long for the disk's thread.
+const CHECK_WAIT: Duration = Duration::from_secs(3);
+/// A command that the array keeps aborting has failed after so many tries.
+const ABORTS_MAX: u32 = 5;
 /// Requests that wait for the disk thread: few, so that whoever asks feels the disk's pace.
 const QUEUE: usize = 16;
 /// Largest transfer of one command.
@@ -71,8 +81,8 @@ pub enum TakeError {
 /// What happens to a held disk.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum DataEvent {
-    /// The reservation is another's, or the path is gone: this node is not the owner any more. Said
-    /// once; nothing is written after it.
+    /// The reservation is another's, or the disk has stayed silent: this node is not the owner any
+    /// more. Said once; nothing is written after it.
     Lost { why: String },
 }
 
@@ -105,10 +115,20 @@ pub struct DataDisk {
 pub struct DiskHandle {
     requests: Sender<Request>,
     held: Arc<AtomicBool>,
+    waiting: Arc<Waiting>,
     /// Disconnected when the disk thread has ended, however it ended. A request that was sent while
     /// it did stays in the channel for ever: without this its sender would wait as long.
     ended: Receiver<()>,
     capacity: Capacity,
+}
+
+/// What the disk's thread shares while it waits for the array.
+#[derive(Debug, Default)]
+struct Waiting {
+    /// When the oldest command without a real answer was sent.
+    since: Mutex<Option<Instant>>,
+    /// Requests fail instead of waiting.
+    is_abandoned: AtomicBool,
 }
 
 impl DataDisk {
@@ -174,7 +194,9 @@ impl DataDisk {
         on_event: impl Fn(DataEvent) + Send + 'static,
     ) -> Result<Self, TakeError> {
         let device = open_known(disk, naming, wanted)?;
-        let (deadline, exclusion) = (claim.times.command_timeout, claim.exclusion);
+        let deadline =
+            if device.resets_at_deadline() { KERNEL_DEADLINE } else { claim.times.command_timeout };
+        let exclusion = claim.exclusion;
         let mut bench = Bench::new(device, claim, host, deadline);
         bench.take().map_err(|why| match why {
             Failure::Defended(by) if exclusion == Exclusion::Reserve => {
@@ -196,7 +218,8 @@ impl DataDisk {
         let held = Arc::new(AtomicBool::new(true));
         let (requests, inbox) = bounded(QUEUE);
         let (alive, ended) = bounded(0);
-        let handle = DiskHandle { requests, held: Arc::clone(&held), ended, capacity };
+        let waiting = Arc::clone(&bench.waiting);
+        let handle = DiskHandle { requests, held: Arc::clone(&held), waiting, ended, capacity };
         let keeper = DiskThread { bench, held, inbox, on_event: Box::new(on_event), _alive: alive };
         let thread = std::thread::Builder::new().name("data-disk".into());
         let thread = thread.spawn(move || keeper.run()).map_err(|e| TakeError::Io {
@@ -211,6 +234,17 @@ impl DataDisk {
     #[must_use]
     pub fn still_held(&self) -> bool {
         self.handle.held.load(Ordering::Acquire)
+    }
+
+    /// For how long the array has only said "not now", or nothing. Never blocks.
+    #[must_use]
+    pub fn silence(&self) -> Duration {
+        lock(&self.handle.waiting.since).map_or(Duration::ZERO, |since| since.elapsed())
+    }
+
+    /// Lets the requests that wait for the array fail, and all later ones that would.
+    pub fn abandon_requests(&self) {
+        self.handle.waiting.is_abandoned.store(true, Ordering::Release);
     }
 
     /// TEST UNIT READY and a read of block 0, through the session.
@@ -242,6 +276,7 @@ impl DataDisk {
 
 impl Drop for DataDisk {
     fn drop(&mut self) {
+        self.abandon_requests();
         // If the disk was lost the thread has ended, which is what is wanted.
         let _ = self.handle.ask(Ask::Release);
         if let Some(thread) = self.thread.take()
@@ -307,12 +342,15 @@ impl DiskHandle {
 
     fn ask(&self, ask: Ask) -> Result<Vec<u8>, IoError> {
         let (reply, answer) = bounded(1);
+        let timeout = if matches!(ask, Ask::Check) { after(CHECK_WAIT) } else { never() };
         let request = Request { ask, reply };
         select! {
+            recv(timeout) -> _ => return Err(IoError::Silent),
             send(self.requests, request) -> sent => sent.map_err(|_| IoError::NotHeld)?,
             recv(self.ended) -> _ => return Err(IoError::NotHeld),
         }
         select! {
+            recv(timeout) -> _ => Err(IoError::Silent),
             recv(answer) -> answer => answer.unwrap_or(Err(IoError::NotHeld)),
             // It may have answered right before it ended.
             recv(self.ended) -> _ => answer.try_recv().unwrap_or(Err(IoError::NotHeld)),
@@ -354,8 +392,9 @@ struct Bench {
     arbiter: Arbiter,
     host: Host,
     deadline: Duration,
-    /// The exclusion outlasts a path: a command that a path has failed is not the disk's loss.
-    outlasts_paths: bool,
+    waiting: Arc<Waiting>,
+    /// When the session last ended a command, or was opened.
+    session_heard: Instant,
     epoch: Instant,
     paths_at: Instant,
     /// [`find::changes`] when it was last looked for paths.
@@ -365,11 +404,11 @@ struct Bench {
 impl Bench {
     fn new(device: Device, claim: Claim, host: Host, deadline: Duration) -> Self {
         let epoch = Instant::now();
-        let outlasts_paths = claim.exclusion == Exclusion::Persistent;
         let arbiter = Arbiter::new(wolfpack_types::Instant::ZERO, claim);
         let paths_at = epoch + PATHS_EVERY;
         let changes = find::changes();
-        Self { device, arbiter, host, deadline, outlasts_paths, epoch, paths_at, changes }
+        let (waiting, session_heard) = (Arc::default(), epoch);
+        Self { device, arbiter, host, deadline, waiting, session_heard, epoch, paths_at, changes }
     }
 
     fn now(&self) -> wolfpack_types::Instant {
@@ -430,18 +469,47 @@ impl Bench {
         word
     }
 
-    /// One command of the exclusion. A session that has ended is opened anew first: with persistent
-    /// reservations a lost path is not a lost disk.
+    /// One command of the exclusion. A session that has ended or hangs is replaced first: a lost path
+    /// is not a lost disk.
     fn execute(&mut self, op: &DiskOp) -> DiskOutcome {
-        if matches!(op, DiskOp::Pr(_) | DiskOp::PrIn(_)) && !self.device.connected() {
+        let hangs = self.device.late(Duration::ZERO) == Late::Pending
+            && self.session_heard.elapsed() > SESSION_SILENCE;
+        if hangs || !self.device.connected() {
+            lock(&self.waiting.since).get_or_insert_with(Instant::now);
+            // RESERVE(6) has ended with its session, and only an owner takes it again.
+            let may_take = *op == DiskOp::Reserve && (self.host.authority)();
+            if matches!(op, DiskOp::Reserve | DiskOp::Release) && !may_take {
+                return DiskOutcome::Transport("there is no session".into());
+            }
             if let Err(e) = self.device.reconnect() {
                 return DiskOutcome::Transport(e.to_string());
             }
+            self.session_heard = Instant::now();
             std::thread::sleep(NEXUS_QUARANTINE);
+            if *op == DiskOp::Reserve && !(self.host.authority)() {
+                return DiskOutcome::Busy;
+            }
             // A new nexus: registered before it is used.
             self.arbiter.handle(self.now(), (self.host.authority)(), Input::PathsChanged);
         }
-        self.device.execute(op, self.deadline)
+        self.send(op)
+    }
+
+    /// Any command. Keeps the times of the array's silence.
+    fn send(&mut self, op: &DiskOp) -> DiskOutcome {
+        lock(&self.waiting.since).get_or_insert_with(Instant::now);
+        let outcome = self.device.execute(op, self.deadline);
+        if outcome != DiskOutcome::Timeout {
+            self.session_heard = Instant::now();
+        }
+        if !self.must_wait(&outcome) {
+            *lock(&self.waiting.since) = None;
+        }
+        outcome
+    }
+
+    fn must_wait(&self, outcome: &DiskOutcome) -> bool {
+        not_now(outcome) || matches!(outcome, DiskOutcome::Transport(_)) && !self.device.connected()
     }
 
     /// Takes the disk: ends when it is held or cannot be.
@@ -461,7 +529,6 @@ impl Bench {
 
     /// The defence, if it is due (`now`: in any case). Says why the disk is lost.
     fn defend(&mut self, now: bool) -> Result<(), String> {
-        let _ = self.device.late(Duration::ZERO);
         let mut input = if now { Input::Look } else { Input::Deadline };
         // A path that multipathd gives to the applications before it is registered fails their writes.
         let changes = find::changes();
@@ -479,8 +546,11 @@ impl Bench {
         }
     }
 
+    /// A registration that stays is preempted by the next owner, so no new session is waited for.
     fn release(&mut self) {
-        self.drive(Input::Release);
+        if self.device.connected() && self.device.late(Duration::ZERO) != Late::Pending {
+            self.drive(Input::Release);
+        }
     }
 }
 
@@ -544,6 +614,7 @@ impl DiskThread {
         match ask {
             Ask::Read { offset, length } => self.read(offset, u64::from(length)),
             Ask::Write { offset, data, authority } => self.write(offset, data, &authority),
+            Ask::Check if !self.bench.arbiter.confirmed() => Err(Trouble::Failed(IoError::Silent)),
             Ask::Check => {
                 self.command("TEST UNIT READY", &DiskOp::Test, None)?;
                 self.command("READ", &DiskOp::Read { lba: 0, blocks: 1 }, None)
@@ -617,22 +688,22 @@ impl DiskThread {
         Ok(Vec::new())
     }
 
-    /// One command. A unit attention or an abort means that it was not carried out and that the
-    /// reservation is unknown: it is checked, and only a holder repeats the command, once.
+    /// One command. It is repeated after "not now", a lost session, a unit attention or an abort, but
+    /// only once the defence has confirmed the reservation. That also ends a command that timed out.
     fn command(
         &mut self,
         what: &'static str,
         op: &DiskOp,
         authority: Option<&Authority>,
     ) -> Result<Vec<u8>, Trouble> {
-        for first in [true, false] {
-            // The defence may have asked what is not answered yet, and nothing is sent before it is. That
-            // is waited for as this command would be: one slow answer must not cost the disk.
-            let _ = self.bench.device.late(self.bench.deadline);
+        let (begun, mut aborts) = (Instant::now(), 0);
+        let failed = |why| Err(Trouble::Failed(IoError::Failed { what, why }));
+        loop {
             if authority.is_some_and(|may| !may()) {
                 return Err(Trouble::Failed(IoError::NoAuthority));
             }
-            match self.bench.device.execute(op, self.bench.deadline) {
+            let is_confirmed = self.bench.arbiter.confirmed();
+            match if is_confirmed { self.bench.send(op) } else { DiskOutcome::Busy } {
                 DiskOutcome::Good(data) => return Ok(data),
                 DiskOutcome::Conflict => {
                     return Err(Trouble::Lost("another initiator has reserved it".into()));
@@ -642,33 +713,19 @@ impl DiskThread {
                 refused @ DiskOutcome::Sense { key: 7, .. } => {
                     return Err(Trouble::Lost(words(&refused)));
                 }
-                DiskOutcome::UnitAttention { .. } | DiskOutcome::Aborted if first => {
-                    self.bench.defend(true).map_err(Trouble::Lost)?;
+                DiskOutcome::UnitAttention { .. } | DiskOutcome::Aborted if aborts < ABORTS_MAX => {
+                    aborts += 1;
                 }
-                // The defence finds out whether the disk is lost too.
-                DiskOutcome::Timeout if *op == DiskOp::Test => {
+                other if !self.bench.must_wait(&other) => return failed(words(&other)),
+                _ if begun.elapsed() > PATIENCE
+                    || self.bench.waiting.is_abandoned.load(Ordering::Acquire) =>
+                {
                     return Err(Trouble::Failed(IoError::Silent));
                 }
-                other @ (DiskOutcome::Timeout | DiskOutcome::Transport(_))
-                    if self.bench.outlasts_paths =>
-                {
-                    let why = words(&other);
-                    return Err(Trouble::Failed(IoError::Failed { what, why }));
-                }
-                DiskOutcome::Timeout => {
-                    return Err(Trouble::Lost(format!("{what}: the disk does not answer")));
-                }
-                DiskOutcome::Transport(why) if !self.bench.device.connected() => {
-                    return Err(Trouble::Lost(format!("{what}: {why}")));
-                }
-                other => {
-                    let why = words(&other);
-                    return Err(Trouble::Failed(IoError::Failed { what, why }));
-                }
+                _ => std::thread::sleep(PAUSE),
             }
+            self.bench.defend(true).map_err(Trouble::Lost)?;
         }
-        let why = "aborted repeatedly".to_owned();
-        Err(Trouble::Failed(IoError::Failed { what, why }))
     }
 }
 

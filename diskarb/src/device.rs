@@ -6,8 +6,10 @@
 
 use std::fmt;
 use std::path::Path;
+use std::sync::OnceLock;
 use std::time::Duration;
 
+use wolfpack_types::config::Iscsi;
 use wolfpack_types::disk::{DiskOp, DiskOutcome};
 use wolfpack_types::disks::DiskId;
 use wolfpack_types::{ClusterId, NodeId};
@@ -34,6 +36,9 @@ pub const SHARE_QUARANTINE: Duration = Duration::from_secs(1);
 
 /// Longest time to reach a target, log in and ask for the unit's size.
 pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// The deadline of a command to a data disk of the kernel: that of the applications' own commands.
+pub(crate) const KERNEL_DEADLINE: Duration = Duration::from_secs(30);
 
 /// Size of a unit.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -78,6 +83,15 @@ pub enum Purpose {
     Proof,
     /// Whether the disk is there, by a node that does not use it.
     Look,
+    /// Whether the disk answers here while it is silent on its owner.
+    Trial,
+}
+
+pub(crate) static LOGIN: OnceLock<Iscsi> = OnceLock::new();
+
+/// Sets how this process logs in to iSCSI targets. A process belongs to one node, so the first call counts.
+pub fn log_in_as(login: &Iscsi) {
+    LOGIN.get_or_init(|| login.clone());
 }
 
 /// How a node calls itself towards a target.
@@ -89,9 +103,13 @@ pub struct Naming {
 }
 
 impl Naming {
-    /// The iSCSI initiator name: `iqn.2026-11.org.wolfpack:<8 hex digits of the cluster>:<node>`.
+    /// The iSCSI initiator name: the configured one, or else
+    /// `iqn.2026-11.org.wolfpack:<8 hex digits of the cluster>:<node>`.
     #[must_use]
     pub fn initiator(&self) -> String {
+        if let Some(name) = LOGIN.get().and_then(|login| login.initiator.clone()) {
+            return name;
+        }
         let cluster = self.cluster.to_string();
         let cluster = cluster.get(..8).unwrap_or_default();
         format!("iqn.2026-11.org.wolfpack:{cluster}:{}", self.node)
@@ -109,7 +127,7 @@ pub enum OpenError {
     Unreachable { portal: String, why: String },
     #[error(
         "iSCSI target {target} at {portal} refused the login ({why}): check that it exists and \
-         that '{initiator}' may use it"
+         that '{initiator}' may use it; CHAP is set in the section [iscsi] of wolfpack.toml"
     )]
     Login { portal: String, target: String, initiator: String, why: String },
     #[error("{disk} has no such logical unit ({why}): check the LUN at the end of the name")]
@@ -198,6 +216,12 @@ pub trait ScsiDevice: fmt::Debug {
         false
     }
 
+    /// Whether a command that exceeds its deadline starts the kernel's error handler, which aborts and
+    /// resets the commands of applications too.
+    fn resets_at_deadline(&self) -> bool {
+        false
+    }
+
     /// Whether it is certain that nothing was ever written to it: all blocks are zeros.
     fn is_blank(&self) -> bool {
         false
@@ -258,6 +282,20 @@ pub fn open_known(
     let device = open(disk, naming)?;
     same_disk(disk, device.identity().id.as_ref(), wanted)?;
     Ok(device)
+}
+
+/// Whether this node could use the disk now. A reservation conflict is an answer, too.
+#[must_use]
+pub fn answers(disk: &str, naming: &Naming) -> bool {
+    match open(disk, naming) {
+        Ok(mut device) => {
+            let deadline =
+                if device.resets_at_deadline() { KERNEL_DEADLINE } else { CONNECT_TIMEOUT };
+            let outcome = device.execute(&DiskOp::Read { lba: 0, blocks: 1 }, deadline);
+            matches!(outcome, DiskOutcome::Good(_) | DiskOutcome::Conflict)
+        }
+        Err(e) => matches!(e, OpenError::Reserved { .. }),
+    }
 }
 
 /// That the disk at a place is the one that is known, if one is.

@@ -22,7 +22,6 @@ mod cdb;
 pub mod data;
 pub mod device;
 mod durable;
-pub mod exclusion;
 pub mod export;
 pub mod files;
 pub mod find;

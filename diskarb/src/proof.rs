@@ -12,7 +12,7 @@
 use std::fs::OpenOptions;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use wolfpack_types::disk::{DiskOp, DiskOutcome, PrIn, PrOut, Rewrite};
 use wolfpack_types::disks::{DiskId, DiskSpec, PrKey};
@@ -20,14 +20,17 @@ use wolfpack_types::proof::{OpenedDisk, ProofAnswer, ProofOp, ProofOutcome, Proo
 use wolfpack_types::register::Exclusion;
 use wolfpack_types::{Incarnation, NodeInc};
 
-use crate::device::{Device, Naming, open};
+use crate::device::{Device, Naming, Purpose, open, open_known};
 use crate::find::{Reach, Sysfs};
 use crate::layout::Layout;
 use crate::pr::parse_keys;
-use crate::sense::words;
+use crate::sense::{not_now, words};
 
 /// Deadline of one command: an administrator waits.
 const DEADLINE: Duration = Duration::from_secs(20);
+/// For so long a command is repeated that the array has no time for, with this pause.
+const PATIENCE: Duration = Duration::from_secs(35);
+const PAUSE: Duration = Duration::from_millis(100);
 /// Unit attentions that may come before the answer.
 const TRIES: u32 = 8;
 
@@ -116,6 +119,84 @@ pub fn prove_known(
     let _ = second.ask(ProofStep::Close);
     let _ = first.ask(ProofStep::Close);
     end
+}
+
+/// Proves `reserve` for a future witness at an `iscsi://` address, by two sessions of this node.
+///
+/// # Errors
+/// The disk does not exclude, its reservation outlasts a LUN reset, or that could not be shown.
+pub fn prove_witness(url: &str, naming: Naming) -> Result<(), ProofError> {
+    let spec = DiskSpec::Iscsi(url.to_owned());
+    let side = |name, purpose, number| {
+        let mut bench = Bench::new(name, Naming { purpose, ..naming }, number).for_witness();
+        opened(&spec, None, &mut bench).map(|_| bench)
+    };
+    let mut first = side("the first session", Purpose::Admin, 1)?;
+    let mut second = side("the second session", Purpose::Proof, 2)?;
+    // Each needs the block that it writes back.
+    for bench in [&mut first, &mut second] {
+        if bench.act(ProofOp::Read) == ProofAnswer::Done(ProofOutcome::Conflict) {
+            return Err(ProofError::Reserved);
+        }
+    }
+    reserve(&mut first, &mut second).map(drop)
+}
+
+/// Has a standby do its part of a take-over of the witness disk, which it has open. The holder must not
+/// defend the disk meanwhile.
+///
+/// # Errors
+/// What the standby could not do.
+pub fn take_witness(exclusion: Exclusion, standby: &mut dyn Side) -> Result<(), String> {
+    let mut steps = vec![(ProofOp::Read, "READ"), (ProofOp::WriteBack, "WRITE")];
+    if exclusion == Exclusion::Reserve {
+        let take =
+            [(ProofOp::LunReset, "LUN RESET"), (ProofOp::Reserve, "RESERVE after LUN RESET")];
+        steps = [&take[..], &steps].concat();
+    }
+    let result =
+        steps.into_iter().try_for_each(|(op, what)| match standby.ask(ProofStep::Run(op)) {
+            ProofAnswer::Done(ProofOutcome::Good) => Ok(()),
+            ProofAnswer::Done(ProofOutcome::Conflict) => Err(format!("{what} meets a reservation")),
+            ProofAnswer::Done(ProofOutcome::Other(why)) | ProofAnswer::Failed(why) => {
+                Err(format!("{what}: {why}"))
+            }
+            _ => Err(format!("{what} is not supported")),
+        });
+    if exclusion == Exclusion::Reserve {
+        // Also after a failure. If this fails, the holder gets the disk back by a challenge.
+        standby.ask(ProofStep::Run(ProofOp::Release));
+    }
+    result
+}
+
+/// Does as much of a take-over of a data disk with persistent reservations as leaves its owner alone:
+/// registers, sends a write of no block, and unregisters. Returns the array's refusal. A disk that
+/// cannot be reached, or that this node holds, gives no such evidence.
+#[must_use]
+pub fn refusal_to_register(disk: &str, id: &DiskId, naming: &Naming) -> Option<String> {
+    let mut device = open_known(disk, naming, Some(id)).ok()?;
+    // Every owner preempts this key at once, if it is left behind.
+    let key = PrKey::new(naming.cluster, NodeInc::new(naming.node, Incarnation(0))).0;
+    // The last registration says whether all outlast a power loss, so it asks for that if it can.
+    let mut register =
+        |old, new| match run(&mut device, &DiskOp::Pr(PrOut::Register { old, new, aptpl: true })) {
+            DiskOutcome::Sense { key: 5, .. } => {
+                run(&mut device, &DiskOp::Pr(PrOut::Register { old, new, aptpl: false }))
+            }
+            other => other,
+        };
+    match register(0, key) {
+        DiskOutcome::Good(_) => drop(register(key, 0)),
+        refused @ DiskOutcome::Sense { key: 5 | 7, .. } => {
+            return Some(format!("REGISTER: {}", words(&refused)));
+        }
+        _ => return None,
+    }
+    // An array checks its write protection before the reservation, or at least without one.
+    let write = DiskOp::Rewrite { how: Rewrite::Unmap, lba: 0, block: Vec::new() };
+    let outcome = run(&mut device, &write);
+    matches!(outcome, DiskOutcome::Sense { key: 7, .. }).then(|| words(&outcome))
 }
 
 /// Opens the disk at one place alone and says who it is: nothing is proven. If it is `known`, it must be
@@ -385,6 +466,8 @@ pub struct Bench {
     name: String,
     naming: Naming,
     key: PrKey,
+    /// The disk is a witness, or is to become one. It may be reserved.
+    accepts_witness: bool,
     open: Option<Opened>,
 }
 
@@ -408,8 +491,16 @@ impl Bench {
             name: name.to_owned(),
             naming,
             key: PrKey::new(naming.cluster, instance),
+            accepts_witness: false,
             open: None,
         }
+    }
+
+    /// The same for a witness. It reads its block at [`ProofOp::Read`], when no reservation is in the way.
+    #[must_use]
+    pub const fn for_witness(mut self) -> Self {
+        self.accepts_witness = true;
+        self
     }
 
     fn open(&mut self, spec: &DiskSpec, id: Option<&DiskId>) -> ProofAnswer {
@@ -434,23 +525,10 @@ impl Bench {
 
     fn try_open(&self, spec: &DiskSpec) -> Result<(Opened, OpenedDisk), String> {
         let mut device = open(&spec.to_string(), &self.naming).map_err(|e| e.to_string())?;
-        if let Some(id) = &device.identity().id {
-            unused(spec, id)?;
-        }
+        // No node writes the first block of a witness, so a late write of it does no harm.
+        let (lba, block) =
+            if self.accepts_witness { (0, Vec::new()) } else { last_block(spec, &mut device)? };
         let capacity = device.capacity();
-        let lba = capacity.blocks.checked_sub(1).ok_or("it has no blocks")?;
-        let block = match run(&mut device, &DiskOp::Read { lba, blocks: 1 }) {
-            DiskOutcome::Good(block) => block,
-            DiskOutcome::Conflict => {
-                return Err("it is reserved by another initiator and may be in use".into());
-            }
-            other => return Err(format!("READ: {}", words(&other))),
-        };
-        if let DiskOutcome::Good(first) = run(&mut device, &DiskOp::Read { lba: 0, blocks: 1 })
-            && let Ok(layout) = Layout::parse(&first)
-        {
-            return Err(format!("it is the witness of cluster {}", layout.cluster));
-        }
         let identity = device.identity();
         let disk = OpenedDisk {
             id: identity.id.clone(),
@@ -483,6 +561,9 @@ impl Bench {
             ProofOp::ReadKeys => DiskOp::PrIn(PrIn::Keys),
         };
         let outcome = run(&mut opened.device, &disk_op);
+        if let (ProofOp::Read, DiskOutcome::Good(block)) = (op, &outcome) {
+            opened.block.clone_from(block);
+        }
         let good = matches!(outcome, DiskOutcome::Good(_));
         match op {
             ProofOp::Register if good => opened.registered = true,
@@ -553,16 +634,39 @@ impl Side for Bench {
     }
 }
 
-/// A command; unit attentions, which say that something was before, are asked away.
-fn run(device: &mut Device, op: &DiskOp) -> DiskOutcome {
-    let mut outcome = device.execute(op, DEADLINE);
-    for _ in 1..TRIES {
-        if !matches!(outcome, DiskOutcome::UnitAttention { .. }) {
-            break;
-        }
-        outcome = device.execute(op, DEADLINE);
+/// The last block of a disk that is not in use, with its number.
+fn last_block(spec: &DiskSpec, device: &mut Device) -> Result<(u64, Vec<u8>), String> {
+    if let Some(id) = &device.identity().id {
+        unused(spec, id)?;
     }
-    outcome
+    let read = |device: &mut Device, lba| match run(device, &DiskOp::Read { lba, blocks: 1 }) {
+        DiskOutcome::Good(block) => Ok(block),
+        DiskOutcome::Conflict => {
+            Err("it is reserved by another initiator and may be in use".into())
+        }
+        other => Err(format!("READ: {}", words(&other))),
+    };
+    // This also brings the size, if the array was not ready before.
+    if let Ok(layout) = Layout::parse(&read(device, 0)?) {
+        return Err(format!("it is the witness of cluster {}", layout.cluster));
+    }
+    let lba = device.capacity().blocks.checked_sub(1).ok_or("it has no blocks")?;
+    Ok((lba, read(device, lba)?))
+}
+
+/// A command. It is repeated after unit attentions, which report earlier events, and after "not now".
+fn run(device: &mut Device, op: &DiskOp) -> DiskOutcome {
+    let (until, mut attentions) = (Instant::now() + PATIENCE, 0);
+    loop {
+        match device.execute(op, DEADLINE) {
+            DiskOutcome::UnitAttention { .. } if attentions < TRIES => attentions += 1,
+            outcome if not_now(&outcome) && Instant::now() < until => {
+                std::thread::sleep(PAUSE);
+                device.late(PAUSE);
+            }
+            outcome => return outcome,
+        }
+    }
 }
 
 /// That nothing of this node uses the disk: the kernel opens a device exclusively only if it is

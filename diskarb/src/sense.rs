@@ -46,6 +46,12 @@ pub(crate) const fn no_access(outcome: &DiskOutcome) -> bool {
     matches!(outcome, DiskOutcome::Sense { key: 2, asc: 4, ascq: 0x0a..=0x0c })
 }
 
+/// Whether the array means "not now": it is busy, not ready or silent, as while its controllers change
+/// over. The command is repeated after a pause, and says nothing about the reservation.
+pub(crate) const fn not_now(outcome: &DiskOutcome) -> bool {
+    matches!(outcome, DiskOutcome::Busy | DiskOutcome::Timeout | DiskOutcome::Sense { key: 2, .. })
+}
+
 /// An outcome in words, for people.
 pub(crate) fn words(outcome: &DiskOutcome) -> String {
     match outcome {

@@ -18,11 +18,11 @@
 //! it has returned. The file server may still be processing a call after the calling process has
 //! exited; [`SHARE_QUARANTINE`] covers that.
 
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant as OsInstant};
 
-use crossbeam_channel::{Receiver, Sender, never, select, unbounded};
+use crossbeam_channel::{Receiver, Select, Sender, never, select, unbounded};
 use wolfpack_os::boottime;
 use wolfpack_types::ClusterId;
 use wolfpack_types::disk::{DiskOp, DiskOutcome};
@@ -86,12 +86,32 @@ enum Order {
     Open(Option<Box<WitnessPlace>>),
     /// The cluster key was changed.
     Keys(Vec<WitnessKey>),
+    /// The renewals that grant nothing wait until this channel is closed, or this time has come.
+    Rest(Receiver<()>, OsInstant),
+}
+
+/// Lets another thread suspend the defence of the witness, for a standby's trial of a take-over.
+#[derive(Clone, Debug)]
+pub struct Defence(Weak<Sender<Order>>);
+
+impl Defence {
+    /// Suspends it until the result is dropped, or for `longest`. Only renewals that grant no lease
+    /// wait, and any other command ends the wait.
+    #[must_use]
+    pub fn rest(&self, longest: Duration) -> Sender<()> {
+        let (guard, over) = crossbeam_channel::bounded(0);
+        if let Some(orders) = self.0.upgrade() {
+            // The thread may have ended.
+            let _ = orders.send(Order::Rest(over, OsInstant::now() + longest));
+        }
+        guard
+    }
 }
 
 /// The running thread. Dropping it stops it.
 #[derive(Debug)]
 pub struct RegisterThread {
-    commands: Option<Sender<Order>>,
+    commands: Option<Arc<Sender<Order>>>,
     thread: Option<JoinHandle<()>>,
 }
 
@@ -138,7 +158,7 @@ impl RegisterThread {
                 }
             }
         })?;
-        Ok(Self { commands: Some(commands), thread: Some(thread) })
+        Ok(Self { commands: Some(Arc::new(commands)), thread: Some(thread) })
     }
 
     /// Hands over a command of the core; its answer comes as a notice.
@@ -155,6 +175,11 @@ impl RegisterThread {
     /// The keys of the register that is open are these from now on.
     pub fn set_keys(&self, keys: Vec<WitnessKey>) {
         self.tell(Order::Keys(keys));
+    }
+
+    #[must_use]
+    pub fn defence(&self) -> Defence {
+        Defence(self.commands.as_ref().map_or_else(Weak::new, Arc::downgrade))
     }
 
     fn tell(&self, told: Order) {
@@ -193,7 +218,7 @@ fn closed(notify: &Notify, inbox: &Receiver<Order>) -> Option<Option<Box<Witness
                 }
             }
             Ok(Order::Open(place)) => return Some(place),
-            Ok(Order::Keys(_)) => {}
+            Ok(Order::Keys(_) | Order::Rest(..)) => {}
             Err(_) => return None,
         }
     }
@@ -264,6 +289,8 @@ struct Driver {
     tested: OsInstant,
     /// What was said last of the witness machine's disk.
     full: bool,
+    /// See [`Order::Rest`].
+    rest: Option<(Receiver<()>, OsInstant)>,
 }
 
 impl Driver {
@@ -287,6 +314,18 @@ impl Driver {
             unready: false,
             tested: OsInstant::now(),
             full: false,
+            rest: None,
+        }
+    }
+
+    fn rest_before(&mut self, command: &RegisterCommand) {
+        let is_idle = matches!(command, RegisterCommand::Renew { view, .. } if !view.witness_in);
+        if let Some((over, until)) = self.rest.take().filter(|_| is_idle) {
+            let mut first = Select::new();
+            first.recv(&over);
+            first.recv(&self.inbox);
+            // Whatever has ended the wait, the renewal follows.
+            let _ = first.ready_deadline(until);
         }
     }
 
@@ -312,7 +351,9 @@ impl Driver {
             };
             select! {
                 recv(self.inbox) -> command => match command {
+                    Ok(Order::Rest(over, until)) => self.rest = Some((over, until)),
                     Ok(Order::Command(command)) => {
+                        self.rest_before(&command);
                         self.register.handle(boottime(), Input::Command(command));
                     }
                     Ok(Order::Keys(keys)) => self.register.handle(boottime(), Input::Keys(keys)),

@@ -12,7 +12,7 @@ use wolfpack_diskarb::format::{Claim, NewSeal, Overwrite, PrepareError, Prepared
 use wolfpack_diskarb::register::RegisterConfig;
 use wolfpack_diskarb::thread::{RegisterNotice, RegisterThread, WitnessPlace};
 use wolfpack_types::register::{
-    Exclusion, RegisterCommand, RegisterEvent, RegisterFailure, sealed,
+    Exclusion, Pace, RegisterCommand, RegisterEvent, RegisterFailure, sealed,
 };
 use wolfpack_types::store::Snapshot;
 use wolfpack_types::times::Profile;
@@ -116,7 +116,7 @@ impl Voter {
                 Ballot::new(Force::default(), u64::from(me.node.get()) * 10_000 + id, me.node);
             self.thread.command(RegisterCommand::Promise {
                 id,
-                short: false,
+                pace: Pace::Usual,
                 yields_above: None,
                 ballot,
                 members: members.clone(),
@@ -177,7 +177,7 @@ fn two_nodes_vote_at_a_witness_on_another_machine_which_restarts() {
     let both = members(&[la, lb]);
     let promised = a.ask(|id| RegisterCommand::Promise {
         id,
-        short: false,
+        pace: Pace::Usual,
         yields_above: None,
         ballot: ballot(5, la),
         members: both.clone(),
@@ -207,7 +207,7 @@ fn two_nodes_vote_at_a_witness_on_another_machine_which_restarts() {
     // The newest view is there, and 2 is heard by 1.
     match b.ask(|id| RegisterCommand::Promise {
         id,
-        short: false,
+        pace: Pace::Usual,
         yields_above: None,
         ballot: ballot(6, lb),
         members: alone.clone(),

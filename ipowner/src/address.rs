@@ -128,9 +128,6 @@ fn unusable_6(ip: Ipv6Addr, prefix: u8) -> Option<&'static str> {
     if ip.is_multicast() {
         return Some("a multicast address");
     }
-    if ip.is_unicast_link_local() {
-        return Some("a link-local address, which is specific to one interface");
-    }
     if ip.to_ipv4_mapped().is_some() {
         return Some("an IPv4-mapped IPv6 address: write it as IPv4");
     }
@@ -181,7 +178,6 @@ mod tests {
             ("10.0.0.5/0", "out of range"),
             ("10.0.0.5/33", "out of range"),
             ("10.0.0.5/4096", "out of range"),
-            ("fe80::1/64", "link-local"),
             ("2001:db8::5/129", "out of range"),
             ("2001:db8::/64", "anycast"),
             ("::ffff:10.0.0.5/96", "write it as IPv4"),

@@ -8,6 +8,7 @@ use std::net::{IpAddr, Ipv6Addr};
 use std::time::{Duration, UNIX_EPOCH};
 
 use crate::filter::{Filter, NFT, run_nft};
+use crate::nft::{Family, Key, SetPlace, Step};
 use crate::probe::{ProbeOutcome, probe};
 use crate::route::{Assigned, Route};
 use crate::{Address, IpError, TABLE, connections};
@@ -64,7 +65,7 @@ pub(crate) const fn is_draining(address: &Assigned) -> bool {
 pub fn pass_back(address: &Address, former: IpAddr, span: Duration) -> Result<(), IpError> {
     let (former, address) = (next_hop(address, former)?, address.ip());
     let (ip, kind) = if address.is_ipv4() { ("ip", "ipv4_addr") } else { ("ip6", "ipv6_addr") };
-    let (table, ms) = (table(address), span.as_millis());
+    let (table, ms) = (format!("{ip} {}", table(address)), span.as_millis());
     // A saved firewall brings a timeout back, but not a date.
     let end = (UNIX_EPOCH.elapsed().unwrap_or_default() + span).as_secs() + 1;
     let flow = format!("{ip} saddr . tcp sport . tcp dport");
@@ -113,10 +114,20 @@ fn next_hop(address: &Address, former: IpAddr) -> Result<String, IpError> {
 /// # Errors
 /// `nft` refuses.
 pub fn keep_all(address: IpAddr) -> Result<(), IpError> {
-    run_nft(&NFT, &format!("add table {0}\ndelete table {0}\n", table(address)))
+    let family = if address.is_ipv4() { "ip" } else { "ip6" };
+    run_nft(&NFT, &format!("add table {family} {0}\ndelete table {family} {0}\n", table(address)))
+}
+
+/// Ends [`pass_back`] before its time, without a program. Older connections are reset from now on.
+///
+/// # Errors
+/// There is no such drain, or no permission.
+pub fn stop_passing_back(address: IpAddr) -> Result<(), IpError> {
+    let family = if address.is_ipv4() { Family::Ip } else { Family::Ip6 };
+    let place = SetPlace { family, table: &table(address), set: "draining" };
+    Filter::open(TABLE)?.commit("ending a drain", &[Step::Delete(place, Key::address(address))])
 }
 
 fn table(address: IpAddr) -> String {
-    let family = if address.is_ipv4() { "ip" } else { "ip6" };
-    format!("{family} wolfpack_drain_{}", address.to_string().replace([':', '.'], "_"))
+    format!("wolfpack_drain_{}", address.to_string().replace([':', '.'], "_"))
 }

@@ -13,6 +13,7 @@
 //! | `inet` | `deferred`, `deferred6` | addresses in a planned move | a SYN of another machine |
 //! | `inet` | `draining`, `draining6` | see [`crate::drain`] | none: TCP without SYN needs no lease |
 //!
+//! A draining address must still find its clients, so its ARP requests leave without a sender's address.
 //! IPv6 neighbour discovery also passes through the `inet` table.
 //!
 //! Packets *to* an address are checked twice: on local delivery, and before address translation
@@ -273,7 +274,7 @@ impl Filter {
         }
     }
 
-    fn commit(&mut self, what: &'static str, steps: &[Step<'_>]) -> Result<(), IpError> {
+    pub(crate) fn commit(&mut self, what: &'static str, steps: &[Step<'_>]) -> Result<(), IpError> {
         let acks = u32::try_from(steps.len()).expect("a handful of steps");
         let answer =
             self.channel.ask(Ends::Acks(acks), |seq| nft::transaction(seq, steps), |_| ())?;
@@ -394,6 +395,8 @@ add rule inet {table} input ip daddr @owned ip daddr != @leased drop
 add rule inet {table} output ip saddr @owned ip saddr != @leased drop
 add rule inet {table} input ip6 daddr @owned6 ip6 daddr != @leased6 drop
 add rule inet {table} output ip6 saddr @owned6 ip6 saddr != @leased6 drop
+add rule arp {table} output arp operation request arp saddr ip @owned arp saddr ip != @leased \
+arp saddr ip set 0.0.0.0 accept
 add rule arp {table} output arp saddr ip @owned arp saddr ip != @leased drop
 add rule arp {table} output arp operation reply arp saddr ip @owned \
 arp saddr ip . oifname != @homes drop

@@ -48,7 +48,7 @@ pub use error::IpError;
 pub use filter::{DEFERRED_MAX, LEASE_BATCH, LEASE_MAX, LEASE_MIN, Renewal};
 pub use flows::reset_clients_of;
 pub use knock::{Answer, knock, source_for};
-pub use links::Links;
+pub use links::{Links, Surroundings};
 pub use owner::{Claim, IpOwner};
 pub use probe::ProbeOutcome;
 pub use ruleset::Ruleset;

@@ -1,7 +1,8 @@
-//! Interfaces, read-only: their carrier and their subnets, and a wait for the next change of any
+//! Interfaces: their carrier and their surroundings, and a wait for the next change of any
 //! link. The service watches the cluster's networks with it, whether or not they have an address of
-//! the cluster. It needs no privilege.
+//! the cluster. Only an announcement needs a privilege.
 
+use std::net::{IpAddr, Ipv4Addr};
 use std::os::fd::AsFd;
 use std::time::Duration;
 
@@ -9,9 +10,19 @@ use netlink_sys::{Socket, SocketAddr};
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use wolfpack_types::interfaces::Subnet;
 
-use crate::IpError;
-use crate::route::{Link, Route};
+use crate::route::{Build, Link, Route, Way, send_error};
+use crate::sys::PacketSocket;
 use crate::watch::{RTMGRP_LINK, TAKE_MAX};
+use crate::{IpError, neighbour};
+
+/// What an interface leads to.
+#[derive(Clone, Debug, Default)]
+pub struct Surroundings {
+    /// Its addresses, and its routes that need no gateway.
+    pub subnets: Vec<Subnet>,
+    /// Of its default routes.
+    pub gateways: Vec<IpAddr>,
+}
 
 /// The interfaces of the network namespace in which it was opened.
 #[derive(Debug)]
@@ -36,41 +47,75 @@ impl Links {
         Ok(Self { route: Route::open()?, news })
     }
 
-    /// Whether the interface exists, is switched on, and has a carrier.
+    /// Whether the interface exists, is switched on, and has a carrier. A guest's port keeps up the
+    /// carrier of a bridge, so there that of an uplink counts.
     ///
     /// # Errors
     /// The kernel's refusal.
     pub fn has_carrier(&mut self, interface: &str) -> Result<bool, IpError> {
-        Ok(self.find(interface)?.is_some_and(|link| link.up))
+        let Some(mut link) = self.find(interface)? else { return Ok(false) };
+        while let (true, Build::On(lower)) = (link.up, link.build) {
+            link = self.route.link_at(lower)?;
+        }
+        if !link.up || link.build != Build::Bridge {
+            return Ok(link.up);
+        }
+        let ports = self.route.ports(link.index)?;
+        let uplinks = |is_uplink: fn(Build) -> bool| {
+            ports.iter().filter(|port| is_uplink(port.build)).map(|port| port.up).max()
+        };
+        // The uplink of a node that is itself a container is a virtual cable.
+        let cards = uplinks(|build| matches!(build, Build::Card | Build::On(_)));
+        Ok(cards.or_else(|| uplinks(|build| build == Build::Outwards)).unwrap_or(true))
     }
 
-    /// For each interface its addresses, and its routes that need no gateway.
+    /// The surroundings of each interface.
     ///
     /// # Errors
     /// The kernel's refusal.
-    pub fn subnets(&mut self, interfaces: &[&str]) -> Result<Vec<Vec<Subnet>>, IpError> {
+    pub fn surroundings(&mut self, interfaces: &[&str]) -> Result<Vec<Surroundings>, IpError> {
         let addresses = self.route.addresses()?.into_iter();
-        let mut all: Vec<_> =
-            addresses.map(|a| (a.interface, Subnet { ip: a.ip, prefix: a.prefix })).collect();
-        all.extend(self.route.direct_routes()?);
-        all.sort_unstable();
+        let own =
+            addresses.map(|a| (a.interface, Way::Direct(Subnet { ip: a.ip, prefix: a.prefix })));
+        let all = Vec::from_iter(own.chain(self.route.ways()?));
         let of = |interface: &&str| {
             let index = self.find(interface)?.map(|link| link.index);
-            Ok(all.iter().filter(|(on, _)| Some(*on) == index).map(|(_, subnet)| *subnet).collect())
+            let mut found = Surroundings::default();
+            for (_, way) in all.iter().filter(|(on, _)| Some(*on) == index) {
+                match *way {
+                    Way::Direct(subnet) => found.subnets.push(subnet),
+                    Way::Gateway(gateway) => found.gateways.push(gateway),
+                }
+            }
+            found.subnets.sort_unstable();
+            Ok(found)
         };
         interfaces.iter().map(of).collect()
     }
 
-    /// Waits until a link changes, at most for `patience`. The caller then asks for what it wants
-    /// to know, so lost messages and early returns do no harm.
-    pub fn wait(&mut self, patience: Duration) {
+    /// Announces one of the node's own addresses on its interface. Linux answers ARP for it on every
+    /// card of the same switch, so peers may know it by a card that has just failed.
+    ///
+    /// # Errors
+    /// The kernel's refusal.
+    pub fn announce_own(&mut self, interface: &str, ip: Ipv4Addr) -> Result<(), IpError> {
+        let Some(Link { index, mac: Some(mac), .. }) = self.find(interface)? else { return Ok(()) };
+        PacketSocket::sender()
+            .and_then(|speaker| neighbour::announce(&speaker, index, mac, ip.into()))
+            .map_err(|e| send_error(interface, "announcing the node's address", e))
+    }
+
+    /// Waits until a link changes, at most for `patience`, and returns whether one has. The caller then
+    /// asks for what it wants to know, so lost messages and early returns do no harm.
+    pub fn wait(&mut self, patience: Duration) -> bool {
         let timeout = PollTimeout::try_from(patience).unwrap_or(PollTimeout::MAX);
-        let _ = poll(&mut [PollFd::new(self.news.as_fd(), PollFlags::POLLIN)], timeout);
+        let ready = poll(&mut [PollFd::new(self.news.as_fd(), PollFlags::POLLIN)], timeout);
         for _ in 0..TAKE_MAX {
             if self.news.recv_from_full().is_err() {
                 break;
             }
         }
+        ready != Ok(0)
     }
 
     fn find(&mut self, interface: &str) -> Result<Option<Link>, IpError> {

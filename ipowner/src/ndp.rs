@@ -13,6 +13,7 @@ const SOLICITATION: u8 = 135;
 const ADVERTISEMENT: u8 = 136;
 /// Of an advertisement: it replaces what a neighbour knows.
 const OVERRIDE: u8 = 0x20;
+const ROUTER: u8 = 0x80;
 const SOURCE_OPTION: u8 = 1;
 const TARGET_OPTION: u8 = 2;
 
@@ -38,9 +39,11 @@ pub(crate) fn probe(ip: Ipv6Addr) -> Packet {
     packet(Ipv6Addr::UNSPECIFIED, group, SOLICITATION, 0, ip, None)
 }
 
-/// Says to all that the address is at `mac`.
+/// Says to all that the address is at `mac`. A link-local address that moves is a gateway's, and hosts
+/// drop a default router that does not call itself one (RFC 4861 section 7.2.5).
 pub(crate) fn announcement(mac: Mac, ip: Ipv6Addr) -> Packet {
-    packet(ip, ALL_NODES, ADVERTISEMENT, OVERRIDE, ip, Some((TARGET_OPTION, mac)))
+    let flags = if ip.is_unicast_link_local() { OVERRIDE | ROUTER } else { OVERRIDE };
+    packet(ip, ALL_NODES, ADVERTISEMENT, flags, ip, Some((TARGET_OPTION, mac)))
 }
 
 fn packet(

@@ -38,7 +38,9 @@ const DATA_VALUE: u16 = 1;
 #[repr(u8)]
 pub(crate) enum Family {
     Inet = 1,
+    Ip = 2,
     Arp = 3,
+    Ip6 = 10,
 }
 
 /// Where an element lives.

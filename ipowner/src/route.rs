@@ -12,7 +12,9 @@ use netlink_packet_core::{
 use netlink_packet_route::address::{
     AddressAttribute, AddressHeaderFlags, AddressMessage, CacheInfo,
 };
-use netlink_packet_route::link::{LinkAttribute, LinkFlags, LinkLayerType, LinkMessage};
+use netlink_packet_route::link::{
+    InfoKind, LinkAttribute, LinkFlags, LinkInfo, LinkLayerType, LinkMessage,
+};
 use netlink_packet_route::neighbour::{
     NeighbourAddress, NeighbourAttribute, NeighbourMessage, NeighbourState,
 };
@@ -35,6 +37,29 @@ pub(crate) struct Link {
     pub(crate) mac: Option<Mac>,
     /// Switched on, and with a carrier.
     pub(crate) up: bool,
+    pub(crate) build: Build,
+}
+
+/// What an interface is made of, as far as its carrier depends on it.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Build {
+    /// A card, or something whose carrier follows its cards, such as a bond.
+    Card,
+    Bridge,
+    /// A VLAN or macvlan on the interface with this index.
+    On(u32),
+    /// A virtual cable into another network namespace.
+    Outwards,
+    /// The port of a guest, or another device that leads nowhere.
+    Local,
+}
+
+/// Where a route leads that the kernel has not derived from an address.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Way {
+    Direct(Subnet),
+    /// The gateway of a default route.
+    Gateway(IpAddr),
 }
 
 /// An address on an interface.
@@ -69,6 +94,16 @@ impl Route {
     pub(crate) fn link(&mut self, name: &str) -> Result<Link, IpError> {
         let mut wanted = LinkMessage::default();
         wanted.attributes.push(LinkAttribute::IfName(name.into()));
+        self.one_link(&wanted, name)
+    }
+
+    pub(crate) fn link_at(&mut self, index: u32) -> Result<Link, IpError> {
+        let mut wanted = LinkMessage::default();
+        wanted.header.index = index;
+        self.one_link(&wanted, &index.to_string())
+    }
+
+    fn one_link(&mut self, wanted: &LinkMessage, name: &str) -> Result<Link, IpError> {
         let mut found = None;
         let missing = || IpError::NoSuchInterface { interface: name.into() };
         self.0
@@ -98,7 +133,17 @@ impl Route {
 
     /// All interfaces.
     pub(crate) fn links(&mut self) -> Result<Vec<Link>, IpError> {
-        let get = LinkMessage::default();
+        self.links_like(&LinkMessage::default())
+    }
+
+    /// The ports of a bridge.
+    pub(crate) fn ports(&mut self, bridge: u32) -> Result<Vec<Link>, IpError> {
+        let mut get = LinkMessage::default();
+        get.attributes.push(LinkAttribute::Controller(bridge));
+        self.links_like(&get)
+    }
+
+    fn links_like(&mut self, get: &LinkMessage) -> Result<Vec<Link>, IpError> {
         self.0
             .dump(
                 |seq| bytes(seq, NLM_F_DUMP, RouteNetlinkMessage::GetLink(get.clone())),
@@ -126,13 +171,13 @@ impl Route {
             .map_err(|e| IpError::kernel("asking for the addresses", e))
     }
 
-    /// All routes without a gateway, with their interfaces; not those that follow from an address.
-    pub(crate) fn direct_routes(&mut self) -> Result<Vec<(u32, Subnet)>, IpError> {
+    /// The default routes and those without a gateway, with their interfaces.
+    pub(crate) fn ways(&mut self) -> Result<Vec<(u32, Way)>, IpError> {
         let get = RouteMessage::default();
         self.0
             .dump(
                 |seq| bytes(seq, NLM_F_DUMP, RouteNetlinkMessage::GetRoute(get.clone())),
-                |frame, found| found.extend(direct_route(frame)),
+                |frame, found| found.extend(way(frame)),
             )?
             .map_err(|e| IpError::kernel("asking for the routes", e))
     }
@@ -212,7 +257,7 @@ pub(crate) fn news(frame: &Frame<'_>) -> Option<News> {
     }
 }
 
-fn direct_route(frame: &Frame<'_>) -> Option<(u32, Subnet)> {
+fn way(frame: &Frame<'_>) -> Option<(u32, Way)> {
     let message = NetlinkMessage::<RouteNetlinkMessage>::deserialize(frame.whole).ok()?;
     let NetlinkPayload::InnerMessage(RouteNetlinkMessage::NewRoute(route)) = message.payload else {
         return None;
@@ -220,9 +265,11 @@ fn direct_route(frame: &Frame<'_>) -> Option<(u32, Subnet)> {
     if route.header.kind != RouteType::Unicast || route.header.protocol == RouteProtocol::Kernel {
         return None;
     }
-    let (mut interface, mut ip) = (None, None);
+    let (mut interface, mut ip, mut gateway) = (None, None, None);
     for attribute in route.attributes {
         match attribute {
+            RouteAttribute::Gateway(RouteAddress::Inet(by)) => gateway = Some(by.into()),
+            RouteAttribute::Gateway(RouteAddress::Inet6(by)) => gateway = Some(by.into()),
             RouteAttribute::Gateway(_) | RouteAttribute::Via(_) => return None,
             RouteAttribute::Oif(index) => interface = Some(index),
             RouteAttribute::Destination(RouteAddress::Inet(to)) => ip = Some(to.into()),
@@ -230,7 +277,12 @@ fn direct_route(frame: &Frame<'_>) -> Option<(u32, Subnet)> {
             _ => {}
         }
     }
-    Some((interface?, Subnet { ip: ip?, prefix: route.header.destination_prefix_length }))
+    let way = match (gateway, route.header.destination_prefix_length) {
+        (Some(gateway), 0) => Way::Gateway(gateway),
+        (Some(_), _) => return None,
+        (None, prefix) => Way::Direct(Subnet { ip: ip?, prefix }),
+    };
+    Some((interface?, way))
 }
 
 fn read_link(message: LinkMessage) -> Link {
@@ -240,16 +292,33 @@ fn read_link(message: LinkMessage) -> Link {
         name: String::new(),
         mac: None,
         up: message.header.flags.contains(LinkFlags::Up | LinkFlags::LowerUp),
+        build: Build::Card,
     };
+    let (mut kind, mut lower, mut leaves) = (None, None, false);
     for attribute in message.attributes {
         match attribute {
             LinkAttribute::IfName(name) => link.name = name,
             LinkAttribute::Address(bytes) if ethernet => {
                 link.mac = <[u8; 6]>::try_from(bytes).ok().map(Mac);
             }
+            LinkAttribute::Link(index) => lower = Some(index),
+            LinkAttribute::LinkNetNsId(_) => leaves = true,
+            LinkAttribute::LinkInfo(all) => {
+                kind = all.into_iter().find_map(|info| match info {
+                    LinkInfo::Kind(kind) => Some(kind),
+                    _ => None,
+                });
+            }
             _ => {}
         }
     }
+    link.build = match (kind, lower) {
+        (Some(InfoKind::Bridge), _) => Build::Bridge,
+        (Some(InfoKind::Veth), _) if leaves => Build::Outwards,
+        (Some(InfoKind::Veth | InfoKind::Tun | InfoKind::Dummy), _) => Build::Local,
+        (Some(InfoKind::Vlan | InfoKind::MacVlan), Some(lower)) if !leaves => Build::On(lower),
+        _ => Build::Card,
+    };
     link
 }
 

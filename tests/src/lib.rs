@@ -10,6 +10,7 @@ pub mod binaries;
 pub mod browser;
 pub mod clock;
 pub mod commits;
+pub mod controller;
 pub mod far;
 pub mod guest;
 pub mod guide;

@@ -4,6 +4,7 @@
 //! A dead machine's session stays, as it does with an array that sends no keep-alive: exactly the
 //! case that challenge and defence are for.
 
+use std::net::{Ipv4Addr, TcpListener};
 use std::path::{Path, PathBuf};
 use std::process::Child;
 use std::time::Duration;
@@ -11,6 +12,7 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 
 use crate::clock::wait_for;
+use crate::controller::Controller;
 use crate::netns::{Netns, output};
 use crate::network::{Switch, Wire};
 use crate::{process, sys};
@@ -54,6 +56,7 @@ impl Lun {
 #[derive(Debug)]
 pub struct San {
     tgtd: Child,
+    ns: Netns,
     socket: PathBuf,
     images: PathBuf,
 }
@@ -77,7 +80,7 @@ impl San {
         sys::serve_first(&mut command);
         process::log_to(&mut command, &dir.join("tgtd.log"))?;
         let tgtd = command.spawn().context("starting tgtd")?;
-        let san = Self { tgtd, socket, images: images.into() };
+        let san = Self { tgtd, ns, socket, images: images.into() };
         wait_for("tgtd", Duration::from_secs(20), || {
             let shown = san.tgtadm(&["--mode", "portal", "--op", "show"]);
             shown.map_err(|e| e.to_string()).and_then(|portals| {
@@ -92,6 +95,23 @@ impl San {
             san.export(lun)?;
         }
         Ok(san)
+    }
+
+    /// Puts a controller between the nodes and the array. Call this before any node logs in.
+    ///
+    /// # Errors
+    /// What tgtd says.
+    pub fn add_controller(&self) -> Result<Controller> {
+        let (front, back) = (Wire::Storage.address(HOST), Ipv4Addr::LOCALHOST);
+        for (op, ip) in [("delete", front), ("new", back)] {
+            let portal = format!("portal={ip}:{PORT}");
+            self.tgtadm(&["--mode", "portal", "--op", op, "--param", &portal])?;
+        }
+        let bound = self.ns.thread("portal", move || TcpListener::bind((front, PORT)))?.join();
+        let listener = bound.ok().context("binding the portal")???;
+        let (controller, work) = Controller::new(listener, (back, PORT).into());
+        self.ns.thread("controller", work)?;
+        Ok(controller)
     }
 
     /// The backing file of a disk.

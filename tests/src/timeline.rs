@@ -166,6 +166,8 @@ const fn is_milestone(kind: &EventKind) -> bool {
             | E::DiskLost { .. }
             | E::WitnessChallenge { .. }
             | E::WitnessWon { .. }
+            | E::WitnessLost { .. }
+            | E::WitnessYielded
             | E::ViewInstalled { .. }
             | E::QuorumLost
             | E::LeaseEnded

@@ -13,9 +13,9 @@ use serde::{Deserialize, Serialize};
 
 pub use self::refusal::{ErrorKind, ErrorReply, Reason, refused};
 pub use self::status::{
-    BudgetStatus, ClusterStatus, Exposure, GroupStatus, JobsStatus, JoiningNode, LocalDisk,
-    Misplaced, NodeStatus, ObjectName, PathStatus, Protection, QuorumExplanation, QuorumStatus,
-    ResourceStatus, ServiceState, StuckNode, ViewStatus,
+    AddressDrain, BudgetStatus, ClusterStatus, Exposure, FailedTrial, GroupStatus, JobsStatus,
+    JoiningNode, LocalDisk, Misplaced, NodeStatus, ObjectName, PathStatus, Protection,
+    QuorumExplanation, QuorumStatus, ResourceStatus, ServiceState, StuckNode, ViewStatus,
 };
 use crate::NodeId;
 use crate::access::TlsKeys;

@@ -65,7 +65,7 @@ pub enum ConcernKind {
     Space,
     /// No fault: an address of another site, which is not configured here.
     Idle,
-    /// It reaches none of its servers or routers, and another node may do better.
+    /// It reaches none of its servers or routers, or not its disk, and another node may do better.
     CutOff,
 }
 

@@ -10,9 +10,11 @@ use std::time::Duration;
 
 use serde::Deserialize;
 
+mod iscsi;
 mod joined;
 mod lenient;
 
+pub use iscsi::{Iscsi, initiator_of};
 pub use joined::joined_path;
 
 use crate::disk::Exclusion;
@@ -24,6 +26,9 @@ use crate::security::{Cipher, PublicKey, SecurityLevel};
 use crate::times::{BrokenInequality, Profile, Times};
 pub use crate::valid_name;
 use crate::{NetworkId, NodeId, VoteTable};
+
+/// Stands under `reach` for the default gateway of the network's interface.
+pub const GATEWAY: &str = "gateway";
 
 /// The UDP port of the cluster, as registered for the cluster network driver.
 pub const CLUSTER_PORT: u16 = 3343;
@@ -59,6 +64,7 @@ pub struct Config {
     pub recorder_bytes: u64,
     pub security: Security,
     pub log: LogConfig,
+    pub iscsi: Iscsi,
     /// The watchdog timer that resets this machine if its guard does not come to its end.
     pub watchdog: Option<Watchdog>,
     /// What the file itself says of its nodes, and when others joined.
@@ -97,6 +103,8 @@ pub struct Network {
     pub priority: u8,
     /// Hosts of which one must answer for the network to count as working on this node.
     pub reach: Vec<IpAddr>,
+    /// The interface's default gateway is one of them, from its first answer on.
+    pub reaches_gateway: bool,
 }
 
 /// By what the network driver waits for the kernel.
@@ -190,6 +198,8 @@ struct File {
     security: Security,
     #[serde(default)]
     log: LogConfig,
+    #[serde(default)]
+    iscsi: Iscsi,
     watchdog: Option<FileWatchdog>,
 }
 
@@ -357,6 +367,7 @@ impl Config {
         }
         Ok(Self {
             me,
+            iscsi: file.iscsi.of_node(&file.node)?,
             name: file.node,
             key_file: file.cluster_key,
             state_dir: file.state_dir,
@@ -430,6 +441,7 @@ fn networks(file: &[FileNetwork]) -> Result<Vec<Network>, ConfigError> {
             role: n.role,
             // As written, first is best; room between for later ones.
             priority: n.priority.unwrap_or_else(|| number.saturating_mul(10)),
+            reaches_gateway: n.reach.iter().any(|host| host == GATEWAY),
             reach: hosts(&n.reach).map_err(|reason| bad(format!("network[{i}].reach"), reason))?,
         });
     }
@@ -449,12 +461,12 @@ fn hosts(file: &[String]) -> Result<Vec<IpAddr>, String> {
     let host = |text: &String| {
         node_address(text).ok().filter(|ip| !ip.is_loopback()).ok_or_else(|| {
             format!(
-                "'{}' is not the IP address of another host, such as the gateway",
+                "'{}' is not the IP address of another host, or the word '{GATEWAY}'",
                 text.escape_debug()
             )
         })
     };
-    file.iter().map(host).collect()
+    file.iter().filter(|text| *text != GATEWAY).map(host).collect()
 }
 
 /// The address of a node as it is written.

@@ -11,6 +11,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::api::ResourceStatus;
 use crate::disk::Exclusion;
+use crate::membership::{PASSWORD_ELSEWHERE, has_password, shown_place};
 use crate::tree::{TreeOp, TreeValue};
 use crate::{ClusterId, Incarnation, NodeId, NodeInc};
 
@@ -18,6 +19,12 @@ use crate::{ClusterId, Incarnation, NodeId, NodeInc};
 pub const DISK_TEXT_MAX: usize = 512;
 /// The key of the tree below which disks are kept.
 pub const DISKS_KEY: &str = "Disks";
+/// The value under a node's [`readiness_key`] that says why it failed its trial of the witness disk.
+pub const WITNESS_TRIAL_VALUE: &str = "WitnessTrial";
+/// The same for data disks. Each entry has the disk's name, a blank, and the reason.
+pub const DISK_TRIALS_VALUE: &str = "DiskTrials";
+/// The concern of a resource whose array says "not now", or nothing.
+pub const DISK_IS_SILENT: &str = "its disk does not answer, and its applications wait";
 /// The value that names disks which a node does not have, under its [`readiness_key`].
 pub const MISSING_VALUE: &str = "MissingDisks";
 
@@ -61,7 +68,10 @@ impl DiskSpec {
     /// # Errors
     /// What is wrong with it, and what is expected.
     pub fn parse(text: &str) -> Result<Self, BadDisk> {
-        let bad = |why| BadDisk { text: text.chars().take(100).collect(), why };
+        let bad = |why| BadDisk { text: shown_place(text).chars().take(100).collect(), why };
+        if has_password(text) {
+            return Err(bad(PASSWORD_ELSEWHERE));
+        }
         if text.len() > DISK_TEXT_MAX {
             return Err(bad("the name is too long"));
         }

@@ -169,6 +169,9 @@ pub enum EventKind {
         monitor: u32,
         resource: Option<String>,
         entry_point: Option<String>,
+        /// Its signal or exit status, as a clause. None in the log of an earlier release.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        how: Option<String>,
     },
     MonitorRestarted {
         monitor: u32,
@@ -332,11 +335,13 @@ pub enum EventKind {
         /// The nodes whose copies are good now.
         good: Vec<NodeId>,
     },
+    /// This node cannot serve, and leaves the witness to a node that can.
+    WitnessYielded,
 }
 
 impl EventKind {
     /// The names of all kinds, as [`Self::name`] gives them.
-    pub const NAMES: [&str; 60] = [
+    pub const NAMES: [&str; 61] = [
         "service-started",
         "service-stopping",
         "path-changed",
@@ -397,6 +402,7 @@ impl EventKind {
         "resource-isolated",
         "group-preempted",
         "mirror-changed",
+        "witness-yielded",
     ];
 
     /// The serialised name, as filters take it.
@@ -463,6 +469,7 @@ impl EventKind {
             Self::WatchdogFailed { .. } => "watchdog-failed",
             Self::GroupPreempted { .. } => "group-preempted",
             Self::MirrorChanged { .. } => "mirror-changed",
+            Self::WitnessYielded => "witness-yielded",
         }
     }
 

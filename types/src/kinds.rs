@@ -123,6 +123,13 @@ pub fn announced_address(kind: &str, properties: &Given) -> Option<ip_address::A
     (kind == ip_address::NAME && !is_routed).then(|| ip_address::read(properties).ok())?
 }
 
+/// The disk that a resource holds, and for how long that may be silent while another node gets answers.
+#[must_use]
+pub fn held_disk<'a>(kind: &str, properties: &'a Given) -> Option<(&'a str, Duration)> {
+    let disk = properties.get("disk").filter(|_| kind == physical_disk::NAME)?;
+    Some((disk, physical_disk::read(properties).ok()?.read_timeout))
+}
+
 /// The time in [`DRAIN`]; 0 is none.
 fn drain(given: &Given, default_ms: u64) -> Option<Duration> {
     let ms = given.get(DRAIN).and_then(|text| text.trim().parse().ok()).unwrap_or(default_ms);

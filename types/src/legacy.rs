@@ -88,6 +88,7 @@ pub fn concerns(words: &str) -> Vec<Concern> {
         () if rest.starts_with("its check ") => ConcernKind::Check,
         () if rest.contains("replaced or deleted") => ConcernKind::Program,
         () if rest.starts_with("the file system at ") => ConcernKind::Space,
+        () if rest == crate::disks::DISK_IS_SILENT => ConcernKind::CutOff,
         () => ConcernKind::Other,
     };
     let text = |part: &str| (!part.is_empty()).then(|| part.to_owned());

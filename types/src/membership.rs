@@ -186,9 +186,21 @@ pub fn is_newer_witness(place: &str) -> bool {
     is_remote_witness(place) || place.starts_with(PROGRAM_WITNESS)
 }
 
+/// The refusal of a place that [has a password](has_password).
+pub const PASSWORD_ELSEWHERE: &str = "an iscsi:// address takes no user or password: set them in the section [iscsi] of wolfpack.toml";
+
+/// Whether a place is written as for libiscsi's tools: `iscsi://user%password@host/...`.
+#[must_use]
+pub fn has_password(place: &str) -> bool {
+    place.starts_with("iscsi://") && place.contains('@')
+}
+
 /// The place of a witness as everybody may see it: without the secret, if it has one.
 #[must_use]
 pub fn shown_place(place: &str) -> &str {
+    if has_password(place) {
+        return place.rsplit('@').next().unwrap_or_default();
+    }
     match place.rsplit_once('-') {
         // Longer than any port: also most of a secret is too much.
         Some((shown, secret)) if is_remote_witness(place) && secret.len() > 5 => shown,

@@ -157,6 +157,8 @@ pub enum MonitorEvent {
     Crashed {
         monitor: u32,
         blame: Option<Blame>,
+        /// Its signal or exit status, as a clause.
+        how: String,
     },
     /// The monitor runs again and has no resource. Made by the service.
     Restarted {

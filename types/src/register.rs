@@ -2,13 +2,16 @@
 //! between the core and the register state machine.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
 pub use crate::disk::{ChallengeStage, Exclusion};
 use crate::store::Snapshot;
 use crate::update::LogEntry;
-use crate::{Ballot, ClusterId, Guid, Incarnation, Instant, Members, NodeId, NodeInc, Seq, View};
+use crate::{
+    Ballot, ClusterId, Guid, Incarnation, Instant, Members, NodeId, NodeInc, Seq, Times, View,
+};
 
 /// In the identity of a sealed register the lower half is the upper one with these bits changed.
 const SEALED: u64 = 0x7365_616c_6564_2077;
@@ -49,15 +52,49 @@ pub struct Slot {
     pub renew: u64,
 }
 
+/// How often the holder of the witness defends it, and so how long a challenger waits (P4).
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub enum Pace {
+    /// The holder has a short lease, so its threads are known to run on time.
+    Short,
+    Usual,
+    /// Of nodes that are cut off from their clients: any other challenger beats this defence.
+    Slow,
+}
+
+impl Pace {
+    /// The time between two defences.
+    #[must_use]
+    pub fn period(self, exclusion: Exclusion, times: &Times) -> Duration {
+        match (exclusion, self) {
+            // Each RESERVE also renews the lease, which must outlast one that fails.
+            (Exclusion::Reserve, Self::Slow) => times.register_lease / 3,
+            (Exclusion::Reserve, _) => times.reserve_renew,
+            (_, Self::Slow) => times.register_renew * 10,
+            _ => times.register_renew,
+        }
+    }
+
+    /// The time without a defence after which a challenger has won.
+    #[must_use]
+    pub fn wait(self, exclusion: Exclusion, times: &Times) -> Duration {
+        let usual = match exclusion {
+            Exclusion::Reserve => times.shortened_if(self == Self::Short).challenge_wait(),
+            _ => times.register_renew * 4,
+        };
+        if self == Self::Slow { usual + self.period(exclusion, times) } else { usual }
+    }
+}
+
 /// Core to register machine. One at a time; a new `Promise` supersedes what is under way.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum RegisterCommand {
     /// Win the exclusion (challenge, if somebody else holds it), carry the own slots over if this
     /// instance has not yet written, then write `mbal = ballot` and read all.
-    /// `short`: the presumed holder of a reservation has a short lease, and defends sooner.
-    /// `yields_above`: without reservations, read first, and write nothing while other nodes defend
+    /// `pace`: the slowest defence that is waited for.
+    /// `yields_above`: read first, and write nothing while other nodes defend
     /// a view above this ballot.
-    Promise { id: u64, short: bool, yields_above: Option<Ballot>, ballot: Ballot, members: Members },
+    Promise { id: u64, pace: Pace, yields_above: Option<Ballot>, ballot: Ballot, members: Members },
     /// Checkpoint into the own region, then write `bal`, `view` and read all. `entries` continue
     /// `snapshot`.
     Accept { id: u64, view: View, snapshot: Snapshot, entries: Vec<LogEntry> },

@@ -228,15 +228,25 @@ pub enum Rule {
     ExcludedNoJoiner,
     /// At a witness without reservations, the leader's first ballot after a loss is above its rivals' (P4).
     LeaderOutbids,
-    /// A node promises nothing at such a witness while a view without that node is defended there (P4).
+    /// A node promises nothing at the witness while a view without that node is defended there (P4).
     SlotDefence,
     /// A leader whose renewal meets a higher ballot begins a regroup (P4).
     Reclaims,
+    /// A member that does not hear this node is lost, however well it is heard (P3).
+    DeafIsLost,
+    /// A leader that is cut off from its clients lets its rivals go first at the witness (P4).
+    CutOffGoesLast,
+    /// A holder of the witness that is cut off from its clients defends it slowly (P4).
+    SlowDefence,
+    /// A challenger that is cut off from its clients waits for a slow defence (P4).
+    SlowChallenge,
+    /// A holder whose defence brings it no lease releases the witness disk (P4).
+    DefendsForLease,
 }
 
 impl Rule {
     /// All of them, for the simulator's table of mutants.
-    pub const EVERY: [Self; 110] = [
+    pub const EVERY: [Self; 115] = [
         Self::Mask,
         Self::MaskBeforePromise,
         Self::Drift,
@@ -347,6 +357,11 @@ impl Rule {
         Self::LeaderOutbids,
         Self::SlotDefence,
         Self::Reclaims,
+        Self::DeafIsLost,
+        Self::CutOffGoesLast,
+        Self::SlowDefence,
+        Self::SlowChallenge,
+        Self::DefendsForLease,
     ];
 }
 

@@ -343,6 +343,8 @@ pub(crate) enum Resource {
         #[arg(long)]
         node: Option<String>,
     },
+    /// List the crashes of resource monitors on all nodes, with signal, resource and entry point
+    Crashes,
     /// Send a control code to a plug-in's resource that is online on this node, and print its answer
     Control {
         name: String,

@@ -93,6 +93,7 @@ mod tests {
                 role,
                 priority: 0,
                 reach: Vec::new(),
+                reaches_gateway: false,
             });
         assert_eq!(of_network(&all, "public"), None);
         assert!(of_network(&all, "private").unwrap().contains("is internal"));

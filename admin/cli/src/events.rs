@@ -7,8 +7,9 @@ use wolfpack_types::event::{EventFilter, EventId, EventKind, EventQuery, Severit
 
 use crate::exit::{Exit, Failure};
 use crate::output::Output;
-use crate::render;
 use crate::session::Session;
+use crate::table::Table;
+use crate::{clock, render};
 
 /// Which events to show.
 #[derive(ClapArgs, Clone, Debug)]
@@ -103,6 +104,29 @@ pub(crate) fn events(
         output.reply(&Reply::Event(Box::new(event)), || line)?;
     }
     Ok(())
+}
+
+/// Lists what the crash records of resource monitors have said, as far as the event log reaches.
+pub(crate) fn crashes(session: &Session, output: &mut Output) -> Result<(), Failure> {
+    let filter = EventFilter { kinds: vec!["monitor-crashed".into()], ..EventFilter::default() };
+    let query = EventQuery { all_nodes: true, filter, ..EventQuery::default() };
+    let mut crashes = session.service().events(query)?.collect::<Result<Vec<_>, _>>()?;
+    crashes.sort_by_key(|crash| crash.wall_us);
+    let mut table = Table::new(&["TIME", "NODE", "MONITOR", "RESOURCE", "ENTRY POINT", "END"]);
+    for crash in &crashes {
+        if let EventKind::MonitorCrashed { monitor, resource, entry_point, how } = &crash.event.kind
+        {
+            let [resource, entry_point, how] =
+                [resource, entry_point, how].map(|text| text.as_deref().unwrap_or("-"));
+            let time = clock::at(crash.wall_us, clock::now_us());
+            table.row(&[&time, &crash.node, &monitor.to_string(), resource, entry_point, how]);
+        }
+    }
+    let text = match crashes.is_empty() {
+        true => "the event log has no crash of a resource monitor".to_owned(),
+        false => table.render(0),
+    };
+    output.local(&serde_json::json!({ "reply": "crashes", "crashes": crashes }), text.trim_end())
 }
 
 /// An event as it is named on the command line: `2:1000017`, `b:1000017`, or `1000017` of the node

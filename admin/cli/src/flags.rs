@@ -38,6 +38,9 @@ pub(crate) fn properties(set: &[(String, String)]) -> Result<BTreeMap<String, St
 
 /// The place of a witness. An argument would show the secret of a line to all users of the machine.
 pub(crate) fn witness(place: &str) -> Result<String, String> {
+    if wolfpack_types::membership::has_password(place) {
+        return Err(wolfpack_types::membership::PASSWORD_ELSEWHERE.into());
+    }
     if place != "-" {
         return Ok(place.to_owned());
     }

@@ -143,6 +143,13 @@ pub(crate) fn networks(all: &[Interface]) -> Vec<Interface> {
     chosen
 }
 
+/// Whether a default route leaves by this interface.
+pub(crate) fn has_gateway(interface: &str) -> bool {
+    let found =
+        wolfpack_ipowner::Links::open().and_then(|mut links| links.surroundings(&[interface]));
+    found.is_ok_and(|all| all.iter().any(|one| !one.gateways.is_empty()))
+}
+
 /// The machine's name without its domain.
 pub(crate) fn host_name() -> String {
     let name = fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();

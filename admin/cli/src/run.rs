@@ -318,6 +318,7 @@ fn resource(session: &Session, output: &mut Output, command: &Resource) -> Resul
             output,
             &Request::ResourceOutput { resource: name.clone(), node: node.clone() },
         ),
+        Resource::Crashes => events::crashes(session, output),
         Resource::Control { name, code, input } => {
             let (resource, input) = (name.clone(), input.clone());
             show(

@@ -13,7 +13,7 @@ use clap::Args as ClapArgs;
 use serde_json::json;
 use toml::{Table, Value};
 use wolfpack_types::api::{ClusterStatus, Request};
-use wolfpack_types::config::{Config, valid_name};
+use wolfpack_types::config::{Config, GATEWAY, initiator_of, valid_name};
 use wolfpack_types::membership::{can_be_reserved, shown_place};
 
 pub(crate) use files::{Places, as_root, make_directory, own_key, write_secret};
@@ -48,6 +48,9 @@ pub(crate) struct SetupOptions {
     /// 'wolfpack-witness invite' on another machine; '-' reads it from standard input
     #[arg(long, value_name = "PLACE", value_parser = crate::flags::witness)]
     witness: Option<String>,
+    /// How a witness disk keeps other initiators out; default: reserve. 'none' suits disks that ignore a LUN reset
+    #[arg(long, value_name = "EXCLUSION", value_parser = ["reserve", "none"])]
+    exclusion: Option<String>,
     /// More settings for all nodes ([times], [security], profile = ...): a TOML file
     #[arg(long, value_name = "FILE")]
     settings: Option<PathBuf>,
@@ -61,6 +64,7 @@ impl SetupOptions {
         self.node.is_some()
             || !self.networks.is_empty()
             || self.witness.is_some()
+            || self.exclusion.is_some()
             || self.settings.is_some()
     }
 }
@@ -97,7 +101,7 @@ pub(crate) fn create(
     units::available()?;
     places.must_be_new()?;
     output.keep_transcript(SETUP_LOG.as_ref(), "cluster create");
-    let plan = plan(options, output)?;
+    let plan = plan(name, options, output)?;
     output.progress(&format!("Cluster '{name}', its first node:\n{}", plan.in_words()));
     if !options.yes && !confirmed("Create it?") {
         return Err(Failure::new(Exit::Usage, "nothing was done", ""));
@@ -218,10 +222,11 @@ struct Plan {
     node: String,
     networks: Vec<(String, Interface)>,
     witness: Option<String>,
+    exclusion: Option<String>,
     settings: Table,
 }
 
-fn plan(options: &SetupOptions, output: &mut Output) -> Result<Plan, Failure> {
+fn plan(cluster: &str, options: &SetupOptions, output: &mut Output) -> Result<Plan, Failure> {
     let node = options.node.clone().unwrap_or_else(machine::host_name);
     if !valid_name(&node) || node == "localhost" {
         let what = format!("'{}' is not a valid node name", node.escape_debug());
@@ -234,13 +239,18 @@ fn plan(options: &SetupOptions, output: &mut Output) -> Result<Plan, Failure> {
         machine::interfaces(|_| true)
     }?;
     let mut networks = choose(&all, &options.networks)?;
-    let settings = match &options.settings {
+    let mut settings = match &options.settings {
         None => Table::new(),
         Some(path) => settings::read(path, output)?,
     };
     settings::name(&mut networks, &settings)?;
     let witness = options.witness.clone().or_else(|| propose_witness(options.yes, output));
-    Ok(Plan { node, networks, witness, settings })
+    if witness.as_ref().is_some_and(|place| place.starts_with("iscsi://"))
+        && let Value::Table(iscsi) = settings.entry("iscsi").or_insert(Table::new().into())
+    {
+        iscsi.entry("initiator").or_insert(initiator_of(cluster).into());
+    }
+    Ok(Plan { node, networks, witness, exclusion: options.exclusion.clone(), settings })
 }
 
 /// The networks by their names: those asked for, or one for each interface.
@@ -339,6 +349,9 @@ impl Plan {
             let mut network = settings::of(&self.settings, name, &interface.name);
             network.insert("name".into(), text(name));
             network.insert("interface".into(), text(&interface.name));
+            if machine::has_gateway(&interface.name) {
+                network.entry("reach").or_insert(vec![GATEWAY].into());
+            }
             networks.push(Value::Table(network));
         }
         own.insert("addresses".into(), Value::Table(addresses));
@@ -346,7 +359,7 @@ impl Plan {
         file.insert("cluster_key".into(), text(&places.key.display().to_string()));
         file.insert("network".into(), Value::Array(networks));
         file.insert("peer".into(), Value::Array(vec![Value::Table(own)]));
-        witness_into(&mut file, self.witness.as_deref(), None);
+        witness_into(&mut file, self.witness.as_deref(), self.exclusion.as_deref());
         finished(&file, "wolfpack cluster create")
     }
 }
@@ -405,6 +418,7 @@ mod tests {
             node: "a".into(),
             networks: choose(&all, &["lan=eth0".into(), "eth1".into()]).unwrap(),
             witness: witness.map(Into::into),
+            exclusion: None,
             settings: settings.parse().unwrap(),
         }
     }

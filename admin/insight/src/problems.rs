@@ -3,6 +3,7 @@
 
 mod code;
 mod problem;
+mod takeover;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -54,6 +55,7 @@ pub fn present(s: &ClusterStatus) -> Vec<Problem> {
         out.extend(nodes(s));
         out.extend(s.joining.iter().filter(|j| j.since_ms >= JOINING_MS).map(joining));
         out.extend(witness(s));
+        out.extend(takeover::problems(s));
         let now_s = clock::now_us() / clock::SECOND;
         out.extend(s.api.iter().flat_map(|api| crate::access::problems(api, now_s)));
     }
@@ -443,7 +445,7 @@ fn nodes(s: &ClusterStatus) -> Vec<Problem> {
         for path in n.paths.iter().filter(|p| !p.up) {
             let what =
                 format!("network '{}' from '{}' to '{name}' is broken", path.network, s.node);
-            let advice = "the nodes stay together while another network works; check cables and switch; \
+            let advice = "the nodes stay together while another network works; check cables, switch and firewalls; \
                  'wolfpack network status' shows where";
             // The same for the node at the other end.
             let (one, other) = (name.min(&s.node), name.max(&s.node));

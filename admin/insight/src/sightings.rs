@@ -36,11 +36,11 @@ pub(crate) fn problem(sighting: &Sighting) -> Problem {
         SightingKind::NoProcess => Code::WorkUnknown.warning(
             &[resource, node, object],
             format!(
-                "unit {object} of resource '{resource}' is active without a process, so the \
-                 cluster cannot tell where its work is"
+                "resource '{resource}' ({object}) is active without a process, so the cluster \
+                 cannot tell where its work is, or end it with the lease"
             ),
             format!(
-                "if another daemon does the work, run 'wolfpack resource set {resource} --set \
+                "if another daemon or the kernel does work that must not run twice, run 'wolfpack resource set {resource} --set \
                  runs_outside=true'; otherwise set it to false"
             ),
         ),

@@ -92,8 +92,9 @@ pub(super) fn move_group(
 
 /// The group's network, if its owner reaches none of its servers or routers.
 fn lost_network(database: &Database, group: GroupId) -> Option<String> {
-    let is_cut_off =
-        database.resources_in(group).any(|r| ConcernKind::CutOff.is_among(&r.condition.concerns));
+    let is_cut_off = database.resources_in(group).any(|r| {
+        ConcernKind::CutOff.is_among(&r.condition.concerns) && database.disk_of(r).is_none()
+    });
     database
         .networks_of(group)
         .pop_first()

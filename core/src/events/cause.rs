@@ -236,7 +236,7 @@ impl Causes {
                 let suspected = self.reach.get(node).filter(|r| r.1 == Reach::Suspected);
                 id(suspected.map(|r| r.0).max(self.dead.get(node).copied()))
             }
-            EventKind::NodeReach { .. } => None,
+            EventKind::NodeReach { .. } | EventKind::WitnessYielded => None,
             EventKind::RegroupStage { stage, .. } => self.of_stage(*stage),
             EventKind::WitnessWon { .. }
             | EventKind::WitnessLost { .. }

@@ -66,12 +66,11 @@ impl Silences {
         let former = std::mem::replace(&mut self.members, view.instances().collect());
         for who in former.into_iter().filter(|who| !view.has_node(who.node)) {
             let peer = cx.membership.peers.get(&who.node);
-            let is_heard = peer.is_some_and(|p| p.reach == Reach::Up && p.inc == who.inc);
-            if is_heard && cx.config.rules.holds(Rule::LivingPatience) {
-                self.of.insert(
-                    who.node,
-                    Silence { who, since: cx.now, over: Some(cx.now), excused: false },
-                );
+            let heard = peer.filter(|p| p.reach == Reach::Up && p.inc == who.inc);
+            if let Some(peer) = heard.filter(|_| cx.config.rules.holds(Rule::LivingPatience)) {
+                // A node that does not hear this one is not about to join.
+                let over = peer.is_linked_to(cx.config.me.node).then_some(cx.now);
+                self.of.insert(who.node, Silence { who, since: cx.now, over, excused: false });
             }
         }
     }

@@ -152,10 +152,4 @@ impl Core {
             })
             .collect()
     }
-
-    /// Whether this node may defend the witness's reservation: only while it can form a quorum with
-    /// the live nodes (P4).
-    pub(crate) fn may_defend(&self) -> bool {
-        !self.config.rules.holds(Rule::DefendWithVotes) || self.eligible(&self.alive())
-    }
 }

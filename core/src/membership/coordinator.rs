@@ -53,7 +53,8 @@ impl Core {
         let lineage = proposal.force.map_or_else(|| self.membership.own_lineage(), |f| f.force);
         let ballot = self.next_ballot(lineage, 0);
         let patience = self.patience(&proposal.members, proposal.creating.is_some(), witness);
-        let budget = self.budget(witness, patience);
+        let slow = if witness { self.slow_challenge_time(now) } else { Duration::ZERO };
+        let budget = self.budget(witness, patience) + slow;
         let m = &mut self.membership;
         m.early_ballot = None;
         m.counter_seen = ballot.counter;
@@ -68,13 +69,13 @@ impl Core {
     /// Makes a ballot durable ahead of this node's turn, while the lost members may still return.
     /// Otherwise a slow disk would cost the survivor its lease. Nothing is promised or sent, so no
     /// harm is done if the turn never comes.
-    pub(super) fn write_ballot_early(&mut self, needs_witness: bool) {
+    pub(super) fn write_ballot_early(&mut self, now: Instant, needs_witness: bool) {
         let leads =
             self.membership.installed.as_ref().map(View::leader) == Some(self.config.me.node);
         // A leader has no reservation that would decide a split for it, so its ballot does (P4).
         let outbids = leads
             && needs_witness
-            && !self.networks.interfaces.are_unplugged()
+            && !self.networks.interfaces.clients.are_lost(now)
             && self.witness_exclusion() == Some(Exclusion::None)
             && self.config.rules.holds(Rule::LeaderOutbids);
         self.next_ballot(self.membership.own_lineage(), u64::from(outbids));
@@ -121,7 +122,7 @@ impl Core {
         attempt.ask();
         let (members, witness) = (attempt.members().clone(), attempt.proposal.witness);
         let patience = u8::try_from(attempt.patience).unwrap_or(u8::MAX);
-        let yields_above = self.may_be_left_out().then(|| self.membership.accepted_ballot());
+        let yields_above = self.may_be_left_out(now).then(|| self.membership.accepted_ballot());
         self.stage(Stage::Cleanup1, ballot);
         let cause = self.events.causes.regroup_cause();
         let forces = self.lineage();
@@ -131,24 +132,25 @@ impl Core {
         }
         if witness {
             let id = self.witness_id();
-            let short = self
-                .membership
-                .installed
-                .as_ref()
-                .is_some_and(|v| self.lengths.are_short([v.leader()]));
+            let pace = self.challenge_pace(now);
             self.register_now(
                 now,
-                RegisterCommand::Promise { id, short, yields_above, ballot, members },
+                RegisterCommand::Promise { id, pace, yields_above, ballot, members },
             );
         }
     }
 
     /// Whether other nodes have had time to form a view without this one. The first attempt after a
     /// loss does not look for such a view, which saves the failover a round trip to the witness.
-    fn may_be_left_out(&self) -> bool {
+    fn may_be_left_out(&self, now: Instant) -> bool {
         let m = &self.membership;
         let stalled = m.reprieve.doubted.is_some_and(|at| at > m.installed_at);
-        (!m.settled() || stalled || m.requested == Some(RegroupRequest::WitnessLost))
+        let deferred = self.networks.interfaces.clients.are_lost(now);
+        // A reservation is enough against a single rival.
+        let needs_slots =
+            self.witness_exclusion() != Some(Exclusion::Reserve) || self.config.nodes.len() > 2;
+        (!m.settled() || stalled || deferred || m.requested == Some(RegroupRequest::WitnessLost))
+            && needs_slots
             && m.attempt().proposal.force.is_none()
             && self.config.rules.holds(Rule::SlotDefence)
     }

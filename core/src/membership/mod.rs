@@ -18,7 +18,8 @@
 //!   `choose`, and `accepting` completes it. `creation`, `planned` and `force` are special cases.
 //! - `patience` remembers failures and computes back-offs and timeouts, and `reprieve` waits for
 //!   members that are returning from a blip.
-//! - `voter` answers coordinators, and `witness` drives the register.
+//! - `voter` answers coordinators, and `witness` drives the register. `yielding` leaves it to a
+//!   node that can serve.
 //! - `heard` tracks the peers, and `joining` decides which of them may join.
 //! - `standing` keeps the mask and the lease terms up to date.
 
@@ -42,6 +43,7 @@ mod turn;
 mod voter;
 pub(crate) mod witness;
 mod witness_time;
+mod yielding;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -73,6 +75,13 @@ pub(crate) struct Peer {
     pub(crate) row: NodeSet,
     /// The nodes from which the peer receives heartbeats, per network.
     pub(crate) networks: wolfpack_types::networks::NetworkRows,
+}
+
+impl Peer {
+    /// Whether heartbeats pass in both directions between this peer and `me`.
+    pub(crate) fn is_linked_to(&self, me: NodeId) -> bool {
+        self.reach != Reach::Unreachable && self.row.contains(me)
+    }
 }
 
 /// The membership state (P2), durable and volatile.

@@ -16,7 +16,7 @@ use std::time::Duration;
 use wolfpack_types::event::{EventKind, Severity};
 use wolfpack_types::heartbeat::Reach;
 use wolfpack_types::membership::Stage;
-use wolfpack_types::{Instant, Members, NodeId, NodeInc, View, millis};
+use wolfpack_types::{Instant, Members, NodeId, NodeInc, Rule, View, millis};
 
 use super::RegroupRequest;
 use super::attempt::Proposal;
@@ -139,9 +139,7 @@ impl Core {
         let since = match &self.membership.want {
             Some(w) if w.reason.same_kind(&reason) => w.since,
             _ => {
-                if matches!(reason, Reason::Loss(_)) {
-                    self.activate(now, &reason);
-                }
+                self.activate(now, &reason);
                 now
             }
         };
@@ -154,11 +152,25 @@ impl Core {
 
     /// Enters Activate after a loss of members. The first in turn writes its ballot immediately.
     fn activate(&mut self, now: Instant, reason: &Reason) {
+        let Reason::Loss(gone) = reason else { return };
+        for &who in gone {
+            if self.is_deaf(now, who) && self.membership.settled() {
+                let node = who.node;
+                let text = format!(
+                    "node {} is lost: it is heard, but receives no heartbeat from this node (a \
+                     firewall?)",
+                    self.name(node)
+                );
+                let kind =
+                    EventKind::NodeReach { node, reach: Reach::Unreachable, silent_ms: None };
+                self.event(Severity::Warning, kind, text);
+            }
+        }
         self.stage(Stage::Activate, self.membership.queued.promised);
         let set = self.pruned(now);
         let first = self.rank(&set, reason) == 0 && now >= self.membership.patience.back_off();
         if first && self.eligible(&set) {
-            self.write_ballot_early(self.needs_witness(&set));
+            self.write_ballot_early(now, self.needs_witness(&set));
         }
     }
 
@@ -197,7 +209,7 @@ impl Core {
         drop.then_some(Reason::DropWitness)
     }
 
-    /// The members of the view that are silent, dead, expelled or replaced by a new instance.
+    /// The members of the view that are silent, deaf, dead, expelled or replaced by a new instance.
     fn gone(&self, now: Instant, view: &View) -> BTreeSet<NodeInc> {
         let m = &self.membership;
         view.instances()
@@ -205,11 +217,21 @@ impl Core {
             .filter(|who| {
                 m.dead.contains_key(who)
                     || self.expelled(now, who.node)
+                    || self.is_deaf(now, *who)
                     || m.peers
                         .get(&who.node)
                         .is_none_or(|p| p.reach == Reach::Unreachable || p.inc > who.inc)
             })
             .collect()
+    }
+
+    /// Whether an instance is heard, but does not hear this node and so acknowledges nothing.
+    fn is_deaf(&self, now: Instant, who: NodeInc) -> bool {
+        let m = &self.membership;
+        let peer = m.peers.get(&who.node).filter(|p| p.inc == who.inc);
+        peer.is_some_and(|p| p.reach != Reach::Unreachable && !p.row.contains(self.config.me.node))
+            && !m.reprieve.lasts(now)
+            && self.config.rules.holds(Rule::DeafIsLost)
     }
 
     /// Whether an evicted member is to be removed: its time to leave by itself is over, and the

@@ -45,6 +45,11 @@ impl Reprieve {
         first
     }
 
+    /// Whether contact has returned so lately that the peers may not have heard this node yet.
+    pub(super) fn lasts(&self, now: Instant) -> bool {
+        now < self.until
+    }
+
     pub(super) fn hears_again(&mut self, node: NodeId) {
         self.heard_again.insert(node);
     }

@@ -69,6 +69,9 @@ impl Core {
             turn += u32::try_from(set.len()).unwrap_or(u32::MAX);
         }
         due += self.attempt_budget(needs_witness) * turn;
+        if needs_witness {
+            due += self.deference(now, reason);
+        }
         if turn == 0 && self.must_win_witness(&set, reason) {
             due += self.head_start(&set, times.tie_break);
         }

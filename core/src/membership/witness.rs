@@ -9,10 +9,11 @@ use wolfpack_types::heartbeat::{HeartbeatCommand, ProxyGrant};
 use wolfpack_types::membership::{WitnessSpec, is_remote_witness};
 use wolfpack_types::peer::PeerMessage;
 use wolfpack_types::register::{
-    ChallengeStage, Exclusion, RegisterCommand, RegisterEvent, RegisterFailure, sealed,
+    ChallengeStage, Exclusion, Pace, RegisterCommand, RegisterEvent, RegisterFailure, sealed,
 };
 use wolfpack_types::{Ballot, Instant, NodeId, NodeInc, Rule, VersionRange, View};
 
+use crate::membership::yielding::Defence;
 use crate::membership::{RegroupRequest, witness_time};
 use crate::{Core, Output};
 
@@ -68,6 +69,7 @@ pub(crate) struct Witness {
     grants: BTreeMap<NodeId, ProxyGrant>,
     /// The previous witness, kept until it is sent the view that counts its successor.
     former: Option<WitnessSpec>,
+    pub(super) defence: Defence,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -419,6 +421,7 @@ impl Core {
                     self.witness_stolen(now);
                 }
                 self.witness.failing_since.get_or_insert(now);
+                self.witness.defence.has_failed();
                 if self.witness.failure.replace(text.clone()).is_none() {
                     self.event(
                         Severity::Warning,
@@ -466,13 +469,15 @@ impl Core {
         self.witness.holds = reserve;
         let Some(view) = self.membership.installed.clone() else { return };
         let counts = view.witness_in && view.same_witness(self.witness_spec());
+        let has_lease = self.has_lease(sent) || counts && !excluded.contains(&me);
+        self.witness.defence.has_succeeded(sent, has_lease);
         if self.witness.renewed_under != view.ballot || !counts {
             return;
         }
         if excluded.contains(&me) {
             // The higher ballot may never become a view, and only another ballot gets past it.
             // Other members are also refused while they are in doubt, after each restart.
-            if !reserve && view.leader() == me.node && self.config.rules.holds(Rule::Reclaims) {
+            if view.leader() == me.node && self.config.rules.holds(Rule::Reclaims) {
                 self.membership.requested.get_or_insert(RegroupRequest::WitnessLost);
             }
             return;
@@ -523,22 +528,18 @@ impl Core {
         self.witness.grants.clear();
         self.witness.next_renew = now;
         self.witness.failing_since = None;
+        self.witness.defence = Defence::default();
         self.output(Output::Heartbeat(HeartbeatCommand::SetProxyGrants(BTreeMap::new())));
-    }
-
-    fn renew_period(&self) -> Duration {
-        match self.witness_exclusion() {
-            Some(Exclusion::Reserve) => self.config.times.reserve_renew,
-            _ => self.config.times.register_renew,
-        }
     }
 
     /// Renews at the witness once per period, which also defends the reservation.
     pub(crate) fn witness_tick(&mut self, now: Instant) {
-        if self.witness.open.is_none() || now < self.witness.next_renew || self.exiting {
+        let Some(exclusion) = self.witness_exclusion() else { return };
+        if now < self.witness.next_renew || self.exiting {
             return;
         }
-        self.witness.next_renew = now + self.renew_period();
+        self.witness.next_renew = now + Pace::Usual.period(exclusion, &self.config.times);
+        self.report_yielding(now);
         if matches!(self.witness.busy, Some((_, Job::Renew))) {
             // A renewal that hangs counts as failed.
             let since = self.witness.busy_since;
@@ -553,7 +554,7 @@ impl Core {
         if self.witness.busy.is_some() || !self.witness.queue.is_empty() || attempting {
             return;
         }
-        let reserve = self.witness_exclusion() == Some(Exclusion::Reserve);
+        let reserve = exclusion == Exclusion::Reserve;
         let view = m.installed.as_ref().filter(|v| v.has(me)).cloned();
         match view {
             None => {
@@ -586,10 +587,12 @@ impl Core {
                     || !self.config.rules.holds(Rule::DefendOwn);
                 let lost = m.requested == Some(RegroupRequest::WitnessLost);
                 if view.leader() == me.node && mine && !lost {
-                    if self.may_defend() {
+                    if !self.may_defend(now) {
+                        if self.witness.holds {
+                            self.release(now);
+                        }
+                    } else if self.take_turn_to_defend(now, exclusion) {
                         self.note_then_renew(now, view);
-                    } else if self.witness.holds {
-                        self.release(now);
                     }
                 } else if self.witness.holds && !mine {
                     self.release(now);
@@ -606,8 +609,9 @@ impl Core {
     fn renew(&mut self, now: Instant, view: View) {
         let id = self.witness_id();
         self.witness.renewed_under = view.ballot;
-        let defends =
-            view.witness_in && self.has_lease(now) && !self.networks.interfaces.are_unplugged();
+        let defends = view.witness_in
+            && self.has_lease(now)
+            && self.take_turn_to_defend(now, Exclusion::None);
         self.register_now(now, RegisterCommand::Renew { id, view, defends });
     }
 

@@ -16,6 +16,7 @@ use wolfpack_types::tree::{Transaction, TreeOp, TreeValue};
 use wolfpack_types::update::Update;
 use wolfpack_types::{Instant, NetworkId, NodeId};
 
+use super::clients::Clients;
 use super::outage::{GRACE, Outages};
 use super::settle_span;
 use crate::context::Context;
@@ -34,18 +35,13 @@ pub(crate) struct Interfaces {
     /// Networks on which a path or this node's interface has come back.
     back: BTreeSet<NetworkId>,
     outages: Outages,
+    pub(crate) clients: Clients,
 }
 
 impl Interfaces {
     /// The service has seen a change.
     pub(crate) fn report(&mut self, reports: Vec<InterfaceReport>) {
         self.reports = reports;
-    }
-
-    /// Whether no interface has a carrier, so that no client reaches this node.
-    pub(crate) fn are_unplugged(&self) -> bool {
-        let is_unplugged = |r: &InterfaceReport| r.fault == Some(NetworkFault::NoCarrier);
-        !self.reports.is_empty() && self.reports.iter().all(is_unplugged)
     }
 
     /// A path on the network works again. Neighbours may have missed the announcements meanwhile.
@@ -71,6 +67,7 @@ impl Interfaces {
         if self.reports.is_empty() {
             return Vec::new();
         }
+        self.clients.update(cx, &self.reports, leased);
         // The last port of a switch that comes back looks like a dead one.
         let down = verdicts.iter().filter(|v| v.state == NetworkState::Down);
         let down = down.map(|v| (v.network, cx.now + GRACE));

@@ -96,6 +96,7 @@ impl ResourceManager {
         here: &Here<'_>,
         monitor: u32,
         blame: Option<&Blame>,
+        how: &str,
     ) {
         self.monitors_down.insert(monitor);
         if self.ends_hold() {
@@ -105,11 +106,16 @@ impl ResourceManager {
         let entry_point = blame.map(|b| b.entry_point.to_string());
         let text = match (&blamed, &entry_point) {
             (Some(name), Some(entry)) => {
-                format!("resource monitor {monitor} died in {entry} of resource '{name}'")
+                format!("resource monitor {monitor} died in {entry} of resource '{name}': {how}")
             }
-            _ => format!("resource monitor {monitor} died outside of any call"),
+            _ => format!("resource monitor {monitor} died outside of any call: {how}"),
         };
-        let kind = EventKind::MonitorCrashed { monitor, resource: blamed, entry_point };
+        let kind = EventKind::MonitorCrashed {
+            monitor,
+            resource: blamed,
+            entry_point,
+            how: Some(how.to_owned()),
+        };
         self.event(kind, Severity::Error, text);
         let running: Vec<_> = self
             .locals

@@ -241,7 +241,11 @@ impl Rig {
         let of =
             |id: &ResourceId| self.manager.locals.get(id).is_some_and(|l| l.monitor == monitor);
         self.calls.retain(|id, _| !of(id));
-        self.feed(ResourceInput::Monitor(&MonitorEvent::Crashed { monitor, blame }))
+        self.feed(ResourceInput::Monitor(&MonitorEvent::Crashed {
+            monitor,
+            blame,
+            how: "it was killed by SIGSEGV".into(),
+        }))
     }
 
     fn restarted(&mut self) -> Vec<String> {

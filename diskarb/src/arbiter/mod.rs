@@ -26,13 +26,18 @@ use wolfpack_types::disks::PrKey;
 use wolfpack_types::register::{ChallengeStage, Exclusion};
 use wolfpack_types::{ClusterId, Instant, NodeInc, Times};
 
-use crate::sense::words;
+use crate::sense::{not_now, words};
 use persistent::Persistent;
 use reserve::Reserve;
 
-/// A command that ended with a unit attention, an abort or BUSY is repeated so often: two resets
+/// A command that ended with a unit attention or an abort is repeated at once so often: two resets
 /// queue two attentions, a preemption one more.
 const TRIES: u8 = 6;
+
+/// A disk that is held may say "not now" for so long. Linux gives a request up after the same time.
+pub const PATIENCE: Duration = Duration::from_secs(180);
+/// The same for a disk that is being taken: it outlasts a failover of the array's controllers.
+const PATIENCE_TO_TAKE: Duration = Duration::from_secs(40);
 
 /// So often a disk without exclusion is asked whether it is ready: a target ends a session that does not
 /// answer its pings (NOP-In), and a session in userspace answers them only while it is served.
@@ -159,6 +164,8 @@ struct Common {
     flight: Option<(u64, DiskOp)>,
     number: u64,
     tries: u8,
+    /// The command that was answered with "not now", and is repeated next.
+    postponed: Option<DiskOp>,
     /// When the next defence begins, or a challenge's wait ends.
     next: Option<Instant>,
     /// A wait that begins with the input in hand.
@@ -194,6 +201,7 @@ impl Arbiter {
             flight: None,
             number: 0,
             tries: 0,
+            postponed: None,
             next: None,
             wait: None,
             unknown_since: None,
@@ -264,6 +272,9 @@ impl Arbiter {
         let due = common.flight.is_none() && common.next.is_some_and(|at| at <= now);
         if due && common.state != State::Ended {
             common.next = None;
+            if common.postponed.is_some() {
+                return common.resume(now, authority);
+            }
             match &mut self.method {
                 Method::Persistent(method) => method.due(common, now),
                 Method::Reserve(method) => method.due(common),
@@ -302,7 +313,7 @@ impl Arbiter {
                 common.attention = true;
                 true
             }
-            DiskOutcome::Aborted | DiskOutcome::Busy => true,
+            DiskOutcome::Aborted => true,
             _ => false,
         };
         if again && common.tries < TRIES {
@@ -316,6 +327,11 @@ impl Arbiter {
             common.event(Event::Released);
             return;
         }
+        if not_now(&outcome) {
+            common.unknown(now, &format!("{}: {}", op.name(), words(&outcome)));
+            common.postponed = Some(op);
+            return;
+        }
         match &mut self.method {
             Method::Persistent(method) => method.ended(common, now, authority, &op, outcome),
             Method::Reserve(method) => method.ended(common, now, authority, &op, outcome),
@@ -324,8 +340,6 @@ impl Arbiter {
                     common.held(now);
                     common.next = Some(now + ASK_EVERY);
                 }
-                // The session has ended: a restart opens a new one.
-                DiskOutcome::Transport(why) => common.lose(why),
                 other => common.unknown(now, &words(&other)),
             },
         }
@@ -367,6 +381,16 @@ impl Common {
         self.outputs.push_back(Output::Disk { id: self.number, op });
     }
 
+    /// Repeats the postponed command. The lease under which it was first sent may have ended.
+    fn resume(&mut self, now: Instant, authority: bool) {
+        let only_asks = |op: &mut DiskOp| matches!(op, DiskOp::PrIn(_) | DiskOp::Test);
+        match self.postponed.take_if(|op| authority || only_asks(op)) {
+            Some(op) => self.send(op),
+            None if self.state == State::Taking => self.fail(Failure::NoAuthority),
+            None => self.unknown(now, "the node has no lease"),
+        }
+    }
+
     fn event(&mut self, event: Event) {
         self.outputs.push_back(Output::Event(event));
     }
@@ -393,13 +417,14 @@ impl Common {
         self.next = Some(now + self.claim.times.reserve_renew);
     }
 
-    /// The defence could not look at the disk: it is held on as long as the register's lease is
-    /// (`L_r`), since a reservation outlasts a path, and one slow answer is no loss.
+    /// The disk has said nothing about its reservation, and is asked again after a pause.
     fn unknown(&mut self, now: Instant, why: &str) {
         let (since, first) =
             self.unknown_since.get_or_insert_with(|| (now, why.to_owned())).clone();
-        if now.since(since) > self.claim.times.register_lease {
-            self.lose(format!("nothing was heard of it for too long ({first})"));
+        if self.state == State::Taking && now.since(since) > PATIENCE_TO_TAKE {
+            self.fail(Failure::Io { what: "taking the disk", why: first });
+        } else if now.since(since) > PATIENCE {
+            self.lose(format!("it has not answered for {} s ({first})", PATIENCE.as_secs()));
         } else {
             self.next = Some(now + self.claim.times.reserve_renew);
         }

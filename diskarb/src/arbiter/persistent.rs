@@ -136,7 +136,7 @@ impl Persistent {
         common.send(DiskOp::Pr(change));
     }
 
-    /// A command has ended, other than by an attention, an abort or BUSY.
+    /// A command has ended, other than by an attention, an abort or "not now".
     pub(super) fn ended(
         &mut self,
         common: &mut Common,

@@ -7,7 +7,8 @@
 //! If the holder is a former owner, the first reset is followed by RESERVE at once. Only another
 //! conflict then starts the full challenge shown above.
 //!
-//! The reservation belongs to the I_T nexus and ends with it. SCSI-2 cannot report who holds one.
+//! The reservation belongs to the I_T nexus and ends with it; a new session takes it again under the
+//! lease. SCSI-2 cannot report who holds one.
 
 use wolfpack_types::Instant;
 use wolfpack_types::disk::{DiskOp, DiskOutcome};
@@ -64,11 +65,7 @@ impl Reserve {
                 common.lose("another initiator has reserved it");
             }
             // Nothing was said of the reservation: it is asked for again.
-            (DiskOutcome::Busy, State::Held) => common.unknown(now, "BUSY"),
-            (DiskOutcome::Timeout, State::Held) => common.unknown(now, "the disk does not answer"),
-            (other, State::Held) => {
-                common.lose(format!("the reservation could not be renewed: {}", words(&other)));
-            }
+            (other, State::Held) => common.unknown(now, &words(&other)),
             (DiskOutcome::Conflict, _) => self.conflict(common, authority),
             (other, _) => {
                 common.fail(Failure::Io { what: op.name(), why: words(&other) });

@@ -4,12 +4,13 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use proptest::prelude::*;
+use wolfpack_types::Times;
 use wolfpack_types::disk::{DiskOp, DiskOutcome, PrOut};
 use wolfpack_types::disks::PrKey;
 use wolfpack_types::register::{ChallengeStage, Exclusion};
 
 use super::rig::{Rig, instance, key};
-use super::{Event, Failure, Holder, Input};
+use super::{Event, Failure, Holder, Input, PATIENCE};
 
 const LONG: Duration = Duration::from_secs(20);
 
@@ -173,8 +174,8 @@ fn a_path_that_is_gone_for_a_while_costs_nothing_and_for_long_the_disk() {
     rig.unit.faults.extend(vec![lost.clone(); 4]);
     rig.pass(Duration::from_secs(3));
     assert!(rig.held(a));
-    rig.unit.faults.extend(vec![lost; 400]);
-    rig.pass(Duration::from_secs(8));
+    rig.unit.faults.extend(vec![lost; 4000]);
+    rig.pass(PATIENCE + LONG);
     let Some(Event::Lost { why }) = rig.last(a) else { panic!() };
     assert!(why.contains("no path"), "{why}");
 }
@@ -209,7 +210,7 @@ fn reserve_is_broken_by_who_may_and_defended_against_the_others() {
 #[test]
 fn without_exclusion_the_disk_is_asked_and_one_slow_answer_costs_nothing() {
     let mut rig = Rig::new(Exclusion::None);
-    let (a, b) = (instance(1, 1), instance(1, 2));
+    let a = instance(1, 1);
     rig.claim(a, Holder::Former);
     assert!(rig.held(a), "at once");
     for _ in 0..5 {
@@ -220,14 +221,49 @@ fn without_exclusion_the_disk_is_asked_and_one_slow_answer_costs_nothing() {
     rig.unit.faults.extend(vec![DiskOutcome::Timeout; 3]);
     rig.pass(LONG);
     assert!(rig.held(a) && rig.unit.faults.is_empty());
-    rig.unit.faults.extend(vec![DiskOutcome::Timeout; 400]);
-    rig.pass(LONG);
+    rig.unit.faults.extend(vec![DiskOutcome::Timeout; 4000]);
+    rig.pass(PATIENCE + LONG);
     assert!(matches!(rig.last(a), Some(Event::Lost { .. })), "{:?}", rig.last(a));
-    rig.unit.faults.clear();
-    rig.claim(b, Holder::Former);
-    rig.unit.faults.push_back(DiskOutcome::Transport("the session has ended".into()));
-    rig.pass(Duration::from_secs(3));
-    assert_eq!(rig.last(b), Some(&Event::Lost { why: "the session has ended".into() }));
+}
+
+#[test]
+fn not_now_is_waited_for_at_every_command_of_every_exclusion() {
+    let not_ready = |ascq| DiskOutcome::Sense { key: 2, asc: 4, ascq };
+    let answers = [DiskOutcome::Busy, DiskOutcome::Timeout, not_ready(0x0a), not_ready(1)];
+    for exclusion in [Exclusion::Persistent, Exclusion::Reserve, Exclusion::None] {
+        for (answer, commands_before) in answers.iter().flat_map(|a| (0..12).map(move |n| (a, n))) {
+            let (mut rig, a) = (Rig::new(exclusion), instance(1, 1));
+            rig.claim(a, Holder::Former);
+            for _ in 0..commands_before {
+                rig.now += Times::STANDARD.reserve_renew;
+                rig.carry_out(a);
+            }
+            rig.unit.faults.extend(vec![answer.clone(); 1000]);
+            rig.pass(Duration::from_secs(30));
+            assert!(!rig.contender(a).arbiter.confirmed());
+            rig.unit.faults.clear();
+            rig.pass(LONG);
+            assert!(
+                rig.contender(a).arbiter.confirmed(),
+                "{exclusion} {answer:?} {commands_before}"
+            );
+            assert_eq!(rig.contender(a).events, [Event::Held]);
+        }
+    }
+}
+
+#[test]
+fn a_postponed_command_changes_nothing_after_the_lease() {
+    let (mut rig, a) = (Rig::new(Exclusion::Reserve), instance(1, 1));
+    rig.claim(a, Holder::Former);
+    rig.unit.faults.push_back(DiskOutcome::Busy);
+    rig.settle(a);
+    rig.contender(a).authority = false;
+    rig.pass(LONG);
+    assert_eq!(
+        (rig.last(a), rig.unit.reserved),
+        (Some(&Event::Failed(Failure::NoAuthority)), None)
+    );
 }
 
 /// What happens in a random history.

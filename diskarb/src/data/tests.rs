@@ -6,11 +6,12 @@ use wolfpack_types::{ClusterId, Guid, NodeId};
 use super::*;
 use crate::device::{Identity, Late, ScsiDevice};
 
-/// Its first command is answered too late, but within the deadline of the next one.
+/// Its first command is answered too late.
 #[derive(Debug, Default)]
 struct Slow {
     asked: bool,
     pending: bool,
+    looks: u32,
     identity: Identity,
 }
 
@@ -21,7 +22,8 @@ impl ScsiDevice for Slow {
     }
 
     fn late(&mut self, wait: Duration) -> Late {
-        self.pending &= wait.is_zero();
+        self.looks += u32::from(self.pending);
+        self.pending &= wait.is_zero() && self.looks < 4;
         if self.pending { Late::Pending } else { Late::Ended }
     }
 
@@ -50,7 +52,7 @@ impl ScsiDevice for Slow {
 fn a_question_that_is_answered_late_does_not_cost_the_disk() {
     let instance = NodeInc::new(NodeId::new(1).unwrap(), Incarnation(1));
     let (cluster, exclusion) = (ClusterId(Guid(1)), Exclusion::None);
-    let times = Times { register_lease: Duration::from_secs(3600), ..Times::FAST };
+    let times = Times::FAST;
     let claim = Claim { cluster, instance, exclusion, holder: Holder::Former, times };
     let disk = Box::new(Slow::default());
     let valve: Valve = Box::new(|_| Ok(()));

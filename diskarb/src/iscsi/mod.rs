@@ -4,21 +4,24 @@
 //! The transport does its own polling to meet sub-second deadlines. A command that times out is not
 //! cancelled: it stays in flight until it completes or the session is dropped.
 
+mod chap;
 mod sys;
 mod url;
 
 use std::time::{Duration, Instant};
 
 use wolfpack_types::disk::{DiskOp, DiskOutcome};
+use wolfpack_types::membership::shown_place;
 
 use crate::cdb::{
     Cdb, impossible, out_data, parse_capacity, parse_designator, parse_id, parse_luns, text,
 };
 use crate::device::{
-    CONNECT_TIMEOUT, Capacity, Identity, Late, Naming, OpenError, ScsiDevice, same_disk,
+    CONNECT_TIMEOUT, Capacity, Identity, LOGIN, Late, Naming, OpenError, ScsiDevice, same_disk,
 };
 use crate::durable::Durable;
 use crate::sense;
+use chap::Chap;
 use sys::{Session, Unmet};
 use url::{Url, redirected};
 
@@ -51,8 +54,8 @@ pub(crate) struct IscsiDevice {
 impl IscsiDevice {
     /// Connects, logs in, and asks the unit who it is and how large.
     pub(crate) fn open(name: &str, naming: &Naming) -> Result<Self, OpenError> {
-        let url =
-            Url::parse(name).map_err(|why| OpenError::BadName { text: name.to_owned(), why })?;
+        let shown = shown_place(name).to_owned();
+        let url = Url::parse(name).map_err(|why| OpenError::BadName { text: shown, why })?;
         let mut device = Self {
             name: name.to_owned(),
             isid: isid(naming, &url),
@@ -72,6 +75,8 @@ impl IscsiDevice {
     /// A session with the target, at the portal to which it sends the login.
     fn session(&self, until: Instant) -> Result<Session, OpenError> {
         let mut portal = self.url.portal.clone();
+        let chap = LOGIN.get().map_or(Ok(None), Chap::read);
+        let chap = chap.map_err(|why| self.login_refused(&portal, why))?;
         for _ in 0..=REDIRECTS_MAX {
             let why = |unmet| match unmet {
                 Unmet::Timeout => format!("timed out after {} s", CONNECT_TIMEOUT.as_secs()),
@@ -79,8 +84,9 @@ impl IscsiDevice {
             };
             let unreachable =
                 |unmet| OpenError::Unreachable { portal: portal.clone(), why: why(unmet) };
-            let mut session = Session::new(&self.initiator, &self.url.target, self.isid)
-                .map_err(|why| unreachable(Unmet::Lost(why)))?;
+            let mut session =
+                Session::new(&self.initiator, &self.url.target, self.isid, chap.as_ref())
+                    .map_err(|why| unreachable(Unmet::Lost(why)))?;
             session.connect(&portal, until).map_err(unreachable)?;
             match session.login(until) {
                 Ok(None) => return Ok(session),
@@ -134,15 +140,20 @@ impl IscsiDevice {
 
     /// Sends a command that is no [`DiskOp`] and expects GOOD.
     fn ask(&mut self, what: &'static str, cdb: &Cdb, until: Instant) -> Result<Vec<u8>, OpenError> {
-        let disk = self.name.clone();
-        let outcome = self.send(cdb, Vec::new(), until);
-        match outcome {
+        match self.send(cdb, Vec::new(), until) {
             DiskOutcome::Good(data) => Ok(data),
+            other => Err(self.refusal(what, &other)),
+        }
+    }
+
+    fn refusal(&self, what: &'static str, outcome: &DiskOutcome) -> OpenError {
+        let disk = self.name.clone();
+        match outcome {
             DiskOutcome::Sense { key: 5, asc: 0x25, ascq: 0 } => {
-                Err(OpenError::NoUnit { disk, why: "LOGICAL UNIT NOT SUPPORTED".into() })
+                OpenError::NoUnit { disk, why: "LOGICAL UNIT NOT SUPPORTED".into() }
             }
-            DiskOutcome::Conflict => Err(OpenError::Reserved { disk }),
-            other => Err(OpenError::Command { disk, what, why: sense::words(&other) }),
+            DiskOutcome::Conflict => OpenError::Reserved { disk },
+            other => OpenError::Command { disk, what, why: sense::words(other) },
         }
     }
 
@@ -215,17 +226,20 @@ impl IscsiDevice {
         // A target may show another disk at the same place by now.
         same_disk(&disk, identity.id.as_ref(), self.identity.id.as_ref())?;
         self.identity = identity;
-        self.measure(until)
+        self.measure(until).map(drop)
     }
 
-    /// Asks for the size. What was known stays, where a reservation keeps it from this initiator.
-    fn measure(&mut self, until: Instant) -> Result<(), OpenError> {
-        match self.ask_capacity(until) {
-            Ok(capacity) => self.capacity = capacity,
-            Err(OpenError::Reserved { .. }) => {}
-            Err(e) => return Err(e),
+    /// Asks for the size. What was known stays where a reservation, or the array's state, keeps it from
+    /// this initiator; what the unit said then is returned.
+    fn measure(&mut self, until: Instant) -> Result<Option<DiskOutcome>, OpenError> {
+        match self.send(&Cdb::read_capacity10(), Vec::new(), until) {
+            DiskOutcome::Good(short) => self.capacity = self.capacity_from(&short, until)?,
+            kept if kept == DiskOutcome::Conflict || sense::not_now(&kept) => {
+                return Ok(Some(kept));
+            }
+            other => return Err(self.refusal("READ CAPACITY(10)", &other)),
         }
-        Ok(())
+        Ok(None)
     }
 
     /// A page of vital product data; empty if the unit has none. One that was not answered is no page
@@ -233,7 +247,11 @@ impl IscsiDevice {
     fn page(&mut self, page: u8, until: Instant) -> Result<Vec<u8>, OpenError> {
         match self.send(&Cdb::inquiry(Some(page)), Vec::new(), until) {
             DiskOutcome::Good(data) => Ok(data),
-            DiskOutcome::Sense { .. } | DiskOutcome::Conflict => Ok(Vec::new()),
+            none @ (DiskOutcome::Sense { .. } | DiskOutcome::Conflict)
+                if !sense::not_now(&none) =>
+            {
+                Ok(Vec::new())
+            }
             other => {
                 let (disk, why) = (self.name.clone(), sense::words(&other));
                 Err(OpenError::Command { disk, what: "INQUIRY", why })
@@ -241,9 +259,8 @@ impl IscsiDevice {
         }
     }
 
-    fn ask_capacity(&mut self, until: Instant) -> Result<Capacity, OpenError> {
-        let short = self.ask("READ CAPACITY(10)", &Cdb::read_capacity10(), until)?;
-        let answer = match parse_capacity(&short) {
+    fn capacity_from(&mut self, short: &[u8], until: Instant) -> Result<Capacity, OpenError> {
+        let answer = match parse_capacity(short) {
             Err(true) => {
                 let long = self.ask("READ CAPACITY(16)", &Cdb::read_capacity16(), until)?;
                 parse_capacity(&long)
@@ -279,8 +296,8 @@ impl ScsiDevice for IscsiDevice {
         }
         if self.capacity.blocks == 0 && matches!(op, DiskOp::Read { .. } | DiskOp::Write { .. }) {
             match self.measure(until) {
-                Ok(()) if self.capacity.blocks == 0 => return DiskOutcome::Conflict,
-                Ok(()) => {}
+                Ok(Some(kept)) => return kept,
+                Ok(None) => {}
                 Err(e) => return DiskOutcome::Transport(e.to_string()),
             }
         }

@@ -18,6 +18,7 @@ use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::socket::{setsockopt, sockopt};
 use wolfpack_types::disk::DiskOutcome;
 
+use super::chap::Chap;
 use crate::cdb::{Cdb, Data};
 use crate::sense::{self, Sense};
 
@@ -220,9 +221,15 @@ unsafe impl Send for Session {}
 
 impl Session {
     /// A session that is not connected yet.
-    pub(super) fn new(initiator: &str, target: &str, isid: (u32, u16)) -> Result<Self, String> {
+    pub(super) fn new(
+        initiator: &str,
+        target: &str,
+        isid: (u32, u16),
+        chap: Option<&Chap>,
+    ) -> Result<Self, String> {
         let text = |s: &str| CString::new(s).map_err(|_| "a name has a zero byte".to_owned());
         let (initiator, target) = (text(initiator)?, text(target)?);
+        let (user, secret) = chap.map_or((NO_USER, NO_USER), |chap| (&chap.user, &chap.secret));
         let data_offset = find_task_layout()?;
         // SAFETY: the name is a valid string, which libiscsi copies.
         let ctx = unsafe { iscsi_create_context(initiator.as_ptr()) };
@@ -234,7 +241,7 @@ impl Session {
         // silently and repeat commands, so it is off.
         let good = unsafe {
             iscsi_set_noautoreconnect(ctx, 1);
-            iscsi_set_initiator_username_pwd(ctx, NO_USER.as_ptr(), NO_USER.as_ptr());
+            iscsi_set_initiator_username_pwd(ctx, user.as_ptr(), secret.as_ptr());
             iscsi_set_targetname(ctx, target.as_ptr()) == 0
                 && iscsi_set_session_type(ctx, SESSION_NORMAL) == 0
                 && iscsi_set_header_digest(ctx, HEADER_DIGEST_NONE_CRC32C) == 0

@@ -1,5 +1,7 @@
 //! iSCSI URLs: `iscsi://host:port/target/lun`.
 
+use wolfpack_types::membership::{PASSWORD_ELSEWHERE, has_password};
+
 /// A logical unit of an iSCSI target.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Url {
@@ -19,13 +21,16 @@ impl Url {
     /// What is wrong with it.
     pub(crate) fn parse(text: &str) -> Result<Self, String> {
         let rest = text.strip_prefix("iscsi://").ok_or("it does not begin with iscsi://")?;
+        if has_password(text) {
+            return Err(PASSWORD_ELSEWHERE.into());
+        }
         let mut parts = rest.split('/');
         let (portal, target, lun) = (parts.next(), parts.next(), parts.next());
         let (Some(portal), Some(target), Some(lun), None) = (portal, target, lun, parts.next())
         else {
             return Err("it does not have the three parts host:port, target, lun".into());
         };
-        if portal.is_empty() || portal.contains(['@', ' ', '%']) {
+        if portal.is_empty() || portal.contains([' ', '%']) {
             return Err(format!("'{portal}' is not host:port"));
         }
         if !(target.starts_with("iqn.") || target.starts_with("eui.") || target.starts_with("naa."))
@@ -95,7 +100,7 @@ mod tests {
             ("iscsi://h:1/iqn.a", "three parts"),
             ("iscsi://h:1/iqn.a/1/2", "three parts"),
             ("iscsi:///iqn.a/1", "host:port"),
-            ("iscsi://user%pw@h/iqn.a/1", "host:port"),
+            ("iscsi://user%pw@h/iqn.a/1", "[iscsi]"),
             ("iscsi://h:x/iqn.a/1", "port"),
             ("iscsi://h:0/iqn.a/1", "port"),
             ("iscsi://[::1/iqn.a/1", "bracket"),

@@ -72,7 +72,7 @@ impl Register {
             RegisterCommand::Promise { yields_above, .. } => {
                 stages.extend(reserve.then_some(Stage::reserve(Try::Take)));
                 stages.push_back(Stage::Prepare);
-                if yields_above.is_some() && !reserve {
+                if yields_above.is_some() {
                     stages.extend([Stage::gather(), Stage::Yield]);
                 }
                 stages.extend([Stage::Trust, Stage::Settle { fully: false }, Stage::Change]);
@@ -103,7 +103,7 @@ impl Register {
                 ]);
             }
             RegisterCommand::Release { .. } => {
-                stages.extend(reserve.then_some(Stage::Release { tries: 4 }));
+                stages.extend(reserve.then_some(Stage::release()));
                 stages.push_back(Stage::Judge);
             }
             RegisterCommand::Cancel => return,

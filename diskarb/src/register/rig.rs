@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use wolfpack_types::disk::{DiskOp, DiskOutcome};
 use wolfpack_types::event::Cause;
-use wolfpack_types::register::{Exclusion, RegisterCommand, RegisterEvent, sealed};
+use wolfpack_types::register::{Exclusion, Pace, RegisterCommand, RegisterEvent, sealed};
 use wolfpack_types::store::Snapshot;
 use wolfpack_types::update::{LogEntry, Update};
 use wolfpack_types::{
@@ -276,7 +276,7 @@ impl Rig {
             me,
             RegisterCommand::Promise {
                 id,
-                short: false,
+                pace: Pace::Usual,
                 yields_above: None,
                 ballot: b,
                 members: members(m),

@@ -14,7 +14,7 @@ use std::collections::VecDeque;
 use std::ops::Range;
 
 use wolfpack_types::disk::{DiskOp, DiskOutcome};
-use wolfpack_types::register::{ChallengeStage, RegisterCommand, RegisterFailure};
+use wolfpack_types::register::{ChallengeStage, Exclusion, RegisterCommand, RegisterFailure};
 use wolfpack_types::{Instant, Rule};
 
 use super::Register;
@@ -89,6 +89,8 @@ pub(super) enum Stage {
     Admit,
     /// Whether other nodes defend a newer view.
     Yield,
+    /// They do.
+    GiveWay,
     /// Whether the state that is there may be an old one.
     Trust,
     /// Makes sure that the disk has the own slot as meant (`fully`), or at least that it is known
@@ -118,6 +120,10 @@ pub(super) enum Stage {
 impl Stage {
     pub(super) const fn reserve(why: Try) -> Self {
         Self::Reserve { tries: RESERVE_TRIES, why }
+    }
+
+    pub(super) const fn release() -> Self {
+        Self::Release { tries: RESERVE_TRIES }
     }
 
     pub(super) const fn gather() -> Self {
@@ -171,10 +177,7 @@ impl Register {
             Stage::Reset => self.command_of(stage, DiskOp::LunReset),
             Stage::Release { .. } => self.command_of(stage, DiskOp::Release),
             Stage::Wait { until } => {
-                let command = self.job.as_ref().map(|job| &job.command);
-                let short = matches!(command, Some(RegisterCommand::Promise { short: true, .. }));
-                let wait = self.config.times.shortened_if(short).challenge_wait();
-                let until = until.unwrap_or_else(|| now + wait);
+                let until = until.unwrap_or_else(|| now + self.challenge_wait(Exclusion::Reserve));
                 if now < until {
                     self.first([Stage::Wait { until: Some(until) }]);
                     return Ok(false);
@@ -186,7 +189,8 @@ impl Register {
                     return Ok(false);
                 }
             }
-            Stage::Yield => self.yield_to_defence(now)?,
+            Stage::Yield => self.yield_to_defence(now),
+            Stage::GiveWay => return Err(RegisterFailure::Defended),
             Stage::Trust => self.no_doubt(now)?,
             Stage::Superblock => {
                 if !self.recognised {

@@ -2,7 +2,7 @@
 
 use wolfpack_types::disk::{DiskOp, DiskOutcome};
 use wolfpack_types::register::{
-    ChallengeStage, Exclusion, RegisterCommand, RegisterEvent, RegisterFailure,
+    ChallengeStage, Exclusion, Pace, RegisterCommand, RegisterEvent, RegisterFailure,
 };
 use wolfpack_types::store::Snapshot;
 use wolfpack_types::{Rule, Seq, View};
@@ -120,7 +120,7 @@ fn a_dead_holder_is_broken_and_a_living_one_wins() {
         A,
         Input::Command(RegisterCommand::Promise {
             id: 99,
-            short: false,
+            pace: Pace::Usual,
             yields_above: None,
             ballot: ballot(4, 1),
             members: members(&[A1]),
@@ -190,7 +190,7 @@ fn a_timed_out_command_blocks_everything_until_it_is_dead() {
     assert!(matches!(failure(rig.renew(A, v.clone())), RegisterFailure::Io(_)));
     let command = RegisterCommand::Promise {
         id: 7,
-        short: false,
+        pace: Pace::Usual,
         yields_above: None,
         ballot: ballot(5, 1),
         members: members(&[A1]),
@@ -217,7 +217,7 @@ fn promise_supersedes_what_is_under_way_after_the_command_in_flight() {
     rig.give(A, Input::Command(RegisterCommand::Renew { id: 40, view: v.clone(), defends: true }));
     let command = RegisterCommand::Promise {
         id: 41,
-        short: false,
+        pace: Pace::Usual,
         yields_above: None,
         ballot: ballot(5, 1),
         members: members(&[A1]),
@@ -282,7 +282,7 @@ fn nothing_is_written_while_commands_of_former_instances_may_live() {
     rig.instances.insert(A1, super::Register::new(config));
     let command = RegisterCommand::Promise {
         id: 1,
-        short: false,
+        pace: Pace::Usual,
         yields_above: None,
         ballot: ballot(2, 1),
         members: members(&[A1]),
@@ -499,7 +499,7 @@ fn outcomes_of_commands_that_are_not_in_flight_are_ignored() {
     assert!(rig.instances[&A].idle());
     let command = RegisterCommand::Promise {
         id: 1,
-        short: false,
+        pace: Pace::Usual,
         yields_above: None,
         ballot: ballot(2, 1),
         members: members(&[A1]),

@@ -129,7 +129,11 @@ impl SgDevice {
     fn page(&mut self, page: u8) -> Result<Vec<u8>, OpenError> {
         match self.send(&Cdb::inquiry(Some(page)), &[], CONNECT_TIMEOUT) {
             DiskOutcome::Good(data) => Ok(data),
-            DiskOutcome::Sense { .. } | DiskOutcome::Conflict => Ok(Vec::new()),
+            none @ (DiskOutcome::Sense { .. } | DiskOutcome::Conflict)
+                if !sense::not_now(&none) =>
+            {
+                Ok(Vec::new())
+            }
             other => {
                 let (disk, why) = (self.name.clone(), sense::words(&other));
                 Err(OpenError::Command { disk, what: "INQUIRY", why })
@@ -144,7 +148,7 @@ impl SgDevice {
         let short = match self.send(&Cdb::read_capacity10(), &[], CONNECT_TIMEOUT) {
             DiskOutcome::Good(data) => data,
             DiskOutcome::Conflict => return Ok(Some(DiskOutcome::Conflict)),
-            kept if sense::no_access(&kept) => return Ok(Some(kept)),
+            kept if sense::not_now(&kept) => return Ok(Some(kept)),
             other => {
                 let why = sense::words(&other);
                 return Err(OpenError::Command { disk, what: "READ CAPACITY(10)", why });
@@ -249,6 +253,10 @@ impl ScsiDevice for SgDevice {
 
     fn late(&mut self, _wait: Duration) -> Late {
         Late::Ended
+    }
+
+    fn resets_at_deadline(&self) -> bool {
+        true
     }
 
     fn connected(&self) -> bool {

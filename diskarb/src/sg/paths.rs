@@ -160,6 +160,10 @@ impl ScsiDevice for PathSet {
         Late::Ended
     }
 
+    fn resets_at_deadline(&self) -> bool {
+        true
+    }
+
     fn connected(&self) -> bool {
         self.paths.get(self.current).is_some_and(ScsiDevice::connected)
     }

@@ -124,7 +124,7 @@ fn of_many_who_race_exactly_one_keeps_the_disk() {
 }
 
 #[test]
-fn a_reset_by_a_stranger_is_survived_and_a_lost_path_is_not() {
+fn a_foreign_reset_and_a_lost_session_are_survived() {
     if !available() {
         return;
     }
@@ -139,28 +139,37 @@ fn a_reset_by_a_stranger_is_survived_and_a_lost_path_is_not() {
     }
     assert!(a.still_held());
     target.cut_sessions();
-    let DataEvent::Lost { .. } = events.recv_timeout(PATIENCE).unwrap();
-    drop(a);
-    let (a, _) = take(&name, 1).unwrap();
-    a.check().unwrap();
+    assert_eq!(a.handle().read(5, 3000).unwrap(), vec![19; 3000]);
+    assert_eq!(events.try_recv(), Err(TryRecvError::Empty));
+    stranger.reconnect().unwrap();
+    assert_eq!(stranger.execute(&DiskOp::Reserve, PATIENCE), DiskOutcome::Conflict);
     // Released: another needs no reset.
     a.release();
-    assert!(!matches!(stranger.execute(&DiskOp::Reserve, PATIENCE), DiskOutcome::Conflict));
+    assert!(matches!(stranger.execute(&DiskOp::Reserve, PATIENCE), DiskOutcome::Good(_)));
 }
 
 #[test]
-fn a_disk_that_does_not_answer_is_lost() {
+fn requests_wait_for_a_disk_that_does_not_answer_until_they_are_abandoned() {
     if !available() {
         return;
     }
     let mut target = Target::start();
     let name = target.unit(4);
     let (a, events) = take(&name, 1).unwrap();
-    target.freeze(true);
-    let DataEvent::Lost { why } = events.recv_timeout(PATIENCE).unwrap();
-    assert!(why.contains("does not answer"), "{why}");
-    assert!(!a.still_held());
-    target.freeze(false);
+    for abandons in [false, true] {
+        target.freeze(true);
+        let handle = a.handle();
+        let write = std::thread::spawn(move || handle.write(0, vec![7; 512]));
+        until("several deadlines have passed", || a.silence() > Duration::from_secs(2));
+        assert!(a.still_held() && !write.is_finished());
+        if abandons {
+            a.abandon_requests();
+            until("the write has ended", || write.is_finished());
+        }
+        target.freeze(false);
+        assert_eq!(write.join().unwrap().is_err(), abandons);
+    }
+    assert_eq!(events.try_recv(), Err(TryRecvError::Empty));
 }
 
 #[test]
@@ -342,6 +351,7 @@ fn whoever_asks_while_the_disk_is_lost_or_released_gets_an_answer() {
     }
     let mut target = Target::start();
     let name = target.unit(4);
+    let mut thief = open(&name, &naming(9, Purpose::Admin)).unwrap();
     for round in 0..60 {
         let (a, _) = take(&name, 1).unwrap();
         let askers: Vec<_> = (0..4)
@@ -351,7 +361,11 @@ fn whoever_asks_while_the_disk_is_lost_or_released_gets_an_answer() {
             })
             .collect();
         if round % 2 == 0 {
-            target.cut_sessions();
+            until("another initiator has the disk", || {
+                // The first RESERVE meets the unit attention of the reset.
+                let theft = [DiskOp::LunReset, DiskOp::Reserve, DiskOp::Reserve];
+                matches!(theft.map(|op| thief.execute(&op, PATIENCE))[2], DiskOutcome::Good(_))
+            });
         } else {
             a.release();
         }

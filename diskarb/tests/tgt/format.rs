@@ -3,8 +3,8 @@
 use std::os::unix::fs::FileExt;
 
 use wolfpack_diskarb::device::{Device, Purpose, open};
-use wolfpack_diskarb::exclusion::{ExclusionError, prove};
 use wolfpack_diskarb::format::{Overwrite, PrepareError, Prepared, needed_bytes, prepare};
+use wolfpack_diskarb::proof::prove_witness;
 use wolfpack_types::disk::{DiskOp, DiskOutcome};
 use wolfpack_types::{ClusterId, Guid};
 
@@ -86,11 +86,9 @@ fn a_reservation_that_excludes_is_proven_and_leaves_the_unit_free() {
     let mut target = Target::start();
     let name = target.unit(8);
     let me = naming(1, Purpose::Admin);
-    prove(&name, &me).unwrap();
+    prove_witness(&name, me).unwrap();
     let mut holder = admin(&name, 2);
     assert!(matches!(holder.execute(&DiskOp::Reserve, PATIENCE), DiskOutcome::Good(_)));
-    let err = prove(&name, &me).unwrap_err();
-    assert!(matches!(err, ExclusionError::Reserved(_)), "{err}");
-    let err = prove("/dev/sda", &me).unwrap_err();
-    assert!(err.to_string().contains("two nodes"), "{err}");
+    let err = prove_witness(&name, me).unwrap_err();
+    assert!(err.to_string().contains("reserved by another initiator"), "{err}");
 }

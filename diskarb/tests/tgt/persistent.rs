@@ -186,14 +186,13 @@ fn an_array_that_hangs_for_longer_than_a_command_may_last_does_not_cost_the_disk
     }
     let mut target = Target::start();
     let name = target.unit(4);
-    let times = Times { register_lease: Duration::from_secs(5), ..Times::FAST };
+    let times = Times::FAST;
     let a = take_by(&name, 1, Holder::Unknown, times).unwrap();
     // A question of the defence is given up, and answered when the array is back.
     target.freeze(true);
     std::thread::sleep(times.command_timeout * 2);
     target.freeze(false);
-    // Nobody uses the disk: the defence alone must find that answer, or it is lost after this.
-    std::thread::sleep(times.register_lease + Duration::from_secs(1));
+    until("the defence alone has found that answer", || a.disk.silence() < times.command_timeout);
     assert!(a.disk.still_held(), "{:?}", a.events.try_recv());
     a.disk.handle().write(0, vec![1; 512]).unwrap();
 }

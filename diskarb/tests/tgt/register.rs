@@ -15,7 +15,7 @@ use wolfpack_diskarb::thread::{RegisterNotice, RegisterThread, WitnessPlace};
 use wolfpack_types::disk::DiskOp;
 use wolfpack_types::event::Cause;
 use wolfpack_types::register::{
-    ChallengeStage, Exclusion, RegisterCommand, RegisterEvent, RegisterFailure, sealed,
+    ChallengeStage, Exclusion, Pace, RegisterCommand, RegisterEvent, RegisterFailure, sealed,
 };
 use wolfpack_types::store::Snapshot;
 use wolfpack_types::update::{LogEntry, Update};
@@ -133,7 +133,7 @@ impl Node {
     fn promise(&mut self, b: Ballot, m: &[NodeInc]) -> RegisterEvent {
         self.give(|id| RegisterCommand::Promise {
             id,
-            short: false,
+            pace: Pace::Usual,
             yields_above: None,
             ballot: b,
             members: members(m),
@@ -312,7 +312,7 @@ fn a_dead_holder_is_broken_and_a_living_defender_wins() {
     let me = a.me;
     a.give(|id| RegisterCommand::Promise {
         id,
-        short: false,
+        pace: Pace::Usual,
         yields_above: None,
         ballot: ballot(4, 1),
         members: members(&[me]),
@@ -454,7 +454,7 @@ fn an_unreachable_witness_is_said_and_commands_fail() {
     );
     thread.command(RegisterCommand::Promise {
         id: 1,
-        short: false,
+        pace: Pace::Usual,
         yields_above: None,
         ballot: ballot(2, 1),
         members: members(&[instance(1, 1)]),

@@ -6,7 +6,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use socket2::{Domain, Socket, Type};
-use wolfpack_ipowner::drain::{Drain, keep_all, pass_back};
+use wolfpack_ipowner::drain::{Drain, keep_all, pass_back, stop_passing_back};
 use wolfpack_ipowner::{Address, ProbeOutcome, SynGate, SynListener};
 
 use crate::lab::{IP, Lab, address, owner, possible, wait};
@@ -109,11 +109,13 @@ fn open_connections_stay_with_the_former_owner_and_nothing_else_does() {
             owner().take_over(address, false, LONG).unwrap();
         });
         talk(&connect(lab, ip, &servers[1]));
+        old.ip("neighbour flush all");
         talk(&early);
         drain.end().unwrap();
-        new.run(|| keep_all(ip).unwrap());
+        new.run(|| stop_passing_back(ip).unwrap());
         early[0].write_all(b"late").unwrap();
         assert_eq!(early[0].read(&mut [0]).unwrap_err().kind(), ErrorKind::ConnectionReset);
+        new.run(|| keep_all(ip).unwrap());
         assert!(!old.ip("addr").contains(&format!("{ip}/")));
     });
 }

@@ -155,6 +155,7 @@ impl Setup {
         let Handed { text, cluster, instance, number, cgroups } =
             codec::decode("monitor's set-up", &bytes).map_err(NodeError::Handed)?;
         let config = Config::parse(&text).map_err(NodeError::HandedConfig)?;
+        wolfpack_diskarb::device::log_in_as(&config.iscsi);
         Ok(Self { config, cluster, instance, number, cgroups })
     }
 }

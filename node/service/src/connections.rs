@@ -18,17 +18,23 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::IpAddr;
 use std::thread;
+use std::time::Duration;
 
 use crossbeam_channel::{Receiver, Sender, bounded};
 use wolfpack_core::Core;
+use wolfpack_ipowner::drain::stop_passing_back;
 use wolfpack_os::boottime;
-use wolfpack_types::connections::Connection;
+use wolfpack_types::connections::{Connection, DRAINS_VALUE};
+use wolfpack_types::disks::readiness_key;
 use wolfpack_types::monitor::MonitorEvent;
 use wolfpack_types::peer::{Class, PeerMessage};
-use wolfpack_types::{Instant, VersionRange};
+use wolfpack_types::tree::TreeValue;
+use wolfpack_types::{Instant, NodeId, VersionRange};
 
+use crate::api::ApiCall;
 use crate::effects::Effects;
 use crate::jobs::Done;
+use crate::missing_disks::keep;
 use crate::post::Post;
 pub(crate) use lists::Lists;
 
@@ -37,6 +43,9 @@ const QUEUE: usize = 1024;
 /// Listing rests so many times as long as it took. That bounds its share of a processor on a
 /// machine with very many sockets.
 const REST: u32 = 50;
+
+/// A record that has had no effect, for want of a quorum, is proposed again after this time.
+const RECORD_AGAIN: Duration = Duration::from_secs(10);
 
 /// Connections by their address here.
 pub(crate) type Listed = BTreeMap<IpAddr, Vec<Connection>>;
@@ -50,6 +59,9 @@ enum Errand {
         urgent: bool,
     },
     Tickle(IpAddr, Vec<Connection>),
+    EndDrain(IpAddr),
+    /// The entries of [`DRAINS_VALUE`].
+    Record(Vec<String>),
 }
 
 /// The lists, and the thread that works for them.
@@ -58,6 +70,8 @@ pub(crate) struct Connections {
     pub(crate) lists: Lists,
     moves: moves::Moves,
     syns: syns::Syns,
+    /// The drains that were last given to the thread to record, and when.
+    recorded: Option<(Vec<String>, Instant)>,
     errands: Sender<Errand>,
     /// Whether the functional level has the message with a list.
     may_send: bool,
@@ -68,12 +82,12 @@ impl Connections {
     ///
     /// # Errors
     /// There can be no thread.
-    pub(crate) fn start(done: Post<Done>) -> io::Result<Self> {
+    pub(crate) fn start(me: NodeId, done: Post<Done>, calls: Post<ApiCall>) -> io::Result<Self> {
         let (moves, syns) = (moves::Moves::default(), syns::Syns::start(done.clone())?);
         let (errands, inbox) = bounded(QUEUE);
         let thread = thread::Builder::new().name("connections".into()).stack_size(256 << 10);
-        thread.spawn(move || work(&inbox, &done))?;
-        Ok(Self { lists: Lists::default(), moves, syns, errands, may_send: false })
+        thread.spawn(move || work(&inbox, &done, (me, &calls)))?;
+        Ok(Self { lists: Lists::default(), moves, syns, recorded: None, errands, may_send: false })
     }
 
     /// A monitor has said something; an address that has come online is tickled at once.
@@ -104,6 +118,10 @@ impl Effects {
     pub(crate) fn tend_connections(&mut self, now: Instant, core: &Core) {
         let own = &mut self.connections;
         own.lists.tick(now, core.other_members());
+        for address in own.lists.end_drains(now) {
+            // Without room in the queue the drain ends with its time.
+            let _ = own.errands.try_send(Errand::EndDrain(address));
+        }
         own.tickle(now);
         own.may_send = core.functional_level() >= VersionRange::THIRD;
         own.list();
@@ -111,6 +129,25 @@ impl Effects {
         let mut watched = own.lists.watched();
         watched.extend(own.moves.addresses());
         own.syns.watch(|all| *all = watched);
+        self.record_drains(now, core);
+    }
+
+    /// Keeps the record of this node's drains in the tree up to date.
+    fn record_drains(&mut self, now: Instant, core: &Core) {
+        let own = &mut self.connections;
+        let entry = |(address, former)| format!("{address} {}", self.config.name_of(former));
+        let entries = Vec::from_iter(own.lists.draining().map(entry));
+        let is_recorded = match core.database().content(&readiness_key(self.me.node), DRAINS_VALUE)
+        {
+            Some(TreeValue::MultiSz(recorded)) => *recorded == entries,
+            _ => entries.is_empty(),
+        };
+        let is_asked =
+            |(asked, at): &(Vec<String>, Instant)| *asked == entries && now < *at + RECORD_AGAIN;
+        if !is_recorded && !own.recorded.as_ref().is_some_and(is_asked) {
+            own.recorded = Some((entries.clone(), now));
+            let _ = own.errands.try_send(Errand::Record(entries));
+        }
     }
 
     /// The thread has listed the connections.
@@ -123,7 +160,7 @@ impl Effects {
     }
 }
 
-fn work(errands: &Receiver<Errand>, done: &Post<Done>) {
+fn work(errands: &Receiver<Errand>, done: &Post<Done>, (me, calls): (NodeId, &Post<ApiCall>)) {
     let (mut rested, mut warned) = (Instant::ZERO, false);
     for errand in errands {
         let begun = boottime();
@@ -135,6 +172,16 @@ fn work(errands: &Receiver<Errand>, done: &Post<Done>) {
                     // A busy core gets the next list.
                     let _ = done.try_send(Done::Connections(listed));
                 })
+            }
+            Errand::Record(entries) => {
+                keep(calls, me, DRAINS_VALUE, entries);
+                continue;
+            }
+            Errand::EndDrain(address) => {
+                if let Err(e) = stop_passing_back(address) {
+                    tracing::debug!("the drain of {address} has ended by itself: {e}");
+                }
+                continue;
             }
             Errand::Tickle(address, connections) => {
                 match wolfpack_ipowner::tickle(address, &connections) {

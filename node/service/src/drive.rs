@@ -184,6 +184,7 @@ fn start(
         store_tx.send(event).unwrap_or_default();
     };
     let store = StoreThread::start(stored.store, told).map_err(thread)?;
+    wolfpack_diskarb::device::log_in_as(&config.iscsi);
     wolfpack_diskarb::remote::keep_in(config.state_dir.join("witness-marks")).map_err(thread)?;
     // The witness that the own copy of the database has, or else the configuration's.
     let known = stored.loaded.record.accepted.as_ref().map(|view| view.witness.clone());
@@ -194,12 +195,14 @@ fn start(
     let socket = config.run_dir.join("api.sock");
     let contacts = Contacts::start(&stored.config, errands_tx.clone()).map_err(thread)?;
     let stalls = crate::stall::Stalls::start(&config.state_dir).map_err(thread)?;
-    let connections = Connections::start(errands_tx.clone()).map_err(thread)?;
+    let connections =
+        Connections::start(me.node, errands_tx.clone(), calls_tx.clone()).map_err(thread)?;
     known_disks::start(stored.config.with_file_name("disks"), calls_tx.clone()).map_err(thread)?;
     missing_disks::start(cluster, me.node, calls_tx.clone()).map_err(thread)?;
+    crate::silent_disks::start(cluster, &config, calls_tx.clone()).map_err(thread)?;
     missing_equipment::start(config.clone(), changed, calls_tx.clone()).map_err(thread)?;
     crate::strain::start(me.node, calls_tx.clone()).map_err(thread)?;
-    crate::interfaces::start(config.networks.clone(), errands_tx.clone()).map_err(thread)?;
+    crate::interfaces::start(&config, errands_tx.clone()).map_err(thread)?;
     let listening = crate::api::listening::start(me.node, calls_tx.clone()).map_err(thread)?;
     let posts = (calls_tx.clone(), errands_tx.clone(), listening);
     let api =

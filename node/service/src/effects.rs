@@ -33,6 +33,7 @@ use crate::proving::Proofs;
 use crate::records::Records;
 use crate::stall::Stalls;
 use crate::witness::OpenWitness;
+use crate::witness_trials::WitnessTrials;
 
 /// A request that the core has not answered for this long has been given up by its connection.
 const FORGET: Duration = Duration::from_secs(180);
@@ -101,6 +102,7 @@ pub(crate) struct Effects {
     /// What the monitors were told last.
     regrouping: bool,
     pub(crate) proofs: Proofs,
+    pub(crate) witness_trials: WitnessTrials,
     pub(crate) keys: Keys,
     /// The other members of the view, as of the last request.
     pub(crate) other_members: BTreeSet<NodeId>,
@@ -178,6 +180,7 @@ impl Effects {
             proofs: Proofs::default(),
             keys: Keys::default(),
             other_members: BTreeSet::new(),
+            witness_trials: WitnessTrials::default(),
         }
     }
 

@@ -263,6 +263,7 @@ impl Service {
         self.effects.forget_the_gone();
         self.effects.tend_stalls(now, &self.core);
         self.effects.tend_connections(now, &self.core);
+        self.effects.tend_witness_trials(now, &self.core);
         if let Some(reason) = self.supervision.guard_silent(&self.effects, now) {
             return Some(reason);
         }

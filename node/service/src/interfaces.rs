@@ -6,6 +6,7 @@
 
 mod hosts;
 
+use std::net::IpAddr;
 use std::time::Duration;
 use std::{io, thread};
 
@@ -22,6 +23,8 @@ use hosts::Hosts;
 
 /// Between two looks while answers of hosts are awaited.
 const LISTEN: Duration = Duration::from_millis(100);
+/// The kernel reports lost carriers once a second, so after one report the next may be so late.
+const LATE_NEWS: Duration = Duration::from_millis(1200);
 /// Subnets are read this often: a router's table is large, and they only serve warnings.
 const SUBNETS: Duration = Duration::from_secs(10);
 
@@ -29,11 +32,18 @@ const SUBNETS: Duration = Duration::from_secs(10);
 ///
 /// # Errors
 /// There can be no thread, or no netlink socket.
-pub(crate) fn start(networks: Vec<Network>, core: Post<Done>) -> io::Result<()> {
+pub(crate) fn start(config: &Config, core: Post<Done>) -> io::Result<()> {
     let links = Links::open().map_err(io::Error::other)?;
-    let pause = if networks.iter().all(|n| n.reach.is_empty()) { SUBNETS } else { LISTEN };
-    let hosts = networks.iter().map(|n| Hosts::new(n, boottime())).collect();
-    let mut watcher = Watcher { links, networks, hosts, subnets: Vec::new(), read: Instant::ZERO };
+    let own = config.nodes.get(&config.me).map(|me| &me.addresses);
+    let watch = |network: &Network| Watched {
+        address: own.and_then(|own| own.get(&network.id)).copied(),
+        hosts: Hosts::new(network, boottime()),
+        network: network.clone(),
+        subnets: Vec::new(),
+        has_carrier: true,
+    };
+    let all = config.networks.iter().map(watch).collect();
+    let mut watcher = Watcher { links, all, read: Instant::ZERO, changed: boottime() };
     let work = move || -> Option<()> {
         let mut told = Vec::new();
         loop {
@@ -49,7 +59,7 @@ pub(crate) fn start(networks: Vec<Network>, core: Post<Done>) -> io::Result<()> 
                     continue;
                 }
             }
-            watcher.links.wait(pause);
+            watcher.wait();
         }
     };
     thread::Builder::new().name("interfaces".into()).spawn(work).map(drop)
@@ -73,30 +83,70 @@ pub(crate) fn name_missing_address(config: &Config, status: &mut ClusterStatus) 
 
 struct Watcher {
     links: Links,
-    networks: Vec<Network>,
-    /// By network, as are the subnets.
-    hosts: Vec<Hosts>,
-    subnets: Vec<Vec<Subnet>>,
+    all: Vec<Watched>,
     /// When the subnets are read next.
     read: Instant,
+    /// When the kernel last reported a change of any link.
+    changed: Instant,
+}
+
+struct Watched {
+    network: Network,
+    /// This node's own.
+    address: Option<IpAddr>,
+    hosts: Hosts,
+    subnets: Vec<Subnet>,
+    has_carrier: bool,
 }
 
 impl Watcher {
+    fn wait(&mut self) {
+        let is_busy =
+            boottime() < self.changed + LATE_NEWS || self.all.iter().any(|w| w.hosts.are_asked());
+        if self.links.wait(if is_busy { LISTEN } else { SUBNETS }) {
+            self.changed = boottime();
+        }
+    }
+
     fn look(&mut self, now: Instant) -> Result<Vec<InterfaceReport>, IpError> {
+        if now < self.changed + LATE_NEWS || now >= self.read {
+            self.read_carriers()?;
+        }
         if now >= self.read {
-            let names: Vec<&str> = self.networks.iter().map(|n| n.interface.as_str()).collect();
-            (self.subnets, self.read) = (self.links.subnets(&names)?, now + SUBNETS);
+            let names = Vec::from_iter(self.all.iter().map(|w| w.network.interface.as_str()));
+            let found = self.links.surroundings(&names)?;
+            for (watched, found) in self.all.iter_mut().zip(found) {
+                watched.hosts.set_gateways(found.gateways);
+                watched.subnets = found.subnets;
+            }
+            self.read = now + SUBNETS;
         }
-        let mut reports = Vec::new();
-        let all = self.networks.iter().zip(&mut self.hosts).zip(&self.subnets);
-        for ((network, hosts), subnets) in all {
-            let fault = match self.links.has_carrier(&network.interface)? {
-                true => (!hosts.answer(now)).then_some(NetworkFault::Unanswered),
+        let report = |w: &mut Watched| InterfaceReport {
+            network: w.network.id,
+            fault: match w.has_carrier {
+                true => (!w.hosts.answer(now)).then_some(NetworkFault::Unanswered),
                 false => Some(NetworkFault::NoCarrier),
-            };
-            let (internal, subnets) = (network.role == Role::Internal, subnets.clone());
-            reports.push(InterfaceReport { network: network.id, fault, internal, subnets });
+            },
+            internal: w.network.role == Role::Internal,
+            subnets: w.subnets.clone(),
+        };
+        Ok(self.all.iter_mut().map(report).collect())
+    }
+
+    fn read_carriers(&mut self) -> Result<(), IpError> {
+        let mut has_lost_one = false;
+        for watched in &mut self.all {
+            let has_carrier = self.links.has_carrier(&watched.network.interface)?;
+            has_lost_one |=
+                std::mem::replace(&mut watched.has_carrier, has_carrier) && !has_carrier;
         }
-        Ok(reports)
+        for watched in self.all.iter().filter(|watched| has_lost_one && watched.has_carrier) {
+            if let Some(IpAddr::V4(ip)) = watched.address
+                && let Err(e) = self.links.announce_own(&watched.network.interface, ip)
+            {
+                tracing::debug!("{e}");
+            }
+        }
+        Ok(())
     }
 }

@@ -199,8 +199,8 @@ impl Effects {
                         "{} is the current witness and cannot be prepared again while it is in use",
                         open.shown()
                     ),
-                    "choose another witness first ('wolfpack quorum set --witness'), or remove the \
-                     witness and add it again with the other exclusion",
+                    "choose another witness first ('wolfpack quorum set --witness'), and then \
+                     this one again, with the other exclusion",
                 ));
             }
             return Ok(Some(Input::Request { id, entropy: register, call }));

@@ -58,6 +58,7 @@ mod records;
 mod remote_output;
 mod setup;
 mod signals;
+mod silent_disks;
 mod sink;
 mod stall;
 mod strain;
@@ -68,6 +69,7 @@ mod systemd;
 mod twin;
 mod upkeep;
 mod witness;
+mod witness_trials;
 
 use std::process::ExitCode;
 use std::time::Duration;

@@ -4,14 +4,15 @@
 //!
 //! For kernel disks, the kernel's device list is enough. A disk reached from userspace is checked
 //! less often, by logging in and reading its identity; no command touches its medium or its
-//! reservation.
+//! reservation. Once a day, and after the start, the node also registers at each disk with persistent
+//! reservations, to learn whether the array would let it take over.
 //!
 //! A failed group goes to a node as soon as that has its disk again. So a disk that a start has
 //! not found is recorded at once, and missing disks are checked every second while a group is failed.
 //!
 //! This is an ordinary client of the core on its own thread.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
@@ -19,8 +20,12 @@ use std::time::Duration;
 
 use wolfpack_diskarb::device::{Naming, OpenError, Purpose, open_known};
 use wolfpack_diskarb::locate::{LocateError, locate};
+use wolfpack_diskarb::proof::refusal_to_register;
 use wolfpack_types::api::{Reply, Request};
-use wolfpack_types::disks::{Disk, DiskSpec, MISSING_VALUE, readiness_key};
+use wolfpack_types::disks::{
+    DISK_TRIALS_VALUE, Disk, DiskId, DiskSpec, MISSING_VALUE, readiness_key,
+};
+use wolfpack_types::register::Exclusion;
 use wolfpack_types::tree::{Transaction, TreeOp, TreeValue};
 use wolfpack_types::{ClusterId, NodeId};
 
@@ -35,6 +40,9 @@ const LOOK: usize = 20;
 const SELDOM: usize = 60;
 /// The same while starts keep missing a disk.
 const SUSPECTING: usize = 5;
+
+/// Between two trials of a disk, unless it has refused the last one.
+const TRIAL: usize = 24 * 3600;
 
 static SUSPECTED: AtomicBool = AtomicBool::new(false);
 
@@ -53,6 +61,7 @@ pub(crate) fn start(cluster: ClusterId, me: NodeId, calls: Post<ApiCall>) -> io:
         // Those in userspace that were missing at the last look.
         let mut unreached = BTreeSet::new();
         let (mut misses, mut trusted_until) = (false, 0);
+        let mut trials = Trials::new();
         // Disks come late when a machine starts: the first look is not at once.
         for step in 1_usize.. {
             thread::sleep(STEP);
@@ -77,10 +86,32 @@ pub(crate) fn start(cluster: ClusterId, me: NodeId, calls: Post<ApiCall>) -> io:
             let missing: Vec<String> = missing.map(|d| d.name.clone()).collect();
             misses = !missing.is_empty();
             keep(&calls, me, MISSING_VALUE, missing)?;
+            if step % SELDOM == LOOK {
+                keep(&calls, me, DISK_TRIALS_VALUE, refusals(&mut trials, &disks, step, &naming))?;
+            }
         }
         None
     };
     thread::Builder::new().name("missing-disks".into()).spawn(work).map(drop)
+}
+
+/// By disk: the step of the last trial that it has passed.
+type Trials = BTreeMap<DiskId, usize>;
+
+/// Tries the disks that are due. Returns, for each that refuses, its name, a blank, and the refusal.
+fn refusals(passed: &mut Trials, disks: &[Disk], step: usize, naming: &Naming) -> Vec<String> {
+    passed.retain(|_, at| step < *at + TRIAL);
+    let mut refusals = Vec::new();
+    for disk in disks.iter().filter(|disk| disk.exclusion == Exclusion::Persistent) {
+        if passed.contains_key(&disk.id) || is_missing(disk) {
+            continue;
+        }
+        match refusal_to_register(&disk.spec.to_string(), &disk.id, naming) {
+            Some(why) => refusals.push(format!("{} {why}", disk.name)),
+            None => drop(passed.insert(disk.id.clone(), step)),
+        }
+    }
+    refusals
 }
 
 /// None: the service ends.
@@ -143,9 +174,6 @@ pub(crate) fn keep(
 
 #[cfg(test)]
 mod tests {
-    use wolfpack_types::disks::DiskId;
-    use wolfpack_types::register::Exclusion;
-
     use super::*;
 
     #[test]

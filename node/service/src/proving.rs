@@ -44,10 +44,17 @@ const HELPING_MAX: usize = 4;
 /// What is under way.
 #[derive(Debug, Default)]
 pub(crate) struct Proofs {
-    /// The call that this node leads, with whom, and where its answers go.
-    leading: Option<(u64, NodeId, Sender<ProofAnswer>)>,
+    /// For each purpose the last call that this node has led, with whom, and where its answers go.
+    leading: BTreeMap<Subject, (u64, NodeId, Sender<ProofAnswer>)>,
     busy: bool,
     helping: BTreeMap<(NodeInc, u64), Sender<ProofStep>>,
+}
+
+/// What a call tests.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(crate) enum Subject {
+    DataDisk,
+    Witness,
 }
 
 /// What the cluster keeps of a disk that is proven.
@@ -71,7 +78,7 @@ struct DiskToProve {
 }
 
 /// Another node, reached by messages.
-struct Remote {
+pub(crate) struct Remote {
     name: String,
     to: NodeId,
     call: u64,
@@ -173,13 +180,17 @@ impl Effects {
             }
             None => self.other_members.first().copied(),
         };
-        let Some(to) = to else { return Ok(None) };
+        Ok(to.map(|to| self.call(Subject::DataDisk, to)))
+    }
+
+    /// Begins a call to another node's bench.
+    pub(crate) fn call(&mut self, subject: Subject, to: NodeId) -> Remote {
         #[expect(clippy::cast_possible_truncation, reason = "any 64 bits of entropy will do")]
         let call = entropy() as u64;
         let (sender, answers) = bounded(1);
-        self.proofs.leading = Some((call, to, sender));
+        self.proofs.leading.insert(subject, (call, to, sender));
         let name = self.config.name_of(to).to_owned();
-        Ok(Some(Remote { name, to, call, jobs: self.jobs.clone(), answers }))
+        Remote { name, to, call, jobs: self.jobs.clone(), answers }
     }
 
     /// The proof has ended; what was found goes into the database.
@@ -190,7 +201,7 @@ impl Effects {
         kept: Kept,
     ) -> Option<Input> {
         self.proofs.busy = false;
-        self.proofs.leading = None;
+        self.proofs.leading.remove(&Subject::DataDisk);
         match result {
             Ok(disk) => {
                 let key = Disk::key(&disk.name);
@@ -219,9 +230,8 @@ impl Effects {
     pub(crate) fn on_proof(&mut self, from: NodeInc, message: ProofMessage) {
         match message {
             ProofMessage::Answer { call, answer } => {
-                if let Some((leading, with, answers)) = &self.proofs.leading
-                    && (*leading, *with) == (call, from.node)
-                {
+                let mut calls = self.proofs.leading.values();
+                if let Some((.., answers)) = calls.find(|led| (led.0, led.1) == (call, from.node)) {
                     // A doubled or late answer finds the channel full or closed: it is dropped.
                     let _ = answers.try_send(answer);
                 }
@@ -235,7 +245,7 @@ impl Effects {
         }
     }
 
-    fn help(&mut self, from: NodeInc, call: u64, step: ProofStep) -> Result<(), String> {
+    fn help(&mut self, from: NodeInc, call: u64, mut step: ProofStep) -> Result<(), String> {
         let key = (from, call);
         if !self.in_cluster {
             return Err("it is not a member of the cluster".into());
@@ -252,12 +262,18 @@ impl Effects {
                 return Err("it is busy with other disks; try again".into());
             }
             let naming = Naming { purpose: Purpose::Proof, ..self.naming() };
-            let me = self.config.name_of(self.config.me).to_owned();
+            let mut bench = Bench::new(self.config.name_of(self.config.me), naming, 2);
+            // 'disk add' never asks for the witness: the leading node's own bench has refused it.
+            if let ProofStep::Open { spec, .. } = &mut step
+                && let Some(here) = self.witness.disk_named(spec)
+            {
+                (*spec, bench) = (here, bench.for_witness());
+            }
             let (steps, inbox) = bounded(1);
             let done = self.jobs.clone();
             thread::Builder::new()
                 .name("wolfpack-help".into())
-                .spawn(move || help_along(&me, naming, key, &inbox, &done))
+                .spawn(move || help_along(bench, key, &inbox, &done))
                 .map_err(|e| format!("cannot start a thread: {e}"))?;
             self.proofs.helping.insert(key, steps);
         }
@@ -311,13 +327,11 @@ fn scan(witness: Option<&str>) -> Reply {
 }
 
 fn help_along(
-    me: &str,
-    naming: Naming,
+    mut bench: Bench,
     key: (NodeInc, u64),
     inbox: &Receiver<ProofStep>,
     done: &Post<Done>,
 ) {
-    let mut bench = Bench::new(me, naming, 2);
     while let Ok(step) = inbox.recv_timeout(IDLE) {
         let last = step == ProofStep::Close;
         let answer = bench.ask(step);

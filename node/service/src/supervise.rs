@@ -214,7 +214,7 @@ impl Supervision {
                     (watched.delay * 2 + Duration::from_millis(100)).min(MONITOR_DELAY_MAX);
                 // Before the next monitor clears it.
                 let blame = effects.guard.blame(number);
-                Ok(Some(Input::Monitor(MonitorEvent::Crashed { monitor: number, blame })))
+                Ok(Some(Input::Monitor(MonitorEvent::Crashed { monitor: number, blame, how })))
             }
             GuardEvent::MonitorStarted { number, pid } if self.monitors.contains_key(&number) => {
                 self.on_started(effects, number, pid, fds)

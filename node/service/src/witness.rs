@@ -5,21 +5,22 @@ use std::thread;
 use std::time::Duration;
 
 use crossbeam_channel::{Receiver, bounded};
-use wolfpack_diskarb::device::{Naming, OpenError, Purpose};
-use wolfpack_diskarb::exclusion::{ExclusionError, prove};
+use wolfpack_diskarb::device::{Naming, OpenError, Purpose, open};
 use wolfpack_diskarb::format::{Claim, NewSeal, Overwrite, PrepareError, Prepared, prepare_place};
 use wolfpack_diskarb::layout::{Label, WitnessKey};
+use wolfpack_diskarb::proof::{ProofError, prove_witness};
 use wolfpack_diskarb::register::RegisterConfig;
 use wolfpack_diskarb::remote::round_trip;
-use wolfpack_diskarb::thread::{RegisterNotice, RegisterThread, WitnessPlace};
+use wolfpack_diskarb::thread::{Defence, RegisterNotice, RegisterThread, WitnessPlace};
 use wolfpack_netdrv::ClusterKey;
 use wolfpack_types::api::{ErrorKind, ErrorReply, Reply};
 use wolfpack_types::config::{Config, Witness};
+use wolfpack_types::disks::DiskSpec;
 use wolfpack_types::membership::{
     WitnessKind, WitnessSpec, is_newer_witness, is_remote_witness, shown_place,
 };
 use wolfpack_types::register::{
-    Exclusion, RegisterCommand, RegisterEvent, RegisterFailure, is_sealed, sealed,
+    Exclusion, Pace, RegisterCommand, RegisterEvent, RegisterFailure, is_sealed, sealed,
 };
 use wolfpack_types::store::Snapshot;
 use wolfpack_types::{ClusterId, Guid, NodeId, NodeInc, Rules, Times, View};
@@ -214,6 +215,16 @@ impl OpenWitness {
         self.thread.command(command);
     }
 
+    pub(crate) fn defence(&self) -> Defence {
+        self.thread.defence()
+    }
+
+    /// How this node finds the open witness, if that is the one that another node names.
+    pub(crate) fn disk_named(&self, name: &DiskSpec) -> Option<DiskSpec> {
+        let open = self.open.as_ref().filter(|open| open.place == name.to_string())?;
+        DiskSpec::parse(&self.place_here(open)).ok()
+    }
+
     /// Begins to let the witness go; does not wait for it.
     pub(crate) fn let_go(&self) {
         self.thread.open(None);
@@ -264,7 +275,7 @@ fn say_farewell(place: &WitnessPlace, view: &View) -> Result<(), Farewell> {
     let snapshot = Snapshot::default();
     let (ballot, members) = (view.ballot, view.members.clone());
     let commands = [
-        RegisterCommand::Promise { id: 1, short: false, yields_above: None, ballot, members },
+        RegisterCommand::Promise { id: 1, pace: Pace::Usual, yields_above: None, ballot, members },
         RegisterCommand::Accept { id: 2, view: view.clone(), snapshot, entries: Vec::new() },
     ];
     for command in commands {
@@ -368,14 +379,10 @@ fn answers_in_time(job: &Job, naming: &Naming) -> Result<(), ErrorReply> {
 fn run(job: &Job) -> Result<Found, ErrorReply> {
     let naming = Naming { cluster: job.cluster, node: job.node, purpose: Purpose::Admin };
     answers_in_time(job, &naming)?;
-    if job.exclusion == Exclusion::Reserve {
-        // P4: before a disk is accepted at all, its reservation is shown to exclude.
-        match prove(&job.place, &naming) {
-            Ok(()) => {}
-            Err(e @ ExclusionError::OneNexus(_)) => tracing::warn!("{e}"),
-            Err(ExclusionError::Open(e)) => return Err(unreachable_disk(&e)),
-            Err(e) => return Err(no_exclusion(&e)),
-        }
+    // A kernel disk has one initiator on each node, so its test needs a second node.
+    if job.exclusion == Exclusion::Reserve && job.place.starts_with("iscsi://") {
+        drop(open(&job.place, &naming).map_err(|e| unreachable_disk(&e))?);
+        prove_witness(&job.place, naming).map_err(|e| no_exclusion(&e))?;
     }
     let label = Some(Label { cluster: job.cluster, name: job.name.clone() });
     let claim = Claim { register: job.register, label, in_use: job.in_use, seal: job.seal };
@@ -415,16 +422,15 @@ fn unreachable_disk(e: &OpenError) -> ErrorReply {
     )
 }
 
-fn no_exclusion(e: &ExclusionError) -> ErrorReply {
-    let kind = match e {
-        ExclusionError::Io { .. } => ErrorKind::Internal,
-        _ => ErrorKind::Invalid,
+fn no_exclusion(e: &ProofError) -> ErrorReply {
+    let advice = match e {
+        ProofError::NoExclusion { .. } | ProofError::Unsupported { .. } => {
+            "'--exclusion none' works on this disk, and is as safe; nothing was changed"
+        }
+        _ => "nothing was changed, neither in the cluster nor on the disk",
     };
-    ErrorReply::new(
-        kind,
-        format!("the witness cannot be used with exclusion 'reserve': {e}"),
-        "nothing was changed, neither in the cluster nor on the disk",
-    )
+    let what = format!("the witness cannot be used with exclusion 'reserve': {e}");
+    ErrorReply::new(ErrorKind::Invalid, what, advice)
 }
 
 fn unusable_disk(e: &PrepareError) -> ErrorReply {

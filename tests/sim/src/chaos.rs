@@ -11,7 +11,7 @@ use wolfpack_types::register::Exclusion;
 
 use crate::cluster::{Cluster, End};
 use crate::device::Device;
-use crate::draw::Delays;
+use crate::draw::{Delays, UNPLUGGED_FROM};
 use crate::event::Event;
 use crate::node::Queue;
 
@@ -48,6 +48,9 @@ impl Cluster {
         (0..self.witnesses.len()).for_each(|witness| self.end_forgery(witness));
         self.heal_links();
         for id in self.ids() {
+            if self.network_faults.contains_key(&id) {
+                self.set_network_fault(id, None);
+            }
             self.soon(Event::Thaw(id));
             self.soon(Event::Resume(id));
             if self.instance(id).is_none() && !self.node(id).evicted {
@@ -96,7 +99,9 @@ impl Cluster {
         let ids = self.ids();
         let id = self.dice.pick(&ids);
         let lease = self.params.times.lease;
-        match self.dice.range(0, 139) {
+        let last = if self.params.seed >= UNPLUGGED_FROM { 154 } else { 139 };
+        let roll = self.dice.range(0, last);
+        match roll {
             0..30 => self.partition(),
             30..48 => self.crash(id),
             48..56 if self.params.exclusion == Exclusion::Reserve => {
@@ -134,6 +139,7 @@ impl Cluster {
             124..127 if self.params.wide => self.fail_witness(),
             127..133 if self.params.sealed => self.forge(),
             133..139 if self.params.away => self.restart_witness(),
+            _ if roll > 139 => self.pull_cables(id),
             _ => {}
         }
         let pause = self.dice.span(self.params.fault_pause * 2) + Duration::from_millis(1);

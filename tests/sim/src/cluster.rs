@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use wolfpack_core::ExitReason;
 use wolfpack_types::heartbeat::Heartbeat;
+use wolfpack_types::interfaces::NetworkFault;
 use wolfpack_types::register::Exclusion;
 use wolfpack_types::{NodeId, NodeInc, Rule, Rules, nanos};
 
@@ -159,6 +160,8 @@ pub struct Cluster {
     pub witnesses: Vec<Device>,
     pub data_disks: DataDisks,
     pub surroundings: Surroundings,
+    /// What nodes see of all their networks, if they see a fault.
+    pub(crate) network_faults: BTreeMap<NodeId, NetworkFault>,
     pub oracle: Oracle,
     pub story: Story,
     pub tally: Tally,
@@ -204,6 +207,7 @@ impl Cluster {
             witnesses: vec![device],
             data_disks: DataDisks::new(),
             surroundings: Surroundings::default(),
+            network_faults: BTreeMap::new(),
             dice,
             now: 0,
             agenda: Agenda::default(),
@@ -418,6 +422,9 @@ impl Cluster {
         }
         self.soon(Event::FormerInstances(who));
         self.tell_watchdog(who);
+        if let Some(&fault) = self.network_faults.get(&id) {
+            self.set_network_fault(id, Some(fault));
+        }
         if self.params.times.short.is_some()
             && !self.params.hold.is_zero()
             && !self.params.watchdogs

@@ -121,6 +121,9 @@ pub const SHORT_FROM: u64 = 1 << 53;
 /// From this seed on, some clusters are [mixed](Params::mixed), and some have functional level 3.
 pub const MIXED_FROM: u64 = 1 << 54;
 
+/// From this seed on, nodes also see that their cables are pulled.
+pub const UNPLUGGED_FROM: u64 = 1 << 55;
+
 const DAEMONS: [Option<Outside>; 4] =
     [None, Some(Outside::Stopped), Some(Outside::Stopped), Some(Outside::Unseen)];
 

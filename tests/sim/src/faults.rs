@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use wolfpack_core::Input as CoreInput;
 use wolfpack_types::fence::{FenceReport, FenceTry};
+use wolfpack_types::interfaces::{InterfaceReport, NetworkFault};
 use wolfpack_types::membership::WitnessKind;
 use wolfpack_types::{NodeId, NodeInc, View};
 
@@ -47,6 +48,33 @@ impl Cluster {
         for (at, lane) in self.network.mend(self.now, &mut self.dice, from, to) {
             self.agenda.plan(at, Event::Stream(lane));
         }
+    }
+
+    /// The node sees this on all its networks, also after a restart. Its links are not changed.
+    pub(crate) fn set_network_fault(&mut self, id: NodeId, fault: Option<NetworkFault>) {
+        match fault {
+            Some(fault) => self.network_faults.insert(id, fault),
+            None => self.network_faults.remove(&id),
+        };
+        let Some(who) = self.instance(id) else { return };
+        self.say(who, || format!("its networks have the fault {fault:?}"));
+        let report = |network| InterfaceReport { network, fault, internal: false, subnets: vec![] };
+        let reports = self.network.ids().map(report).collect();
+        self.to_core(who, Queue::MonitorToCore, CoreInput::Interfaces(reports));
+    }
+
+    /// All cables of a node are pulled, or it sees that they are back.
+    pub(crate) fn pull_cables(&mut self, id: NodeId) {
+        if self.network_faults.contains_key(&id) {
+            return self.set_network_fault(id, None);
+        }
+        self.tally.partitions += 1;
+        for other in self.ids().into_iter().filter(|&other| other != id) {
+            self.network.cut_all(id, other);
+            self.network.cut_all(other, id);
+        }
+        let fault = self.dice.pick(&[NetworkFault::NoCarrier, NetworkFault::Unanswered]);
+        self.set_network_fault(id, Some(fault));
     }
 
     /// Another machine takes the witness disk, or defends it.

@@ -228,7 +228,14 @@ impl Machine {
     /// on running.
     pub fn monitor_dies(&mut self) -> [MonitorEvent; 2] {
         self.monitor += 1;
-        [MonitorEvent::Crashed { monitor: 1, blame: None }, MonitorEvent::Restarted { monitor: 1 }]
+        [
+            MonitorEvent::Crashed {
+                monitor: 1,
+                blame: None,
+                how: "it was killed by SIGKILL".into(),
+            },
+            MonitorEvent::Restarted { monitor: 1 },
+        ]
     }
 
     /// Everything is ended. Answers what had been running.

@@ -62,7 +62,7 @@ pub fn table() -> Vec<Mutant> {
         ("NoDrift", Rule::Drift, Found::Seeds(0..80)),
         ("PromiseFirst", Rule::DurablePromise, Found::Seeds(0..5)),
         ("DiscardDead", Rule::DeadViewCounts, Found::Seeds(20..300)),
-        ("NoReadBack", Rule::ReadBack, Found::Seeds(30..200)),
+        ("NoReadBack", Rule::ReadBack, Found::Seeds(670..900)),
         ("RenewDone", Rule::RenewalFromSending, Found::Seeds(60..400)),
         ("NoCarrySlot", Rule::CarrySlot, Found::Seeds(0..20)),
         ("NoDrain", Rule::Drain, Found::Seeds(90..400)),
@@ -125,6 +125,7 @@ pub fn table() -> Vec<Mutant> {
         .into_iter()
         .chain(OF_HOLDS)
         .chain(OF_LENGTHS)
+        .chain(OF_SPLITS)
         .chain(OF_COPIES)
         .chain(OF_STATUS)
         .chain(OF_MIRRORS)
@@ -168,6 +169,14 @@ const OF_LENGTHS: [(&str, Rule, Found); 15] = [
     ("EqualBallots", Rule::LeaderOutbids, Found::Scene("lasting-split")),
     ("NoDefence", Rule::SlotDefence, Found::Scene("lasting-split")),
     ("NoReclaim", Rule::Reclaims, Found::Scene("late-ballot")),
+];
+
+const OF_SPLITS: [(&str, Rule, Found); 5] = [
+    ("HeardIsEnough", Rule::DeafIsLost, Found::Scene("one-way-of-two")),
+    ("UnpluggedGoesFirst", Rule::CutOffGoesLast, Found::Scene("unplugged")),
+    ("UnpluggedDefends", Rule::SlowDefence, Found::Scene("unplugged")),
+    ("UnpluggedTakes", Rule::SlowChallenge, Found::Scene("unplugged")),
+    ("DefendsWithoutLease", Rule::DefendsForLease, Found::Scene("unacknowledged")),
 ];
 
 const OF_COPIES: [(&str, Rule, Found); 2] = [

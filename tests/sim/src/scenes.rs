@@ -36,6 +36,7 @@ mod lengths;
 mod lost;
 mod owners;
 mod ports;
+mod splits;
 mod troubles;
 mod votes;
 
@@ -48,6 +49,8 @@ enum Start {
     SettledSoundly,
     /// A quiet cluster with default times, so with short leases.
     SettledShort,
+    /// The same, with a witness on another machine.
+    SettledAway,
     /// The very first view, which has the witness in it.
     FirstView,
     /// The same, with a register lease that is over before the second view is wanted (after twice
@@ -84,7 +87,7 @@ pub(crate) fn pass_through(cluster: &mut Cluster) {
 
 /// All scenes.
 pub fn all() -> impl Iterator<Item = &'static Scene> {
-    ALL.iter().chain(blips::ALL).chain(lengths::ALL).chain(copies::ALL).chain(owners::ALL)
+    [ALL, blips::ALL, lengths::ALL, copies::ALL, owners::ALL, splits::ALL].into_iter().flatten()
 }
 
 const ALL: &[Scene] = &[
@@ -416,17 +419,27 @@ impl Scene {
             params.times = Times { register_lease: ms(12_000), ..params.times };
             params.groups = 0;
         }
-        if self.start == Start::SettledShort {
+        params.away |= self.start == Start::SettledAway;
+        let short = matches!(self.start, Start::SettledShort | Start::SettledAway);
+        if short {
             params.set_profile(Profile::Standard);
             params.times.short = Profile::Standard.short_lease();
         }
+        // Safety must not depend on a rule of liveness that would keep the scene from happening.
+        let in_the_way = match self.about {
+            Rule::GrantStaysEnded => Some(Rule::DeafIsLost),
+            Rule::ProxyFromSending => Some(Rule::SlotDefence),
+            _ => None,
+        };
+        let off = Rule::EVERY.into_iter().filter(|&rule| !rules.holds(rule));
+        let rules = &Rules::without(off.chain(in_the_way));
         let soundly = self.start == Start::SettledSoundly;
         let first = if soundly { Rules::ALL } else { rules.clone() };
         let mut cluster = Cluster::new(params, first, story);
         for id in cluster.ids() {
             cluster.soon(Event::Start(id));
         }
-        if soundly || matches!(self.start, Start::Settled | Start::SettledShort) {
+        if soundly || short || self.start == Start::Settled {
             cluster.soon(Event::Administer);
             let verdict = liveness::settles(&mut cluster, liveness::SETUP);
             cluster.judge(verdict);
@@ -519,7 +532,7 @@ fn proxy_at_completion(cluster: &mut Cluster) {
     cluster.run_for(times.register_lease * 2);
 }
 
-/// 1 holds the reservation and is cut off. 2 and 3 need the disk; 1 cannot form and must let go,
+/// 1 holds the reservation and is cut off. 2 and 3 need the disk; 1 cannot form and must let go at once,
 /// though it runs nothing, so that the end of its lease does not end its instance.
 fn ineligible_defender(cluster: &mut Cluster) {
     cluster.admin.want_all_offline();
@@ -528,7 +541,7 @@ fn ineligible_defender(cluster: &mut Cluster) {
     });
     cut(cluster, 1, 2);
     cut(cluster, 1, 3);
-    must(cluster, ms(20_000), "2 and 3 form a view without 1", |c| together(c, &[2, 3]));
+    must(cluster, ms(1_200), "2 and 3 form a view without 1", |c| together(c, &[2, 3]));
 }
 
 /// The holder 1 has promised the ballot of 2, which needs the disk: it must stop defending.

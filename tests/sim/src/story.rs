@@ -23,6 +23,12 @@ impl Story {
         Self { wanted, lines: Vec::new(), digest: 0xcbf2_9ce4_8422_2325 }
     }
 
+    /// Whether lines are kept.
+    #[must_use]
+    pub const fn is_wanted(&self) -> bool {
+        self.wanted
+    }
+
     /// One line; `text` is made only if the story is wanted.
     pub fn say(&mut self, now: Time, text: impl FnOnce() -> String) {
         if !self.wanted {

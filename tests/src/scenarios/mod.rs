@@ -25,6 +25,7 @@ mod quorum;
 mod service_and_guard_kill;
 mod service_kill;
 mod service_stop;
+mod splits;
 mod stage;
 
 use anyhow::{Context, Result};
@@ -45,7 +46,7 @@ pub struct Scenario {
 }
 
 /// All of them.
-pub const ALL: [Scenario; 17] = [
+pub const ALL: [Scenario; 19] = [
     Scenario {
         name: "power-cut",
         fault: "power cut of the owner",
@@ -114,6 +115,18 @@ pub const ALL: [Scenario; 17] = [
         must: "exactly one side keeps or gets the group; the other stops its resources within its \
                lease",
         run: both_networks::run,
+    },
+    Scenario {
+        name: "defended",
+        fault: "a firewall drops all heartbeats from the owner to the standby",
+        must: "the standby challenges the witness disk; the owner defends it, and keeps serving",
+        run: splits::defended,
+    },
+    Scenario {
+        name: "unplugged",
+        fault: "both network cables of the owner are pulled, its disk path stays",
+        must: "the owner yields the witness disk, and the group moves",
+        run: splits::unplugged,
     },
     Scenario {
         name: "disk-path",

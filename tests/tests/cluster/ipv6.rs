@@ -1,5 +1,8 @@
 //! A cluster whose nodes speak IPv6 alone with each other: it forms, fails over, and heals.
 
+use std::io::ErrorKind;
+use std::net::{SocketAddrV6, TcpStream};
+
 use wolfpack_lab::lab::{LabOptions, PATIENCE};
 use wolfpack_lab::netns::output;
 use wolfpack_lab::network::Wire;
@@ -15,6 +18,22 @@ fn a_cluster_of_ipv6_alone_fails_over() {
     let options = LabOptions { ipv6: true, ..LabOptions::default() };
     let mut stage = Stage::new(options, &mut say).unwrap();
     stage.make_cluster().unwrap();
+    // The usual address of a gateway.
+    let gateway = "resource create gateway --group web --type ip-address --set network=public \
+                   --set address=fe80::1/64";
+    for command in [gateway, "group online web --wait"] {
+        stage.command("a", &Vec::from_iter(command.split(' '))).unwrap();
+    }
+    let gateway_answers = |stage: &Stage<'_>| {
+        let ask = || {
+            let index = nix::net::if_::if_nametoindex(Wire::Public.name()).unwrap();
+            let place = SocketAddrV6::new("fe80::1".parse().unwrap(), 9, 0, index);
+            TcpStream::connect_timeout(&place.into(), PATIENCE).unwrap_err().kind()
+        };
+        let answer = stage.lab.client_ns.thread("client", ask).unwrap().join().unwrap().unwrap();
+        assert_eq!(answer, ErrorKind::ConnectionRefused);
+    };
+    gateway_answers(&stage);
     // Not a word of the cluster's over IPv4.
     for node in ["a", "b"] {
         let inside = stage.lab.node(node).netns().unwrap().name().to_owned();
@@ -29,6 +48,7 @@ fn a_cluster_of_ipv6_alone_fails_over() {
     let at = stage.lab.power_cut("a").unwrap();
     stage.strike("the power of node a, the owner, is cut", at);
     stage.wait_moved("b", at).unwrap();
+    gateway_answers(&stage);
     stage.lab.switch.fail(Wire::Private, false).unwrap();
     stage.lab.power_on("a").unwrap();
     stage.lab.wait_members(&["a", "b"]).unwrap();

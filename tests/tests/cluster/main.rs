@@ -1,6 +1,7 @@
 //! Real clusters in network namespaces meet faults. These tests need nothing but the lab.
 
 mod addresses;
+mod arrays;
 mod bad_input;
 mod checkpoints;
 mod disks;

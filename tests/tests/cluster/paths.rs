@@ -5,7 +5,7 @@ use std::net::{IpAddr, Ipv6Addr, TcpListener, TcpStream};
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
-use wolfpack_lab::clock::wait_for;
+use wolfpack_lab::clock::{now_us, wait_for};
 use wolfpack_lab::lab::{Lab, LabOptions, PATIENCE};
 use wolfpack_lab::netns;
 use wolfpack_lab::network::Wire;
@@ -62,7 +62,7 @@ fn an_mtu_black_hole_removes_no_node_and_a_node_that_cannot_join_is_reported() -
 
 #[test]
 fn clients_that_wait_on_a_dead_owner_get_a_reset() -> Result<()> {
-    clients_get_a_reset(|stage| {
+    clients_get_a_reset("", |stage| {
         // The owner reports its connections once a second, and nothing shows that it has.
         stage.let_pass(Duration::from_secs(6));
         stage.lab.power_cut("a").map(drop)
@@ -71,11 +71,23 @@ fn clients_that_wait_on_a_dead_owner_get_a_reset() -> Result<()> {
 
 #[test]
 fn clients_that_connect_just_before_a_move_get_a_reset() -> Result<()> {
-    clients_get_a_reset(|stage| stage.lab.wolfpack("a", &["group", "move", "web"]).map(drop))
+    clients_get_a_reset("", |stage| stage.lab.wolfpack("a", &["group", "move", "web"]).map(drop))
+}
+
+#[test]
+fn clients_of_a_drain_get_a_reset_when_the_former_owner_is_lost() -> Result<()> {
+    clients_get_a_reset(" --set drain_ms=60000", |stage| {
+        stage.lab.wolfpack("a", &["group", "move", "web", "--wait"])?;
+        stage.lab.wait_status("a", "two drains", |s| (s.drains.len() == 2).then_some(()))?;
+        let at = stage.lab.power_cut("a")?;
+        stage.lab.wait_status("b", "their end", |s| s.drains.is_empty().then_some(()))?;
+        ensure!(now_us() - at < 40_000_000, "the drains have ended with their time");
+        Ok(())
+    })
 }
 
 /// Connects clients to a server on node a, which outlives its addresses when they `leave`.
-fn clients_get_a_reset(leave: impl FnOnce(&mut Stage<'_>) -> Result<()>) -> Result<()> {
+fn clients_get_a_reset(more: &str, leave: impl FnOnce(&mut Stage<'_>) -> Result<()>) -> Result<()> {
     if let Err(e) = netns::requirements() {
         wolfpack_skip::skip(e);
         return Ok(());
@@ -89,7 +101,7 @@ fn clients_get_a_reset(leave: impl FnOnce(&mut Stage<'_>) -> Result<()>) -> Resu
         [Wire::Public.address(60).into(), Wire::Public.address_v6(60).into()];
     for (ip, prefix) in addresses.into_iter().zip([24, 64]) {
         let create = format!("resource create ip{prefix} --group web --type ip-address");
-        run(&format!("{create} --set network=public --set address={ip}/{prefix}"))?;
+        run(&format!("{create} --set network=public --set address={ip}/{prefix}{more}"))?;
     }
     run("group online web --wait")?;
     // One socket for both families, as many servers have. Its backlog holds the connections.

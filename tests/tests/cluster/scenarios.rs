@@ -58,6 +58,16 @@ fn both_networks() {
 }
 
 #[test]
+fn defended() {
+    scenario("defended");
+}
+
+#[test]
+fn unplugged() {
+    scenario("unplugged");
+}
+
+#[test]
 fn disk_path() {
     scenario("disk-path");
 }

@@ -35,7 +35,8 @@ def change(request: dict[str, Any]) -> None:
         change(part)
     if request.get("kind") == "physical-disk":
         request["kind"] = "generic-script"
-        request["properties"] = {"script": SCRIPT, "environment": environment({}, request["properties"])}
+        variables = environment({}, request["properties"])
+        request["properties"] = {"script": SCRIPT, "environment": variables, "runs_outside": "false"}
     elif VARIABLES.keys() & request.get("set", {}):
         request["set"] = {"environment": environment(present(request["resource"]), request["set"])}
 

@@ -5,7 +5,8 @@ use anyhow::Result;
 use crate::machine::Machine;
 
 /// What the initiator of a machine calls itself (`guest/setup.sh`).
-pub(crate) fn name(machine: &str) -> String {
+#[must_use]
+pub fn name(machine: &str) -> String {
     format!("iqn.2026-11.org.wolfpack.lab:node-{machine}")
 }
 

@@ -53,7 +53,7 @@ pub mod disk;
 pub mod draw;
 pub mod guide;
 pub mod image;
-mod initiator;
+pub mod initiator;
 mod job;
 pub mod lab;
 pub mod lio;

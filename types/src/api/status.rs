@@ -107,6 +107,12 @@ pub struct ClusterStatus {
     /// For each member that hears a second machine with its identity, that machine's MAC address.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub twins: BTreeMap<String, String>,
+    /// What members could not do when they tried their part of a take-over.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub failed_trials: Vec<FailedTrial>,
+    /// Addresses whose older connections are still served by their former owner.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub drains: Vec<AddressDrain>,
     /// Who is notified of incidents and problems, if anybody is.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub notifications: Option<NotifyStatus>,
@@ -255,6 +261,23 @@ pub struct NodeStatus {
     /// Its properties, as 'node set' takes them.
     #[serde(default)]
     pub policy: BTreeMap<String, String>,
+}
+
+/// A disk that a node could not take.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct FailedTrial {
+    pub node: String,
+    /// None: the witness.
+    pub disk: Option<String>,
+    pub why: String,
+}
+
+/// An address that has moved, and passes its older connections back.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct AddressDrain {
+    pub address: String,
+    pub from: String,
+    pub to: String,
 }
 
 /// One path to a node.

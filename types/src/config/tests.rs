@@ -241,7 +241,9 @@ fn hosts_to_reach_are_addresses_of_other_machines() {
     let with = |hosts: &str| format!("interface = \"eth1\"\nreach = [{hosts}]");
     let text = GOOD.replace("interface = \"eth1\"", &with("'10.0.0.254', 'fe80::1'"));
     assert_eq!(Config::parse(&text).unwrap().networks[0].reach.len(), 2);
-    for wrong in ["'gateway'", "'127.0.0.1'", "'224.0.0.1'", &"'10.0.0.9',".repeat(9)] {
+    let text = GOOD.replace("interface = \"eth1\"", &with("'gateway'"));
+    assert!(Config::parse(&text).unwrap().networks[0].reaches_gateway);
+    for wrong in ["'router'", "'127.0.0.1'", "'224.0.0.1'", &"'10.0.0.9',".repeat(9)] {
         let said = refused("interface = \"eth1\"", &with(wrong));
         assert!(said.starts_with("network[0].reach: "), "{said}");
     }

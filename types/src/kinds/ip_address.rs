@@ -110,7 +110,7 @@ fn address(text: &str, network: &str) -> Result<AddressProperties, PropertyError
     })?;
     let wrong = match ip {
         IpAddr::V4(ip) => ip.is_broadcast(),
-        IpAddr::V6(ip) => ip.is_unicast_link_local() || ip.to_ipv4_mapped().is_some(),
+        IpAddr::V6(ip) => ip.to_ipv4_mapped().is_some(),
     };
     if wrong || ip.is_unspecified() || ip.is_multicast() || ip.is_loopback() {
         return Err(bad("address", format!("{ip} is not an address that a node can take over")));
@@ -159,7 +159,7 @@ mod tests {
         assert!(ip("10.0.0.5").contains("no prefix length"));
         assert!(ip("10.0.0.5/33").contains("outside 1 to 32"));
         assert!(ip("10.0.0.256/24").contains("not an IP address"));
-        assert!(ip("fe80::1/64").contains("not an address that"));
+        assert!(ip("ff02::1/64").contains("not an address that"));
         assert!(ip("2001:db8::5/129").contains("outside 1 to 128"));
         assert!(ip("2001:db8::/64").contains("the network or"));
         assert!(ip("10.0.0.0/24").contains("network or broadcast"));

@@ -125,7 +125,8 @@ fn schema() -> TypeSchema {
             timeout,
             false,
             Some("10000"),
-            "Time without an answer to a read after which the disk has failed.",
+            "Time for which the disk may be silent here while it answers another node. A mirror \
+             has failed after this time in any case.",
         ),
         typed(
             "hold_during_regroup",

@@ -62,6 +62,27 @@ const AGENTS: [&str; 11] = [
     "NovaCompute",
 ];
 
+/// OCF agents, whoever provides them, that have the kernel write to storage until their `stop` has ended.
+const KERNEL_WRITERS: [&str; 17] = [
+    "EvmsSCC",
+    "Filesystem",
+    "LVM",
+    "LVM-activate",
+    "ManageRAID",
+    "Raid1",
+    "ZFS",
+    "drbd",
+    "exportfs",
+    "iSCSILogicalUnit",
+    "iSCSITarget",
+    "mdraid",
+    "nfsserver",
+    "nvmet-namespace",
+    "nvmet-port",
+    "nvmet-subsystem",
+    "vdo-vol",
+];
+
 /// Programs that only ask a daemon for the work, and what to use instead of a generic application.
 /// Nodes of all releases must judge a resource alike, so this list does not grow: the sentry finds
 /// other clients, and sets the property.
@@ -120,8 +141,31 @@ pub fn of(
 
 /// Whether a type is one of [`AGENTS`].
 fn is_known(kind: &str) -> bool {
-    let name = kind.strip_prefix(AGENT_PREFIX).and_then(|rest| rest.split(':').nth(1));
-    name.is_some_and(|name| AGENTS.contains(&name))
+    agent_name(kind).is_some_and(|name| AGENTS.contains(&name))
+}
+
+fn agent_name(kind: &str) -> Option<&str> {
+    kind.strip_prefix(AGENT_PREFIX)?.split(':').nth(1)
+}
+
+/// Whether a resource is known to write although all its processes were killed.
+#[must_use]
+pub fn writes_in_kernel(kind: &str, properties: &BTreeMap<String, String>) -> bool {
+    let has = |name: &str, word: &str| {
+        properties.get(name).is_some_and(|list| list.split(',').any(|item| item.trim() == word))
+    };
+    let is_harmless = has("options", "ro") || has("options", "bind") || has("fstype", "tmpfs");
+    agent_name(kind).is_some_and(|name| KERNEL_WRITERS.contains(&name)) && !is_harmless
+}
+
+/// Whether nothing is known of what a resource does: it is a script, or an agent that no distribution
+/// ships. If it leaves no process, only its own program can stop it.
+#[must_use]
+pub fn is_unknown(kind: &str) -> bool {
+    let is_shipped = |rest: &str| rest.starts_with("heartbeat:") || rest.starts_with("pacemaker:");
+    let is_foreign = kind.strip_prefix(AGENT_PREFIX).is_some_and(|rest| !is_shipped(rest))
+        && !agent_name(kind).is_some_and(|name| KERNEL_WRITERS.contains(&name));
+    is_foreign || kind == crate::kinds::generic_script::NAME
 }
 
 /// The program of a command line that only asks a daemon for the work, and what to use instead.

@@ -47,8 +47,8 @@ pub(crate) fn seeds(first: u64, count: u64) -> String {
     format!("{first}..{}", first.saturating_add(count))
 }
 
-/// From here on the simulator plays all that it can (`MIXED_FROM` in tests/sim/src/draw.rs).
-const LATE: u64 = 1 << 54;
+/// From here on the simulator plays all that it can (`UNPLUGGED_FROM` in tests/sim/src/draw.rs).
+const LATE: u64 = 1 << 55;
 
 pub(crate) fn first_seed() -> Result<u64> {
     Ok(LATE + commit_number()?)

@@ -30,6 +30,8 @@ codes! {
     WitnessUnreachable "witness-unreachable/NODE" ["events --node NODE"];
     WitnessSlow "witness-slow" ["quorum explain"];
     WitnessFull "witness-full" [];
+    WitnessRefuses "witness-refuses/NODE" [];
+    DiskRefuses "disk-refuses/DISK/NODE" ["disk show DISK"];
     UpdateStuck "update-stuck/NODE" [];
     UpgradePending "upgrade-pending" ["cluster upgrade"];
     RecordUnreadable "record-unreadable/KEY/VALUE" ["database get KEY"];
@@ -51,6 +53,8 @@ codes! {
     GroupDown "group-down/GROUP" ["why group GROUP"];
     CannotFailOver "cannot-fail-over/GROUP/NODE" ["what-if node-fails NODE"];
     NeedsProof "needs-proof/GROUP" [];
+    StopsLate "stops-late/GROUP/RESOURCE" [];
+    Draining "draining/NODE/OBJECT" [];
     NoPossibleOwner "no-possible-owner/GROUP" [];
     GroupMisplaced "group-misplaced/GROUP" ["group move GROUP"];
     LacksDisk "lacks-disk/GROUP/NODE/DISK" ["disk list --local"];

@@ -71,7 +71,11 @@ fn play(rig: &mut Rig, act: &Act) -> Vec<String> {
             let blame = blame.map(|id| Blame { resource: rid(id), entry_point });
             let of = |b: &Blame| rig.manager.locals.get(&b.resource).map(|l| l.monitor);
             let monitor = blame.as_ref().and_then(of).unwrap_or(1);
-            rig.feed(ResourceInput::Monitor(&MonitorEvent::Crashed { monitor, blame }))
+            rig.feed(ResourceInput::Monitor(&MonitorEvent::Crashed {
+                monitor,
+                blame,
+                how: String::new(),
+            }))
         }
         Act::Restarted => rig.restarted(),
         Act::Pass(ms) => {

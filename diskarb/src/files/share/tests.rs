@@ -6,7 +6,7 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::time::Duration;
 
 use crossbeam_channel::{Receiver, unbounded};
-use wolfpack_types::register::{Exclusion, RegisterCommand, RegisterEvent, RegisterFailure};
+use wolfpack_types::register::{Exclusion, Pace, RegisterCommand, RegisterEvent, RegisterFailure};
 use wolfpack_types::store::Snapshot;
 use wolfpack_types::times::Profile;
 use wolfpack_types::{
@@ -119,7 +119,7 @@ impl Voter {
         let ballot = ballot(counter, self.me.node.get());
         self.ask(|id| RegisterCommand::Promise {
             id,
-            short: false,
+            pace: Pace::Usual,
             yields_above: None,
             ballot,
             members: members(instances),
@@ -279,7 +279,7 @@ fn a_call_that_hangs_stops_the_writing_until_it_returns() {
     let (ballot, instances) = (ballot(3, 1), members(&[la]));
     a.thread.command(RegisterCommand::Promise {
         id: 99,
-        short: false,
+        pace: Pace::Usual,
         yields_above: None,
         ballot,
         members: instances,
@@ -321,7 +321,7 @@ fn a_hung_share_can_be_left_and_is_not_written_again_before_its_call_returns() {
     let (ballot, instances) = (ballot(4, 1), members(&[me]));
     a.thread.command(RegisterCommand::Promise {
         id: 99,
-        short: false,
+        pace: Pace::Usual,
         yields_above: None,
         ballot,
         members: instances.clone(),
@@ -337,7 +337,7 @@ fn a_hung_share_can_be_left_and_is_not_written_again_before_its_call_returns() {
     loop {
         a.thread.command(RegisterCommand::Promise {
             id,
-            short: false,
+            pace: Pace::Usual,
             yields_above: None,
             ballot,
             members: instances.clone(),

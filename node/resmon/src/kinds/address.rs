@@ -279,12 +279,18 @@ impl IpAddress {
         if self.is_routed {
             return Ok(());
         }
+        let is_new = matches!(input, Input::Online | Input::Again);
         self.schedule.handle(now, input);
         while let Some(Output::Announce) = self.schedule.poll_output() {
             lock(&self.end.addresses)
                 .owner()
                 .and_then(|o| o.announce(&self.address))
                 .map_err(|e| Fault::of(&e).while_doing("announcing the address"))?;
+            if is_new {
+                let (ip, interface) = (self.address.ip(), self.address.interface());
+                let means = if ip.is_ipv4() { "gratuitous ARP" } else { "neighbour advertisement" };
+                self.news.push(format!("announced {ip} on {interface} by {means}"));
+            }
         }
         Ok(())
     }
@@ -383,7 +389,7 @@ impl IpAddress {
         self.trouble.removed = !present.map_err(|e| Fault::of(&e))?;
         if self.trouble.removed {
             self.restore()?;
-            self.news.clear();
+            self.news.retain(|news| news.starts_with("announced"));
         } else {
             self.announce();
         }

@@ -52,23 +52,39 @@ impl Health {
         Ok(Self { device: device.to_owned(), ask, answers, hung: None })
     }
 
-    /// One read; no longer than `limit`.
+    /// For how long a read that was waited for in vain has been under way.
+    pub(crate) fn silence(&self) -> Duration {
+        self.hung.map_or(Duration::ZERO, |since| since.elapsed())
+    }
+
+    /// Takes the late answer of such a read, if it has come.
     ///
     /// # Errors
-    /// It failed, or did not come back.
-    pub(crate) fn check(&mut self, limit: Duration) -> Result<(), Fault> {
+    /// As for [`Health::check`].
+    pub(crate) fn follow_up(&mut self, limit: Duration) -> Result<(), Fault> {
+        self.hung.map_or(Ok(()), |_| self.check(Duration::ZERO, limit))
+    }
+
+    /// One read, which is waited for no longer than `wait`.
+    ///
+    /// # Errors
+    /// The read has failed, or has been under way for `limit`.
+    pub(crate) fn check(&mut self, wait: Duration, limit: Duration) -> Result<(), Fault> {
         let gone = || Fault("the thread that reads the disk has stopped".into());
         if self.hung.is_none() {
             self.ask.send(()).map_err(|_| gone())?;
         }
-        match self.answers.recv_timeout(limit) {
+        match self.answers.recv_timeout(wait) {
             Ok(answer) => {
                 self.hung = None;
                 answer
             }
             Err(RecvTimeoutError::Disconnected) => Err(gone()),
             Err(RecvTimeoutError::Timeout) => {
-                let since = *self.hung.get_or_insert_with(|| Instant::now() - limit);
+                let since = *self.hung.get_or_insert_with(|| Instant::now() - wait);
+                if since.elapsed() < limit {
+                    return Ok(());
+                }
                 let (device, ms) = (self.device.display(), since.elapsed().as_millis());
                 Err(Fault(format!("{device} has answered no read for {ms} ms")))
             }
@@ -114,6 +130,8 @@ fn read(device: &Path, turn: u64) -> io::Result<()> {
 mod tests {
     use super::*;
 
+    const LONG: Duration = Duration::from_secs(20);
+
     #[test]
     fn reads_are_real() {
         // Not on tmpfs, which older kernels do not read past the cache.
@@ -121,14 +139,14 @@ mod tests {
         let path = dir.path().join("disk");
         fs::write(&path, vec![7; 64 * BLOCK]).unwrap();
         let mut health = Health::start(&path, Some(dir.path().join("gone"))).unwrap();
-        let err = health.check(Duration::from_secs(20)).unwrap_err();
+        let err = health.check(LONG, LONG).unwrap_err();
         assert!(err.0.contains("file system at"), "{err}");
         let mut health = Health::start(&path, Some(dir.path().to_owned())).unwrap();
         for _ in 0..100 {
-            health.check(Duration::from_secs(20)).unwrap();
+            health.check(LONG, LONG).unwrap();
         }
         let mut health = Health::start(&dir.path().join("no"), None).unwrap();
-        let err = health.check(Duration::from_secs(20)).unwrap_err();
+        let err = health.check(LONG, LONG).unwrap_err();
         assert!(err.0.starts_with("reading"), "{err}");
     }
 }

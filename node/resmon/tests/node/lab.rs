@@ -480,8 +480,12 @@ impl Monitor {
         self.channel.send(command, LONG).unwrap();
     }
 
+    /// The next event that is not the announcement of an address.
     pub(crate) fn event(&self) -> MonitorEvent {
-        self.channel.recv(Some(LONG)).unwrap().expect("an event of the monitor").message
+        match self.channel.recv(Some(LONG)).unwrap().expect("an event of the monitor").message {
+            MonitorEvent::Remark { text, .. } if text.starts_with("announced ") => self.event(),
+            event => event,
+        }
     }
 
     /// The outcome of a call; other events before it are not expected.

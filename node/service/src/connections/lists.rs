@@ -80,6 +80,8 @@ pub(crate) struct Lists {
     /// What each sender has reported in the last moments before its last report, oldest first.
     young: BTreeMap<NodeId, VecDeque<(Instant, IpAddr, Connection)>>,
     pub(super) members: BTreeSet<NodeId>,
+    /// The former owner of each address whose older connections are passed back.
+    pub(super) drains: BTreeMap<ResourceId, NodeId>,
     refreshed: Instant,
 }
 
@@ -202,6 +204,31 @@ impl Lists {
             self.own.values_mut().for_each(|own| own.told.clear());
         }
         self.members = members;
+    }
+
+    /// Forgets the drains that are over. Returns the addresses whose former owner has left the view
+    /// before their time: its own side has ended with its lease, so its clients are reset now.
+    pub(super) fn end_drains(&mut self, now: Instant) -> Vec<IpAddr> {
+        let mut orphaned = Vec::new();
+        self.drains.retain(|resource, former| {
+            let Some(own) = self.own.get_mut(resource) else { return false };
+            if own.phase != Phase::Online || own.drain_end.is_none_or(|end| now >= end) {
+                return matches!(own.phase, Phase::Starting { .. });
+            }
+            let is_member = self.members.contains(former);
+            if !is_member {
+                own.drain_end = None;
+                own.former = own.former.take().map(|rest| Former { next: now, rounds: 0, ..rest });
+                orphaned.push(own.address);
+            }
+            is_member
+        });
+        orphaned
+    }
+
+    /// Each address that is draining, with its former owner.
+    pub(super) fn draining(&self) -> impl Iterator<Item = (IpAddr, NodeId)> {
+        self.drains.iter().filter_map(|(id, &former)| Some((self.own.get(id)?.address, former)))
     }
 
     /// The addresses whose connections another member may need.

@@ -27,11 +27,12 @@ impl Effects {
         let Some(network) = network else { return };
         let home = Home { address: address.ip, interface: network.interface.clone() };
         let former = self.connections.moves.start(&resource.group, resource.id, home);
-        let former = former.filter(|_| address.drain.is_some());
-        if let Some(ip) =
-            former.and_then(|node| self.config.nodes.get(&node)?.addresses.get(&network.id))
+        if let Some(former) = former.filter(|_| address.drain.is_some())
+            && let Some(ip) =
+                self.config.nodes.get(&former).and_then(|n| n.addresses.get(&network.id))
         {
             resource.properties.insert(FORMER_OWNER.into(), ip.to_string());
+            self.connections.lists.drains.insert(resource.id, former);
         }
         self.take_steps();
     }

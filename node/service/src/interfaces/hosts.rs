@@ -20,6 +20,10 @@ const READ_MAX: usize = 64;
 pub(super) struct Hosts {
     interface: String,
     hosts: Vec<IpAddr>,
+    /// None: they are not asked.
+    gateways: Option<Vec<IpAddr>>,
+    /// A gateway that never answers says nothing about the network.
+    has_answered: bool,
     /// The requests of this round and the last, so that a slow answer counts too.
     rounds: [Vec<Request>; 2],
     next_round: Instant,
@@ -38,10 +42,27 @@ impl Hosts {
         Self {
             interface: network.interface.clone(),
             hosts: network.reach.clone(),
+            gateways: network.reaches_gateway.then(Vec::new),
+            has_answered: false,
             rounds: Default::default(),
             next_round: now,
             answered: now,
         }
+    }
+
+    /// A route goes with its carrier or its lease, so the last known gateways stay.
+    pub(super) fn set_gateways(&mut self, found: Vec<IpAddr>) {
+        if let Some(gateways) = self.gateways.as_mut().filter(|_| !found.is_empty()) {
+            *gateways = found;
+        }
+    }
+
+    pub(super) fn are_asked(&self) -> bool {
+        self.all().next().is_some()
+    }
+
+    fn all(&self) -> impl Iterator<Item = &IpAddr> {
+        self.hosts.iter().chain(self.gateways.iter().flatten())
     }
 
     /// Reads the replies and asks again when that is due. Returns whether a host has answered
@@ -49,15 +70,17 @@ impl Hosts {
     pub(super) fn answer(&mut self, now: Instant) -> bool {
         if self.rounds.iter().flatten().any(Request::is_answered) {
             (self.answered, self.rounds) = (now, Default::default());
+            self.has_answered = true;
         }
         if now >= self.next_round {
             self.next_round = now + ASK;
             // A request that cannot be sent, for want of a route, is one without an answer.
             let send = |&host: &IpAddr| Request::send(&self.interface, host).ok();
+            let round = self.all().filter_map(send).collect();
             self.rounds.swap(0, 1);
-            self.rounds[0] = self.hosts.iter().filter_map(send).collect();
+            self.rounds[0] = round;
         }
-        self.hosts.is_empty() || now.since(self.answered) < SILENCE
+        self.hosts.is_empty() && !self.has_answered || now.since(self.answered) < SILENCE
     }
 }
 

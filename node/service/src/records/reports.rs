@@ -1,8 +1,9 @@
 //! What the members report of themselves, and the records of workloads that cannot be read.
 
-use wolfpack_types::api::ClusterStatus;
+use wolfpack_types::api::{AddressDrain, ClusterStatus, FailedTrial};
 use wolfpack_types::balance::{self, SERVERS_VALUE, ServerStatus};
-use wolfpack_types::disks::readiness_key;
+use wolfpack_types::connections::DRAINS_VALUE;
+use wolfpack_types::disks::{DISK_TRIALS_VALUE, WITNESS_TRIAL_VALUE, readiness_key};
 use wolfpack_types::equipment::{FULL_VALUE, TWIN_VALUE};
 use wolfpack_types::mirror::MIRRORS_KEY;
 use wolfpack_types::programs::SENTRY;
@@ -22,6 +23,27 @@ impl Records<'_> {
             status
                 .sightings
                 .extend(self.read::<Vec<Sighting>>(&key, sightings::VALUE).unwrap_or_default());
+            let name = database.node_name(node);
+            let entries = |value| match database.content(&key, value) {
+                Some(TreeValue::MultiSz(entries)) => entries.as_slice(),
+                _ => &[],
+            };
+            let pairs = |value| entries(value).iter().filter_map(|entry| entry.split_once(' '));
+            // A leader has the witness, and is tested again when it is a standby.
+            let is_standby = status.quorum.witness.is_some()
+                && status.view.as_ref().is_some_and(|view| view.leader != name);
+            let of_witness = entries(WITNESS_TRIAL_VALUE).iter().filter(|_| is_standby);
+            let of_disks = pairs(DISK_TRIALS_VALUE).map(|(disk, why)| (Some(disk.to_owned()), why));
+            status.failed_trials.extend(
+                of_witness.map(|why| (None, why.as_str())).chain(of_disks).map(|(disk, why)| {
+                    FailedTrial { node: name.clone(), disk, why: why.to_owned() }
+                }),
+            );
+            status.drains.extend(pairs(DRAINS_VALUE).map(|(address, from)| AddressDrain {
+                address: address.to_owned(),
+                from: from.to_owned(),
+                to: name.clone(),
+            }));
             if let Some(TreeValue::MultiSz(macs)) = database.content(&key, TWIN_VALUE) {
                 status
                     .twins

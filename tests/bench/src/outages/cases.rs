@@ -7,6 +7,7 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use wolfpack_lab::clock::now_us;
 use wolfpack_lab::lab::LabOptions;
+use wolfpack_lab::network::Wire;
 use wolfpack_lab::node::LabQuorum;
 use wolfpack_lab::released::{self, SECOND};
 use wolfpack_lab::routed;
@@ -40,7 +41,7 @@ const fn case(name: &'static str, play: Play) -> Case {
     }
 }
 
-pub(super) const ALL: [Case; 13] = [
+pub(super) const ALL: [Case; 14] = [
     case("two nodes and a witness disk", plain),
     case("two nodes and a witness machine", witness_machine),
     Case { nodes: 3, quorum: LabQuorum::Majority, ..case("three nodes", plain) },
@@ -51,6 +52,7 @@ pub(super) const ALL: [Case; 13] = [
         profile: Profile::Turbo,
         ..case("three nodes, tuned: profile turbo", plain)
     },
+    case("the owner is unplugged, but reaches the witness disk", unplugged),
     case("the standby is lost", |stage| lose_standby(stage, "a", "b")),
     case("the standby is lost, and was the leader", |stage| lose_standby(stage, "b", "a")),
     case("the other node has just joined", |stage| after_return(stage, false)),
@@ -111,6 +113,16 @@ fn longest_gap(stage: &Stage<'_>, begun: u64) -> Result<f64> {
 fn plain(stage: &mut Stage<'_>) -> Result<f64> {
     stage.rest();
     cut(stage, "a", "b")
+}
+
+fn unplugged(stage: &mut Stage<'_>) -> Result<f64> {
+    stage.rest();
+    let begun = stage.lab.client.newest().context("the client has had no answer")?.at_us;
+    for wire in [Wire::Private, Wire::Public] {
+        stage.lab.switch.cable("a", wire, false)?;
+    }
+    stage.wait_moved("b", now_us())?;
+    longest_gap(stage, begun)
 }
 
 fn witness_machine(stage: &mut Stage<'_>) -> Result<f64> {

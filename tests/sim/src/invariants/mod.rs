@@ -33,6 +33,7 @@ pub mod serves_again;
 pub mod share_names_only;
 pub mod shared_voter;
 pub mod slot_writer;
+pub mod split_serves;
 pub mod tenure;
 
 /// A broken invariant.

@@ -5,6 +5,7 @@
 //! `WOLFPACK_VM_FAULTS` says how many faults, `WOLFPACK_VM_SEED` which ones; without them it is a power cut.
 
 use std::path::Path as File;
+use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use wolfpack_lab::network::Wire;
@@ -12,7 +13,7 @@ use wolfpack_vmlab::cluster::{Array, DATA_LUN, GROUP, PATIENCE, Path, QUORUM_BYT
 use wolfpack_vmlab::mirror::{Acknowledged, power_on};
 use wolfpack_vmlab::scenario::on_empty_cluster;
 use wolfpack_vmlab::stranger::{Stranger, Theft};
-use wolfpack_vmlab::{Cluster, ClusterOptions, LabOptions, Lio, Machine, draw, lio};
+use wolfpack_vmlab::{Cluster, ClusterOptions, LabOptions, Lio, Machine, draw, initiator, lio};
 
 const MOUNT: &str = "/srv/data";
 const ACKNOWLEDGED: &str = "/run/acknowledged";
@@ -48,6 +49,46 @@ fn an_ext4_through_a_blackout_of_array_and_nodes() -> Result<()> {
         heard.more(Some("b"))?;
         cluster.wolfpack("b", "group delete last-change")?;
         heard.check(cluster)
+    })
+}
+
+/// Witness and data are disks of the kernel, on an array whose controllers change over for 30 s.
+#[test]
+fn an_ext4_outlasts_an_alua_transition_and_a_standby_that_may_only_read_is_reported() -> Result<()>
+{
+    let (array, data, witness) = (Array::Lio, Path::Kernel, Path::Kernel);
+    let options = ClusterOptions { array, witness, data, ..ClusterOptions::default() };
+    on_empty_cluster("ext4_alua", options, |cluster| {
+        cluster.lab.share(File::new(env!("CARGO_BIN_EXE_wplab-append")))?;
+        set_up(cluster, "ext4")?;
+        let set = |files: &str, value: u8| {
+            let files = format!("/sys/kernel/config/target/{files}");
+            cluster.lab.machine(lio::NAME).sh(&format!("echo {value} | tee {files}"))
+        };
+        let (owner, states) =
+            (cluster.wait_online("a", GROUP)?, "core/*/*/alua/*/alua_access_state");
+        let process = || cluster.lab.machine(&owner).sh("pgrep -x wplab-append");
+        let before = process()?;
+        set(states, 15)?;
+        std::thread::sleep(Duration::from_secs(30));
+        let told = acknowledged(cluster, &owner, 0)?;
+        set(states, 0)?;
+        written(cluster, &owner, told)?;
+        ensure!(process()? == before, "the application was restarted");
+        cluster.wait_well("a")?;
+
+        let standby = cluster.other(&owner);
+        let protections = format!("iscsi/*/*/acls/{}/*/write_protect", initiator::name(&standby));
+        for (is_protected, failures) in [(1, 2), (0, 0)] {
+            set(&protections, is_protected)?;
+            cluster.lab.machine(&standby).sh("systemctl restart wolfpackd")?;
+            cluster.wait_status(&owner, "the trials", |s| {
+                (s.failed_trials.len() == failures).then_some(())
+            })?;
+        }
+        ensure!(process()? == before, "the trials have disturbed the owner");
+        strike(cluster, Fault::PowerCut, told)?;
+        clean_in_the_end(cluster, "ext4")
     })
 }
 

@@ -21,7 +21,7 @@ use std::os::fd::{AsFd, BorrowedFd};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 
-use wolfpack_diskarb::arbiter::Flow;
+use wolfpack_diskarb::arbiter::{Flow, PATIENCE};
 use wolfpack_diskarb::data::{DataDisk, Valve};
 use wolfpack_diskarb::gate::{self, Gate, State};
 use wolfpack_diskarb::locate::{LocateError, locate};
@@ -38,7 +38,9 @@ use wolfpack_types::{Instant, ResourceId};
 
 use super::mirrored::Mirrored;
 use super::volumes::{self, Volumes, Watched};
-use super::{Context, Lost, Meant, ask, lock, publish, take, unpublish};
+use super::{
+    Context, Lost, Meant, SILENCE_REPORTED, ask, lock, publish, silence_concern, take, unpublish,
+};
 use crate::ledger::Held;
 use crate::storage;
 use crate::storage::pause::{Following, Pause, Reason, Resumer};
@@ -340,16 +342,20 @@ impl ResourceType for PhysicalDisk {
     }
 
     fn concerns(&self) -> Vec<Concern> {
-        ConcernKind::Space.of(self
-            .online
-            .iter()
-            .flat_map(|o| &o.volumes)
-            .find_map(Watched::shortage))
+        let mut volumes = self.online.iter().flat_map(|o| &o.volumes);
+        let of_reads = volumes.clone().map(|volume| volume.health.silence()).max();
+        let of_defence = lock(&self.end.disk).as_ref().map(|disk| disk.silence());
+        let silent = silence_concern(&self.context, of_reads.max(of_defence).unwrap_or_default());
+        match self.source {
+            Source::Shared(_) if !silent.is_empty() => silent,
+            _ => ConcernKind::Space.of(volumes.find_map(Watched::shortage)),
+        }
     }
 
     fn looks_alive(&mut self) -> Result<(), Fault> {
         self.still_held()?;
-        let Some(online) = &self.online else { return Err("the disk is not online".into()) };
+        let Some(online) = &mut self.online else { return Err("the disk is not online".into()) };
+        online.volumes.iter_mut().try_for_each(|volume| volume.health.follow_up(PATIENCE))?;
         match online.gate.state().map_err(|e| Fault::of(&e))? {
             State::Open(_) => {}
             State::Held => {
@@ -379,7 +385,12 @@ impl ResourceType for PhysicalDisk {
             return Ok(());
         }
         let Some(online) = &mut self.online else { return Err("the disk is not online".into()) };
-        online.volumes.iter_mut().try_for_each(|v| v.health.check(self.properties.read_timeout))
+        // A mirror's volume has no controllers that change over.
+        let (wait, limit) = match self.source {
+            Source::Shared(_) => (SILENCE_REPORTED, PATIENCE),
+            Source::Mirror(_) => (self.properties.read_timeout, self.properties.read_timeout),
+        };
+        online.volumes.iter_mut().try_for_each(|volume| volume.health.check(wait, limit))
     }
 
     fn terminator(&self) -> Arc<dyn Terminator> {

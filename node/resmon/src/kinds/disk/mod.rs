@@ -13,6 +13,7 @@ mod volumes;
 use std::cell::Cell;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use nix::sys::eventfd::{EfdFlags, EventFd};
 use wolfpack_diskarb::arbiter::{Claim, Holder};
@@ -20,7 +21,8 @@ use wolfpack_diskarb::data::{DataDisk, DataEvent, Host, IoError, TakeError, Valv
 use wolfpack_diskarb::device::{Naming, OpenError, Purpose};
 use wolfpack_resource::kind::{Fault, ResourceType, Terminator};
 use wolfpack_types::ResourceId;
-use wolfpack_types::disks::{DiskId, DiskSpec};
+use wolfpack_types::condition::{Concern, ConcernKind};
+use wolfpack_types::disks::{DISK_IS_SILENT, DiskId, DiskSpec};
 use wolfpack_types::kinds::physical_disk::{self, DiskRef, Holders, Resolved};
 use wolfpack_types::monitor::{Obstacle, OnlineMode, ResourceSpec};
 use wolfpack_types::register::Exclusion;
@@ -28,6 +30,9 @@ use wolfpack_types::register::Exclusion;
 use self::kernel::Source;
 use self::mirrored::Mirrored;
 use super::{Context, lock};
+
+/// A busy array takes less for an answer.
+const SILENCE_REPORTED: Duration = Duration::from_secs(3);
 
 /// Opens a disk.
 ///
@@ -168,6 +173,13 @@ fn ask(disk: &DataDisk) -> Result<(), Fault> {
         Err(e) if disk.still_held() => Err(Fault::of(&e)),
         Err(e) => Err(Fault::of(&e).while_doing("the disk is lost")),
     }
+}
+
+/// Reports a disk that has been silent for a while. Other nodes then try it, and end the wait if they
+/// get answers.
+fn silence_concern(context: &Context, silence: Duration) -> Vec<Concern> {
+    let is_silent = silence >= SILENCE_REPORTED && !context.recovering();
+    ConcernKind::CutOff.of(is_silent.then(|| DISK_IS_SILENT.into()))
 }
 
 /// Takes a disk for this node, by its exclusion, and defends it from then on. `disk`: where it is.

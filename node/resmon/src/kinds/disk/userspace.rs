@@ -13,9 +13,10 @@ use std::sync::{Arc, Mutex};
 use wolfpack_diskarb::data::{DataDisk, Valve};
 use wolfpack_diskarb::export::Export;
 use wolfpack_resource::kind::{Authority, Fault, ResourceType, Terminator};
+use wolfpack_types::condition::Concern;
 use wolfpack_types::monitor::{Obstacle, OnlineMode, ResourceSpec};
 
-use super::{Context, Lost, Meant, ask, lock, publish, take, unpublish};
+use super::{Context, Lost, Meant, ask, lock, publish, silence_concern, take, unpublish};
 use crate::ledger::Held;
 
 /// One disk.
@@ -39,6 +40,7 @@ impl Terminator for End {
         // Taken out before it is ended, so that nobody else waits for the lock meanwhile.
         let held = lock(&self.held).take();
         if let Some((export, disk)) = held {
+            disk.abandon_requests();
             export.stop();
             // A check under way has a copy; the disk is released with the last one.
             if let Some(disk) = Arc::into_inner(disk) {
@@ -104,6 +106,11 @@ impl ResourceType for PhysicalDisk {
 
     fn obstacle(&self) -> Option<Obstacle> {
         self.meant.obstacle()
+    }
+
+    fn concerns(&self) -> Vec<Concern> {
+        let silence = lock(&self.end.held).as_ref().map(|(_, disk)| disk.silence());
+        silence_concern(&self.context, silence.unwrap_or_default())
     }
 
     fn looks_alive(&mut self) -> Result<(), Fault> {

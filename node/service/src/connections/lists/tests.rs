@@ -119,6 +119,28 @@ fn what_outlasts_a_drain_is_tickled_at_its_end() {
     }
 }
 
+/// P10.46, for a drain of 20 s whose former owner leaves the view at `lost`. The mutant overlooks that.
+fn drain_ends_in_time(lost: u64, overlooks_view: bool) -> bool {
+    let mut lists = Lists::default();
+    lists.heard(at(0), node(2), list(3));
+    lists.drains.insert(RESOURCE, node(2));
+    start_draining(&mut lists, at(0), Ok(()), Some(20_000));
+    (1..30).all(|second| {
+        let is_member = second < lost || overlooks_view;
+        lists.tick(at(second), [node(3)].into_iter().chain(is_member.then(|| node(2))).collect());
+        let (ended, tickled) = (lists.end_drains(at(second)), lists.due(at(second)));
+        let is_reset = ended == [ADDRESS] && tickled == [(ADDRESS, list(3).connections)];
+        (lists.draining().count() == 1) == (second < lost.min(20))
+            && is_reset == (second == lost && lost < 20)
+    })
+}
+
+#[test]
+fn a_drain_ends_with_its_time_or_with_the_view_and_the_mutant_is_found() {
+    assert!((1..30).all(|lost| drain_ends_in_time(lost, false)));
+    assert!((1..20).all(|lost| !drain_ends_in_time(lost, true)));
+}
+
 #[test]
 fn lists_are_bounded_in_size_and_age() {
     let mut lists = Lists::default();
