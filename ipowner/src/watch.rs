@@ -68,9 +68,19 @@ pub struct Watch {
 #[derive(Debug)]
 struct Watched {
     interface: String,
+    /// `interface` may be an alternative name.
+    kernel_name: String,
     index: u32,
     link_up: bool,
     present: bool,
+}
+
+/// An interface that was deleted and made again has a new index.
+fn follow(all: &mut BTreeMap<IpAddr, Watched>, link: &Link) {
+    for watched in all.values_mut().filter(|w| w.kernel_name == link.name && w.index != link.index)
+    {
+        (watched.index, watched.link_up) = (link.index, false);
+    }
 }
 
 impl AsFd for Watch {
@@ -126,6 +136,7 @@ impl Watch {
             address.ip(),
             Watched {
                 interface: address.interface().into(),
+                kernel_name: link.name,
                 index: link.index,
                 link_up: true,
                 present: true,
@@ -201,6 +212,7 @@ impl Watch {
     fn note(&mut self, news: News) {
         match news {
             News::Link(link) => {
+                follow(&mut self.watched, &link);
                 self.note_link(link.index, link.up);
                 self.links.insert(link.index, link);
             }
@@ -253,6 +265,7 @@ impl Watch {
     /// Reads the whole state and notes what differs from what was known.
     fn compare(&mut self) -> Result<(), IpError> {
         self.read_links()?;
+        self.links.values().for_each(|link| follow(&mut self.watched, link));
         let assigned = self.route.addresses()?;
         (self.known, self.is_reordered) = (assigned.iter().map(|a| a.ip).collect(), true);
         let indices: BTreeSet<u32> = self.watched.values().map(|w| w.index).collect();

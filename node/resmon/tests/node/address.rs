@@ -129,6 +129,26 @@ fn an_address_outlasts_its_link_and_is_announced_when_that_returns() {
     assert!(!lab.has_address(IP), "nothing half-made");
 }
 
+#[test]
+fn an_address_follows_an_interface_that_is_made_again() {
+    let Some((lab, _service, monitor, mut address)) = setup() else { return };
+    (address.policy.looks_alive_ms, address.policy.is_alive_ms) = (0, 0);
+    monitor.online(&address).unwrap();
+    let commands = [
+        "link set v0 down",
+        "addr flush v0",
+        "link set v0 name port",
+        "link add v0 type bridge",
+        "link set port master v0 up",
+        "addr add 10.77.0.1/24 dev v0",
+        "link set v0 up",
+    ];
+    for command in commands {
+        lab.in_node(&Vec::from_iter(["ip"].into_iter().chain(command.split(' '))));
+    }
+    eventually("the new interface has it", || lab.has_address(IP) && answers(&lab));
+}
+
 /// What systemd-networkd and NetworkManager do when they set an interface up anew.
 #[test]
 fn an_address_that_somebody_removes_comes_back_behind_the_nodes_own() {
