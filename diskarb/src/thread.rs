@@ -609,7 +609,12 @@ impl Driver {
                     }
                     _ => "",
                 };
-                self.say_lost(format!("{e}{advice}"));
+                let why = format!("{e}{advice}");
+                // The first report may only have said that a session has ended.
+                if matches!(e, OpenError::Login { .. } | OpenError::Another { .. }) {
+                    self.lost.take_if(|said| *said != why);
+                }
+                self.say_lost(why);
                 self.path = Path::None { again: OsInstant::now() + self.pause };
                 self.pause = (self.pause * 2).min(LONGEST_PAUSE);
             }

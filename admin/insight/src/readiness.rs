@@ -145,7 +145,7 @@ fn lack(lack: &Lack) -> Problem {
     let (Lack { node, group, of }, what) = (lack, lack.to_string());
     match of {
         Lacking::Disk { disk } => {
-            let advice = "check the connection to the disk there; 'wolfpack disk list --local' lists the disks of that machine";
+            let advice = "check the connection to the disk there; 'wolfpack disk list --local' lists the disks of that machine, and 'journalctl -u wolfpackd' says why a login has failed";
             Code::LacksDisk.warning(&[group, node, disk], what, advice).explained_by(node)
         }
         Lacking::Equipment { thing } => {

@@ -491,7 +491,7 @@ impl Session {
         std::ptr::from_ref::<Mailbox>(&self.mailbox).cast_mut().cast()
     }
 
-    /// The last error text of libiscsi (often stale: a hint for people).
+    /// Why the last call has failed, for people.
     fn error(&self) -> String {
         // SAFETY: live context; the text is valid until the next call and copied here.
         let text = unsafe {
@@ -503,7 +503,12 @@ impl Session {
             }
         };
         let text = text.trim();
-        if text.is_empty() { "the connection was lost".to_owned() } else { text.to_owned() }
+        // After the login the text is that of an earlier command, or names the library's internals.
+        let is_stale = self.mailbox.logged_in.get() == Some(STATUS_GOOD);
+        match text.is_empty() || is_stale || text.contains("reconnect") {
+            true => "the connection was refused or closed".to_owned(),
+            false => text.to_owned(),
+        }
     }
 }
 

@@ -8,7 +8,7 @@
 //! reservations, to learn whether the array would let it take over.
 //!
 //! A failed group goes to a node as soon as that has its disk again. So a disk that a start has
-//! not found is recorded at once, and missing disks are checked every second while a group is failed.
+//! not found is recorded at once. Missing disks are checked often: every second while a group is failed.
 //!
 //! This is an ordinary client of the core on its own thread.
 
@@ -38,6 +38,8 @@ const STEP: Duration = Duration::from_secs(1);
 const LOOK: usize = 20;
 /// The same for disks in userspace: arrays write every login down.
 const SELDOM: usize = 60;
+/// The same while a disk is missing, and before the first look.
+const SOON: usize = 3;
 /// The same while starts keep missing a disk.
 const SUSPECTING: usize = 5;
 
@@ -60,14 +62,14 @@ pub(crate) fn start(cluster: ClusterId, me: NodeId, calls: Post<ApiCall>) -> io:
     let work = move || -> Option<()> {
         // Those in userspace that were missing at the last look.
         let mut unreached = BTreeSet::new();
-        let (mut misses, mut trusted_until) = (false, 0);
+        let (mut misses, mut has_looked, mut trusted_until) = (false, false, 0);
         let mut trials = Trials::new();
-        // Disks come late when a machine starts: the first look is not at once.
         for step in 1_usize.. {
             thread::sleep(STEP);
             let suspected = step >= trusted_until && SUSPECTED.swap(false, Ordering::Relaxed);
-            let awaited = misses && has_failed_group(&calls)?;
-            if !suspected && !awaited && !step.is_multiple_of(LOOK) {
+            let awaited = misses && (step.is_multiple_of(SOON) || has_failed_group(&calls)?);
+            let is_first = !has_looked && step >= SOON;
+            if !suspected && !awaited && !is_first && !step.is_multiple_of(LOOK) {
                 continue;
             }
             // None: the core cannot say now.
@@ -75,12 +77,22 @@ pub(crate) fn start(cluster: ClusterId, me: NodeId, calls: Post<ApiCall>) -> io:
             if suspected {
                 trusted_until = step + SUSPECTING;
             }
-            let all = suspected || step % SELDOM == LOOK;
+            has_looked = true;
+            let all = suspected || is_first || step % SELDOM == LOOK;
             if all || awaited {
                 let far = disks.iter().filter(|disk| matches!(disk.spec, DiskSpec::Iscsi(_)));
                 let asked = far.filter(|d| all || unreached.contains(&d.name));
-                unreached =
-                    asked.filter(|d| is_unreached(d, &naming)).map(|d| d.name.clone()).collect();
+                let found =
+                    asked.filter_map(|d| Some((d.name.clone(), why_unreached(d, &naming)?)));
+                let found = BTreeMap::from_iter(found);
+                for (name, why) in found.iter().filter(|(name, _)| !unreached.contains(*name)) {
+                    tracing::warn!("disk '{name}' cannot be reached: {why}");
+                }
+                unreached = found.into_keys().collect();
+            }
+            // The kernel's disks come late when a machine starts.
+            if is_first && step < LOOK && !suspected && unreached.is_empty() {
+                continue;
             }
             let missing = disks.iter().filter(|d| is_missing(d) || unreached.contains(&d.name));
             let missing: Vec<String> = missing.map(|d| d.name.clone()).collect();
@@ -122,19 +134,21 @@ fn has_failed_group(calls: &Post<ApiCall>) -> Option<bool> {
     )
 }
 
-/// Twice: a target that is busy for some seconds is no reason to keep groups away.
-fn is_unreached(disk: &Disk, naming: &Naming) -> bool {
-    let gone = || {
+/// Why a disk cannot be opened. Tried twice: a target that is busy for some seconds is no reason to keep groups away.
+fn why_unreached(disk: &Disk, naming: &Naming) -> Option<OpenError> {
+    let is_final = |e: &OpenError| {
         matches!(
-            open_known(&disk.spec.to_string(), naming, Some(&disk.id)),
-            Err(OpenError::Unreachable { .. }
+            e,
+            OpenError::Unreachable { .. }
                 | OpenError::Login { .. }
                 | OpenError::NoUnit { .. }
                 | OpenError::NotADisk { .. }
-                | OpenError::Another { .. })
+                | OpenError::Another { .. }
         )
     };
-    gone() && gone()
+    let attempt =
+        || open_known(&disk.spec.to_string(), naming, Some(&disk.id)).err().filter(is_final);
+    attempt().and_then(|_| attempt())
 }
 
 /// Another node may know it by another name: its identity counts.
@@ -196,6 +210,6 @@ mod tests {
         let node = NodeId::new(1).unwrap();
         let naming = Naming { cluster: ClusterId::default(), node, purpose: Purpose::Look };
         assert!(!is_missing(&far), "the kernel does not know it");
-        assert_eq!(is_unreached(&far, &naming), cfg!(feature = "iscsi"));
+        assert_eq!(why_unreached(&far, &naming).is_some(), cfg!(feature = "iscsi"));
     }
 }

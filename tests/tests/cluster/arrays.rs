@@ -115,6 +115,12 @@ fn nodes_log_in_by_chap_and_a_wrong_secret_is_explained() -> Result<()> {
             stage.lab.wolfpack("a", &["disk", "add", "spare", "--disk", &San::url(Lun::Spare)]);
         let said = format!("{add:?}");
         ensure!(add.is_err() && said.contains("CHAP") && !said.contains("another-long"), "{said}");
+        // A node that restarts meets the wrong secret at the witness.
+        let at = stage.lab.power_cut("a")?;
+        stage.lab.power_on("a")?;
+        let lost = stage
+            .wait_event("a", "the refusal", at, |e| matches!(e, EventKind::DiskLost { .. }))?;
+        ensure!(lost.event.text.contains("CHAP"), "{lost:?}");
         Ok(())
     })
 }
