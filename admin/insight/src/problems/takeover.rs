@@ -40,10 +40,12 @@ fn failed(FailedTrial { node, disk, why }: &FailedTrial) -> Problem {
     Code::DiskRefuses.warning(&[disk, node], what, access)
 }
 
-/// A resource that goes on writing until its agent has stopped it, which the next owner does not wait for.
+/// A resource that may write until its own program has stopped it, which the next owner does not wait for.
 fn stops_late(s: &ClusterStatus, r: &ResourceStatus) -> Option<Problem> {
+    let is_certain = outside::writes_in_kernel(&r.kind, &r.properties);
     let is_open = r.state == ResourceState::Online
-        && outside::writes_in_kernel(&r.kind, &r.properties)
+        && (is_certain || outside::is_unknown(&r.kind))
+        && !s.sightings.iter().any(|seen| seen.resource == r.name)
         && !r.properties.contains_key(outside::NAME);
     let moves = || {
         s.nodes.iter().filter(|node| node.state != NodeState::Evicted).count() > 1
@@ -52,6 +54,17 @@ fn stops_late(s: &ClusterStatus, r: &ResourceStatus) -> Option<Problem> {
     };
     (is_open && moves() && !is_behind_gate(&s.resources, r)).then(|| {
         let (group, name) = (&r.group, &r.name);
+        if !is_certain {
+            let what = format!(
+                "if its node is cut off, the processes of resource '{name}' are killed in time, but its \
+                 stop script may still run when group '{group}' starts elsewhere"
+            );
+            let advice = format!(
+                "if that script touches shared data, have the group wait for proof: 'wolfpack resource \
+                 set {name} --set runs_outside=true'. Otherwise set that to false"
+            );
+            return Code::StopsLate.note(&[group, name], what, advice);
+        }
         let what = format!(
             "if its node is cut off, resource '{name}' may still write when group '{group}' starts \
              elsewhere: only its agent stops it, and that can outlast the lease"

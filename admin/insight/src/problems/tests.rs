@@ -60,6 +60,18 @@ fn a_full_disk_of_the_witness_machine_is_a_warning() {
 }
 
 #[test]
+fn what_only_its_own_program_stops_is_named_until_a_person_has_decided() {
+    for (kind, said) in [("ocf:heartbeat:Filesystem", "Warning if"), ("generic-script", "Info if")]
+    {
+        let mut s = status();
+        s.resources[0].kind = kind.into();
+        assert!(told(&s).concat().starts_with(said), "{:?}", told(&s));
+        s.resources[0].properties.insert("runs_outside".into(), "false".into());
+        assert_eq!(told(&s), [""; 0]);
+    }
+}
+
+#[test]
 fn a_join_that_lasts_says_what_it_waits_for() {
     let mut s = status();
     let waiting_for = "a copy of the database".into();

@@ -306,7 +306,7 @@ fn work_of_other_daemons_waits_for_proof(cluster: &Cluster) -> Result<()> {
     says(cluster, "a", "status", "group 'job' would wait until it returns")?;
     let owner = cluster.wait_online("a", "job")?;
     cluster.shown(&owner, "systemctl start wolfpack-sentry")?;
-    says(cluster, "a", "status", "mute.service of resource 'mute' is active without a process")?;
+    says(cluster, "a", "status", "'mute' (mute.service) is active without a process")?;
     cluster.lab.switch.unplug_all(&owner)?;
     sleep(Duration::from_secs(8));
     cluster.shown(&cluster.other(&owner), "! systemctl is-active job")?;
