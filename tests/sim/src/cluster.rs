@@ -401,7 +401,8 @@ impl Cluster {
             return;
         }
         self.log_in(id);
-        let (now, params, rules) = (self.now, self.params.clone(), self.rules.clone());
+        let (now, params) = (self.now, self.params.clone());
+        let rules = without(&self.rules, params.unknown_rules(id));
         let node = &mut self.nodes[id.index()];
         node.starting = false;
         let (base, last) = (node.store.base(), node.store.last().1);
@@ -584,4 +585,11 @@ impl Cluster {
 /// Always: it is one.
 pub fn gap_in_log(gap: &str) -> Verdict {
     Err(Violation { invariant: "P2 the store's steps fit", what: gap.to_owned() })
+}
+
+/// These rules, less some more.
+pub(crate) fn without(rules: &Rules, more: &[Rule]) -> Rules {
+    Rules::without(
+        Rule::EVERY.into_iter().filter(|rule| !rules.holds(*rule) || more.contains(rule)),
+    )
 }

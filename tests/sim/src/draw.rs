@@ -15,7 +15,7 @@ use wolfpack_types::membership::{
 use wolfpack_types::properties::outside::Outside;
 use wolfpack_types::register::Exclusion;
 use wolfpack_types::times::Profile;
-use wolfpack_types::{Times, VersionRange, micros, nanos};
+use wolfpack_types::{NodeId, Rule, Times, VersionRange, micros, nanos};
 
 use crate::node::CLUSTER;
 
@@ -269,6 +269,21 @@ impl Params {
             params.level = VersionRange::THIRD;
         }
         params
+    }
+
+    /// In every fifth seed, every other node is of release 0.3.0, which lacks the rules for splits.
+    pub(crate) fn unknown_rules(&self, node: NodeId) -> &'static [Rule] {
+        let is_older = self.seed >= UNPLUGGED_FROM
+            && self.seed % 5 == 1
+            && self.seed % 2 == u64::from(node.get() % 2);
+        let of_splits = &[
+            Rule::DeafIsLost,
+            Rule::CutOffGoesLast,
+            Rule::SlowDefence,
+            Rule::SlowChallenge,
+            Rule::DefendsForLease,
+        ];
+        if is_older { of_splits } else { &[] }
     }
 
     fn of(

@@ -16,7 +16,7 @@ use wolfpack_types::register::Exclusion;
 use wolfpack_types::times::Profile;
 use wolfpack_types::{Incarnation, NodeId, Rule, Rules, Times};
 
-use crate::cluster::{Cluster, End};
+use crate::cluster::{Cluster, End, without};
 use crate::draw::Params;
 use crate::event::Event;
 use crate::invariants::Violation;
@@ -431,8 +431,7 @@ impl Scene {
             Rule::ProxyFromSending => Some(Rule::SlotDefence),
             _ => None,
         };
-        let off = Rule::EVERY.into_iter().filter(|&rule| !rules.holds(rule));
-        let rules = &Rules::without(off.chain(in_the_way));
+        let rules = &without(rules, in_the_way.as_slice());
         let soundly = self.start == Start::SettledSoundly;
         let first = if soundly { Rules::ALL } else { rules.clone() };
         let mut cluster = Cluster::new(params, first, story);
