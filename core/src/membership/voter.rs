@@ -35,7 +35,7 @@ impl Core {
         if ballot.node() != Some(from.node) || !same_members(&members, me) {
             return;
         }
-        if self.refuses(now, from) {
+        if self.refuses(now, from, ballot) {
             let counter = self.membership.counter_seen;
             self.event(
                 Severity::Info,
@@ -62,14 +62,16 @@ impl Core {
 
     /// Whether to refuse a coordinator outside the installed view. While the lease holds, a
     /// half-connected node must not disturb a healthy view. A possible copy would count its own vote.
-    fn refuses(&self, now: Instant, from: NodeInc) -> bool {
+    fn refuses(&self, now: Instant, from: NodeInc, ballot: Ballot) -> bool {
         let m = &self.membership;
         let (Some(view), Some(accepted)) = (&m.installed, &m.record.accepted) else {
             return false;
         };
         let stands =
             view.ballot == accepted.ballot || !self.config.rules.holds(Rule::RefuseByInstalled);
-        stands && !accepted.has(from) && (now < m.lease_end || self.doubts_vote_of(from.node))
+        // A forced ballot counts no votes.
+        let is_doubted = ballot.force == accepted.ballot.force && self.doubts_vote_of(from.node);
+        stands && !accepted.has(from) && (now < m.lease_end || is_doubted)
     }
 
     /// Makes the promise durable once the mask of the `Prepare` in hand is in force. From now on
