@@ -123,9 +123,7 @@ impl Cluster {
             run.frozen = true;
             self.oracle.run_ends(run.instance, &run.group);
         }
-        if self.node(who.node).frozen.is_none() {
-            self.oracle.frozen.remove(&who.node);
-        }
+        self.end_excuse(who.node);
         self.to_core(who, Queue::MonitorToCore, CoreInput::Hold(HoldEvent::Held));
         if !self.rules.holds(Rule::HoldProvesNothing) {
             self.proclaim(who);
@@ -145,6 +143,7 @@ impl Cluster {
         }
         self.say(who, || "what cannot be held has ended".into());
         self.kill_held(who.node, &keep);
+        self.end_excuse(who.node);
         self.to_core(who, Queue::MonitorToCore, CoreInput::Hold(HoldEvent::Dropped(dropped)));
     }
 
@@ -240,8 +239,21 @@ impl Cluster {
         if let Some(hold) = &mut machine.hold {
             (hold.undecided, hold.bequeathed) = (true, true);
             hold.waiting.clear();
+            // Without an instance no lease can return, so a long wait has no respite (H15).
+            let since = hold.since;
+            if machine.runs().any(|run| run.fingerprint.is_none()) {
+                self.agenda.plan(frozen_at, Event::Hold(who.node, Step::Drop { since }));
+            }
         }
         true
+    }
+
+    /// A machine that has stood still (A2) is judged again once its guard has silenced it.
+    fn end_excuse(&mut self, id: NodeId) {
+        let node = self.node(id);
+        if node.frozen.is_none() && node.machine.runs().all(|run| run.frozen) {
+            self.oracle.frozen.remove(&id);
+        }
     }
 
     /// A new instance learns what the former one has left.

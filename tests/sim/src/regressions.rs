@@ -216,4 +216,10 @@ pub const SEEDS: &[(u64, &str)] = &[
     (18_014_399_279_490_748, "P10.14: a returning node kept updates that a forced quorum had lost"),
     (18_014_399_279_496_546, "P10.14: the same"),
     (18_288_947_236_991_197, "P10.21: an evicted machine that was still heard was named as dead"),
+    (36_028_797_022_964_962, "P10.1: the model gave a long wait its respite after an exclusion"),
+    (36_028_797_022_980_322, "P10.1: the same"),
+    (
+        36_028_797_022_968_827,
+        "P10.21: the forced ballots of a node that may be a copy were refused",
+    ),
 ];
