@@ -360,6 +360,7 @@ impl Cluster {
             Event::FormerInstances(who) => self.former_instances(who),
             Event::CallEnds(node, end) => self.call_ends(node, end),
             Event::GuardWake(who) => self.guard_wakes(who),
+            Event::GuardTick(who) => self.guard_ticks(who),
             Event::GuardEnds { who, proof } => self.guard_ends(who, proof),
             Event::Reset(who) => self.watchdog_bites(who),
             Event::Start(node) => self.start(node),

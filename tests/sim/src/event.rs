@@ -61,6 +61,8 @@ pub enum Event {
     CallEnds(NodeId, CallEnd),
     /// The guard looks at the lease.
     GuardWake(NodeInc),
+    /// The same at the end of a lease that has become shorter.
+    GuardTick(NodeInc),
     /// The guard (or, without `proof`, the kernel alone) has ended everything.
     GuardEnds {
         who: NodeInc,
@@ -147,9 +149,10 @@ impl Event {
     pub const fn machine(&self) -> Option<NodeId> {
         match self {
             Self::Hold(node, _) => Some(*node),
-            Self::ToMonitor(who, _) | Self::GuardWake(who) | Self::GuardEnds { who, .. } => {
-                Some(who.node)
-            }
+            Self::ToMonitor(who, _)
+            | Self::GuardWake(who)
+            | Self::GuardTick(who)
+            | Self::GuardEnds { who, .. } => Some(who.node),
             Self::DataDisk { who, .. } | Self::Reset(who) => Some(who.node),
             Self::CallEnds(node, _) | Self::Start(node) | Self::Resume(node) => Some(*node),
             _ => self.service(),
@@ -174,7 +177,7 @@ impl Event {
             Self::FormerInstances(who) => (12, who.inc.0),
             Self::CallEnds(node, _) => (13, u64::from(node.get())),
             Self::Hold(node, _) => (60, u64::from(node.get())),
-            Self::GuardWake(who) => (14, who.inc.0),
+            Self::GuardWake(who) | Self::GuardTick(who) => (14, who.inc.0),
             Self::GuardEnds { who, .. } => (15, who.inc.0),
             Self::Start(node) => (16, u64::from(node.get())),
             Self::Resume(node) => (17, u64::from(node.get())),

@@ -31,13 +31,25 @@ impl Cluster {
         let (now, node) = (self.now, &mut self.nodes[id.index()]);
         let guard = &mut node.machine.guard;
         let Some(who) = guard.instance else { return };
-        if guard.watching || guard.ended || node.machine.runs().next().is_none() {
+        if guard.watching.is_some_and(|planned| guard.lease_end < planned) {
+            self.agenda.plan(node.clock.when(guard.lease_end).max(now), Event::GuardTick(who));
+        }
+        if guard.watching.is_some() || guard.ended || node.machine.runs().next().is_none() {
             return;
         }
         let guard = &mut node.machine.guard;
-        guard.watching = true;
+        guard.watching = Some(guard.lease_end);
         let at = node.clock.when(guard.lease_end).max(now);
         self.agenda.plan(at, Event::GuardWake(who));
+    }
+
+    /// The real guard reads the lease at every eighth of it, so it does not sleep until a former end.
+    pub(crate) fn guard_ticks(&mut self, who: NodeInc) {
+        let node = self.node(who.node);
+        let guard = &node.machine.guard;
+        if guard.watching.is_some() && node.clock.local(self.now) >= guard.lease_end {
+            self.guard_wakes(who);
+        }
     }
 
     pub(crate) fn guard_wakes(&mut self, who: NodeInc) {
@@ -48,7 +60,7 @@ impl Cluster {
         if guard.instance != Some(who) || guard.ended {
             return;
         }
-        guard.watching = false;
+        guard.watching = None;
         let idle = node.machine.runs().next().is_none() || node.machine.hold.is_some();
         let guard = &node.machine.guard;
         if node.clock.local(now) < guard.lease_end || idle {

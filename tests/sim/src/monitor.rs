@@ -68,8 +68,8 @@ pub struct Guard {
     pub lease_end: Instant,
     /// It has begun to end everything of this instance.
     pub ended: bool,
-    /// A check at lease end is planned.
-    pub watching: bool,
+    /// The end of the lease for which a check is planned.
+    pub watching: Option<Instant>,
     /// Everything of the instance is being ended; a new instance cannot attach yet.
     pub ending: bool,
 }

@@ -217,7 +217,8 @@ pub const SEEDS: &[(u64, &str)] = &[
     (18_014_399_279_496_546, "P10.14: the same"),
     (18_288_947_236_991_197, "P10.21: an evicted machine that was still heard was named as dead"),
     (36_028_797_022_964_962, "P10.1: the model gave a long wait its respite after an exclusion"),
-    (36_028_797_022_980_322, "P10.1: the same"),
+    (36_028_797_023_987_263, "P10.1: the model's guard slept until a lease's former end"),
+    (36_028_797_022_980_322, "P10.1: as 36_028_797_022_964_962"),
     (
         36_028_797_022_968_827,
         "P10.21: the forced ballots of a node that may be a copy were refused",
