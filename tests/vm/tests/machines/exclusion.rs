@@ -150,7 +150,7 @@ fn a_disk_of_the_kernel_is_proven_held_and_taken_over_on_tgt() -> Result<()> {
     let a = lab.target.login(lab.machine("a"), false)?.remove(0);
     let b = lab.target.login(lab.machine("b"), false)?.remove(0);
     taken_over(&mut lab, [a, b.clone()], "tgt")?;
-    // The path of the holder is cut: typed, in time, and the disk is lost only after L_r.
+    // The path of the holder is cut: typed, in time, and the disk is lost only after the arbiter's patience.
     let probe = probe(&lab)?;
     let node = lab.machine("b");
     lab.switch.cable("b", Wire::Storage, false)?;
@@ -163,7 +163,8 @@ fn a_disk_of_the_kernel_is_proven_held_and_taken_over_on_tgt() -> Result<()> {
     ensure!(words.iter().any(|w| all.contains(w)), "{all}");
     let begun = std::time::Instant::now();
     while !node.read("/root/b")?.contains("lost after") {
-        ensure!(begun.elapsed() < PATIENCE, "a disk without a path is held for ever");
+        let limit = wolfpack_diskarb::arbiter::PATIENCE + PATIENCE;
+        ensure!(begun.elapsed() < limit, "a disk without a path is never given up");
         std::thread::sleep(Duration::from_millis(200));
     }
     println!("{}", node.read("/root/b")?);
