@@ -272,8 +272,8 @@ impl Arbiter {
         let due = common.flight.is_none() && common.next.is_some_and(|at| at <= now);
         if due && common.state != State::Ended {
             common.next = None;
-            if common.postponed.is_some() {
-                return common.resume(now, authority);
+            if let Some(op) = common.postponed.take() {
+                return self.resume(now, authority, op);
             }
             match &mut self.method {
                 Method::Persistent(method) => method.due(common, now),
@@ -304,6 +304,21 @@ impl Arbiter {
     #[must_use]
     pub fn confirmed(&self) -> bool {
         self.held() && self.common.unknown_since.is_none()
+    }
+
+    /// Repeats a postponed command. The lease under which it was first sent may have ended.
+    fn resume(&mut self, now: Instant, authority: bool, op: DiskOp) {
+        let (common, why) = (&mut self.common, "the node has no lease");
+        match &mut self.method {
+            _ if authority || matches!(op, DiskOp::PrIn(_) | DiskOp::Test) => common.send(op),
+            _ if common.state == State::Taking => common.fail(Failure::NoAuthority),
+            // It goes on reading the keys, and so learns of a loss.
+            Method::Persistent(method) => method.failed(common, now, &op, why),
+            _ => {
+                common.unknown(now, why);
+                common.postponed = Some(op);
+            }
+        }
     }
 
     fn done(&mut self, now: Instant, authority: bool, op: DiskOp, outcome: DiskOutcome) {
@@ -379,16 +394,6 @@ impl Common {
         self.number += 1;
         self.flight = Some((self.number, op.clone()));
         self.outputs.push_back(Output::Disk { id: self.number, op });
-    }
-
-    /// Repeats the postponed command. The lease under which it was first sent may have ended.
-    fn resume(&mut self, now: Instant, authority: bool) {
-        let only_asks = |op: &mut DiskOp| matches!(op, DiskOp::PrIn(_) | DiskOp::Test);
-        match self.postponed.take_if(|op| authority || only_asks(op)) {
-            Some(op) => self.send(op),
-            None if self.state == State::Taking => self.fail(Failure::NoAuthority),
-            None => self.unknown(now, "the node has no lease"),
-        }
     }
 
     fn event(&mut self, event: Event) {

@@ -204,7 +204,7 @@ impl Persistent {
         None
     }
 
-    fn failed(&mut self, common: &mut Common, now: Instant, op: &DiskOp, why: &str) {
+    pub(super) fn failed(&mut self, common: &mut Common, now: Instant, op: &DiskOp, why: &str) {
         if common.state == State::Held && !self.retaking {
             common.unknown(now, &format!("{}: {why}", op.name()));
         } else {

@@ -266,6 +266,23 @@ fn a_postponed_command_changes_nothing_after_the_lease() {
     );
 }
 
+#[test]
+fn a_disk_that_cannot_be_registered_again_within_the_lease_is_lost() {
+    let (mut rig, a) = owner(false);
+    rig.unit.forget_everything();
+    while !matches!(rig.contenders[&a].flight, Some((_, DiskOp::Pr(PrOut::RegisterIgnore { .. }))))
+    {
+        if !rig.carry_out(a) {
+            rig.now += Duration::from_millis(50);
+        }
+    }
+    rig.unit.faults.push_back(DiskOutcome::Busy);
+    rig.carry_out(a);
+    rig.contender(a).authority = false;
+    rig.pass(LONG);
+    assert!(matches!(rig.last(a), Some(Event::Lost { .. })), "{:?}", rig.last(a));
+}
+
 /// What happens in a random history.
 #[derive(Clone, Debug)]
 enum Act {
