@@ -30,8 +30,9 @@ pub fn machine(prefix: &str, switch: &Switch, host: u8) -> Result<Netns> {
     switch.plug(&machine, &format!("s{host}"), Wire::Public, host)?;
     sysctl(&machine, "ipv4/conf/all/arp_ignore", "1")?;
     sysctl(&machine, "ipv4/conf/all/arp_announce", "2")?;
+    // Even on `lo` an IPv6 address is tentative for a moment, in which no server can bind it.
     machine.ip(&format!(
-        "address add {} dev lo\naddress add {ADDRESS_V6} dev lo",
+        "address add {} dev lo\naddress add {ADDRESS_V6} dev lo nodad",
         cluster_address()
     ))?;
     Ok(machine)

@@ -39,14 +39,15 @@ fn answer(mut stream: TcpStream, host: u8) -> io::Result<()> {
     Ok(())
 }
 
-fn serve(machine: &Netns, host: u8, port: u16) -> Result<()> {
+/// `shared`: the addresses that the machine has besides its own.
+fn serve(machine: &Netns, host: u8, port: u16, shared: Vec<IpAddr>) -> Result<()> {
     let bind = move || {
         let own = [Wire::Public.address(host).into(), Wire::Public.address_v6(host).into()];
-        let datagrams: Vec<_> =
-            addresses().iter().chain(&own).flat_map(|&ip| UdpSocket::bind((ip, port))).collect();
-        (TcpListener::bind(("::", port)).unwrap(), datagrams)
+        let datagrams: io::Result<Vec<_>> =
+            shared.iter().chain(&own).map(|&ip| UdpSocket::bind((ip, port))).collect();
+        io::Result::Ok((TcpListener::bind(("::", port))?, datagrams?))
     };
-    let (listener, datagrams) = machine.thread("server", bind)?.join().unwrap()?;
+    let (listener, datagrams) = machine.thread("server", bind)?.join().unwrap()??;
     thread::spawn(move || {
         listener
             .incoming()
@@ -70,7 +71,7 @@ fn with_servers(test: impl FnOnce(&mut Stage<'_>) -> Result<()>) -> Result<()> {
     on_stage(2, "/usr/sbin/conntrack", |stage| {
         let start = |host| {
             servers::machine(stage.lab.prefix(), &stage.lab.switch, host)
-                .and_then(|machine| serve(&machine, host, 80).map(|()| machine))
+                .and_then(|machine| serve(&machine, host, 80, addresses().into()).map(|()| machine))
         };
         let _machines = [start(11)?, start(12)?, start(13)?];
         servers::create(stage)?;
@@ -253,7 +254,7 @@ fn translation_reaches_servers_nodes_and_the_fallback() -> Result<()> {
         run(lab, "resource set four --set affinity=client")?;
         eventually("affinity", || Ok(<[u8; 1]>::try_from(&reached(v4)?[..])?))?;
 
-        lab.nodes.iter().try_for_each(|node| serve(node.netns()?, node.host(), 81))?;
+        lab.nodes.iter().try_for_each(|node| serve(node.netns()?, node.host(), 81, Vec::new()))?;
         run_all(
             lab,
             &[
