@@ -337,11 +337,12 @@ impl<'a> Planner<'a> {
         }
         // Who drains a node does not want the group ended.
         let runs = !self.s.leaving.contains(&owner.node) && group.wanted == Wanted::Online;
-        let (members, nodes) = (self.members, self.nodes());
+        let (database, members, nodes) = (self.s.database, self.members, self.nodes());
         let takes = |n: &NodeId| {
             nodes.bars(group, *n).is_none()
                 && nodes.lacks(group, *n).is_none()
                 && nodes.cuts_off(group, *n).is_none()
+                && database.unready_standby(group, *n).is_none()
         };
         if runs && !members.iter().any(takes) {
             return;

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::condition::Concern;
 use crate::objects::GroupState;
-use crate::replica::Role;
+use crate::replica::{PromotionCost, Role};
 
 /// The property of a definition that names its nodes, or is [`ALL`].
 pub const EVERY: &str = "every";
@@ -56,6 +56,12 @@ pub struct InstanceStatus {
     /// Present if the group has a primary.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replica: Option<ReplicaStatus>,
+    /// Of a good standby, if its promotion would be slow or lose something.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub promotion_cost: Option<PromotionCost>,
+    /// Directories on that node with writes that the primary may lack. Only a person deletes them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub set_aside: Vec<String>,
 }
 
 /// The part of an instance in replication.

@@ -48,6 +48,9 @@ pub struct Summary {
     /// The groups of its role.
     pub groups: Vec<String>,
     pub failure: Option<String>,
+    /// Why the present step makes no progress.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub stall: Option<String>,
 }
 
 /// How far the update of one node is.

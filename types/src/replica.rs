@@ -148,7 +148,7 @@ impl fmt::Display for Role {
 }
 
 /// What the core reads of a keeper's report. It stays when the keeper is gone.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Report {
     pub role: Role,
@@ -156,6 +156,20 @@ pub struct Report {
     pub eligible: bool,
     pub lag_bytes: u64,
     pub may_lose: bool,
+    /// Its server has restarted, and another copy may be further on (R11).
+    pub in_doubt: bool,
+    pub promotion_cost: Option<PromotionCost>,
+    /// The directories of former copies that may have writes that the primary lacks (R12).
+    pub set_aside: Vec<String>,
+}
+
+/// What it would cost to promote a standby now.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct PromotionCost {
+    /// A clause about the standby.
+    pub what: String,
+    /// A planned move does not go there, unless it is forced.
+    pub bars_move: bool,
 }
 
 /// What a keeper's report tells the commands that wait for it.

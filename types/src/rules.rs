@@ -210,6 +210,12 @@ pub enum Rule {
     ReplicaStrict,
     /// A former primary resumes as one only after an own record (P14, R10).
     ReplicaResume,
+    /// A server that has restarted is promoted only after a comparison (P14, R11).
+    ReplicaCompared,
+    /// It waits for an absent copy that may be further on (P14, R11).
+    ReplicaAwaits,
+    /// A copy that has writes that the primary lacks is set aside (P14, R12).
+    ReplicaSetAside,
     /// What cannot be held ends only its own group (P13, H14).
     GroupHold,
     /// A group whose long wait is recorded is given away that much later (P13, H15).
@@ -246,7 +252,7 @@ pub enum Rule {
 
 impl Rule {
     /// All of them, for the simulator's table of mutants.
-    pub const EVERY: [Self; 115] = [
+    pub const EVERY: [Self; 118] = [
         Self::Mask,
         Self::MaskBeforePromise,
         Self::Drift,
@@ -346,6 +352,9 @@ impl Rule {
         Self::AwaitsLong,
         Self::ReplicaStrict,
         Self::ReplicaResume,
+        Self::ReplicaCompared,
+        Self::ReplicaAwaits,
+        Self::ReplicaSetAside,
         Self::GroupHold,
         Self::LongWait,
         Self::LongWaitCommitted,

@@ -8,7 +8,7 @@ use wolfpack_types::copies::size;
 use wolfpack_types::instances::{InstanceStatus, ReplicaStatus};
 use wolfpack_types::kinds::replica::{self, Options};
 use wolfpack_types::objects::{GroupState, ResourceState, Wanted};
-use wolfpack_types::replica::Role;
+use wolfpack_types::replica::{PromotionCost, Role};
 
 use crate::problems::{Code, Problem};
 
@@ -140,6 +140,17 @@ pub(crate) fn outage(g: &GroupStatus) -> Option<Problem> {
     })
 }
 
+fn unready(group: &str, node: &str, cost: &PromotionCost) -> Problem {
+    let what = format!("the standby of group '{group}' on {node} is not ready: {}", cost.what);
+    match cost.bars_move {
+        true => {
+            let advice = "a failover still goes there; a planned move waits, or needs '--force'";
+            Code::StandbyUnready.warning(&[group, node], what, advice)
+        }
+        false => Code::StandbyUnready.note(&[group, node], what, "a third node avoids that"),
+    }
+}
+
 /// What is wrong with a group of which some instance serves.
 pub(crate) fn problems(g: &GroupStatus) -> Vec<Problem> {
     let (name, mut all) = (&g.name, Vec::new());
@@ -151,6 +162,10 @@ pub(crate) fn problems(g: &GroupStatus) -> Vec<Problem> {
         let (colon, lag) =
             (if i.why.is_empty() { "" } else { ": " }, i.replica.map_or(0, |r| r.lag_bytes));
         let (code, what) = match i.state {
+            GroupState::Online if let Some(cost) = &i.promotion_cost => {
+                all.push(unready(name, &i.node, cost));
+                continue;
+            }
             GroupState::Online if lag < LAG_BYTES => continue,
             GroupState::Online => {
                 (Code::StandbyLags, format!("lags by {}, which delays a failover", size(lag)))
@@ -160,6 +175,14 @@ pub(crate) fn problems(g: &GroupStatus) -> Vec<Problem> {
         let what = format!("group '{name}' on {} {what}", i.node);
         all.push(code.warning(&[name, &i.node], what, advice()).explained_by(&i.node));
     }
+    all.extend(g.instances.iter().filter(|i| !i.set_aside.is_empty()).map(|i| {
+        let what = format!(
+            "a former copy of group '{name}' may have writes that the primary lacks, and is kept on {} in {}",
+            i.node,
+            i.set_aside.join(", ")
+        );
+        Code::CopySetAside.warning(&[name, &i.node], what, "take what you need from it, then delete it")
+    }));
     if let Some(node) = awaited_copy(g) {
         let what = format!(
             "no server of group '{name}' can become the primary: node {node} may have \

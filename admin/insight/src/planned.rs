@@ -1,8 +1,9 @@
 //! Planned work among the problems: a job stands in place of what it causes. Pure.
 
-use wolfpack_types::api::{ClusterStatus, NodeState};
+use wolfpack_types::api::{ClusterStatus, GroupStatus, NodeState};
 use wolfpack_types::event::Severity;
 use wolfpack_types::jobs::{Phase, Summary};
+use wolfpack_types::objects::GroupState;
 
 use crate::problems::{Code, Problem};
 
@@ -13,7 +14,7 @@ pub(crate) fn apply(s: &ClusterStatus, all: &mut Vec<Problem>) {
     }
     if let Some(job) = s.jobs.running() {
         all.retain(|problem| !is_ordered(job, problem));
-        all.insert(0, running(job));
+        all.insert(0, stalled(s, job).unwrap_or_else(|| running(job)));
     }
 }
 
@@ -40,6 +41,16 @@ fn is_ordered(job: &Summary, p: &Problem) -> bool {
         Code::QuorumFragile | Code::Regrouping => true,
         _ => p.explained_by.as_ref() == Some(node),
     }
+}
+
+/// The job has stopped a group, and does not get on.
+fn stalled(s: &ClusterStatus, job: &Summary) -> Option<Problem> {
+    let (Summary { number, title, .. }, why) = (job, job.stall.as_ref()?);
+    let is_down = |g: &&GroupStatus| g.state == GroupState::Offline && job.groups.contains(&g.name);
+    let group = &s.groups.iter().find(is_down)?.name;
+    let what = format!("group '{group}' is down, and job {number} ({title}) is stalled: {why}");
+    let advice = "'wolfpack job cancel' undoes the job";
+    Some(Code::JobStalled.error(&[&number.to_string()], what, advice))
 }
 
 fn running(job: &Summary) -> Problem {
@@ -70,5 +81,28 @@ fn failed(job: &Summary) -> Problem {
     Problem {
         since_us: job.ended_us,
         ..Code::JobFailed.error(&[&number.to_string()], what, advice)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::fixtures::status;
+
+    #[test]
+    fn a_stalled_job_is_an_error_while_its_group_is_down() {
+        let lost = Some("node 'a' is down".to_owned());
+        for (state, stall, expected) in [
+            (GroupState::Offline, lost.clone(), (Code::JobStalled, Severity::Error)),
+            (GroupState::Offline, None, (Code::JobRunning, Severity::Info)),
+            (GroupState::Online, lost, (Code::JobRunning, Severity::Info)),
+        ] {
+            let (mut s, mut all) = (status(), Vec::new());
+            s.groups[0].state = state;
+            let groups = vec![s.groups[0].name.clone()];
+            s.jobs.last = Some(Summary { groups, stall, ..Summary::default() });
+            apply(&s, &mut all);
+            assert_eq!(Vec::from_iter(all.iter().map(|p| (p.code, p.severity))), [expected]);
+        }
     }
 }

@@ -273,7 +273,13 @@ impl Job {
         }
     }
 
+    /// Returns whether that is news.
+    pub(crate) fn set_stall(&mut self, why: Option<String>) -> bool {
+        self.summary.as_mut().is_some_and(|s| std::mem::replace(&mut s.stall, why) != s.stall)
+    }
+
     pub(crate) fn end_step(&mut self, outcome: Result<(), String>) {
+        self.set_stall(None);
         let Some(step) = self.steps.pop_front() else { return };
         (self.ended, self.begun) = (self.ended + 1, None);
         match outcome {

@@ -58,7 +58,7 @@ pub(crate) struct Attempt {
     worked: Instant,
     /// The requests that were answered.
     asked: usize,
-    process: Process,
+    pub(crate) process: Process,
 }
 
 impl Attempt {

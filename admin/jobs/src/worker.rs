@@ -14,6 +14,7 @@ use wolfpack_types::programs::JOBS;
 
 use crate::job::{Action, Duty, Job, Step};
 use crate::machine;
+use crate::process::Process;
 use crate::step::{Attempt, Trouble};
 use crate::stored::{Jobs, Record};
 use crate::update::reboot_timeout;
@@ -103,7 +104,7 @@ impl Worker {
         self.quiet = Some((seen, since));
         self.attempt.take_if(|(of, _)| *of != at || !is_own);
 
-        let job = &mut record.job;
+        let (job, files) = (&mut record.job, self.directory.join(format!("{}-{}", at.0, at.1)));
         let cancelled = jobs.cancelled == Some(number);
         let is_evicted =
             status.nodes.iter().all(|n| n.name != node || n.state == NodeState::Evicted);
@@ -113,25 +114,31 @@ impl Worker {
         } else if cancelled && !is_member && (step.duty != Some(Duty::Vital) || is_evicted) {
             job.end_step(Err(format!("the job was cancelled while node '{node}' was down")));
         } else if !is_own {
-            let Some(why) = silence(job, &step, (&node, is_member), since.elapsed()) else {
-                return Ok(LOOK);
-            };
-            job.end_step(Err(why));
+            let is_lost = !is_member && step.action != Action::Restart;
+            match silence(job, &step, (&node, is_member), since.elapsed()) {
+                Some(why) => job.end_step(Err(why)),
+                None if is_lost && job.set_stall(Some(format!("node '{node}' is down"))) => {}
+                None => return Ok(LOOK),
+            }
         } else if cancelled
             && job.failure.is_none()
             && !step.says.is_empty()
             && step.duty.is_none()
             && (may_stop || job.begun.is_none())
         {
+            Process::new(files).end();
             job.end_step(Err("the job was cancelled".into()));
         } else if job.begun.is_none() && (step.undo.is_some() || !step.says.is_empty()) {
             job.begin_step(machine::boot());
         } else {
-            let files = self.directory.join(format!("{}-{}", at.0, at.1));
             let (_, attempt) = self.attempt.get_or_insert_with(|| (at, Attempt::new(files)));
             match attempt.advance(&self.service, &status, job, &step.action) {
                 Ok(()) => job.end_step(Ok(())),
                 Err(Trouble::Failed(why)) => job.end_step(Err(why)),
+                Err(Trouble::NotYet(_))
+                    if job.set_stall(attempt.process.is_idle().then(|| {
+                        format!("its script on node '{node}' has done nothing for minutes")
+                    })) => {}
                 Err(Trouble::NotYet(progress)) => {
                     if since.elapsed() >= REPORT {
                         record.report(&self.service, &progress)?;

@@ -75,7 +75,15 @@ pub(super) fn move_group(
             database.node_name(to)
         )));
     }
-    let (cause, decision) = match lost_network(database, group.id).filter(|_| stops) {
+    let lost = lost_network(database, group.id).filter(|_| stops);
+    if let Some(why) = database.unready_standby(group, to).filter(|_| stops && lost.is_none()) {
+        return Err(Refusal::Invalid(format!(
+            "node '{}' cannot take group '{name}' now: {}. Wait, or use '--force'",
+            database.node_name(to),
+            why.in_words()
+        )));
+    }
+    let (cause, decision) = match lost {
         // A node's sentry asks for such a move, so no administrator has chosen that node.
         Some(network) => {
             let best =

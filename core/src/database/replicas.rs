@@ -5,9 +5,10 @@ use std::collections::BTreeSet;
 
 use wolfpack_types::instances::is_instance;
 use wolfpack_types::mirror::report_value;
-use wolfpack_types::objects::{Group, Resource};
+use wolfpack_types::objects::{Group, Resource, Wanted};
+use wolfpack_types::policy::Rejection;
 use wolfpack_types::record::if_readable;
-use wolfpack_types::replica::{self, PROMOTED, Record, Report, Role};
+use wolfpack_types::replica::{self, PROMOTED, PromotionCost, Record, Report, Role};
 use wolfpack_types::schema::{Origin, TypeSchema};
 use wolfpack_types::update::{Refusal, Update};
 use wolfpack_types::{GroupId, NodeId, hold};
@@ -63,9 +64,38 @@ impl Database {
     }
 
     pub(crate) fn has_good_copy(&self, resource: &Resource, node: NodeId) -> bool {
-        self.report_of(resource, node).eligible
+        let report = self.report_of(resource, node);
+        report.eligible
+            && !(report.in_doubt && report.role != Role::Stopped)
             && (!self.has_record(resource)
                 || self.record_of(resource).is_some_and(|r| r.is_good(node)))
+    }
+
+    /// What the good standby on a node says of its own promotion.
+    pub(crate) fn cost_of(&self, resource: &Resource, node: NodeId) -> Option<PromotionCost> {
+        let report = self.report_of(resource, node);
+        let counts = report.role == Role::Standby && self.has_good_copy(resource, node);
+        report.promotion_cost.filter(|_| counts)
+    }
+
+    /// The same for the standby that a group would promote there.
+    pub(crate) fn promotion_cost(&self, group: GroupId, node: NodeId) -> Option<PromotionCost> {
+        self.promoted_by(group).find_map(|of| self.cost_of(self.replicated(of.id)?, node))
+    }
+
+    /// Why a primary that works is not stopped for the standby on a node.
+    pub(crate) fn unready_standby(&self, group: &Group, node: NodeId) -> Option<Rejection> {
+        let works = group.wanted == Wanted::Online && group.failed.is_none();
+        let cost = self.promotion_cost(group.id, node).filter(|cost| works && cost.bars_move)?;
+        Some(Rejection::Lacks { what: format!("a standby that is ready: {}", cost.what) })
+    }
+
+    /// The groups whose primaries have not stopped, each with the group of its servers.
+    pub(crate) fn running_primaries(&self) -> impl Iterator<Item = (&Group, &Group)> {
+        self.resources.values().filter(|r| !is_down(r.state)).filter_map(|r| {
+            let servers = self.groups.get(&self.index.group(self.promotes(r)?)?)?;
+            Some((self.groups.get(&r.group)?, servers))
+        })
     }
 
     /// Whether a group needs a good copy of another, and the node has none.

@@ -225,6 +225,7 @@ impl<'a> Nodes<'a> {
             && self.unequipped(group, node).is_none()
             && self.doubted(group, node).is_none()
             && self.cuts_off(group, node).is_none()
+            && self.database.unready_standby(group, node).is_none()
             && tried(group, node).is_none()
     }
 

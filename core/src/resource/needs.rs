@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use wolfpack_types::GroupId;
 use wolfpack_types::objects::{Group, Resource, Wanted};
+use wolfpack_types::{GroupId, NodeInc};
 
 use super::local::Phase;
 use super::{Here, ResourceManager};
@@ -58,7 +58,8 @@ impl ResourceManager {
         })
     }
 
-    /// The instances that must not stop yet, because something that needs them is stopping.
+    /// The instances that must not stop yet, because something that needs them is stopping. A primary
+    /// on another node is among that: it would go on alone, and the standby's copy would not be good.
     pub(super) fn instances_in_use(&self, here: &Here<'_>) -> BTreeSet<GroupId> {
         let database = here.database;
         if !database.has_definitions() {
@@ -68,6 +69,14 @@ impl ResourceManager {
             self.locals.values().filter(|l| !l.phase.is_down()).map(|l| l.group).collect();
         let groups = running.iter().filter_map(|id| database.groups.get(id));
         let needed = groups.filter(|g| !self.may_run(here, g)).flat_map(|g| database.needs(g));
-        needed.filter_map(|needed| Some(database.instance(needed.id, self.me.node)?.id)).collect()
+        let stops_too = |(group, servers): &(&Group, &Group)| {
+            let owner =
+                group.owner.filter(|owner| *owner != self.me && here.up.contains(&owner.node));
+            let leaves = |owner: NodeInc| self.leaving && here.leaving.contains(&owner.node);
+            !database.in_maintenance(group)
+                && owner.is_some_and(|owner| servers.wanted == Wanted::Offline || leaves(owner))
+        };
+        let all = needed.chain(database.running_primaries().filter(stops_too).map(|(_, of)| of));
+        all.filter_map(|needed| Some(database.instance(needed.id, self.me.node)?.id)).collect()
     }
 }

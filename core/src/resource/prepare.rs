@@ -25,6 +25,8 @@ pub(super) struct Preparation {
     /// While the target cannot take the group: when to propose the cancellation again.
     cancel_again: Option<Instant>,
     until: Instant,
+    /// The standby was not ready when the move began, so the move is forced.
+    is_forced: bool,
 }
 
 impl Preparation {
@@ -68,7 +70,10 @@ impl ResourceManager {
         for (group, id) in due.into_iter().filter(|(group, _)| moving.contains(group)) {
             let request = FIRST_REQUEST + self.next_call();
             let (requests, until) = (BTreeMap::new(), now + PREPARATION_MAX);
-            let new = Preparation { first: id, requests, cancel_again: None, until };
+            let is_forced = here.database.groups.get(&group).is_some_and(|g| {
+                g.moving.as_ref().is_some_and(|m| here.database.unready_standby(g, m.to).is_some())
+            });
+            let new = Preparation { first: id, requests, cancel_again: None, until, is_forced };
             self.preparations.entry(group).or_insert(new).requests.insert(request, id);
             self.ask_to_prepare(request, id, "");
         }
@@ -80,7 +85,9 @@ impl ResourceManager {
         for (id, preparation) in self.preparations.iter_mut().filter(|(_, p)| now < p.until) {
             let Some(group) = database.groups.get(id) else { continue };
             let Some(to) = database.cancellable_move(group).map(|going| going.to) else { continue };
-            let Some(why) = nodes.get_or_insert_with(|| here.nodes()).bars(group, to) else {
+            let unready = || database.unready_standby(group, to).filter(|_| !preparation.is_forced);
+            let barred = nodes.get_or_insert_with(|| here.nodes()).bars(group, to);
+            let Some(why) = barred.or_else(unready) else {
                 preparation.cancel_again = None;
                 continue;
             };

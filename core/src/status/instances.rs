@@ -37,7 +37,8 @@ fn one(facts: &Facts<'_>, database: &Database, group: &Group, node: NodeId) -> I
         let all = &r.filter(|r| r.shown_state() == ResourceState::Online)?.condition.concerns;
         (!all.is_empty()).then(|| (of.name.clone(), all.clone()))
     });
-    let replica = database.replicated(group.id).map(|resource| {
+    let replicated = database.replicated(group.id);
+    let replica = replicated.map(|resource| {
         let report = database.report_of(resource, node);
         let role = present(facts, database, resource, node).map_or(Role::Stopped, |_| report.role);
         // The report of a former primary is a moment behind the record.
@@ -79,6 +80,8 @@ fn one(facts: &Facts<'_>, database: &Database, group: &Group, node: NodeId) -> I
         why: why.unwrap_or_default(),
         concerns: concerns.collect(),
         replica,
+        promotion_cost: replicated.filter(|_| is_member).and_then(|r| database.cost_of(r, node)),
+        set_aside: replicated.map(|r| database.report_of(r, node).set_aside).unwrap_or_default(),
     }
 }
 

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, bail};
 use serde::{Deserialize, Serialize};
 use wolfpack_client::{Client, ClientError, Service};
+use wolfpack_replica::comparison::Position;
 use wolfpack_replica::control::{Kept, Setup};
 use wolfpack_types::api::{ErrorKind, NodeState, NodeStatus, Reply, Request, ResourceStatus};
 use wolfpack_types::kinds::replica::Options;
@@ -49,6 +50,13 @@ pub(crate) struct Report {
     pub(crate) has_finding: bool,
     /// Of a primary: the nodes for which it has a replication slot.
     pub(crate) slots: Vec<NodeId>,
+    /// Of a primary: the logical slots that should outlast a failover.
+    pub(crate) failover_slots: Vec<String>,
+    /// It answers questions, unlike a keeper of release 0.3.0.
+    pub(crate) compares: bool,
+    /// It wants to know the positions of the other copies.
+    pub(crate) question: Option<u64>,
+    pub(crate) answer: Option<Answer>,
     /// It could send its files to another keeper.
     pub(crate) sends_files: bool,
     /// It waits for the primary's files. The number is new with each attempt.
@@ -58,6 +66,13 @@ pub(crate) struct Report {
     pub(crate) notice: Option<Notice>,
     /// The last notice of each node that this one's agent has been given.
     pub(crate) heard: BTreeMap<String, u64>,
+}
+
+/// The position of a copy at a moment after these questions.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub(crate) struct Answer {
+    pub(crate) questions: Vec<u64>,
+    pub(crate) position: Position,
 }
 
 /// Another instance that runs on a member.
@@ -97,6 +112,10 @@ impl View {
 
     pub(crate) fn peer(&self, node: NodeId) -> Option<&Peer> {
         self.peers.iter().find(|peer| peer.id == node)
+    }
+
+    pub(crate) fn name(&self, node: NodeId) -> &str {
+        self.nodes.iter().find(|n| n.id == node.get()).map_or("", |n| &n.name)
     }
 
     /// None: the node is no member.

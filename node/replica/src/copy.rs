@@ -7,6 +7,7 @@
 pub(crate) mod age;
 pub(crate) mod annex;
 pub(crate) mod disk;
+pub(crate) mod note;
 
 use std::fs::{self, File};
 use std::io::ErrorKind;
@@ -17,18 +18,27 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context, Result, bail, ensure};
 use wolfpack_os::{mountinfo, replace_file};
+use wolfpack_replica::comparison::Note;
 use wolfpack_replica::keeper::Data;
 
+use self::note::{Log, Page};
 use crate::engine::Site;
 use crate::process::Tool;
 
 const STAMP: &str = "wolfpack-copy";
 const OUTDATED: &str = "wolfpack-outdated";
-/// For a mount point. More than a fresh installation might fill the disk above it.
-const COPY_ASIDE: &str = r#"[ "$(du -sm "$1" | cut -f 1)" -le 512 ] || { echo it is too large to copy; exit 1; }
+/// Begins the ending of a directory with data that is no copy of the present lineage.
+pub(crate) const BEFORE: &str = "before";
+/// The same for a copy that may have writes that the primary lacks (R12).
+pub(crate) const AHEAD: &str = "ahead";
+/// For a mount point. The copy may take half of what is free on the disk above it.
+const COPY_ASIDE: &str = r#"free=$(df -m --output=avail "${2%/*}/" | tail -n 1)
+[ "$(du -sm "$1" | cut -f 1)" -le $((free / 2)) ] || { echo it is too large to copy; exit 1; }
 cp -a "$1" "$2" || { rm -rf "$2"; exit 1; }; sync -f "$2""#;
 /// The outdated copy is deleted when less than this share of the disk is free.
 const FREE_PERCENT_MIN: u64 = 10;
+/// So many of the copies that were set aside are named.
+const REPORTED_MAX: usize = 10;
 
 pub(crate) fn wall_s() -> u64 {
     SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs())
@@ -90,8 +100,9 @@ impl Site<'_> {
     }
 
     /// The data must be durable.
-    pub(crate) fn stamp(&self, lineage: u64) -> Result<()> {
+    pub(crate) fn stamp(&self, lineage: u64, note: Note) -> Result<()> {
         self.remove_stamps()?;
+        self.notebook.write(|page| *page = Page { note, log: Log::Unknown })?;
         self.renew_age()?;
         let text = format!("{} {lineage}", self.setup.definition);
         self.shell(r#"echo "$2" > "$1"; sync "$1" ."#, &[&self.stamp_name(), &text])?;
@@ -105,19 +116,30 @@ impl Site<'_> {
         self.remove_stamps()
     }
 
-    /// Keeps data that is no copy of the present lineage from a clone.
-    pub(crate) fn set_aside(&self) -> Result<()> {
+    /// Keeps the data from a clone. Only a person deletes it.
+    pub(crate) fn set_aside(&self, kind: &str) -> Result<()> {
         let directory = &self.properties.data;
         if !has_files(directory) || self.is_being_rebuilt() {
             return Ok(());
         }
         self.check_mounts()?;
-        let ending = format!("before-{}", wall_s());
+        let ending = format!("{kind}-{}", wall_s());
         let aside = self.move_aside(directory, &ending)?;
         for (link, annex) in annex::links(&aside) {
             self.relink(&link, &self.move_aside(&annex, &ending)?)?;
         }
         self.begin_rebuild()
+    }
+
+    /// The copies that were set aside because they were further on.
+    pub(crate) fn copies_ahead(&self) -> Vec<String> {
+        let Ok(real) = fs::canonicalize(&self.properties.data) else { return Vec::new() };
+        let beginning = format!("{}.{AHEAD}-", real.display());
+        let beside = fs::read_dir(real.with_file_name("")).into_iter().flatten().flatten();
+        let mut all: Vec<_> = beside.map(|entry| entry.path().display().to_string()).collect();
+        all.retain(|path| path.starts_with(&beginning));
+        all.sort();
+        all.split_off(all.len().saturating_sub(REPORTED_MAX))
     }
 
     /// Returns where the files are kept. A mount point has them still.
@@ -179,7 +201,7 @@ impl Site<'_> {
         Ok(())
     }
 
-    fn outdated(&self) -> Option<PathBuf> {
+    pub(crate) fn outdated(&self) -> Option<PathBuf> {
         Some(fs::canonicalize(&self.properties.data).ok()?.with_added_extension(OUTDATED))
     }
 

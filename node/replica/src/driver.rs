@@ -1,8 +1,10 @@
 //! Drives the keeper of a built-in server: looks, takes its steps, and reports. An error that leaves this
 //! module ends the program, and so fails the instance.
 
+mod compare;
 mod handover;
 mod instructions;
+mod readiness;
 mod rebuild;
 mod report;
 mod successors;
@@ -12,10 +14,11 @@ use std::net::{IpAddr, Ipv4Addr, TcpListener};
 use std::process::{Child, Command};
 use std::sync::Arc;
 use std::thread::JoinHandle;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
 use nix::unistd::User;
+use wolfpack_replica::comparison::{Note, Verdict};
 use wolfpack_replica::control::Setup;
 use wolfpack_replica::keeper::{Data, Keeper, Server, Sight, Step};
 use wolfpack_types::kinds::replica::ReplicaProperties;
@@ -24,10 +27,12 @@ use wolfpack_types::replica::{Instruction, PASSWORD_VALUE, Record, Role};
 use wolfpack_types::tree::{Precondition, Transaction};
 use wolfpack_types::{NodeId, Rules};
 
+use self::compare::Comparison;
 use self::successors::Successors;
 use self::watch::Run;
 use crate::cluster::{Cluster, Report};
 use crate::copy::disk::DiskProbe;
+use crate::copy::note::Notebook;
 use crate::copy::wall_s;
 use crate::engine::{Engine, Finding, Site, Wishes};
 use crate::inbox::Inbox;
@@ -37,7 +42,9 @@ use crate::transfer::Sender;
 const TICK: Duration = Duration::from_millis(200);
 /// How long a primary may take to stop while a good standby waits to take over, and any other server.
 const HURRY: Duration = Duration::from_secs(3);
-pub(crate) const LEISURE: Duration = Duration::from_mins(2);
+const LEISURE: Duration = Duration::from_mins(2);
+/// How long a former primary may go on archiving after its successor has taken over.
+const CLEAN_UP: Duration = Duration::from_secs(10);
 const RESTART: Duration = Duration::from_secs(5);
 
 struct Driver<'a> {
@@ -53,6 +60,7 @@ struct Driver<'a> {
     server: Server,
     process: Option<Child>,
     run: Run,
+    comparison: Comparison,
     successors: Successors,
     /// Under way, with the version of the record at its beginning.
     proof: Option<(u64, Tool)>,
@@ -90,10 +98,13 @@ pub(crate) fn run(
         User::from_name(account)?.with_context(|| format!("this node has no user '{account}'"))?;
     let password = password(&mut cluster, inbox)?;
     let age = cluster.view.report(setup.node).map_or(0, |report| report.age);
-    let site = Site { setup, properties, inbox, user, password, age: Arc::new(age.into()) };
+    let notebook = Notebook::open(setup);
+    let site =
+        Site { setup, properties, inbox, user, password, age: Arc::new(age.into()), notebook };
     let engine = site.engine();
+    let sends_files = engine.file_stream().is_some();
     let mut driver = Driver {
-        report: Report { age, sends_files: engine.file_stream().is_some(), ..Report::default() },
+        report: Report { age, sends_files, compares: true, ..Report::default() },
         data: Data::None,
         is_set_back: false,
         finding: Finding::Unknown,
@@ -104,6 +115,7 @@ pub(crate) fn run(
         server: Server::Stopped,
         process: None,
         run: Run::default(),
+        comparison: Comparison::default(),
         successors: Successors::default(),
         proof: None,
         proven: None,
@@ -163,14 +175,23 @@ impl Driver<'_> {
         self.can_resume = self.process.is_none()
             && record.primary() == Some(self.site.setup.node)
             && self.engine.can_resume();
-        let standbys = self.standbys(&record);
+        self.compare(&record)?;
+        let (standbys, source) = (self.standbys(&record), self.source(&record));
+        let further = match self.verdict() {
+            Verdict::Behind(node) if record.is_good(self.site.setup.node) && source.is_none() => {
+                Some(node).filter(|&node| {
+                    self.successors.could_take_over(&mut self.cluster, &self.site.setup.group, node)
+                })
+            }
+            _ => None,
+        };
         let (is_standby_stuck, view) = (self.is_standby_stuck(&standbys), &self.cluster.view);
         let sight = Sight {
             record,
-            wanted: self.site.inbox.state().is_wanted() && !self.run.is_behind,
+            wanted: self.site.inbox.state().is_wanted(),
             data: self.data,
             server: self.server,
-            source: self.source(&record),
+            source,
             standbys,
             proven: self.proven,
             is_strict: view.options.is_strict,
@@ -178,6 +199,9 @@ impl Driver<'_> {
             can_resume: self.can_resume,
             is_condemned: view.instruction(self.site.setup.node) == Some(Instruction::Rebuild),
             is_successor_behind: self.run.is_successor_behind,
+            is_in_doubt: self.verdict() != Verdict::Whole,
+            further,
+            has_surplus: self.has_surplus(source),
         };
         let done = match self.keeper.next(&sight) {
             Some(step) => self.take(step, &record)?,
@@ -270,7 +294,7 @@ impl Driver<'_> {
         match step {
             Step::Adopt => {
                 self.engine.adopt(record.standing.version == 1)?;
-                self.stamp(record)?;
+                self.stamp(record, Note::of_choice())?;
             }
             Step::Start if self.refused.as_mut().is_some_and(|at| at.elapsed() < RESTART) => {
                 return Ok(false);
@@ -314,9 +338,8 @@ impl Driver<'_> {
                 self.server = Server::Primary { waits_for };
             }
             Step::Prove(node) => return self.prove(node, record.standing.version),
-            Step::Rewind(node) | Step::Clone(node) => {
-                let rewinds = step == Step::Rewind(node) && self.finding != Finding::Gap;
-                return self.rebuild(node, rewinds, record);
+            Step::Rewind(node) | Step::Clone(node) | Step::Replace(node) => {
+                return self.rebuild(node, step, record);
             }
         }
         Ok(true)
@@ -328,6 +351,11 @@ impl Driver<'_> {
             let server = self.engine.prepare_resumption()?;
             self.start(server)?;
         }
+        self.engine.catch_up()?;
+        // Without the note, the next start only waits for the other copies.
+        self.note_promotion().unwrap_or_else(|e| eprintln!("{e:#}"));
+        // The promotion has ended the connection of an audit.
+        self.run.forget_audit();
         self.engine.promote(self.process.as_mut().context("the server does not run")?)
     }
 
@@ -347,14 +375,15 @@ impl Driver<'_> {
         Ok(())
     }
 
-    fn stamp(&mut self, record: &Record) -> Result<()> {
-        self.site.stamp(record.copies.lineage).context("stamping its data")?;
+    fn stamp(&mut self, record: &Record, note: Note) -> Result<()> {
+        self.comparison = Comparison::default();
+        self.site.stamp(record.copies.lineage, note).context("stamping its data")?;
         self.read_data()
     }
 
     fn start(&mut self, mut server: Command) -> Result<()> {
         self.process = Some(server.spawn().context("starting the server")?);
-        self.server = Server::Standby { follows: None };
+        (self.server, self.comparison) = (Server::Standby { follows: None }, Comparison::default());
         self.report.configuration = self.site.configuration();
         Ok(())
     }
@@ -374,7 +403,14 @@ impl Driver<'_> {
         let hurries = matches!(self.server, Server::Primary { waits_for: Some(node) } if node != me)
             && !self.successors.is_offline(&mut self.cluster);
         self.successors.forget_group();
-        self.end_server(if hurries { HURRY } else { LEISURE })?;
+        let mut limit = if hurries { HURRY } else { LEISURE };
+        if let Some(process) = self.process.as_mut().filter(|_| hurries) {
+            let began = Instant::now();
+            let has_retired = self.engine.retire(process, limit)?;
+            self.site.inbox.state().health.promoted &= !has_retired;
+            limit = if has_retired { CLEAN_UP } else { limit.saturating_sub(began.elapsed()) };
+        }
+        self.end_server(limit)?;
         self.site.inbox.state().health.promoted = false;
         Ok(())
     }
@@ -382,16 +418,23 @@ impl Driver<'_> {
     fn end_server(&mut self, limit: Duration) -> Result<()> {
         (self.proof, self.proven, self.sender) = (None, None, Sender::default());
         if let Some(mut process) = self.process.take() {
+            let last = process.try_wait()?.is_none().then(|| self.last_look()).flatten();
             self.engine.stop(&mut process, limit)?;
+            if let Some(last) = last.filter(|_| process.wait().is_ok_and(|end| end.success())) {
+                self.note_stop(last).unwrap_or_else(|e| eprintln!("{e:#}"));
+            }
         }
         self.server = Server::Stopped;
+        self.report.answer = None;
         std::mem::take(&mut self.run).ageing.finish();
         Ok(())
     }
 
     fn follow(&mut self, node: NodeId) -> bool {
         let followed = self.address(node).and_then(|address| {
-            self.engine.follow(address)?;
+            self.note_following()?;
+            let primary = self.answer_of(node).cloned();
+            self.engine.follow(address, primary.as_ref())?;
             self.server = Server::Standby { follows: Some(node) };
             self.run.follows(address);
             Ok(())

@@ -15,12 +15,14 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use nix::unistd::User;
 use wolfpack_os::replace_file;
+use wolfpack_replica::comparison::Position;
 use wolfpack_replica::control::Setup;
 use wolfpack_types::NodeId;
 use wolfpack_types::kinds::replica::{self, Options, ReplicaProperties};
 use wolfpack_types::replica::Answers;
 
 use crate::cluster::Peer;
+use crate::copy::note::{Log, Notebook};
 use crate::inbox::Inbox;
 use crate::process::{Stopwatch, Tool};
 use crate::unit::Unit;
@@ -44,7 +46,20 @@ pub(crate) struct Look {
     pub(crate) streams: bool,
     /// Changes with its data.
     pub(crate) position: String,
+    /// Of a server that can forget writes, once it has loaded its data.
+    pub(crate) contents: Option<Position>,
+    pub(crate) log: Log,
     pub(crate) lag_bytes: u64,
+    /// How much a standby has received and how much it has applied, in any unit.
+    pub(crate) replay: (u64, u64),
+    /// The replay waits for a reader's lock.
+    pub(crate) is_blocked: bool,
+    /// Why a standby would not work as the primary.
+    pub(crate) obstacle: Option<String>,
+    /// As the primary it refuses writes while no standby follows.
+    pub(crate) needs_standby: bool,
+    /// The logical slots that should outlast a failover; of a standby, those that would.
+    pub(crate) failover_slots: Vec<String>,
     /// Of a server that can replicate with other versions.
     pub(crate) series: Option<Series>,
     /// Somebody else has told it to stop. Nothing else is known then.
@@ -83,6 +98,25 @@ pub(crate) enum Finding {
     Unknown,
 }
 
+/// Which of its writes a kind of server still has after a crash.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Keeps {
+    Received,
+    Applied,
+    /// Those of its last snapshot or of its append-only file.
+    Saved,
+}
+
+/// In the error of an audit: a new connection is refused, as one after a promotion would be.
+#[derive(Debug)]
+pub(crate) struct LoginFails(&'static str);
+
+impl std::fmt::Display for LoginFails {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(self.0)
+    }
+}
+
 /// Checks what only the next failure would otherwise show. Runs in a thread; its error is a warning.
 pub(crate) type Audit = Box<dyn FnOnce() -> Result<()> + Send>;
 
@@ -90,6 +124,7 @@ pub(crate) type Audit = Box<dyn FnOnce() -> Result<()> + Send>;
 pub(crate) trait Engine {
     /// A file that every data directory has.
     fn sign(&self) -> &'static str;
+    fn keeps(&self) -> Keeps;
     /// Whether the data is a backup or clone on which no server has run yet.
     fn is_backup(&self) -> bool {
         false
@@ -120,17 +155,23 @@ pub(crate) trait Engine {
     fn look(&mut self, peers: &[Peer]) -> Result<Look>;
     /// Logs in to the primary as a standby would.
     fn reach(&self, source: IpAddr) -> Result<()>;
-    fn follow(&mut self, source: IpAddr) -> Result<()>;
+    /// `primary`: the source's position, if it has named one.
+    fn follow(&mut self, source: IpAddr, primary: Option<&Position>) -> Result<()>;
+    /// Keeps a server that has lost its primary from letting the next one overwrite its data (R12). Returns
+    /// whether it must then be told again whom to follow.
+    fn detach(&mut self) -> Result<bool> {
+        Ok(false)
+    }
     /// Compares the copy with the primary (R6). `runs`: its own server has not exited.
     fn examine(&mut self, _source: IpAddr, _runs: bool) -> Result<Finding> {
         Ok(Finding::Unknown)
     }
-    /// Whether its restart has lost writes that the server of another good copy still has (R7).
-    fn is_behind(&mut self, _other: &Peer) -> bool {
-        false
-    }
     fn audit(&self) -> Option<Audit> {
         None
+    }
+    /// Stops receiving and applies the rest, if [`Engine::promote`] does not do that durably.
+    fn catch_up(&mut self) -> Result<()> {
+        Ok(())
     }
     /// Returns the node for which its commits wait.
     fn promote(&mut self, server: &mut Child) -> Result<Option<NodeId>>;
@@ -156,6 +197,15 @@ pub(crate) trait Engine {
     /// Makes the paused primary a standby that follows no server (R1).
     fn demote(&mut self) -> Result<()> {
         anyhow::bail!("this server cannot be demoted")
+    }
+    /// Before a stop: makes the server take no more writes. Returns whether the next look is worth noting.
+    fn settle(&mut self) -> Result<bool> {
+        Ok(false)
+    }
+    /// Begins to stop a primary whose successor waits. Returns whether the successor has all writes, and
+    /// the server only cleans up.
+    fn retire(&mut self, _server: &mut Child, _limit: Duration) -> Result<bool> {
+        Ok(false)
     }
     /// After `limit` it need not be orderly.
     fn stop(&mut self, server: &mut Child, limit: Duration) -> Result<()>;
@@ -195,6 +245,7 @@ pub(crate) struct Site<'a> {
     pub(crate) password: String,
     /// The highest age of its copy that this keeper has written, or a former one has reported.
     pub(crate) age: Arc<AtomicU64>,
+    pub(crate) notebook: Notebook,
 }
 
 impl Site<'_> {

@@ -51,6 +51,12 @@ pub struct Sight {
     pub is_condemned: bool,
     /// A [`Step::Demote`] has paused the writes, and the standby has not received them all.
     pub is_successor_behind: bool,
+    /// R11: the server may have lost writes that another copy has.
+    pub is_in_doubt: bool,
+    /// A node that could take over has all that this server has, and more.
+    pub further: Option<NodeId>,
+    /// R12: the copy may have writes that the source lacks. None: that is not known yet.
+    pub has_surplus: Option<bool>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -80,6 +86,8 @@ pub enum Step {
     Prove(NodeId),
     Rewind(NodeId),
     Clone(NodeId),
+    /// R12: a [`Step::Clone`] that keeps the former copy for a person.
+    Replace(NodeId),
 }
 
 /// A node besides `me` whose copy is good.
@@ -145,18 +153,14 @@ impl Keeper {
         let step = match s.server {
             Server::Stopped => self.stopped(s, good, current),
             _ if !current || self.is_due_for_rebuild(s) => Some(Step::Stop),
-            Server::Standby { .. }
-                if s.wanted && (good || !self.rules.holds(Rule::ReplicaWaits)) =>
-            {
-                Some(self.alone(s, Rule::ReplicaRecord, Step::Promote))
-            }
-            Server::Standby { follows } => {
-                s.source.filter(|_| follows != s.source).map(Step::Follow)
-            }
+            Server::Standby { follows } => self.standby(s, good, follows),
             Server::Primary { waits_for } => self.primary(s, waits_for),
         };
         // A standby that runs may be recorded as good without knowing it.
-        if matches!(step, Some(Step::Record { .. } | Step::Start | Step::Demote(_))) {
+        if matches!(
+            step,
+            Some(Step::Record { .. } | Step::Start | Step::Demote(_) | Step::Follow(_))
+        ) {
             self.own = None;
             self.displaced = other_good(&s.record, self.me).filter(|_| good);
         }
@@ -169,7 +173,7 @@ impl Keeper {
 
     /// Without a primary, even a condemned copy may be the best one.
     const fn is_due_for_rebuild(&self, s: &Sight) -> bool {
-        self.stuck || s.is_condemned && s.source.is_some()
+        (self.stuck || s.is_condemned) && s.source.is_some()
     }
 
     /// The step, once an own record calls this copy the only good one.
@@ -179,6 +183,25 @@ impl Keeper {
             true => step,
             false => Step::Record { primary: self.me, standby: None },
         }
+    }
+
+    fn has_surplus(&self, s: &Sight) -> Option<bool> {
+        if self.rules.holds(Rule::ReplicaSetAside) { s.has_surplus } else { Some(false) }
+    }
+
+    fn standby(&mut self, s: &Sight, good: bool, follows: Option<NodeId>) -> Option<Step> {
+        if s.wanted && !s.is_in_doubt && (good || !self.rules.holds(Rule::ReplicaWaits)) {
+            return Some(self.alone(s, Rule::ReplicaRecord, Step::Promote));
+        }
+        // The record has a primary that this server has not become, or cannot be again.
+        if let Some(further) = s.further.filter(|&node| good && !s.record.is_good(node)) {
+            return Some(Step::Record { primary: further, standby: None });
+        }
+        let source = s.source.filter(|_| follows != s.source)?;
+        // Redis would overwrite its data as soon as it follows.
+        let has_surplus = self.has_surplus(s)?;
+        self.stuck = has_surplus && !good;
+        if has_surplus { self.stuck.then_some(Step::Stop) } else { Some(Step::Follow(source)) }
     }
 
     fn stopped(&self, s: &Sight, good: bool, current: bool) -> Option<Step> {
@@ -201,6 +224,7 @@ impl Keeper {
                 || !self.rules.holds(Rule::ReplicaRebuild)
             {
                 false => Step::Record { primary: source, standby: s.record.standby() },
+                true if current && self.has_surplus(s)? => Step::Replace(source),
                 true if current && !self.rewound && !s.is_condemned => Step::Rewind(source),
                 true => Step::Clone(source),
             },

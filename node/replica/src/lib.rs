@@ -2,5 +2,6 @@
 
 #![forbid(unsafe_code)]
 
+pub mod comparison;
 pub mod control;
 pub mod keeper;

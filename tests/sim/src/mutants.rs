@@ -208,7 +208,7 @@ const OF_MIRRORS: [(&str, Rule, Found); 16] = [
     ("StaysUnrelated", Rule::MirrorForgets, Found::MirrorSeeds(0..500)),
 ];
 
-const OF_REPLICAS: [(&str, Rule, Found); 9] = [
+const OF_REPLICAS: [(&str, Rule, Found); 12] = [
     ("RestartsAsPrimary", Rule::ReplicaStandby, Found::Replicas),
     ("PromotedUnrecorded", Rule::ReplicaRecord, Found::Replicas),
     ("AloneUnrecorded", Rule::ReplicaAlone, Found::Replicas),
@@ -218,6 +218,9 @@ const OF_REPLICAS: [(&str, Rule, Found); 9] = [
     ("RebuiltUnrecorded", Rule::ReplicaRebuild, Found::Replicas),
     ("StrictGoesAlone", Rule::ReplicaStrict, Found::Replicas),
     ("ResumedUnrecorded", Rule::ReplicaResume, Found::Replicas),
+    ("RestartedUncompared", Rule::ReplicaCompared, Found::Replicas),
+    ("AbsentCopyIgnored", Rule::ReplicaAwaits, Found::Replicas),
+    ("SurplusOverwritten", Rule::ReplicaSetAside, Found::Replicas),
 ];
 
 const OF_GUESTS: [(&str, Rule, Found); 8] = [
@@ -248,7 +251,11 @@ pub fn hunt(mutant: &Mutant) -> Option<Violation> {
             seeds.clone().find_map(|seed| mirror::run(seed, &rules, false).violation)
         }
         Found::Recovery(seed) => crate::run::run(*seed, &rules, false).violation,
-        Found::Replicas => (0..5000).find_map(|seed| replica::run(seed, &rules, None).err()),
+        Found::Replicas => (0..5000).find_map(|seed| {
+            replica::Kind::ALL
+                .into_iter()
+                .find_map(|kind| replica::run(seed, kind, &rules, None).err())
+        }),
         Found::Guests => (0..2000).find_map(|seed| guest::run(seed, &rules).err()),
         Found::Scene(name) => scenes::Scene::named(name)?.play(&rules, false).violation,
         Found::NotHere(_) => None,

@@ -2,7 +2,8 @@
 
 use wolfpack_sim::Rules;
 use wolfpack_sim::mirror::{Tally, run};
-use wolfpack_sim::replica::Overlooked;
+use wolfpack_sim::replica::{self, Kind, Overlooked};
+use wolfpack_types::Rule;
 
 #[test]
 fn mirrors_hold_in_random_runs() {
@@ -36,16 +37,25 @@ fn the_same_mirror_seed_gives_the_same_run() {
 fn replicated_servers_hold_in_random_runs() {
     let seeds =
         std::env::var("WOLFPACK_REPLICA_SEEDS").map_or(1000, |count| count.parse().unwrap());
-    for seed in 0..seeds {
-        wolfpack_sim::replica::run(seed, &Rules::ALL, None)
-            .unwrap_or_else(|found| panic!("seed {seed}: {found}"));
+    for (seed, kind) in (0..seeds).flat_map(|seed| Kind::ALL.map(|kind| (seed, kind))) {
+        replica::run(seed, kind, &Rules::ALL, None)
+            .unwrap_or_else(|found| panic!("seed {seed}, {kind:?}: {found}"));
     }
+}
+
+/// Such was the keeper up to release 0.3.0.
+#[test]
+fn a_keeper_that_compares_no_copies_loses_commits_of_servers_that_forget() {
+    let rules = Rules::without([Rule::ReplicaCompared, Rule::ReplicaSetAside]);
+    let found = |kind| (0..300).find_map(|seed| replica::run(seed, kind, &rules, None).err());
+    let invariants = Kind::ALL.map(|kind| found(kind).map(|found| &found.invariant[..6]));
+    assert_eq!(invariants, [None, Some("P10.36"), Some("P10.47")]);
 }
 
 #[test]
 fn a_driver_that_overlooks_a_restore_or_a_commit_loses_commits() {
     for overlooked in [Overlooked::Restore, Overlooked::Commit] {
-        let run = |seed| wolfpack_sim::replica::run(seed, &Rules::ALL, Some(overlooked)).err();
+        let run = |seed| replica::run(seed, Kind::Durable, &Rules::ALL, Some(overlooked)).err();
         let found = (0..1000).find_map(run);
         assert!(found.is_some_and(|found| found.invariant.starts_with("P10.36")), "{overlooked:?}");
     }

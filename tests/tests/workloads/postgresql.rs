@@ -59,7 +59,7 @@ fn settled(lab: &Lab, commits: &Commits) -> Result<&'static str> {
 }
 
 /// Signals the node's process that has this in its command line.
-fn signal(lab: &Lab, node: &str, words: &str, signal: Signal) -> Result<()> {
+pub(crate) fn signal(lab: &Lab, node: &str, words: &str, signal: Signal) -> Result<()> {
     let has = |pid: &i32| {
         fs::read_to_string(format!("/proc/{pid}/cmdline")).is_ok_and(|line| line.contains(words))
     };

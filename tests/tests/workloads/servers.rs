@@ -1,5 +1,7 @@
 //! MariaDB, Redis and Debian's promotable agents: each is promoted, replicates, and takes over.
 
+mod dba;
+
 use std::fs::Permissions;
 use std::net::Ipv4Addr;
 use std::os::unix::fs::PermissionsExt;
@@ -18,7 +20,7 @@ const HOSTS: &str =
 echo $NODE > ../root/etc/node-name";
 /// A server that starts deletes all temporary tables in its `tmpdir`, also those of other servers.
 const MARIADB: &str = r#"printf '%s\n' '[client-server]' "socket=$DIR/socket" '[mariadbd]' "tmpdir=$DIR" innodb_log_file_size=8M skip_name_resolve > my.cnf
-printf '%s;\n' 'FLUSH PRIVILEGES' 'CREATE DATABASE lab' 'CREATE TABLE lab.t (n int)' "GRANT ALL ON *.* TO lab IDENTIFIED BY 'lab'" > lab.sql
+printf '%s;\n' 'FLUSH PRIVILEGES' 'CREATE DATABASE lab' 'CREATE TABLE lab.t (n int)' "GRANT ALL ON *.* TO lab IDENTIFIED BY 'lab' WITH GRANT OPTION" > lab.sql
 mariadb-install-db --defaults-file=my.cnf --datadir="$PWD/data" --tmpdir="$PWD" --skip-test-db --extra-file="$PWD/lab.sql"; chown -R daemon: ."#;
 /// Debian's server is in the package of the tools, under another name.
 const REDIS: &str = r#"mkdir data; ln -s /usr/bin/redis-check-rdb redis-server
@@ -126,7 +128,10 @@ fn takes_over(
         if also.contains(&Also::Moves) {
             run(lab, "group move shop --wait")?;
             replicates(lab, client, count)?;
-            says(lab, "status", "(standby, may lack the last writes)")?;
+            let is_lossless = resource == MARIADB_REPLICA;
+            let words =
+                if is_lossless { "(standby)" } else { "(standby, may lack the last writes)" };
+            says(lab, "status", words)?;
         }
         let primary = ready(lab)?;
         lab.power_cut(primary)?;

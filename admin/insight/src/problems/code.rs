@@ -78,6 +78,8 @@ codes! {
     ResourceImpaired "resource-impaired/GROUP/RESOURCE" [];
     InstanceDown "instance-down/GROUP/NODE" ["why group GROUP"];
     StandbyLags "standby-lags/GROUP/NODE" ["why group GROUP"];
+    StandbyUnready "standby-unready/GROUP/NODE" [];
+    CopySetAside "copy-set-aside/GROUP/NODE" [];
     CommitsWait "commits-wait/GROUP" ["why group GROUP"];
     SingleCopy "single-copy/GROUP" ["why group GROUP"];
     GuestUnfit "guest-unfit/GROUP/NODE" [];
@@ -95,6 +97,7 @@ codes! {
     WorkUnknown "work-unknown/RESOURCE/NODE/OBJECT" [];
     Unguarded "unguarded/RESOURCE/NODE/OBJECT" [];
     JobRunning "job-running/JOB" ["job show JOB"];
+    JobStalled "job-stalled/JOB" ["job show JOB"];
     JobFailed "job-failed/JOB" ["job show JOB"];
     Muted "muted/PROBLEM" [];
     ReceiverFailing "receiver-failing/RECEIVER" ["notify test RECEIVER"];

@@ -222,6 +222,8 @@ fn no_instance_hides_the_concerns_of_another() {
         why: String::new(),
         concerns: [("ip".into(), concerns.iter().map(concern).collect())].into(),
         replica: None,
+        promotion_cost: None,
+        set_aside: Vec::new(),
     };
     let mut s = status();
     s.groups[0].instances = vec![instance("a", &["slow"]), instance("b", &["slow", "full"])];
@@ -245,6 +247,8 @@ fn a_standby_that_waits_for_the_good_copy_sends_the_reader_there() {
         concerns: [("ip".into(), ConcernKind::Other.of((!good).then(|| AWAITS_PRIMARY.into())))]
             .into(),
         replica: Some(ReplicaStatus { role, good, lag_bytes: 0, may_lose: false }),
+        promotion_cost: None,
+        set_aside: Vec::new(),
     };
     let mut s = status();
     s.groups[0].instances = vec![

@@ -9,8 +9,10 @@ use super::{Replicated, is_member, start};
 use crate::job::{Action, Job, Step};
 
 fn check(order: &Restore, engine: Engine) -> Result<(), String> {
-    let has_zone =
-        |time: &String| time.rsplit_once(['+', '-']).is_some_and(|(head, _)| head.contains(':'));
+    let has_zone = |time: &String| {
+        time.ends_with('Z')
+            || time.rsplit_once(['+', '-']).is_some_and(|(head, _)| head.contains(':'))
+    };
     match (&order.stanza, &order.command, &order.time) {
         (Some(_), None, _) if engine != Engine::Postgresql => {
             Err("pgBackRest restores only PostgreSQL; give a command".into())

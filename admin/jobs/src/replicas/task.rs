@@ -63,7 +63,16 @@ impl Task {
     }
 
     pub(crate) const fn may_be_killed(self) -> bool {
-        matches!(self, Self::CheckBackup | Self::CheckRoom | Self::SaveCopy | Self::Analyze)
+        matches!(
+            self,
+            Self::CheckBackup
+                | Self::CheckRoom
+                | Self::SaveCopy
+                | Self::RestoreBackup
+                | Self::CheckUpgrade
+                | Self::Convert
+                | Self::Analyze
+        )
     }
 }
 
@@ -90,7 +99,9 @@ pub(crate) fn variables(
         all.extend(is_good.then(|| ("IS_GOOD", "yes".into())));
         all.extend(restore.command.iter().map(|command| ("COMMAND", command.expose().into())));
         all.extend(restore.stanza.clone().map(|stanza| ("STANZA", stanza)));
-        all.extend(restore.time.clone().map(|time| ("TIME", time)));
+        // pgBackRest knows neither the letter between date and time, nor that for UTC.
+        let plain = |time: &String| time.replacen('T', " ", 1).replace('Z', "+00");
+        all.extend(restore.time.iter().map(|time| ("TIME", plain(time))));
     }
     if let Some(conversion) = &job.conversion {
         all.extend(conversion.variables(&database, &s.node)?);

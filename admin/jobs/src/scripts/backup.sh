@@ -13,6 +13,10 @@ check_backup() {
     target=$(date -d "$WOLFPACK_TIME" +%s)
     [ "$target" -gt "$first" ] || fail "the oldest backup has ended only at $(date -u -d "@$first" '+%F %T+00')"
     [ "$target" -le "$(date +%s)" ] || fail "$WOLFPACK_TIME is in the future"
+    # A recovery reaches its time only at a later commit. A standby or a stopped server can make none.
+    socket=$(sed -n 5p "$data/postmaster.pid" 2> /dev/null) || return 0
+    as_server timeout 10 psql -Xqw -h "$socket" -p "$WOLFPACK_PORT" -d postgres -c 'SET synchronous_commit = local' \
+        -c 'SELECT pg_current_xact_id()' > /dev/null 2>&1 || true
 }
 
 check_room() {

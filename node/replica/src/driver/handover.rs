@@ -7,6 +7,7 @@ use wolfpack_replica::keeper::Server;
 use wolfpack_types::NodeId;
 
 use super::{Driver, HURRY};
+use crate::cluster::Peer;
 use crate::process::Tool;
 
 /// A successor that lags by less than this is ready.
@@ -27,8 +28,12 @@ impl Driver<'_> {
             return;
         };
         let successor = waits_for.and_then(|node| self.cluster.view.peer(node));
+        // The core cancels a move to a standby that is not ready, unless the move is forced.
+        let is_barred =
+            |peer: &&Peer| peer.report.shown.promotion_cost.as_ref().is_some_and(|c| c.bars_move);
+        let awaited = successor.filter(|peer| !is_barred(peer));
         // A server that runs a long script does not answer either.
-        if successor.is_some_and(|peer| !self.engine.await_successor(peer, NEAR).unwrap_or(false)) {
+        if awaited.is_some_and(|peer| !self.engine.await_successor(peer, NEAR).unwrap_or(false)) {
             return;
         }
         let command = self.engine.before_move(successor.map(|peer| peer.id));

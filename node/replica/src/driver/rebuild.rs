@@ -3,13 +3,16 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
-use anyhow::Result;
-use wolfpack_replica::keeper::{Data, Server};
+use anyhow::{Context, Result};
+use wolfpack_replica::comparison::Note;
+use wolfpack_replica::keeper::{Data, Server, Step};
 use wolfpack_types::NodeId;
 use wolfpack_types::kinds::replica::Engine;
 use wolfpack_types::replica::{Instruction, Record, Role};
 
 use super::Driver;
+use crate::copy::{AHEAD, BEFORE};
+use crate::engine::Finding;
 use crate::process::Stopwatch;
 
 /// A failed clone has burdened the primary, so the pause doubles up to this.
@@ -17,13 +20,15 @@ const PAUSE_MAX: Duration = Duration::from_mins(10);
 
 impl Driver<'_> {
     /// Returns whether the copy is rebuilt.
-    pub(super) fn rebuild(&mut self, node: NodeId, rewinds: bool, record: &Record) -> Result<bool> {
+    pub(super) fn rebuild(&mut self, node: NodeId, step: Step, record: &Record) -> Result<bool> {
         if self.pause.0.elapsed() < self.pause.1 {
             return Ok(false);
         }
         self.check_port()?;
-        let rewinds = rewinds && self.site.properties.engine == Engine::Postgresql;
-        let prepared = self.release(node, rewinds, record);
+        let rewinds = step == Step::Rewind(node)
+            && self.finding != Finding::Gap
+            && self.site.properties.engine == Engine::Postgresql;
+        let prepared = self.release(node, (rewinds, step == Step::Replace(node)), record);
         self.pause = (Stopwatch::default(), self.pause.1.max(Duration::from_secs(1)));
         let (source, ticket) = match prepared {
             Ok(prepared) => prepared,
@@ -44,7 +49,7 @@ impl Driver<'_> {
     fn release(
         &mut self,
         node: NodeId,
-        rewinds: bool,
+        (rewinds, has_surplus): (bool, bool),
         record: &Record,
     ) -> Result<(IpAddr, Option<u64>)> {
         let (source, view) = (self.address(node)?, &self.cluster.view);
@@ -53,8 +58,14 @@ impl Driver<'_> {
         self.engine.reach(source)?;
         let ticket = if rewinds { None } else { self.engine.plan_clone(source, sends_files)? };
         match self.data == Data::Stamped(record.copies.lineage) {
+            true if has_surplus => match self.site.set_aside(AHEAD) {
+                Err(e) if is_asked => eprintln!("the former copy is not kept: {e:#}"),
+                kept => kept.context(
+                    "its copy may have writes that the primary lacks; 'wolfpack group rebuild' gives them up",
+                )?,
+            },
             true => self.engine.release()?,
-            false => self.site.set_aside()?,
+            false => self.site.set_aside(BEFORE)?,
         }
         if is_asked {
             self.cluster.end_instruction(self.site.setup.node)?;
@@ -73,7 +84,7 @@ impl Driver<'_> {
             self.engine.clone_from(source)?;
         }
         self.keeper.rebuilt();
-        self.stamp(record)
+        self.stamp(record, Note::default())
     }
 
     pub(super) fn send_files(&mut self) {

@@ -3,14 +3,14 @@
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
+use wolfpack_replica::comparison::Verdict;
 use wolfpack_replica::keeper::{Data, Server};
-use wolfpack_types::kinds::replica::Engine;
 use wolfpack_types::replica::{AWAITS_PRIMARY, Answers, Record, Role};
 
 use super::Driver;
 use super::watch::Run;
 use crate::cluster::Peer;
-use crate::engine::{LOOK, Series};
+use crate::engine::{Keeps, LOOK, Series};
 use crate::process::Stopwatch;
 
 const RENEWAL: Duration = Duration::from_secs(5);
@@ -21,14 +21,24 @@ impl Driver<'_> {
     pub(super) fn report(&mut self, record: Option<&Record>) {
         let is_current = record.is_some_and(|r| self.data == Data::Stamped(r.copies.lineage));
         let is_named = record.is_some_and(|r| r.is_good(self.site.setup.node));
+        self.report_comparison();
+        let (verdict, cost) = (self.verdict(), self.promotion_cost(record));
+        // A primary that restarts on instruction keeps its group while its data is compared.
+        let resumes = self.is_restarting
+            && verdict == Verdict::Open
+            && self.site.inbox.state().health.promoted;
         let (report, look) = (&mut self.report, &self.run.look);
         (report.shown.role, report.streams_from) = match self.server {
             Server::Stopped => (Role::Stopped, None),
             Server::Standby { follows } => (Role::Standby, follows.filter(|_| look.streams)),
             Server::Primary { .. } => (Role::Primary, None),
         };
-        report.shown.eligible = self.data != Data::None && !self.run.is_behind;
-        report.shown.may_lose = self.site.properties.engine != Engine::Postgresql;
+        report.shown.eligible = self.data != Data::None;
+        report.shown.in_doubt = verdict != Verdict::Whole && self.process.is_some() && !resumes;
+        report.shown.may_lose = self.engine.keeps() == Keeps::Saved;
+        report.shown.promotion_cost = cost;
+        report.failover_slots =
+            if look.is_primary { look.failover_slots.clone() } else { Vec::new() };
         let restart_refusal = self.run.restart_refusal.clone();
         report.answers = Answers { restart_refusal, ..look.answers.clone() };
         report.series = look.series;
@@ -40,18 +50,20 @@ impl Driver<'_> {
             report.shown.lag_bytes =
                 if look.lag_bytes < 1 << 20 { 0 } else { 1 << look.lag_bytes.ilog2() };
             report.configuration = self.site.configuration();
+            report.shown.set_aside = self.site.copies_ahead();
             report.sends_files = self.engine.file_stream().is_some();
         }
         if self.aged.elapsed() > AGE_RENEWAL {
             (self.aged, report.age) = (Stopwatch::default(), self.site.age.load(Relaxed));
         }
         let (is_good, is_primary) = (is_current && is_named, report.shown.role == Role::Primary);
-        self.site.inbox.answer(
-            is_primary,
-            (!is_good || self.run.is_behind).then_some("this node has no good copy"),
-        );
-        let is_ready = self.run.look.streams
-            || is_good && (self.can_resume || self.process.is_some() && self.run.is_up());
+        let refuses = !is_good || !matches!(verdict, Verdict::Open | Verdict::Whole);
+        let inbox = self.site.inbox;
+        inbox.answer(is_primary || resumes, refuses.then_some("this node has no good copy"));
+        inbox.state().health.promoted &= is_primary || resumes || self.can_resume;
+        let is_judged = self.process.is_some() && verdict != Verdict::Open;
+        let is_ready =
+            self.run.look.streams || is_good && (self.can_resume || is_judged && self.run.is_up());
         let (is_known, concern) =
             (self.cluster.publish(&self.report), self.concern(record, is_named));
         let health = &mut self.site.inbox.state().health;
@@ -73,7 +85,13 @@ impl Driver<'_> {
         let all = [
             self.disk.concern(),
             self.site.unfinished_rebuild().filter(|_| self.data == Data::None && source.is_none()).map(|note| {
-                format!("its rebuild waits for a primary; if you have restored a backup instead, delete {}", note.display())
+                let kept = self.site.outdated().filter(|kept| kept.exists());
+                let kept = kept.map(|kept| format!(", and its former copy is in {}", kept.display()));
+                format!(
+                    "its rebuild waits for a primary{}; if you have restored a backup instead, delete {}",
+                    kept.unwrap_or_default(),
+                    note.display()
+                )
             }),
             (self.is_set_back && source.is_none()).then(|| {
                 format!(
@@ -81,10 +99,7 @@ impl Driver<'_> {
                     self.site.properties.data.display()
                 )
             }),
-            self.run.is_behind.then(|| {
-                "its restart may have lost writes, so it is not promoted unless the node of the other good copy is drained"
-                    .into()
-            }),
+            self.doubt().filter(|_| is_named && source.is_none()),
             lost.then(|| {
                 format!("its copy is no longer in {}", self.site.properties.data.display())
             }),
@@ -97,6 +112,9 @@ impl Driver<'_> {
             self.run.stalls.map(Into::into),
             self.run.ageing.concern(),
             self.run.audited.clone(),
+            self.unknown_node().map(|name| {
+                format!("the property 'asynchronous' names '{name}', which is no node")
+            }),
             look.reminder.clone(),
             differs.map(|peer| {
                 format!("its configuration files differ from those on node {}", peer.name)
@@ -105,7 +123,14 @@ impl Driver<'_> {
                 format!("it runs from {path}, which was replaced; drain and resume the node")
             }),
         ];
-        all.into_iter().flatten().next()
+        let cost = self.report.shown.promotion_cost.as_ref();
+        all.into_iter().flatten().find(|concern| cost.is_none_or(|cost| cost.what != *concern))
+    }
+
+    fn unknown_node(&self) -> Option<&String> {
+        let view = &self.cluster.view;
+        let is_known = |name: &str| view.nodes.iter().any(|n| n.name.eq_ignore_ascii_case(name));
+        view.options.asynchronous.iter().find(|name| !is_known(name))
     }
 }
 

@@ -33,14 +33,28 @@ impl Successors {
         if standbys.len() < 2 {
             return standbys;
         }
+        self.refresh(cluster, servers);
+        let fit: Vec<_> =
+            self.nodes.iter().copied().filter(|node| standbys.contains(node)).collect();
+        if fit.is_empty() { standbys } else { fit }
+    }
+
+    pub(super) fn could_take_over(
+        &mut self,
+        cluster: &mut Cluster<'_>,
+        servers: &str,
+        node: NodeId,
+    ) -> bool {
+        self.refresh(cluster, servers);
+        self.nodes.contains(&node) && !cluster.view.options.is_asynchronous(cluster.view.name(node))
+    }
+
+    fn refresh(&mut self, cluster: &mut Cluster<'_>, servers: &str) {
         if self.read_at.is_none_or(|at| at.elapsed() > REFRESH) {
             // Without an answer, commits go on waiting for the same standby.
             (self.nodes, self.read_at) =
                 (read(cluster, servers).unwrap_or_default(), Some(Instant::now()));
         }
-        let fit: Vec<_> =
-            self.nodes.iter().copied().filter(|node| standbys.contains(node)).collect();
-        if fit.is_empty() { standbys } else { fit }
     }
 
     /// Lists all resources, which a move should not wait for.

@@ -6,14 +6,15 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
-use wolfpack_replica::keeper::{Server, other_good};
+use wolfpack_replica::keeper::Server;
 use wolfpack_types::NodeId;
 use wolfpack_types::kinds::replica::Engine;
 use wolfpack_types::replica::Record;
 
 use super::Driver;
+use super::readiness::Lag;
 use crate::copy::age::Ageing;
-use crate::engine::{Finding, LOOK, Look};
+use crate::engine::{Finding, LOOK, LoginFails, Look};
 use crate::process::{LoginHangs, Stopwatch, Tool};
 
 /// A server that has not answered for so long has failed.
@@ -51,8 +52,7 @@ pub(super) struct Run {
     /// The other copies are not condemned for that yet.
     has_reset_log: bool,
     has_streamed: bool,
-    /// Another good copy has what this server's restart has lost.
-    pub(super) is_behind: bool,
+    pub(super) lag: Lag,
     /// Writes are paused for a demotion, and the standby lacks some.
     pub(super) is_successor_behind: bool,
     pub(super) ageing: Ageing,
@@ -63,11 +63,16 @@ pub(super) struct Run {
     hung_logins: u32,
     /// What the last audit has found.
     pub(super) audited: Option<String>,
+    pub(super) login_fails: bool,
 }
 
 impl Run {
     pub(super) fn is_up(&mut self) -> bool {
         self.has_answered || self.age.elapsed() > STARTING
+    }
+
+    pub(super) fn forget_audit(&mut self) {
+        self.audit.0 = None;
     }
 
     fn end_stall(&mut self) {
@@ -107,7 +112,9 @@ impl Driver<'_> {
                     self.run.end_stall();
                 }
                 self.run.ageing.observe(self.site, &look.position);
+                self.run.lag.observe(look.replay);
                 (self.run.look, self.run.has_answered, self.run.silence) = (look, true, None);
+                self.observe_position();
             }
             Err(e) => {
                 let before = self.run.silence.take().map_or(Duration::ZERO, |(_, lasted)| lasted);
@@ -124,7 +131,6 @@ impl Driver<'_> {
         if self.run.look.is_primary {
             self.successors.find_group(&mut self.cluster, &self.site.setup.group);
         }
-        self.watch_restarted(record);
         self.audit();
         ensure!(self.run.hung_logins < HUNG_LOGINS_MAX, "the server answers no new connection");
         self.send_files();
@@ -172,17 +178,9 @@ impl Driver<'_> {
         self.keeper.is_stuck();
     }
 
-    fn watch_restarted(&mut self, record: &Record) {
-        let me = self.site.setup.node;
-        let may_be_promoted = record.is_good(me) && matches!(self.server, Server::Standby { .. });
-        let other = other_good(record, me).and_then(|node| self.cluster.view.peer(node));
-        self.run.is_behind = may_be_promoted
-            && !self.run.has_streamed
-            && other.is_some_and(|other| self.engine.is_behind(other));
-    }
-
     fn audit(&mut self) {
-        let Run { audit: (thread, since), audited, look, hung_logins, .. } = &mut self.run;
+        let Run { audit: (thread, since), audited, look, hung_logins, login_fails, .. } =
+            &mut self.run;
         if let Some(ended) = thread.take_if(|thread| thread.is_finished()) {
             let error = ended.join().ok().and_then(Result::err);
             *hung_logins = if error.as_ref().is_some_and(anyhow::Error::is::<LoginHangs>) {
@@ -190,6 +188,7 @@ impl Driver<'_> {
             } else {
                 0
             };
+            *login_fails = error.as_ref().is_some_and(anyhow::Error::is::<LoginFails>);
             *audited = error.map(|e| format!("{e:#}"));
         }
         // Until a promotion, the server may lack the cluster's login.
@@ -229,6 +228,10 @@ impl Driver<'_> {
         if self.run.look.streams {
             self.keeper.streams();
             (self.trouble, self.pause.1) = (None, Duration::ZERO);
+        }
+        let is_orphan = self.source(record) != Some(node) && !self.run.look.streams;
+        if is_orphan && self.run.silence.is_none() && self.engine.detach().unwrap_or(false) {
+            self.server = Server::Standby { follows: None };
         }
         if record.is_good(self.site.setup.node) || self.source(record) != Some(node) {
             self.run.end_stall();

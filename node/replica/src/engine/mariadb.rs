@@ -1,20 +1,23 @@
 //! MariaDB with semi-synchronous replication by GTID. A copy that has left the primary's history is cloned.
 
+mod audit;
 mod clone;
+mod gtid;
 mod progress;
 
 use std::net::IpAddr;
 use std::process::{Child, Command};
 use std::time::Duration;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Result, ensure};
 use nix::sys::signal::Signal;
+use wolfpack_replica::comparison::{Mark, Position};
 use wolfpack_types::NodeId;
 
 use self::progress::Progress;
-use super::{Audit, Engine, Finding, LOGIN, LOOK, Look, Site, field, number, series};
+use super::{Audit, Engine, Finding, Keeps, LOGIN, LOOK, Look, Site, field, number, series};
 use crate::cluster::Peer;
-use crate::process::{END, PATIENCE, Session, Stopwatch, end, output, output_of_login, wait};
+use crate::process::{END, PATIENCE, Session, Stopwatch, end, output, wait};
 
 /// By itself the primary would stop waiting after 10 s (R3). A server that starts as a semi-synchronous
 /// standby may cut its log, although it may have acknowledged those commits alone.
@@ -23,7 +26,16 @@ const FIXED: &str = "--read-only --skip-slave-start --event-scheduler=OFF --bind
     --innodb-flush-log-at-trx-commit=1 --slave-net-timeout=5 --max-connect-errors=4294967295 \
     --rpl-semi-sync-master-enabled=0 --rpl-semi-sync-slave-enabled=0 --rpl-semi-sync-master-wait-no-slave=1 \
     --rpl-semi-sync-master-wait-point=AFTER_SYNC --rpl-semi-sync-master-timeout=4294967295 \
-    --rpl-semi-sync-slave-kill-conn-timeout=1";
+    --rpl-semi-sync-slave-kill-conn-timeout=1 --log-bin-trust-function-creators";
+/// The user's global settings must not change what the keeper's statements do.
+const OWN_SESSION: &str =
+    "--init-command=SET sql_mode = '', autocommit = 1, max_statement_time = 0";
+/// A reader's lock would hold up the replay and the promotion, and afterwards the writes.
+const END_READERS: &str = "EXECUTE IMMEDIATE 'BEGIN NOT ATOMIC DECLARE CONTINUE HANDLER FOR SQLEXCEPTION BEGIN END; \
+    FOR reader IN (SELECT id FROM information_schema.processlist WHERE id <> connection_id() \
+        AND user NOT IN (''system user'', ''event_scheduler'')) DO KILL reader.id; END FOR; END'";
+/// How long a standby that stops goes on applying what it has received.
+const SETTLE_S: u8 = 5;
 const STATE: &str = "SELECT @@read_only AS standby, @@gtid_binlog_pos AS position, @@version AS version; SHOW SLAVE STATUS; \
     SELECT variable_value AS standbys FROM information_schema.global_status WHERE variable_name = 'RPL_SEMI_SYNC_MASTER_CLIENTS'";
 /// The statement is logged, so it returns when the standby has it, and with it all earlier ones.
@@ -35,8 +47,6 @@ const OTHER_DATA: [u64; 29] = [
     1007, 1008, 1032, 1034, 1049, 1050, 1051, 1054, 1060, 1061, 1062, 1091, 1133, 1141, 1146, 1194,
     1195, 1304, 1305, 1359, 1360, 1396, 1451, 1452, 1537, 1539, 1677, 1932, 1950,
 ];
-/// Has the version of the system tables, under the second name before 11.0.
-const UPGRADED: [&str; 2] = ["mariadb_upgrade_info", "mysql_upgrade_info"];
 /// A start without recovery takes less.
 const START: Duration = Duration::from_secs(10);
 
@@ -46,6 +56,8 @@ pub(super) struct Mariadb<'a> {
     is_primary: bool,
     follows: bool,
     progress: Progress,
+    /// Of a standby: its own writes, and the end of its log when it was last seen to have no more.
+    unwritten: Option<(Vec<Mark>, String)>,
     /// With which the next clone asks for the primary's files. None: it loads a dump.
     ticket: Option<u64>,
 }
@@ -58,6 +70,7 @@ impl<'a> Mariadb<'a> {
             is_primary: false,
             follows: false,
             progress: Progress::default(),
+            unwritten: None,
             ticket: None,
         }
     }
@@ -84,6 +97,7 @@ impl<'a> Mariadb<'a> {
             "--vertical",
             "--unbuffered",
             "--skip-reconnect",
+            OWN_SESSION,
             // Since 11.4 the client would refuse a server without TLS, even on its socket.
             "--skip-ssl-verify-server-cert",
         ]);
@@ -99,20 +113,42 @@ impl<'a> Mariadb<'a> {
         command.env("MYSQL_PWD", &self.site.password);
     }
 
-    fn ask_remote(&self, source: IpAddr, text: &str) -> Result<String> {
+    fn remote(&self, source: IpAddr, text: &str) -> Command {
         let mut command = self.site.command(&self.site.tool("mariadb"));
         command.args(["--no-defaults", "--connect-timeout=5", "--batch", "--vertical", "-e", text]);
         self.log_in(&mut command, source);
-        output(command)
+        command
+    }
+
+    fn ask_remote(&self, source: IpAddr, text: &str) -> Result<String> {
+        output(self.remote(source, text))
     }
 
     fn sql(&mut self, text: &str, limit: Duration) -> Result<String> {
-        // The client quotes a statement that fails.
-        let hide =
-            |e: anyhow::Error| anyhow::anyhow!(e.to_string().replace(&self.site.password, "..."));
-        self.session
-            .ask(self.local(), &format!("{text};\nSELECT '{END}' AS last;"), limit)
-            .map_err(hide)
+        let client = self.local();
+        ask(&mut self.session, client, (text, &self.site.password), limit)
+    }
+
+    /// A standby logs `FLUSH PRIVILEGES` like a write, and its replication then fails. Its log has nothing
+    /// else that the primary lacks, so it is deleted. Returns whether that was done.
+    fn forget_upkeep(&mut self, state: &str) -> Result<bool> {
+        let server = self.site.setup.node.get();
+        let own = gtid::own_writes(state, server);
+        let end = format!("'{}' FROM {}", field(state, "File"), number(state, "Position"));
+        let Some((former, since)) = self.unwritten.take().filter(|(former, _)| *former != own)
+        else {
+            self.unwritten = Some((own, end));
+            return Ok(false);
+        };
+        let new: Vec<_> = own.into_iter().filter(|mark| !former.contains(mark)).collect();
+        let events = self.sql(&format!("SHOW BINLOG EVENTS IN {since} LIMIT 2000"), LOOK)?;
+        let is_first = gtid::are_replicated(state, &former);
+        if new.is_empty() || !is_first || !gtid::are_harmless(&events, server, &new) {
+            return Ok(false);
+        }
+        eprintln!("forgetting the upkeep that was logged on this standby");
+        let reset = "STOP SLAVE SQL_THREAD; RESET MASTER; START SLAVE SQL_THREAD";
+        self.sql(reset, PATIENCE).map(|_| true)
     }
 
     /// A server that gets SIGTERM just before it accepts connections hangs until it is killed.
@@ -125,6 +161,17 @@ impl<'a> Mariadb<'a> {
         }
         Ok(())
     }
+}
+
+fn ask(
+    session: &mut Session,
+    client: Command,
+    (text, password): (&str, &str),
+    limit: Duration,
+) -> Result<String> {
+    // The client quotes a statement that fails.
+    let hide = |e: anyhow::Error| anyhow::anyhow!(e.to_string().replace(password, "..."));
+    session.ask(client, &format!("{text};\nSELECT '{END}' AS last;"), limit).map_err(hide)
 }
 
 /// MariaDB needs far more open files than a service has by default, also where no unit says so.
@@ -141,6 +188,10 @@ impl Engine for Mariadb<'_> {
         "mysql"
     }
 
+    fn keeps(&self) -> Keeps {
+        Keeps::Applied
+    }
+
     fn prepare(&mut self) -> Result<Command> {
         *self = Self::new(self.site);
         let mut server = self.site.server()?;
@@ -151,7 +202,13 @@ impl Engine for Mariadb<'_> {
     }
 
     fn look(&mut self, peers: &[Peer]) -> Result<Look> {
-        let state = self.sql(&format!("{STATE}; {}", progress::STATE), LOOK)?;
+        // The end of the log is read first, so that no write before it can be overlooked.
+        let question = format!("SHOW MASTER STATUS; {STATE}; {}; {}", gtid::STATE, progress::STATE);
+        let mut state = self.sql(&question, LOOK)?;
+        let is_read_only = field(&state, "standby") != "0";
+        if self.follows && !self.is_primary && is_read_only && self.forget_upkeep(&state)? {
+            state = self.sql(&question, LOOK)?;
+        }
         let is_stalled = self.progress.is_stalled(&state);
         let (clients, error) = (number(&state, "standbys"), field(&state, "Last_SQL_Errno"));
         // Any standby's acknowledgement counts, so of two neither is known to be good.
@@ -168,7 +225,7 @@ impl Engine for Mariadb<'_> {
         let same_file = field(&state, "Master_Log_File") == field(&state, "Relay_Master_Log_File");
         let applied = if same_file { number(&state, "Exec_Master_Log_Pos") } else { 0 };
         Ok(Look {
-            is_primary: field(&state, "standby") == "0",
+            is_primary: self.is_primary || !is_read_only,
             standbys: peers
                 .iter()
                 .map(|peer| peer.id)
@@ -179,6 +236,11 @@ impl Engine for Mariadb<'_> {
                 .all(|name| field(&state, name) == "Yes"),
             position: field(&state, "position").into(),
             lag_bytes: number(&state, "Read_Master_Log_Pos").saturating_sub(applied),
+            contents: Some(gtid::position(&state)),
+            replay: gtid::replay(&state),
+            is_blocked: field(&state, "Slave_SQL_Running_State").ends_with(" lock"),
+            reminder: (self.is_primary && is_read_only)
+                .then(|| "it refuses writes until 'SET GLOBAL read_only = 0' or a move".into()),
             series: series(field(&state, "version")),
             has_reset_log: self.is_primary && self.progress.has_gone_back(&state),
             concern,
@@ -190,17 +252,21 @@ impl Engine for Mariadb<'_> {
         self.ask_remote(source, "SELECT 1").map(drop)
     }
 
-    fn follow(&mut self, source: IpAddr) -> Result<()> {
+    fn follow(&mut self, source: IpAddr, _: Option<&Position>) -> Result<()> {
         // Since 11.4 a standby demands TLS. Its own configuration waives that, never the other side's answer.
-        let has_tls = field(&self.sql("SELECT @@have_ssl AS tls", PATIENCE)?, "tls") == "YES";
-        let plain =
-            if has_tls { "" } else { ", master_ssl = 0, master_ssl_verify_server_cert = 0" };
+        let own =
+            self.sql("SELECT @@have_ssl AS tls, @@require_secure_transport AS required", PATIENCE)?;
+        let tls = match (field(&own, "tls"), field(&own, "required")) {
+            ("YES", "1") => ", master_ssl = 1",
+            ("YES", _) => "",
+            _ => ", master_ssl = 0, master_ssl_verify_server_cert = 0",
+        };
         let (port, password) = (self.site.properties.port, &self.site.password);
         let change = format!(
             "STOP SLAVE; SET GLOBAL gtid_slave_pos = @@gtid_current_pos, GLOBAL rpl_semi_sync_slave_enabled = 1; \
              CHANGE MASTER TO master_host = '{source}', master_port = {port}, master_user = '{LOGIN}', \
              master_password = '{password}', master_use_gtid = slave_pos, master_connect_retry = 1, \
-             master_heartbeat_period = 1{plain}; START SLAVE"
+             master_heartbeat_period = 1, master_delay = 0{tls}; START SLAVE"
         );
         self.sql(&change, PATIENCE).map(|_| self.follows = true)
     }
@@ -217,24 +283,11 @@ impl Engine for Mariadb<'_> {
     }
 
     fn audit(&self) -> Option<Audit> {
-        let (mut login, data) = (self.local(), self.site.properties.data.clone());
-        login.args(["-e", "SELECT @@version AS version"]);
-        Some(Box::new(move || {
-            let row = output_of_login(login).context("the cluster cannot log in again as root")?;
-            let server = series(field(&row, "version")).unwrap_or_default();
-            let tables =
-                UPGRADED.iter().find_map(|name| std::fs::read_to_string(data.join(name)).ok());
-            ensure!(
-                tables.is_none_or(|tables| series(&tables) == Some(server)),
-                "its system tables are not those of MariaDB {}.{}: run mariadb-upgrade on its node",
-                server.0,
-                server.1
-            );
-            Ok(())
-        }))
+        Some(self.checks())
     }
 
-    fn promote(&mut self, _: &mut Child) -> Result<Option<NodeId>> {
+    fn catch_up(&mut self) -> Result<()> {
+        self.sql(END_READERS, PATIENCE)?;
         // A backup may have stopped the SQL thread. Once both have stopped, a start deletes the relay log.
         if !["", "No"]
             .contains(&field(&self.sql("SHOW SLAVE STATUS", PATIENCE)?, "Slave_IO_Running"))
@@ -253,18 +306,22 @@ impl Engine for Mariadb<'_> {
             if field(&state, "Slave_SQL_Running") != "Yes"
                 || field(&self.sql(&applied, PATIENCE)?, "waited") == "0"
             {
-                break;
+                return Ok(());
             }
             self.site.is_still_wanted()?;
+            self.sql(END_READERS, PATIENCE)?;
         }
+    }
+
+    fn promote(&mut self, _: &mut Child) -> Result<Option<NodeId>> {
         self.is_primary = true;
-        let open = format!(
-            "STOP SLAVE; RESET SLAVE ALL; SET sql_log_bin = 0; CREATE OR REPLACE USER {LOGIN} IDENTIFIED BY '{}'; \
-             GRANT REPLICATION SLAVE, BINLOG MONITOR, RELOAD, SELECT, SHOW VIEW, TRIGGER, EVENT ON *.* TO {LOGIN}; \
-             SET GLOBAL rpl_semi_sync_slave_enabled = 0, GLOBAL read_only = 0",
-            self.site.password
-        );
-        self.sql(&open, PATIENCE).map(|_| None)
+        let open = "STOP SLAVE; RESET SLAVE ALL; SET GLOBAL rpl_semi_sync_slave_enabled = 0, GLOBAL read_only = 0";
+        self.sql(open, PATIENCE)?;
+        // Clients need no standby, and the audit tries again.
+        if let Err(e) = self.sql(&self.login_statement(), PATIENCE) {
+            eprintln!("the login of the standbys cannot be written: {e:#}");
+        }
+        Ok(None)
     }
 
     fn wait_for(&mut self, standby: Option<NodeId>) -> Result<()> {
@@ -279,6 +336,26 @@ impl Engine for Mariadb<'_> {
         let mut command = self.local();
         command.args(["-e", BARRIER]);
         command
+    }
+
+    fn await_successor(&mut self, successor: &Peer, limit: Duration) -> Result<bool> {
+        let own = self.sql("SELECT @@gtid_binlog_pos AS position", LOOK)?;
+        let (position, seconds) = (field(&own, "position"), limit.as_secs_f32());
+        let applied = format!("SELECT MASTER_GTID_WAIT('{position}', {seconds}) AS waited");
+        let theirs = self.site.address(successor).and_then(|ip| self.ask_remote(ip, &applied));
+        Ok(theirs.is_ok_and(|theirs| field(&theirs, "waited") == "0"))
+    }
+
+    /// A primary's own log is durable.
+    fn settle(&mut self) -> Result<bool> {
+        if self.is_primary {
+            return Ok(false);
+        }
+        let state =
+            self.sql(&format!("{END_READERS}; STOP SLAVE IO_THREAD; SHOW SLAVE STATUS"), LOOK)?;
+        let received = field(&state, "Gtid_IO_Pos");
+        let applied = format!("SELECT MASTER_GTID_WAIT('{received}', {SETTLE_S}) AS waited");
+        Ok(field(&self.sql(&applied, LOOK)?, "waited") == "0")
     }
 
     /// An orderly stop would release the commits that wait. `read_only` returns only when there are none.

@@ -16,16 +16,18 @@ use std::process::{Child, Command};
 use std::time::{Duration, Instant, SystemTime};
 
 use anyhow::{Context, Result, ensure};
-use nix::sys::signal::Signal;
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
+use wolfpack_replica::comparison::Position;
 use wolfpack_types::NodeId;
 use wolfpack_types::replica::KEEPS_TIMELINE;
 
 use self::archive::Backlog;
 use self::settings::Settings;
 use self::slots::Slots;
-use super::{Audit, Engine, Finding, LOGIN, LOOK, Look, Site, Wishes, field, number};
+use super::{Audit, Engine, Finding, Keeps, LOGIN, LOOK, Look, Site, Wishes, field, number};
 use crate::cluster::Peer;
-use crate::process::{END, PATIENCE, Session, end, output};
+use crate::process::{END, PATIENCE, Session, Stopwatch, end, output};
 
 /// After a crash of one backend the server would otherwise return as a primary (R1).
 const FIXED: [&str; 4] =
@@ -72,11 +74,18 @@ const REWIND: &str = r#"cd "$PGDATA"; rm -f standby.signal recovery.signal; exec
 const STATE: &str = "SELECT concat_ws(E'\\n', 'standby:' || pg_is_in_recovery(), \
     'waits:' || current_setting('synchronous_standby_names'), 'commit:' || current_setting('synchronous_commit'), \
     'position:' || CASE WHEN pg_is_in_recovery() THEN replayed ELSE pg_current_wal_flush_lsn() END, \
-    CASE WHEN pg_is_in_recovery() THEN 'paused:' || pg_is_wal_replay_paused() END, \
+    CASE WHEN pg_is_in_recovery() THEN 'paused:' || pg_is_wal_replay_paused() || E'\\nreplayed:' || replayed - '0/0' END, \
+    (SELECT 'blocked:yes' FROM pg_stat_activity WHERE backend_type = 'startup' \
+        AND (wait_event_type IN ('Lock', 'BufferPin') OR wait_event LIKE 'RecoveryConflict%')), \
+    (SELECT 'failover:' || string_agg(slot_name, ',' ORDER BY slot_name) FROM pg_replication_slots s \
+        WHERE NOT temporary AND to_jsonb(s) @> '{\"failover\": true, \"invalidation_reason\": null}' \
+        AND (NOT pg_is_in_recovery() OR to_jsonb(s) @> '{\"synced\": true}')), \
     (SELECT 'receiver:' || pid || E'\\nlag:' || greatest(latest_end_lsn - replayed, 0) \
         FROM pg_stat_wal_receiver WHERE status = 'streaming' AND latest_end_lsn < replayed IS NOT TRUE), \
     (SELECT string_agg(application_name || ':' || state, E'\\n') FROM pg_stat_replication WHERE state = 'streaming')) \
     FROM pg_last_wal_replay_lsn() AS replayed";
+/// A record can wait for the rest of its last page.
+const PAGE_BYTES: u64 = 8192;
 /// Between two looks at the settings and slots, unless the wishes have changed.
 const UPKEEP: Duration = Duration::from_secs(2);
 /// A reader whose lock holds up the replay holds up the promotion.
@@ -317,6 +326,10 @@ impl Engine for Postgresql<'_> {
         "global/pg_control"
     }
 
+    fn keeps(&self) -> Keeps {
+        Keeps::Received
+    }
+
     fn is_backup(&self) -> bool {
         self.has("backup_label")
     }
@@ -392,19 +405,24 @@ impl Engine for Postgresql<'_> {
         };
         let is_attached =
             |node: &NodeId| !is_overridden && !field(&state, &name_of(*node)).is_empty();
+        let replayed = number(&state, "replayed");
         Ok(Look {
             is_primary: field(&state, "standby") == "false",
             standbys: peers.iter().map(|peer| peer.id).filter(is_attached).collect(),
             streams: std::mem::replace(&mut self.receiver, receiver) == receiver && receiver != 0,
             position: field(&state, "position").into(),
             lag_bytes: number(&state, "lag"),
-            series: None,
-            is_stopping: false,
-            has_reset_log: false,
+            replay: (replayed + number(&state, "lag"), replayed + PAGE_BYTES),
+            is_blocked: !field(&state, "blocked").is_empty(),
+            failover_slots: field(&state, "failover")
+                .split_terminator(',')
+                .map(Into::into)
+                .collect(),
             slots: self.slots.made.clone(),
             concern: concern.map(Into::into).or(unarchived).or(unkept),
             reminder: self.reminder().or_else(|| self.lacking_slot()),
             answers: self.answers(),
+            ..Look::default()
         })
     }
 
@@ -412,7 +430,7 @@ impl Engine for Postgresql<'_> {
         output(self.replication(source, "IDENTIFY_SYSTEM")).map(drop)
     }
 
-    fn follow(&mut self, source: IpAddr) -> Result<()> {
+    fn follow(&mut self, source: IpAddr, _: Option<&Position>) -> Result<()> {
         self.source = Some(source);
         self.reload()
     }
@@ -479,6 +497,21 @@ impl Engine for Postgresql<'_> {
             .args(["-cCHECKPOINT"; 2])
             .args(successor.map(|node| format!("-c{}", has_all(node, 7))));
         Some(command)
+    }
+
+    /// A stop waits for `archive_command` too, after its senders have ended.
+    fn retire(&mut self, server: &mut Child, limit: Duration) -> Result<bool> {
+        if server.try_wait()?.is_none() {
+            kill(Pid::from_raw(server.id().cast_signed()), Signal::SIGINT)?;
+        }
+        let mut time = Stopwatch::default();
+        while server.try_wait()?.is_none() && time.elapsed() < limit {
+            if archive::is_all_that_is_left(server.id()) {
+                return Ok(true);
+            }
+            std::thread::sleep(Duration::from_millis(5));
+        }
+        Ok(false)
     }
 
     /// A fast stop waits for every standby, also for one that is cut off.

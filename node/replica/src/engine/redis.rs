@@ -1,6 +1,9 @@
 //! Redis 7 and later, and Valkey. They acknowledge a write before they copy it, so a good copy is only
 //! a recent one.
 
+mod history;
+mod settings;
+
 use std::fs;
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::Path;
@@ -9,10 +12,14 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use nix::sys::signal::Signal;
+use wolfpack_replica::comparison::Position;
 use wolfpack_types::NodeId;
 
-use super::{Engine, Finding, LOGIN, LOOK, Look, Site, field, number, series};
+use self::history::History;
+use self::settings::Settings;
+use super::{Engine, Finding, Keeps, LOGIN, LOOK, Look, Site, field, number, series};
 use crate::cluster::Peer;
+use crate::copy::note::Log;
 use crate::process::{END, PATIENCE, Session, Stopwatch, end, output};
 
 /// A standby that has been silent for so many seconds is no longer good.
@@ -33,8 +40,9 @@ pub(super) struct Redis<'a> {
     full_copies: Option<u64>,
     /// Too many have failed since it last followed.
     cannot_copy: bool,
-    /// It has stopped as the primary and saved all writes, so it is not behind while it loads them.
-    has_saved_all: bool,
+    history: History,
+    /// It has been told to follow, and its append-only file may still have the data from before that.
+    may_rewrite: bool,
 }
 
 /// How much of the stream of writes a server has. A snapshot keeps the number; an append-only file does not.
@@ -49,7 +57,8 @@ impl<'a> Redis<'a> {
             session: Session::default(),
             full_copies: None,
             cannot_copy: false,
-            has_saved_all: false,
+            history: History::default(),
+            may_rewrite: false,
         }
     }
 
@@ -81,12 +90,10 @@ impl<'a> Redis<'a> {
     }
 
     /// For the socket of a server that has no unit to name this directory.
-    fn make_runtime_directory(&self) -> Result<()> {
-        let (user, config) =
-            (&self.site.user, fs::read(&self.site.properties.config).unwrap_or_default());
+    fn make_runtime_directory(&self, settings: &Settings) -> Result<()> {
+        let user = &self.site.user;
         let directory = format!("/run/{}", user.name);
-        if String::from_utf8_lossy(&config).contains(&directory) && !Path::new(&directory).exists()
-        {
+        if settings.mentions(&directory) && !Path::new(&directory).exists() {
             fs::create_dir_all(&directory)?;
             std::os::unix::fs::lchown(
                 &directory,
@@ -95,6 +102,16 @@ impl<'a> Redis<'a> {
             )?;
         }
         Ok(())
+    }
+
+    fn log(&mut self, state: &str) -> Log {
+        let is_any = |names: &[&str]| names.iter().any(|name| field(state, name) == "1");
+        let rewrites = is_any(&["aof_rewrite_in_progress", "aof_rewrite_scheduled"]);
+        self.may_rewrite &= rewrites || field(state, "master_link_status") != "up";
+        match is_any(&["aof_enabled"]) && !(self.may_rewrite && rewrites) {
+            true => Log::Bytes(number(state, "aof_current_size")),
+            false => Log::Unused,
+        }
     }
 
     fn runs_script(&self) -> bool {
@@ -119,13 +136,25 @@ impl Engine for Redis<'_> {
         "."
     }
 
+    fn keeps(&self) -> Keeps {
+        Keeps::Saved
+    }
+
+    fn check_restart(&mut self) -> Result<()> {
+        Settings::read(&self.site.properties.config)?.check()
+    }
+
     fn prepare(&mut self) -> Result<Command> {
-        *self = Self { has_saved_all: self.has_saved_all, ..Self::new(self.site) };
-        self.make_runtime_directory().context("making its directory in /run")?;
+        *self = Self::new(self.site);
+        let settings = Settings::read(&self.site.properties.config)?;
+        settings.check()?;
+        settings.keep_snapshot(self.site)?;
+        self.make_runtime_directory(&settings).context("making its directory in /run")?;
         let Site { properties, password, .. } = self.site;
         self.site.configure(&format!(
             "include \"{}\"\ndir \"{}\"\nport {}\nbind * -::*\ndaemonize no\nsupervised no\npidfile \"\"\n\
-             replicaof {NOBODY}\nreplica-read-only yes\nrepl-diskless-sync-delay 0\nmasteruser {LOGIN}\n\
+             replicaof {NOBODY}\nreplica-read-only yes\nrepl-diskless-sync-delay 0\n\
+             repl-diskless-load disabled\nrepl-backlog-ttl 0\nreplica-announce-ip \"\"\nmasteruser {LOGIN}\n\
              masterauth {password}\nuser {LOGIN} on >{password} +psync +replconf +ping +info +echo +replicaof +shutdown \
              +client|pause +client|unpause +client|kill\n",
             properties.config.display(),
@@ -138,7 +167,7 @@ impl Engine for Redis<'_> {
     }
 
     fn look(&mut self, peers: &[Peer]) -> Result<Look> {
-        let state = self.ask("INFO server replication persistence")?;
+        let state = self.ask("INFO server replication persistence keyspace")?;
         ensure!(!field(&state, "role").is_empty(), "{state}");
         let is_recent = |line: &&str| {
             let silence =
@@ -154,25 +183,39 @@ impl Engine for Redis<'_> {
         if streams {
             (self.full_copies, self.cannot_copy) = (None, false);
         }
-        let concern = if field(&state, "rdb_last_bgsave_status") == "err" {
+        let is_primary = field(&state, "role") == "master";
+        let obstacle = if field(&state, "rdb_last_bgsave_status") == "err" {
             // By itself it tries again only at its next save point, which may be an hour away.
             Some("it cannot save its data: see its log, and run BGSAVE after the repair")
         } else if field(&state, "aof_last_write_status") == "err" {
             Some("it cannot write its append-only file: see its log")
         } else {
-            self.cannot_copy.then_some("its full copies from the primary fail: see its log")
+            None
         };
+        let followers = field(&state, "min_slaves_good_slaves");
+        let concern = match () {
+            () if self.cannot_copy => Some("its full copies from the primary fail: see its log"),
+            () if is_primary && followers == "0" => {
+                Some("it refuses writes until a standby follows, because of min-replicas-to-write")
+            }
+            () => None,
+        };
+        let page = self.site.notebook.page().clone();
         // Valkey names a version of Redis too.
         let version = ["valkey_version", "redis_version"].map(|name| series(field(&state, name)));
         Ok(Look {
             series: version[0].or(version[1]),
-            is_primary: field(&state, "role") == "master",
+            is_primary,
             standbys: peers.iter().filter(is_attached).map(|peer| peer.id).collect(),
             streams,
             position: offset(&state).to_string(),
             lag_bytes: number(&state, "slave_read_repl_offset")
                 .saturating_sub(number(&state, "slave_repl_offset")),
-            concern: concern.map(Into::into),
+            contents: self.history.observe(&state, &page),
+            log: self.log(&state),
+            needs_standby: !followers.is_empty(),
+            obstacle: obstacle.map(Into::into),
+            concern: obstacle.or(concern).map(Into::into),
             ..Look::default()
         })
     }
@@ -181,8 +224,14 @@ impl Engine for Redis<'_> {
         output(self.client(source, &GREETING)).map(drop)
     }
 
-    fn follow(&mut self, source: IpAddr) -> Result<()> {
+    fn follow(&mut self, source: IpAddr, primary: Option<&Position>) -> Result<()> {
+        self.history.follows(primary);
+        self.may_rewrite = true;
         self.set_source(&format!("{source} {}", self.site.properties.port))
+    }
+
+    fn detach(&mut self) -> Result<bool> {
+        self.set_source(NOBODY).map(|()| true)
     }
 
     fn examine(&mut self, source: IpAddr, _: bool) -> Result<Finding> {
@@ -198,23 +247,13 @@ impl Engine for Redis<'_> {
         Ok(Finding::Unknown)
     }
 
-    fn is_behind(&mut self, other: &Peer) -> bool {
-        if self.has_saved_all {
-            return false;
-        }
-        let ask = |ip| output(self.client(ip, &["INFO", "replication", "persistence"]));
-        let Ok(theirs) = self.site.address(other).and_then(ask) else { return false };
-        let own = self.ask("INFO replication persistence").unwrap_or_default();
-        // A server knows its offset only when it has loaded its data.
-        field(&own, "aof_enabled") != "1"
-            && (field(&theirs, "loading") == "1" || offset(&own) < offset(&theirs))
-    }
-
     fn promote(&mut self, _: &mut Child) -> Result<Option<NodeId>> {
         while field(&self.ask("INFO persistence")?, "loading") != "0" {
             self.site.is_still_wanted()?;
             std::thread::sleep(Duration::from_millis(100));
         }
+        self.history.follows(None);
+        self.may_rewrite = false;
         self.set_source("NO ONE").map(|()| None)
     }
 
@@ -266,18 +305,19 @@ impl Engine for Redis<'_> {
         self.order("CLIENT UNPAUSE")
     }
 
+    fn settle(&mut self) -> Result<bool> {
+        self.demote().map(|()| true)
+    }
+
     /// A primary that stops waits until its standbys have everything, and saves. Neither may be cut short.
-    fn stop(&mut self, server: &mut Child, limit: Duration) -> Result<()> {
-        let has_no_successor =
-            limit == crate::driver::LEISURE && self.site.inbox.state().health.promoted;
-        self.has_saved_all = false;
-        if has_no_successor || self.site.inbox.state().stops {
-            // A server without persistence would return with the snapshot of its last full copy, and its
-            // copy may be the only one. The signal follows in any case.
-            let saved = output(self.client(Ipv4Addr::LOCALHOST.into(), &["SHUTDOWN", "SAVE"]));
-            self.has_saved_all = has_no_successor && saved.is_ok();
-        }
-        end(server, &[(Signal::SIGTERM, 8 * PATIENCE), (Signal::SIGKILL, PATIENCE)])
+    fn stop(&mut self, server: &mut Child, _: Duration) -> Result<()> {
+        // A server without persistence would return with the snapshot of its last full copy, and its copy
+        // may be the only one. A failure is in the server's log.
+        let _ = output(self.client(Ipv4Addr::LOCALHOST.into(), &["SHUTDOWN", "SAVE"]));
+        // The server ignores the signal while it writes its first append-only file.
+        let mut signals = vec![(Signal::SIGTERM, PATIENCE / 10); 80];
+        signals.push((Signal::SIGKILL, PATIENCE));
+        end(server, &signals)
     }
 
     /// The server fetches the data itself when it follows.

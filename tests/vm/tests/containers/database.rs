@@ -154,6 +154,9 @@ fn a_logical_slot_follows_the_primary(cluster: &mut Cluster) -> Result<()> {
 }
 
 fn restore(cluster: &Cluster) -> Result<()> {
+    const CANCEL: &str = r#"wolfpack group restore shop --node b --yes --command 'trap "" TERM; rm -r $WOLFPACK_DATA/base; sleep 3000' &
+        until pgrep -xf 'sleep 3000'; do sleep 0.2; done
+        wolfpack job cancel; if wait $! || pgrep -xf 'sleep 3000'; then exit 1; fi"#;
     let restore = |how: &str| cluster.long("b", &format!("group restore shop {how} --yes"));
     let has = |sum: &str| {
         ["a", "b"].iter().try_for_each(|node| answers(cluster, node, "SELECT sum(n) FROM t", sum))
@@ -178,6 +181,12 @@ fn restore(cluster: &Cluster) -> Result<()> {
         has("110")?;
         says(cluster, "a", "group status shop-servers", "(standby)")?;
     }
+    cluster.shown("b", CANCEL)?;
+    has("110")?;
+    says(cluster, "a", "group status shop-servers", "(standby)")?;
+    // No client has committed since.
+    restore("--stanza shop --time $(sleep 2; date -u +%FT%TZ; sleep 1)")?;
+    has("110")?;
     restore(&format!("--stanza shop --time '{too_early}'"))?;
     has("6")?;
     sql(cluster, &cluster.wait_online("a", "shop")?, "INSERT INTO t VALUES (1000)")?;
@@ -199,7 +208,7 @@ fn restore(cluster: &Cluster) -> Result<()> {
 #[test]
 fn mariadb_and_redis_are_backed_up_and_restored() -> Result<()> {
     const SET_UP: &str = "mkdir -m 755 /backup; echo 'requirepass secret' >> /etc/redis/redis.conf
-        printf '%s\\n' '[mariadbd]' innodb_log_file_size=8M > /etc/mysql/mariadb.conf.d/80-lab.cnf
+        printf '%s\\n' '[mariadbd]' innodb_log_file_size=8M plugin_load_add=simple_password_check > /etc/mysql/mariadb.conf.d/80-lab.cnf
         systemctl restart mariadb redis-server";
     const CREATE: &str = "mariadb -e 'CREATE DATABASE s; CREATE TABLE s.t (n int) WITH SYSTEM VERSIONING; INSERT INTO s.t VALUES (1); UPDATE s.t SET n = 2'
         redis-cli -a secret set n 1";
@@ -227,6 +236,9 @@ fn mariadb_and_redis_are_backed_up_and_restored() -> Result<()> {
         add(cluster, "a", 50, "53 51")?;
         cluster.shown("a", "sleep 2; mariadb -e 'RESET MASTER'")?;
         add(cluster, "a", 50, "103 101")?;
+        // The primary no longer knows that it has the writes of the former copy.
+        says(cluster, "a", "status", "/var/lib/mysql.ahead-")?;
+        cluster.shown("b", "rm -r /var/lib/mysql.ahead-*")?;
         cluster.wait_witness()?;
         for restore in RESTORES {
             cluster.long("a", &format!("group restore {restore} --node b --yes"))?;

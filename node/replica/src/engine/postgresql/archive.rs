@@ -52,6 +52,20 @@ fn expand(template: &str, file: &str) -> String {
     template.split("%%").map(expand).collect::<Vec<_>>().join("%")
 }
 
+/// Whether a server that stops has no process left but its archiver and its logger.
+pub(super) fn is_all_that_is_left(server: u32) -> bool {
+    let Ok(children) = fs::read_to_string(format!("/proc/{server}/task/{server}/children")) else {
+        return false;
+    };
+    // The title is `postgres: [NAME: ]KIND ...`.
+    let is = |child: &str, kind: &str| {
+        let title = fs::read_to_string(format!("/proc/{child}/cmdline")).unwrap_or_default();
+        title.split(": ").skip(1).take(2).any(|part| part.starts_with(kind))
+    };
+    let mut children = children.split_whitespace().filter(|child| !is(child, "logger"));
+    children.next().is_some_and(|child| is(child, "archiver")) && children.next().is_none()
+}
+
 impl Postgresql<'_> {
     /// Exists once the primary has lacked a segment that this run of the standby needs.
     fn gap_mark(&self) -> PathBuf {

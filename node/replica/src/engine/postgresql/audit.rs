@@ -5,7 +5,7 @@ use std::net::Ipv4Addr;
 use anyhow::{Context, bail, ensure};
 
 use super::Postgresql;
-use crate::engine::Audit;
+use crate::engine::{Audit, LoginFails};
 use crate::process::{output, output_of_login};
 
 /// Begins each row, because the server's warnings are in the output too.
@@ -46,8 +46,8 @@ impl Postgresql<'_> {
             let login = output(standby);
             // If a standby gets in, only the query hangs, perhaps for a lock.
             let rows = if login.is_ok() { output(local) } else { output_of_login(local) };
-            let rows = rows.context("the cluster cannot log in again")?;
-            login.context("no standby could log in")?;
+            let rows = rows.context(LoginFails("the cluster cannot log in again"))?;
+            login.context(LoginFails("no standby could log in"))?;
             ensure!(
                 !unarchived.exists(),
                 "archive_command has refused the files in {}: archive them, and delete that directory",
