@@ -32,9 +32,10 @@ pub(crate) const BEFORE: &str = "before";
 /// The same for a copy that may have writes that the primary lacks (R12).
 pub(crate) const AHEAD: &str = "ahead";
 /// For a mount point. The copy may take half of what is free on the disk above it.
-const COPY_ASIDE: &str = r#"free=$(df -m --output=avail "${2%/*}/" | tail -n 1)
+const COPY_ASIDE: &str = r#"partial=$1.wolfpack-partial; rm -rf "$partial"; free=$(df -m --output=avail "${2%/*}/" | tail -n 1)
 [ "$(du -sm "$1" | cut -f 1)" -le $((free / 2)) ] || { echo it is too large to copy; exit 1; }
-cp -a "$1" "$2" || { rm -rf "$2"; exit 1; }; sync -f "$2""#;
+cp -a "$1" "$partial" || { rm -rf "$partial"; exit 1; }
+sync -f "$partial"; mv -T "$partial" "$2"; sync -f "$2""#;
 /// The outdated copy is deleted when less than this share of the disk is free.
 const FREE_PERCENT_MIN: u64 = 10;
 /// So many of the copies that were set aside are named.
@@ -151,8 +152,7 @@ impl Site<'_> {
         } else {
             let mut copy = Command::new("sh");
             copy.args(["-ec", COPY_ASIDE, "sh"]).arg(&real).arg(&aside);
-            let copied = Tool::start(copy)?.finish(|_| Ok(()));
-            copied.with_context(|| {
+            self.rebuild("setting its data aside", copy).with_context(|| {
                 format!("{} has other data, and cannot be renamed; empty it", real.display())
             })?;
         }

@@ -16,7 +16,8 @@ const COMMANDS: [&str; 8] =
 const INCLUDES_MAX: usize = 8;
 /// Makes the snapshot `$1` the base of a new append-only file `$3` in `$2`. A former one is kept as `$4`.
 const REBASE: &str = r#"[ ! -e "$2" ] || mv -T "$2" "$4"; rm -rf "$2.new"; mkdir "$2.new"
-ln "$1" "$2.new/$3.1.base.rdb"; echo "file $3.1.base.rdb seq 1 type b" > "$2.new/$3.manifest"
+ln "$1" "$2.new/$3.1.base.rdb" || cp "$1" "$2.new/$3.1.base.rdb"
+echo "file $3.1.base.rdb seq 1 type b" > "$2.new/$3.manifest"
 sync -f .; mv -T "$2.new" "$2"; sync ."#;
 
 /// The name in lower case and the first argument of each line, with those of included files.
