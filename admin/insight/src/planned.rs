@@ -49,7 +49,7 @@ fn stalled(s: &ClusterStatus, job: &Summary) -> Option<Problem> {
     let is_down = |g: &&GroupStatus| g.state == GroupState::Offline && job.groups.contains(&g.name);
     let group = &s.groups.iter().find(is_down)?.name;
     let what = format!("group '{group}' is down, and job {number} ({title}) is stalled: {why}");
-    let advice = "'wolfpack job cancel' undoes the job";
+    let advice = "'wolfpack job show' has its steps, and 'wolfpack job cancel' undoes them";
     Some(Code::JobStalled.error(&[&number.to_string()], what, advice))
 }
 

@@ -29,7 +29,7 @@ const MARK: &str = "WOLFPACK_STEP";
 /// For a script's own clean-up, and again for the end of what is killed.
 const GRACE: Duration = Duration::from_secs(5);
 /// A script that has not printed, computed, read or written for so long is reported, and later killed.
-const IDLE: (Duration, Duration) = (Duration::from_mins(2), Duration::from_hours(1));
+pub(crate) const IDLE: (Duration, Duration) = (Duration::from_mins(2), Duration::from_hours(1));
 const TIME_MAX: Duration = Duration::from_hours(24);
 /// Between two looks at the processes.
 const LOOK: Duration = Duration::from_secs(5);

@@ -16,7 +16,7 @@ use crate::goal::{self, Delay, Goal, PATIENCE};
 use crate::job::{Action, Job};
 use crate::keeper::Keeper;
 use crate::machine::{self, Script};
-use crate::process::Process;
+use crate::process::{IDLE, Process};
 use crate::rehearsal::Occasion;
 use crate::replicas;
 use crate::role::{self, Instance};
@@ -58,7 +58,9 @@ pub(crate) struct Attempt {
     worked: Instant,
     /// The requests that were answered.
     asked: usize,
-    pub(crate) process: Process,
+    process: Process,
+    /// Its last progress, and since when that stands.
+    progress: (String, Instant),
 }
 
 impl Attempt {
@@ -68,6 +70,27 @@ impl Attempt {
             worked: Instant::now(),
             asked: 0,
             process: Process::new(files),
+            progress: (String::new(), Instant::now()),
+        }
+    }
+
+    /// Why the step counts as stalled.
+    ///
+    /// # Errors
+    /// It undoes, and has waited too long for resources, whose own limit can be a day.
+    pub(crate) fn stall(&mut self, progress: &str, undoes: bool) -> Result<Option<String>, String> {
+        if self.process.has_begun() {
+            return Ok(self
+                .process
+                .is_idle()
+                .then(|| "its script has done nothing for minutes".into()));
+        }
+        if progress != self.progress.0 {
+            self.progress = (progress.into(), Instant::now());
+        }
+        match self.progress.1.elapsed() {
+            time if undoes && time > IDLE.1 => Err(format!("after an hour, {progress}")),
+            time => Ok((undoes && time > IDLE.0).then(|| format!("{progress:.500}"))),
         }
     }
 

@@ -135,15 +135,18 @@ impl Worker {
             match attempt.advance(&self.service, &status, job, &step.action) {
                 Ok(()) => job.end_step(Ok(())),
                 Err(Trouble::Failed(why)) => job.end_step(Err(why)),
-                Err(Trouble::NotYet(_))
-                    if job.set_stall(attempt.process.is_idle().then(|| {
-                        format!("its script on node '{node}' has done nothing for minutes")
-                    })) => {}
                 Err(Trouble::NotYet(progress)) => {
-                    if since.elapsed() >= REPORT {
-                        record.report(&self.service, &progress)?;
+                    let stall = attempt.stall(&progress, job.failure.is_some());
+                    match stall.map(|why| job.set_stall(why)) {
+                        Err(why) => job.end_step(Err(why)),
+                        Ok(true) => {}
+                        Ok(false) => {
+                            if since.elapsed() >= REPORT {
+                                record.report(&self.service, &progress)?;
+                            }
+                            return Ok((attempt.began.elapsed() / 4).clamp(PACE.0, PACE.1));
+                        }
                     }
-                    return Ok((attempt.began.elapsed() / 4).clamp(PACE.0, PACE.1));
                 }
             }
         }

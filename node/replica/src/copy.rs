@@ -23,7 +23,7 @@ use wolfpack_replica::keeper::Data;
 
 use self::note::{Log, Page};
 use crate::engine::Site;
-use crate::process::Tool;
+use crate::process::{Tool, output};
 
 const STAMP: &str = "wolfpack-copy";
 const OUTDATED: &str = "wolfpack-outdated";
@@ -38,6 +38,8 @@ cp -a "$1" "$partial" || { rm -rf "$partial"; exit 1; }
 sync -f "$partial"; mv -T "$partial" "$2"; sync -f "$2""#;
 /// The outdated copy is deleted when less than this share of the disk is free.
 const FREE_PERCENT_MIN: u64 = 10;
+/// Beside a copy that is set aside and its clone, that share must stay free, but no more than this.
+const SPARE_BYTES_MAX: u64 = 1 << 30;
 /// So many of the copies that were set aside are named.
 const REPORTED_MAX: usize = 10;
 
@@ -124,12 +126,32 @@ impl Site<'_> {
             return Ok(());
         }
         self.check_mounts()?;
+        if kind == AHEAD {
+            self.check_room()?;
+        }
         let ending = format!("{kind}-{}", wall_s());
         let aside = self.move_aside(directory, &ending)?;
         for (link, annex) in annex::links(&aside) {
             self.relink(&link, &self.move_aside(&annex, &ending)?)?;
         }
         self.begin_rebuild()
+    }
+
+    /// Copies that are set aside one after the other must not fill the disk.
+    fn check_room(&self) -> Result<()> {
+        let real = fs::canonicalize(&self.properties.data)?;
+        let Some((free, all)) = disk::room(&real.with_file_name("")) else { return Ok(()) };
+        let mut measure = self.command(Path::new("du"));
+        measure.arg("-sB1").arg(&real);
+        let said = output(measure)?;
+        let bytes: u64 = said.split_whitespace().next().unwrap_or_default().parse()?;
+        let spare = (all / 100 * FREE_PERCENT_MIN).min(SPARE_BYTES_MAX);
+        ensure!(
+            free > bytes + spare,
+            "there is no room for a second copy beside {}",
+            real.display()
+        );
+        Ok(())
     }
 
     /// The copies that were set aside because they were further on.

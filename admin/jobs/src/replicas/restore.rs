@@ -44,7 +44,10 @@ pub(crate) fn open(
     if !all.contains(&node) || !is_up(&node) {
         return Err(format!("node '{node}' is down, or has no server of group '{group}'"));
     }
-    let spare = good.iter().find(|other| **other != node);
+    let is_active =
+        |node: &String| s.nodes.iter().any(|n| n.name == *node && n.state == NodeState::Up);
+    // The copy of a paused node would not be promoted.
+    let spare = good.iter().find(|other| **other != node && is_active(other));
     if !good.is_empty() && !good.contains(&node) {
         return Err(format!("restore on node {}, which has a good copy", good[0]));
     }
@@ -54,7 +57,8 @@ pub(crate) fn open(
     let mut steps = vec![Task::CheckBackup.on(node, first)];
     steps.extend(saves.then(|| Task::CheckRoom.on(node, "look for room to save the present copy")));
     steps.extend(database.outage());
-    steps.extend(spare.or_else(|| good.first()).map(|node| database.still_good(node)));
+    let own = good.iter().find(|own| **own == node);
+    steps.extend(spare.or(own).map(|node| database.still_good(node)));
     let overwrite =
         |fate| Task::RestoreBackup.on(node, format!("overwrite {data} with the backup{fate}"));
     let go_back = |to: &str| database.choose(to, format!("go back to the copy on {to}"));
@@ -62,10 +66,12 @@ pub(crate) fn open(
         // A copy that is half restored may look whole.
         Some(spare) => steps.push(overwrite("").undone_by(go_back(spare))),
         None if saves => {
-            let says =
-                format!("save {data} as *.before-{}, because no other copy is good", job.began_s());
+            let says = format!(
+                "save {data} as *.before-{}, because no other copy could serve",
+                job.began_s()
+            );
             steps.push(Task::SaveCopy.on(node, says));
-            steps.extend(good.first().map(|node| Step::on_failure(go_back(node))));
+            steps.extend(own.map(|node| Step::on_failure(go_back(node))));
             steps.push(
                 overwrite("").undone_by(Task::PutCopyBack.on(node, "put the saved copy back")),
             );
@@ -80,8 +86,6 @@ pub(crate) fn open(
     steps.push(database.choose(node, format!("choose the copy on {node}")));
     steps.push(database.online("recover it, and start the database").undone_by(stop));
     steps.extend([Step::silent(Action::Commit), database.serves()]);
-    let is_active =
-        |node: &String| s.nodes.iter().any(|n| n.name == *node && n.state == NodeState::Up);
     let has_standby = all.iter().any(|other| *other != node && is_active(other));
     steps.extend(has_standby.then(|| database.copied("clone it; the other copies are renamed")));
     steps.push(Step::silent(Action::Say("The database is restored. Take a new backup.".into())));

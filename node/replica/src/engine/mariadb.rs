@@ -58,6 +58,8 @@ pub(super) struct Mariadb<'a> {
     progress: Progress,
     /// Of a standby: its own writes, and the end of its log when it was last seen to have no more.
     unwritten: Option<(Vec<Mark>, String)>,
+    /// A MEMORY table that this standby has without its rows.
+    emptied: Option<String>,
     /// With which the next clone asks for the primary's files. None: it loads a dump.
     ticket: Option<u64>,
 }
@@ -71,6 +73,7 @@ impl<'a> Mariadb<'a> {
             follows: false,
             progress: Progress::default(),
             unwritten: None,
+            emptied: None,
             ticket: None,
         }
     }
@@ -146,6 +149,7 @@ impl<'a> Mariadb<'a> {
         if new.is_empty() || !is_first || !gtid::are_harmless(&events, server, &new) {
             return Ok(false);
         }
+        self.emptied = gtid::emptied_table(&events).map(Into::into).or(self.emptied.take());
         eprintln!("forgetting the upkeep that was logged on this standby");
         let reset = "STOP SLAVE SQL_THREAD; RESET MASTER; START SLAVE SQL_THREAD";
         self.sql(reset, PATIENCE).map(|_| true)
@@ -224,6 +228,13 @@ impl Engine for Mariadb<'_> {
         };
         let same_file = field(&state, "Master_Log_File") == field(&state, "Relay_Master_Log_File");
         let applied = if same_file { number(&state, "Exec_Master_Log_Pos") } else { 0 };
+        let reminder = match self.is_primary {
+            true => is_read_only
+                .then(|| "it refuses writes until 'SET GLOBAL read_only = 0' or a move".into()),
+            false => self.emptied.as_ref().map(|table| {
+                format!("it lacks the rows of the MEMORY table {table}, so changing one costs a clone: use InnoDB")
+            }),
+        };
         Ok(Look {
             is_primary: self.is_primary || !is_read_only,
             standbys: peers
@@ -239,8 +250,7 @@ impl Engine for Mariadb<'_> {
             contents: Some(gtid::position(&state)),
             replay: gtid::replay(&state),
             is_blocked: field(&state, "Slave_SQL_Running_State").ends_with(" lock"),
-            reminder: (self.is_primary && is_read_only)
-                .then(|| "it refuses writes until 'SET GLOBAL read_only = 0' or a move".into()),
+            reminder,
             series: series(field(&state, "version")),
             has_reset_log: self.is_primary && self.progress.has_gone_back(&state),
             concern,

@@ -167,7 +167,7 @@ impl Engine for Redis<'_> {
     }
 
     fn look(&mut self, peers: &[Peer]) -> Result<Look> {
-        let state = self.ask("INFO server replication persistence keyspace")?;
+        let state = self.ask("INFO server replication persistence stats keyspace")?;
         ensure!(!field(&state, "role").is_empty(), "{state}");
         let is_recent = |line: &&str| {
             let silence =
@@ -189,6 +189,10 @@ impl Engine for Redis<'_> {
             Some("it cannot save its data: see its log, and run BGSAVE after the repair")
         } else if field(&state, "aof_last_write_status") == "err" {
             Some("it cannot write its append-only file: see its log")
+        } else if !is_primary && number(&state, "unexpected_error_replies") > 0 {
+            Some(
+                "commands of the primary have failed there, so its data differs: see its log, and then use 'wolfpack group rebuild'",
+            )
         } else {
             None
         };

@@ -256,6 +256,20 @@ const OF_REDIS: &[Chore] = &[
         site.cut_both(site.standby, site.primary)?;
         site.lab.power_on(site.primary)
     }),
+    ("fail a command on the standby", |site| {
+        site.ask(site.standby, "CONFIG SET replica-read-only no")?;
+        site.ask(site.standby, "SET odd text")?;
+        site.ask(site.primary, "SADD odd 1")?;
+        says(site.lab, "status", "commands of the primary have failed there")?;
+        ensure!(run(site.lab, "group move shop").is_err());
+        site.ask(site.primary, "DEL odd")?;
+        run(site.lab, &format!("group rebuild shop --node {}", site.standby))?;
+        eventually("a new server", || {
+            Ok(ensure!(
+                site.ask(site.standby, "INFO stats")?.contains("unexpected_error_replies:0")
+            ))
+        })
+    }),
     ("require a standby", |site| {
         site.ask(site.standby, "CONFIG SET min-replicas-to-write 1")?;
         says(site.lab, &format!("what-if node-fails {}", site.primary), "it would take no writes")?;
