@@ -147,15 +147,15 @@ impl Engine for Redis<'_> {
     fn prepare(&mut self) -> Result<Command> {
         *self = Self::new(self.site);
         let settings = Settings::read(&self.site.properties.config)?;
-        settings.check()?;
         settings.keep_snapshot(self.site)?;
         self.make_runtime_directory(&settings).context("making its directory in /run")?;
         let Site { properties, password, .. } = self.site;
         self.site.configure(&format!(
             "include \"{}\"\ndir \"{}\"\nport {}\nbind * -::*\ndaemonize no\nsupervised no\npidfile \"\"\n\
              replicaof {NOBODY}\nreplica-read-only yes\nrepl-diskless-sync-delay 0\n\
-             repl-diskless-load disabled\nrepl-backlog-ttl 0\nreplica-announce-ip \"\"\nmasteruser {LOGIN}\n\
-             masterauth {password}\nuser {LOGIN} on >{password} +psync +replconf +ping +info +echo +replicaof +shutdown \
+             repl-diskless-load disabled\nrepl-backlog-ttl 0\nreplica-announce-ip \"\"\n\
+             shutdown-on-sigterm save\nmasteruser {LOGIN}\n\
+             masterauth {password}\nuser {LOGIN} on >{password} +psync +replconf +ping +info +echo +replicaof \
              +client|pause +client|unpause +client|kill\n",
             properties.config.display(),
             properties.data.display(),
@@ -314,10 +314,8 @@ impl Engine for Redis<'_> {
     }
 
     /// A primary that stops waits until its standbys have everything, and saves. Neither may be cut short.
+    /// A server without persistence saves too, because its copy may be the only one.
     fn stop(&mut self, server: &mut Child, _: Duration) -> Result<()> {
-        // A server without persistence would return with the snapshot of its last full copy, and its copy
-        // may be the only one. A failure is in the server's log.
-        let _ = output(self.client(Ipv4Addr::LOCALHOST.into(), &["SHUTDOWN", "SAVE"]));
         // The server ignores the signal while it writes its first append-only file.
         let mut signals = vec![(Signal::SIGTERM, PATIENCE / 10); 80];
         signals.push((Signal::SIGKILL, PATIENCE));

@@ -284,7 +284,7 @@ fn play(is_redis: bool, chores: &[Chore]) -> Result<()> {
     on_stage(2, &format!("/usr/bin/{needs}"), |stage| {
         let write = if is_redis {
             let script = format!(
-                "{REDIS}\nprintf '%s\\n' 'save \"\"' 'enable-debug-command yes' >> redis.conf"
+                "{REDIS}\nprintf '%s\\n' 'save \"\"' 'enable-debug-command yes' 'rename-command SHUTDOWN \"\"' >> redis.conf"
             );
             create(stage, &script, REDIS_REPLICA)?;
             format!("redis-cli -e -a lab -h {at} SADD t $1")

@@ -11,8 +11,7 @@ use crate::copy::wall_s;
 use crate::engine::Site;
 
 /// The keeper and the standbys send these.
-const COMMANDS: [&str; 8] =
-    ["client", "echo", "info", "ping", "psync", "replconf", "replicaof", "shutdown"];
+const COMMANDS: [&str; 6] = ["echo", "info", "ping", "psync", "replconf", "replicaof"];
 const INCLUDES_MAX: usize = 8;
 /// Makes the snapshot `$1` the base of a new append-only file `$3` in `$2`. A former one is kept as `$4`.
 const REBASE: &str = r#"[ ! -e "$2" ] || mv -T "$2" "$4"; rm -rf "$2.new"; mkdir "$2.new"
@@ -112,9 +111,9 @@ mod tests {
             format!("appendonly no\r\nINCLUDE \"{}/*.conf\"\n", directory.path().display());
         fs::write(&main, include).unwrap();
         for (line, refusal) in [
-            ("rename-command FLUSHALL \"\"", None),
+            ("rename-command SHUTDOWN \"\"", None),
             ("# cluster-enabled yes", None),
-            ("rename-command\tShutdown ''", Some("renames Shutdown")),
+            ("rename-command\tReplicaOf ''", Some("renames ReplicaOf")),
             ("  Cluster-Enabled \"YES\"", Some("'cluster-enabled'")),
             ("aclfile /etc/redis/users.acl", Some("'aclfile'")),
         ] {
