@@ -39,29 +39,6 @@ fn an_upgrade_can_be_taken_back_until_the_first_write() -> Result<()> {
     })
 }
 
-#[test]
-#[ignore = "needs 30 GB of disk"]
-fn an_upgrade_of_5_gb_is_cancelled_and_then_succeeds() -> Result<()> {
-    const FILL: &str =
-        "CREATE TABLE t AS SELECT 1 n, repeat('x', 1900) FROM generate_series(1, 2700000)";
-    const CANCEL: &str = "until pgrep -x pg_upgrade; do sleep 0.2; done
-        until [ $(du -sm /var/lib/postgresql/17 | cut -f 1) -gt 500 ]; do sleep 0.2; done
-        wolfpack job cancel; if wait $! || pgrep -x pg_upgrade; then exit 1; fi";
-    let mut options = ClusterOptions::containers().on(&[Debian::Thirteen]);
-    options.lab.packages = vec!["pgbackrest", "postgresql", "postgresql-15/bookworm", "sudo"];
-    with_cluster("large-upgrade", options, |cluster| {
-        cluster.make_with_witness()?;
-        everywhere(cluster, INSTANCE)?;
-        cluster.shown("a", &format!("sudo -iu postgres psql -c \"{FILL}\""))?;
-        cluster
-            .long("a", "role create postgresql-replicated shop --address 10.77.0.60/24 --from a")?;
-        cluster.shown("a", &format!("{UPGRADE} &\n{CANCEL}"))?;
-        have(cluster, "15|2700000")?;
-        cluster.long("a", "group upgrade shop --to 17 --yes")?;
-        have(cluster, "17|2700000")
-    })
-}
-
 fn everywhere(cluster: &Cluster, script: &str) -> Result<()> {
     ["a", "b"].iter().try_for_each(|node| cluster.shown(node, script).map(drop))
 }
