@@ -145,11 +145,13 @@ impl<'a> Mariadb<'a> {
         };
         let new: Vec<_> = own.into_iter().filter(|mark| !former.contains(mark)).collect();
         let events = self.sql(&format!("SHOW BINLOG EVENTS IN {since} LIMIT 2000"), LOOK)?;
-        let is_first = gtid::are_replicated(state, &former);
-        if new.is_empty() || !is_first || !gtid::are_harmless(&events, server, &new) {
+        let has_no_surplus = gtid::are_replicated(state, &former);
+        if new.is_empty() || !has_no_surplus || !gtid::are_harmless(&events, server, &new) {
             return Ok(false);
         }
-        self.emptied = gtid::emptied_table(&events).map(Into::into).or(self.emptied.take());
+        if let Some(table) = gtid::emptied_table(&events) {
+            self.emptied = Some(table.into());
+        }
         eprintln!("forgetting the upkeep that was logged on this standby");
         let reset = "STOP SLAVE SQL_THREAD; RESET MASTER; START SLAVE SQL_THREAD";
         self.sql(reset, PATIENCE).map(|_| true)
@@ -210,7 +212,7 @@ impl Engine for Mariadb<'_> {
         let question = format!("SHOW MASTER STATUS; {STATE}; {}; {}", gtid::STATE, progress::STATE);
         let mut state = self.sql(&question, LOOK)?;
         let is_read_only = field(&state, "standby") != "0";
-        if self.follows && !self.is_primary && is_read_only && self.forget_upkeep(&state)? {
+        while self.follows && !self.is_primary && is_read_only && self.forget_upkeep(&state)? {
             state = self.sql(&question, LOOK)?;
         }
         let is_stalled = self.progress.is_stalled(&state);
