@@ -53,7 +53,10 @@ impl Site<'_> {
 
     fn await_writes(&self, count: usize) -> Result<()> {
         let goal = self.acknowledged().len() + count;
-        eventually("writes", || Ok(anyhow::ensure!(self.acknowledged().len() >= goal)))
+        eventually("writes", || {
+            ensure!(self.acknowledged().len() >= goal);
+            Ok(())
+        })
     }
 
     fn risk_last_writes(&mut self) {
@@ -114,7 +117,10 @@ impl Site<'_> {
         let lost = lost_on(self.primary)?;
         let is_excused = |at: &usize| self.at_risk.is_some_and(|first| *at >= first);
         ensure!(lost.iter().all(is_excused), "of {} writes, {lost:?} are lost", all.len());
-        eventually("an equal standby", || Ok(ensure!(lost_on(self.standby)? == lost)))?;
+        eventually("an equal standby", || {
+            ensure!(lost_on(self.standby)? == lost);
+            Ok(())
+        })?;
         let mut kept = String::new();
         for node in &self.lab.nodes {
             let entries = fs::read_dir(node.own_files())?.flatten().map(|entry| entry.path());
@@ -159,7 +165,8 @@ const OF_BOTH: &[Chore] = &[
         site.lab.wolfpack(site.standby, &["group", "restart", "shop", "--here"])?;
         whole(site.lab)?;
         site.lab.wolfpack(node, &["group", "restart", "shop", "--here"])?;
-        Ok(ensure!(whole(site.lab)? == node, "the restart has become a failover"))
+        ensure!(whole(site.lab)? == node, "the restart has become a failover");
+        Ok(())
     }),
     ("stop both servers, and start only the standby", |site| {
         run(site.lab, "group offline db --wait")?;
@@ -211,7 +218,8 @@ const OF_MARIADB: &[Chore] = &[
         says(site.lab, "status", "it refuses writes until")?;
         site.ask(site.primary, "SET GLOBAL read_only = 0")?;
         site.judge()?;
-        Ok(ensure!(logged(site.lab, site.standby, "cloning from") == clones))
+        ensure!(logged(site.lab, site.standby, "cloning from") == clones);
+        Ok(())
     }),
     ("change settings", |site| {
         site.ask(site.primary, "DROP USER wolfpack; SET GLOBAL sync_binlog = 0")?;
@@ -265,9 +273,8 @@ const OF_REDIS: &[Chore] = &[
         site.ask(site.primary, "DEL odd")?;
         run(site.lab, &format!("group rebuild shop --node {}", site.standby))?;
         eventually("a new server", || {
-            Ok(ensure!(
-                site.ask(site.standby, "INFO stats")?.contains("unexpected_error_replies:0")
-            ))
+            ensure!(site.ask(site.standby, "INFO stats")?.contains("unexpected_error_replies:0"));
+            Ok(())
         })
     }),
     ("require a standby", |site| {
