@@ -35,7 +35,8 @@ fn the_same_mirror_seed_gives_the_same_run() {
 
 #[test]
 fn replicated_servers_hold_in_random_runs() {
-    let seeds = std::env::var("WOLFPACK_REPLICA_SEEDS").map_or(500, |count| count.parse().unwrap());
+    let seeds =
+        std::env::var("WOLFPACK_REPLICA_SEEDS").map_or(1000, |count| count.parse().unwrap());
     for (seed, kind) in (0..seeds).flat_map(|seed| Kind::ALL.map(|kind| (seed, kind))) {
         replica::run(seed, kind, &Rules::ALL, None)
             .unwrap_or_else(|found| panic!("seed {seed}, {kind:?}: {found}"));
