@@ -337,7 +337,9 @@ impl<'a> Planner<'a> {
         }
         // Who drains a node does not want the group ended.
         let runs = !self.s.leaving.contains(&owner.node) && group.wanted == Wanted::Online;
-        let (database, members, nodes) = (self.s.database, self.members, self.nodes());
+        let database = self.s.database;
+        let members = self.members;
+        let nodes = self.nodes();
         let takes = |n: &NodeId| {
             nodes.bars(group, *n).is_none()
                 && nodes.lacks(group, *n).is_none()

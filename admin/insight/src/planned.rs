@@ -97,7 +97,8 @@ mod tests {
             (GroupState::Offline, None, (Code::JobRunning, Severity::Info)),
             (GroupState::Online, lost, (Code::JobRunning, Severity::Info)),
         ] {
-            let (mut s, mut all) = (status(), Vec::new());
+            let mut s = status();
+            let mut all = Vec::new();
             s.groups[0].state = state;
             let groups = vec![s.groups[0].name.clone()];
             s.jobs.last = Some(Summary { groups, stall, ..Summary::default() });

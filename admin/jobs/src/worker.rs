@@ -104,7 +104,8 @@ impl Worker {
         self.quiet = Some((seen, since));
         self.attempt.take_if(|(of, _)| *of != at || !is_own);
 
-        let (job, files) = (&mut record.job, self.directory.join(format!("{}-{}", at.0, at.1)));
+        let job = &mut record.job;
+        let files = self.directory.join(format!("{}-{}", at.0, at.1));
         let cancelled = jobs.cancelled == Some(number);
         let is_evicted =
             status.nodes.iter().all(|n| n.name != node || n.state == NodeState::Evicted);

@@ -50,7 +50,8 @@ pub(crate) fn forecast(
     }
     forecast.moves.retain(|m| !forecast.stranded.contains_key(&m.group));
     for m in forecast.moves.iter().filter(|_| forecast.quorum_holds) {
-        let (group, to) = (database.group_by_name(&m.group)?, database.node_by_name(&m.to)?);
+        let group = database.group_by_name(&m.group)?;
+        let to = database.node_by_name(&m.to)?;
         let cost = database.promotion_cost(group.id, to.id);
         forecast.unready.extend(cost.filter(|cost| cost.bars_move || !lost.is_empty()).map(
             |cost| {

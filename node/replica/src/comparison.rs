@@ -164,7 +164,8 @@ mod tests {
     #[test]
     fn a_restarted_server_is_promoted_only_if_no_copy_can_be_further_on() {
         let b = NodeId::new(2).unwrap();
-        let (crashed, mut stopped) = (Note::default(), Note::default());
+        let crashed = Note::default();
+        let mut stopped = Note::default();
         stopped.has_stopped(at("a5"));
         for (own, note, other, expected) in [
             ("a5", &crashed, Other::Asked, Verdict::Open),
