@@ -141,7 +141,8 @@ impl Site<'_> {
     fn check_room(&self) -> Result<()> {
         let real = fs::canonicalize(&self.properties.data)?;
         let Some((free, all)) = disk::room(&real.with_file_name("")) else { return Ok(()) };
-        let mut measure = self.command(Path::new("du"));
+        // As root, because the server's user cannot read the `lost+found` of a mount point.
+        let mut measure = Command::new("du");
         measure.arg("-sB1").arg(&real);
         let said = output(measure)?;
         let bytes: u64 = said.split_whitespace().next().unwrap_or_default().parse()?;

@@ -58,12 +58,9 @@ impl Driver<'_> {
         self.engine.reach(source)?;
         let ticket = if rewinds { None } else { self.engine.plan_clone(source, sends_files)? };
         match self.data == Data::Stamped(record.copies.lineage) {
-            true if has_surplus => match self.site.set_aside(AHEAD) {
-                Err(e) if is_asked => eprintln!("the former copy is not kept: {e:#}"),
-                kept => kept.context(
-                    "its copy may have writes that the primary lacks; 'wolfpack group rebuild' gives them up",
-                )?,
-            },
+            true if has_surplus => self.site.set_aside(AHEAD).context(
+                "its copy may have writes that the primary lacks; make room, or empty its directory",
+            )?,
             true => self.engine.release()?,
             false => self.site.set_aside(BEFORE)?,
         }
