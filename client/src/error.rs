@@ -121,7 +121,7 @@ const CHECK: &str = "its configuration is invalid: 'wolfpack config check \
 
 /// What lets the service of this machine run, by its configuration: a start may be of no use.
 fn to_start(config: &Path) -> &'static str {
-    match wolfpack_os::load_config(config) {
+    match wolfpack_host::load_config(config) {
         Err(e) if e.kind() == io::ErrorKind::NotFound => {
             "this machine does not belong to a cluster: 'wolfpack cluster create NAME' creates \
                  one, 'wolfpack node join TOKEN' joins one ('wolfpack node token' on one of its \

@@ -16,7 +16,7 @@ use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use wolfpack_os::json_line;
+use wolfpack_host::json_line;
 use wolfpack_types::api::{Reply, Request};
 use wolfpack_types::call::Call;
 use wolfpack_types::caller::Caller;

@@ -18,7 +18,7 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, after, bounded, never, select};
-use wolfpack_os::lock;
+use wolfpack_host::lock;
 use wolfpack_types::disk::{DiskOp, DiskOutcome};
 use wolfpack_types::disks::DiskId;
 use wolfpack_types::register::Exclusion;

@@ -21,7 +21,7 @@ use std::thread::JoinHandle;
 
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 
-use wolfpack_os::lock;
+use wolfpack_host::lock;
 
 use crate::data::{Authority, DiskHandle, IoError, REQUEST_MAX};
 use crate::nbd;

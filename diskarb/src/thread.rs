@@ -23,7 +23,7 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant as OsInstant};
 
 use crossbeam_channel::{Receiver, Select, Sender, never, select, unbounded};
-use wolfpack_os::boottime;
+use wolfpack_host::boottime;
 use wolfpack_types::ClusterId;
 use wolfpack_types::disk::{DiskOp, DiskOutcome};
 use wolfpack_types::disks::DiskId;

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use crossbeam_channel::{Sender, bounded};
 use nix::sys::eventfd::{EfdFlags, EventFd};
-use wolfpack_os::boottime;
+use wolfpack_host::boottime;
 use wolfpack_types::heartbeat::HeartbeatCommand;
 use wolfpack_types::peer::Class;
 use wolfpack_types::security::PublicKey;

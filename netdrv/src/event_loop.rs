@@ -15,7 +15,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use crossbeam_channel::{Sender, TrySendError};
-use wolfpack_os::boottime;
+use wolfpack_host::boottime;
 use wolfpack_types::heartbeat::HeartbeatNotice;
 use wolfpack_types::{Instant, NetworkId, NodeId};
 use zeroize::Zeroizing;

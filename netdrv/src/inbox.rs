@@ -8,7 +8,7 @@
 use std::collections::VecDeque;
 use std::sync::{Mutex, TryLockError};
 
-use wolfpack_os::lock;
+use wolfpack_host::lock;
 
 #[derive(Debug)]
 pub(crate) struct Inbox<T>(Mutex<VecDeque<T>>);

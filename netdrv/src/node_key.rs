@@ -10,7 +10,7 @@ use std::io::ErrorKind;
 use std::path::Path;
 
 use sha2::{Digest, Sha256};
-use wolfpack_os::replace_file;
+use wolfpack_host::replace_file;
 use wolfpack_types::NodeId;
 use wolfpack_types::security::PublicKey;
 use x25519_dalek::{PublicKey as Point, StaticSecret};

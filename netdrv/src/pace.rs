@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use nix::time::{ClockId, ClockNanosleepFlags, clock_nanosleep};
 
-use wolfpack_os::boottime;
+use wolfpack_host::boottime;
 
 use crate::sys::realtime;
 

@@ -18,7 +18,7 @@ use nix::net::if_::InterfaceFlags;
 use nix::sys::socket::{MsgFlags, sendto};
 use socket2::{Domain, Socket, Type};
 use subtle::ConstantTimeEq;
-use wolfpack_os::boottime;
+use wolfpack_host::boottime;
 use wolfpack_types::config::Config;
 use wolfpack_types::{Instant, NodeId};
 

@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail};
-use wolfpack_os::lock;
+use wolfpack_host::lock;
 
 use crate::clock::wait_for;
 use crate::netns::Netns;

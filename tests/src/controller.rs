@@ -9,7 +9,7 @@ use std::net::{IpAddr, Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::sync::{Arc, Mutex, Weak};
 use std::thread;
 
-use wolfpack_os::lock;
+use wolfpack_host::lock;
 
 const SCSI_COMMAND: u8 = 0x01;
 const TASK_REQUEST: u8 = 0x02;

@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
-use wolfpack_os::lock;
+use wolfpack_host::lock;
 
 use crate::clock::wait_for;
 use crate::netns::{self, Netns};

@@ -13,7 +13,7 @@ use std::process::{Child, Command, Stdio};
 use std::sync::{Arc, Mutex};
 
 use anyhow::{Context, Result};
-use wolfpack_os::lock;
+use wolfpack_host::lock;
 
 use crate::sys;
 

@@ -8,8 +8,8 @@ use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::Duration;
 
+use wolfpack_host::lock;
 use wolfpack_netdrv::join::TokenName;
-use wolfpack_os::lock;
 
 use crate::dial::dial;
 use crate::incoming::announce;

@@ -12,7 +12,7 @@ use std::sync::{Condvar, Mutex, PoisonError};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use wolfpack_os::lock;
+use wolfpack_host::lock;
 
 /// The head start of an attempt over the one to the next address.
 const STAGGER: Duration = Duration::from_millis(250);

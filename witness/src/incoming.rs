@@ -9,8 +9,8 @@ use std::sync::{Arc, Condvar, Mutex, PoisonError};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use wolfpack_host::lock;
 use wolfpack_netdrv::join::TokenName;
-use wolfpack_os::lock;
 
 use crate::link::write_all;
 use crate::sockets::{SESSION_SILENCE, WAITING_SILENCE, end_after};
@@ -47,7 +47,7 @@ fn listen(port: u16) -> io::Result<Arc<Port>> {
     if let Some(open) = ports.get(&port) {
         return Ok(Arc::clone(open));
     }
-    let listener = wolfpack_os::net::listen_everywhere(port)?;
+    let listener = wolfpack_host::net::listen_everywhere(port)?;
     let open = Arc::new(Port::default());
     let mine = Arc::clone(&open);
     thread::Builder::new().name("witness-calls".into()).spawn(move || {

@@ -7,8 +7,8 @@ use std::fmt;
 use std::sync::{Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
+use wolfpack_host::lock;
 use wolfpack_netdrv::join::{TokenName, TokenSecret, token_name};
-use wolfpack_os::lock;
 use wolfpack_types::NodeId;
 
 use crate::DISK_FULL;

@@ -8,8 +8,8 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use nix::sys::statvfs::statvfs;
+use wolfpack_host::lock;
 use wolfpack_netdrv::join::{TokenName, TokenSecret};
-use wolfpack_os::lock;
 use wolfpack_types::config::valid_name;
 use wolfpack_types::membership::WITNESS_NODES_MAX;
 use zeroize::Zeroizing;

@@ -12,8 +12,8 @@ use std::sync::Mutex;
 use std::thread;
 use std::time::Duration;
 
+use wolfpack_host::{lock, replace_file};
 use wolfpack_netdrv::join::TokenName;
-use wolfpack_os::{lock, replace_file};
 use wolfpack_types::NodeId;
 
 use crate::Mark;

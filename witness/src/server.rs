@@ -11,9 +11,9 @@ use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use socket2::SockRef;
+use wolfpack_host::net::listen_everywhere;
+use wolfpack_host::{Ration, lock};
 use wolfpack_netdrv::join::TokenSecret;
-use wolfpack_os::net::listen_everywhere;
-use wolfpack_os::{Ration, lock};
 
 use crate::caller::Callers;
 use crate::control;

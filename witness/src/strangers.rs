@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::net::IpAddr;
 
-use wolfpack_os::net::party;
+use wolfpack_host::net::party;
 
 /// Such connections at once.
 pub(crate) const STRANGERS_MAX: usize = 128;

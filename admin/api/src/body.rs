@@ -5,7 +5,7 @@ use std::time::Duration;
 use http_body_util::BodyExt;
 use hyper::body::{Body as _, Bytes, Incoming};
 use hyper::{Request, header};
-use wolfpack_os::{Share, Shares};
+use wolfpack_host::{Share, Shares};
 use wolfpack_types::api::{REPLY_BYTES_MAX, SMALL_BYTES_MAX};
 
 use crate::call::malformed;

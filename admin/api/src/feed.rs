@@ -14,9 +14,9 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 use wolfpack_client::ClientError;
+use wolfpack_host::lock;
 use wolfpack_insight::Service;
 use wolfpack_insight::story::Story;
-use wolfpack_os::lock;
 use wolfpack_types::NodeId;
 use wolfpack_types::event::{EventFilter, EventId, EventQuery, StampedEvent};
 

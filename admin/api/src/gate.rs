@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
-use wolfpack_os::net::party;
+use wolfpack_host::net::party;
 
 /// Connections at a time.
 pub(crate) const OPEN_MAX: usize = 2000;

@@ -13,7 +13,7 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 use tokio_rustls::LazyConfigAcceptor;
 use tokio_rustls::rustls::server::Acceptor;
-use wolfpack_os::net::{listen_everywhere, listen_on};
+use wolfpack_host::net::{listen_everywhere, listen_on};
 
 use crate::server::{Peer, Server};
 use crate::stall::Impatient;

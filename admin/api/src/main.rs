@@ -136,7 +136,7 @@ fn main() -> ExitCode {
 /// From standard input to standard output.
 fn filter(change: impl FnOnce(Authority) -> Result<Authority, tls::TlsError>) -> io::Result<()> {
     let changed = change(serde_json::from_reader(io::stdin().lock())?).map_err(io::Error::other)?;
-    wolfpack_os::write_json_line(io::stdout(), &changed)
+    wolfpack_host::write_json_line(io::stdout(), &changed)
 }
 
 fn serve(service: &Service) -> io::Result<()> {

@@ -17,7 +17,7 @@ use tokio_rustls::rustls::version::TLS13;
 use tokio_rustls::rustls::{
     CertificateError, ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme,
 };
-use wolfpack_os::lock;
+use wolfpack_host::lock;
 use wolfpack_types::remote::Authorities;
 
 use crate::authority::AUTHORITY;

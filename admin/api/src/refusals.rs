@@ -5,9 +5,9 @@ use std::net::IpAddr;
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
+use wolfpack_host::net::party;
+use wolfpack_host::{Ration, lock};
 use wolfpack_insight::Service;
-use wolfpack_os::net::party;
-use wolfpack_os::{Ration, lock};
 use wolfpack_types::api::Request;
 use wolfpack_types::caller::{Caller, Right};
 

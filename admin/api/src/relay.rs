@@ -14,7 +14,7 @@ use hyper::body::Bytes;
 use tokio::net::UnixStream;
 use tokio::time::{Instant, sleep, timeout};
 use wolfpack_client::ClientError;
-use wolfpack_os::{Share, Shares, json_line};
+use wolfpack_host::{Share, Shares, json_line};
 use wolfpack_types::api::Request;
 use wolfpack_types::call::Call;
 use wolfpack_types::verbs::Server as Part;

@@ -22,7 +22,7 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::rustls::pki_types::ServerName;
-use wolfpack_os::{lock, write_json_line};
+use wolfpack_host::{lock, write_json_line};
 use wolfpack_types::access::API_PORT;
 use wolfpack_types::api::{ErrorKind, ErrorReply, Reply};
 use wolfpack_types::remote::{Credentials, First, LoggedIn, Opened, Opening};

@@ -130,7 +130,7 @@ fn collect(session: &Session, output: &mut Output, place: &Path) -> Result<(), F
     }
     let is_file = |path: &&str| Path::new(path).is_file();
     let given = given.with_files(|path| {
-        Some(wolfpack_os::read_config(Some(path).filter(is_file)?.as_ref()).ok()?.into())
+        Some(wolfpack_host::read_config(Some(path).filter(is_file)?.as_ref()).ok()?.into())
     });
     for (file, command) in TOOLS {
         keep(file, &scrubbed(&given.hide(&said(command))))?;
@@ -142,7 +142,7 @@ fn collect(session: &Session, output: &mut Output, place: &Path) -> Result<(), F
         }
     }
     for path in [places.config.clone(), wolfpack_types::config::joined_path(&places.config)] {
-        let (Ok(text), Some(name)) = (wolfpack_os::read_config(&path), path.file_name()) else {
+        let (Ok(text), Some(name)) = (wolfpack_host::read_config(&path), path.file_name()) else {
             continue;
         };
         keep(&name.to_string_lossy(), &settings(&text))?;

@@ -17,7 +17,7 @@ use crate::table::clean;
 
 /// Of this node, if this user may read them; once for all resources of a text.
 static NETWORKS: LazyLock<Option<Vec<Network>>> = LazyLock::new(|| {
-    Some(Config::parse(&wolfpack_os::read_config(CONFIG.as_ref()).ok()?).ok()?.networks)
+    Some(Config::parse(&wolfpack_host::read_config(CONFIG.as_ref()).ok()?).ok()?.networks)
 });
 
 pub(crate) fn warn(name: &str, kind: &str, properties: &BTreeMap<String, String>) {

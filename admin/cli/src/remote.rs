@@ -14,8 +14,8 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use wolfpack_client::ClientError;
+use wolfpack_host::{replace_file, write_json_line};
 use wolfpack_insight::Door;
-use wolfpack_os::{replace_file, write_json_line};
 use wolfpack_types::api::{ErrorKind, ErrorReply};
 use wolfpack_types::remote::{Authorities, Credentials, First, LoggedIn, Opened, Opening};
 use wolfpack_types::secrets::Secret;

@@ -29,12 +29,12 @@ pub(crate) fn read(path: &Path) -> Result<String, Failure> {
     read_at_most(path, BYTES_MAX)
 }
 
-/// Accepts what [`wolfpack_os::read_config`] accepts, and explains a refusal in more detail.
+/// Accepts what [`wolfpack_host::read_config`] accepts, and explains a refusal in more detail.
 ///
 /// # Errors
 /// As [`read`].
 pub(crate) fn read_config(path: &Path) -> Result<String, Failure> {
-    read_at_most(path, wolfpack_os::CONFIG_BYTES_MAX)
+    read_at_most(path, wolfpack_host::CONFIG_BYTES_MAX)
 }
 
 fn read_at_most(path: &Path, max: u64) -> Result<String, Failure> {
@@ -116,7 +116,7 @@ mod tests {
             std::fs::write(&path, &content).unwrap();
             let checked = read_config(&path).ok();
             assert_eq!(checked.is_some(), accepted, "{} bytes", content.len());
-            assert_eq!(checked, wolfpack_os::read_config(&path).ok());
+            assert_eq!(checked, wolfpack_host::read_config(&path).ok());
         }
         std::fs::remove_file(&path).unwrap();
     }

@@ -88,7 +88,7 @@ pub(crate) fn run(session: &Session, output: &mut Output) -> Result<(), Failure>
 
 /// For set-up, which succeeds on this node although no other could join it.
 pub(crate) fn warn_of_firewall(output: &mut Output) {
-    let Ok(config) = wolfpack_os::load_config(&crate::setup::Places::default().config) else {
+    let Ok(config) = wolfpack_host::load_config(&crate::setup::Places::default().config) else {
         return;
     };
     let found =

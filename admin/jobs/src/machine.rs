@@ -8,8 +8,8 @@ use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 use serde::{Deserialize, Serialize};
+use wolfpack_host::{boottime, replace_file};
 use wolfpack_insight::clock;
-use wolfpack_os::{boottime, replace_file};
 use wolfpack_types::api::ClusterStatus;
 use wolfpack_types::jobs::{Order, Reboot};
 
@@ -188,7 +188,7 @@ pub(crate) fn restart_command(job: &Job) -> Option<&'static str> {
     match reboot {
         true => Some("systemctl reboot"),
         // This program is of the same package as the service, and restarts with it.
-        false => wolfpack_os::deleted_program(std::process::id())
+        false => wolfpack_host::deleted_program(std::process::id())
             .map(|_| "systemctl restart --no-block wolfpack-guard"),
     }
 }

@@ -16,7 +16,7 @@ use std::process::Command;
 use clap::Subcommand;
 use nix::poll::{PollFd, PollFlags, poll};
 use serde::{Deserialize, Serialize};
-use wolfpack_os::{mountinfo, replace_file};
+use wolfpack_host::{mountinfo, replace_file};
 
 pub use self::place::HOLDER;
 use self::place::Place;

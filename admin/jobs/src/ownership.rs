@@ -74,7 +74,7 @@ pub fn serve(socket: &Path) -> io::Result<()> {
         // A client that has gone, or does not read, gets no answer.
         let _ = client
             .set_write_timeout(Some(PAUSE))
-            .and_then(|()| wolfpack_os::write_json_line(&client, answer));
+            .and_then(|()| wolfpack_host::write_json_line(&client, answer));
     }
     Ok(())
 }

@@ -6,8 +6,8 @@ use std::sync::mpsc::sync_channel;
 use std::time::{Duration, Instant};
 
 use wolfpack_client::ClientError;
+use wolfpack_host::beat;
 use wolfpack_insight::{Service, clock};
-use wolfpack_os::beat;
 use wolfpack_types::api::{NodeState, Request, ViewStatus};
 use wolfpack_types::jobs::KEY;
 use wolfpack_types::programs::JOBS;

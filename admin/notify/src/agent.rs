@@ -11,9 +11,9 @@ use std::thread;
 use std::time::Duration;
 
 use wolfpack_client::ClientError;
+use wolfpack_host::{beat, boottime};
 use wolfpack_insight::problems::Code;
 use wolfpack_insight::{Service, clock, readiness, source};
-use wolfpack_os::{beat, boottime};
 use wolfpack_types::Instant;
 use wolfpack_types::api::ClusterStatus;
 use wolfpack_types::event::{EventFilter, EventId, EventQuery};

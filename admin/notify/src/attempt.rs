@@ -9,8 +9,8 @@ use std::time::Duration;
 use nix::sys::signal::{Signal, killpg};
 use nix::unistd::Pid;
 use serde::{Deserialize, Serialize};
+use wolfpack_host::{boottime, json_line};
 use wolfpack_insight::clock;
-use wolfpack_os::{boottime, json_line};
 use wolfpack_types::notify::{Channel, Options};
 use wolfpack_types::{Instant, health};
 

@@ -24,7 +24,7 @@ pub(crate) fn read(file: &Path) -> Ledger {
 
 /// A full disk may be the very problem, so a failure holds no message back.
 pub(crate) fn write(file: &Path, ledger: &Ledger) {
-    if let Err(e) = wolfpack_os::replace_file(file, encode(&ledger.problems).as_bytes(), 0o600) {
+    if let Err(e) = wolfpack_host::replace_file(file, encode(&ledger.problems).as_bytes(), 0o600) {
         eprintln!("cannot write {}: {e}", file.display());
     }
 }

@@ -41,7 +41,7 @@ impl Refusal {
 }
 
 pub(crate) fn send_input() -> Outcome {
-    wolfpack_os::drop_root().map_err(|e| format!("cannot give up root: {e}"))?;
+    wolfpack_host::drop_root().map_err(|e| format!("cannot give up root: {e}"))?;
     let (channel, options, notification): (Channel, Options, Notification) =
         serde_json::from_reader(std::io::stdin().lock())
             .map_err(|_| "the input is no notification".to_owned())?;

@@ -6,7 +6,7 @@
 
 use std::path::Path;
 
-use wolfpack_os::mountinfo::Mount;
+use wolfpack_host::mountinfo::Mount;
 
 /// Checks the mount on which `path` (canonical) lies.
 ///
@@ -55,7 +55,7 @@ pub(super) fn check(mounts: &[Mount], path: &Path) -> Result<(), String> {
 
 #[cfg(test)]
 mod tests {
-    use wolfpack_os::mountinfo::parse;
+    use wolfpack_host::mountinfo::parse;
 
     use super::*;
 

@@ -15,7 +15,7 @@ use std::fs::{self, File};
 use std::io::{self, ErrorKind, Read};
 use std::path::{Path, PathBuf};
 
-use wolfpack_os::{mountinfo, replace_file};
+use wolfpack_host::{mountinfo, replace_file};
 use wolfpack_types::ClusterId;
 use wolfpack_types::disk::{DiskOp, DiskOutcome};
 

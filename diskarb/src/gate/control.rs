@@ -3,7 +3,7 @@
 use std::fs::{File, OpenOptions};
 use std::io;
 
-use wolfpack_os::DeviceNumber;
+use wolfpack_host::DeviceNumber;
 
 use super::GateError;
 use super::message::{

@@ -5,7 +5,7 @@ use std::io;
 use std::os::unix::fs::{FileTypeExt, MetadataExt, symlink};
 use std::path::{Path, PathBuf};
 
-use wolfpack_os::{DeviceNumber, mountinfo};
+use wolfpack_host::{DeviceNumber, mountinfo};
 
 use super::{GateError, PREFIX};
 

@@ -4,7 +4,7 @@
 //! No library is used: nine calls that share one structure are less code than any binding, and the
 //! guard's actions at the end of a lease should be auditable down to the byte.
 
-use wolfpack_os::DeviceNumber;
+use wolfpack_host::DeviceNumber;
 
 use super::table::Table;
 

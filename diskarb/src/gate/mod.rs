@@ -36,7 +36,7 @@ pub use devices::{above, mapper_name, node_of, number_of};
 use message::NAME_MAX;
 use table::Table;
 
-use wolfpack_os::DeviceNumber;
+use wolfpack_host::DeviceNumber;
 
 /// How the names of all gates begin.
 pub const PREFIX: &str = "wolfpack-";
@@ -417,7 +417,7 @@ fn busy(e: &GateError) -> bool {
 
 /// Different at every opening of a machine's boot.
 fn unique() -> String {
-    format!("{:x}", wolfpack_os::boottime().0)
+    format!("{:x}", wolfpack_host::boottime().0)
 }
 
 #[cfg(test)]

@@ -1,6 +1,6 @@
 //! The device-mapper tables of a gate. Pure.
 
-use wolfpack_os::DeviceNumber;
+use wolfpack_host::DeviceNumber;
 
 /// What a gate does with a request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -9,7 +9,7 @@
 use std::io;
 use std::path::Path;
 
-use wolfpack_os::replace_file;
+use wolfpack_host::replace_file;
 use wolfpack_types::security::SecretKey;
 use zeroize::Zeroizing;
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use nix::sys::inotify::{AddWatchFlags, InitFlags, Inotify};
-use wolfpack_os::lock;
+use wolfpack_host::lock;
 
 /// All guests share one, because a user has only 128 instances of inotify.
 pub(crate) struct Bell {

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use anyhow::Result;
 use wolfpack_guests::files::{Files, qemu};
 use wolfpack_guests::stored::Stored;
-use wolfpack_os::update_file;
+use wolfpack_host::update_file;
 
 use crate::followed::Followed;
 use crate::subject::{FOLLOWED, Subject, definition_file};

@@ -9,7 +9,7 @@ use std::time::Duration;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use wolfpack_diskarb::gate::stand_in;
-use wolfpack_os::replace_file;
+use wolfpack_host::replace_file;
 use wolfpack_types::domain::Domain;
 
 /// `wolfpack-guests` has the lock of this name while it runs.

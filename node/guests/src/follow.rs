@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use anyhow::Result;
 use wolfpack_guests::files::{HALT_MAX, UNRESUMED};
 use wolfpack_guests::images::Sight;
-use wolfpack_os::lock;
+use wolfpack_host::lock;
 use wolfpack_types::guest::TROUBLE_VALUE;
 
 use crate::bell::Bell;

@@ -12,7 +12,7 @@ use std::process::Command;
 use anyhow::{Context, Error, Result, ensure};
 use clap::ValueEnum;
 use serde::{Deserialize, Serialize};
-use wolfpack_os::replace_file;
+use wolfpack_host::replace_file;
 use wolfpack_types::domain::Domain;
 
 use crate::packed::Packed;

@@ -104,7 +104,7 @@ fn main() -> ExitCode {
 }
 
 fn run(args: Args) -> Result<()> {
-    let config = || wolfpack_os::load_config(&args.config);
+    let config = || wolfpack_host::load_config(&args.config);
     match (args.command, args.run_dir) {
         (Some(command), Some(run_dir)) => command.run(&run_dir),
         (Some(command), None) => command.run(&config()?.run_dir),
@@ -124,7 +124,7 @@ fn serve(config: &Arc<Config>) -> Result<()> {
     };
     let mut workers = Workers::new();
     loop {
-        wolfpack_os::beat::promise(&config.run_dir.join(GUESTS.beat_file), SILENCE);
+        wolfpack_host::beat::promise(&config.run_dir.join(GUESTS.beat_file), SILENCE);
         thread::sleep(if look(config, &bell, &mut workers).is_ok() { LOOK } else { IDLE });
     }
 }

@@ -11,7 +11,7 @@ use wolfpack_guests::files::Files;
 use wolfpack_guests::handover::is_expected;
 use wolfpack_guests::port;
 use wolfpack_guests::stored::Stored;
-use wolfpack_os::lock;
+use wolfpack_host::lock;
 use wolfpack_types::guest::{NEEDS_VALUE, Record, Stage, Way, way_value};
 
 use crate::evacuate::LEAVING;

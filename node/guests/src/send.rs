@@ -11,7 +11,7 @@ use wolfpack_guests::files::FAILURE;
 use wolfpack_guests::handover::{self, Ending};
 use wolfpack_guests::storage::saved_memory;
 use wolfpack_guests::stored::new_record;
-use wolfpack_os::lock;
+use wolfpack_host::lock;
 use wolfpack_types::Rules;
 use wolfpack_types::domain::Domain;
 use wolfpack_types::guest::{NEEDS_VALUE, PACE_VALUE, PROGRESS_VALUE, Pace, Record, Stage, Way};

@@ -10,7 +10,7 @@ use std::time::SystemTime;
 use anyhow::{Context, Result, bail, ensure};
 use serde::{Deserialize, Serialize};
 use wolfpack_guests::storage;
-use wolfpack_os::replace_file;
+use wolfpack_host::replace_file;
 
 use crate::packed::{self, Packed};
 use crate::subject::{DEFINITIONS, STATUS_FILES};

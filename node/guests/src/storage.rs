@@ -4,8 +4,8 @@ use std::fs;
 use std::path::Path;
 
 use wolfpack_diskarb::gate;
-use wolfpack_os::DeviceNumber;
-use wolfpack_os::mountinfo::{self, Mount};
+use wolfpack_host::DeviceNumber;
+use wolfpack_host::mountinfo::{self, Mount};
 use wolfpack_types::domain::{Disk, Domain};
 use wolfpack_types::guest::Way;
 use wolfpack_types::kinds::virtual_machine::GuestProperties;

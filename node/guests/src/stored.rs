@@ -6,7 +6,7 @@ use std::sync::Mutex;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use wolfpack_client::{ClientError, Service};
-use wolfpack_os::lock;
+use wolfpack_host::lock;
 use wolfpack_types::api::{Reply, Request};
 use wolfpack_types::guest::{self, RECORD_VALUE, Record, Stage};
 use wolfpack_types::record::{decode, encode, if_readable, set};

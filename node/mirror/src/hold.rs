@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use wolfpack_os::write_json_line;
+use wolfpack_host::write_json_line;
 
 use crate::marks::DIRECTORY;
 

@@ -45,7 +45,7 @@ fn main() -> ExitCode {
 }
 
 fn serve(file: &Path) -> ExitCode {
-    let config = match wolfpack_os::load_config(file).map_err(|e| e.to_string()) {
+    let config = match wolfpack_host::load_config(file).map_err(|e| e.to_string()) {
         Ok(config) => config,
         Err(why) => {
             eprintln!("wolfpack-mirror: {why}");
@@ -60,7 +60,7 @@ fn serve(file: &Path) -> ExitCode {
         usual(panic);
         std::process::exit(1);
     }));
-    match agent::run(config, &|| wolfpack_os::load_config(file).map_err(|e| e.to_string())) {
+    match agent::run(config, &|| wolfpack_host::load_config(file).map_err(|e| e.to_string())) {
         Ok(()) => ExitCode::SUCCESS,
         Err(e) => {
             eprintln!("wolfpack-mirror: {e}");

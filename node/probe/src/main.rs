@@ -27,7 +27,7 @@ fn main() -> ExitCode {
 fn check() -> Result<(), String> {
     let target = std::env::var("WOLFPACK_CHECK")
         .map_err(|_| "usage: WOLFPACK_CHECK=tcp:[ADDRESS:]PORT|URL wolfpack-probe")?;
-    wolfpack_os::drop_root().map_err(|e| format!("cannot give up root: {e}"))?;
+    wolfpack_host::drop_root().map_err(|e| format!("cannot give up root: {e}"))?;
     match target.strip_prefix("tcp:") {
         Some(port) if let Ok(port) = port.parse() => local_port(port),
         Some(place) => TcpStream::connect(place).map(drop).map_err(|e| format!("{place}: {e}")),

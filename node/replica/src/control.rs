@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use wolfpack_os::write_json_line;
+use wolfpack_host::write_json_line;
 use wolfpack_types::NodeId;
 use wolfpack_types::kinds::replica::ReplicaProperties;
 

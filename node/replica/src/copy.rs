@@ -17,7 +17,7 @@ use std::process::Command;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context, Result, bail, ensure};
-use wolfpack_os::{mountinfo, replace_file};
+use wolfpack_host::{mountinfo, replace_file};
 use wolfpack_replica::comparison::Note;
 use wolfpack_replica::keeper::Data;
 

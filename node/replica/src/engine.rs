@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use nix::unistd::User;
-use wolfpack_os::replace_file;
+use wolfpack_host::replace_file;
 use wolfpack_replica::comparison::Position;
 use wolfpack_replica::control::Setup;
 use wolfpack_types::NodeId;

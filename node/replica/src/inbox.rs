@@ -9,7 +9,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
-use wolfpack_os::{lock, write_json_line};
+use wolfpack_host::{lock, write_json_line};
 use wolfpack_replica::control::{self, Ask, Health, Setup};
 
 #[derive(Debug, Default)]

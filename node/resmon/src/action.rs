@@ -16,7 +16,7 @@ use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::signal::Signal;
 use nix::unistd::pipe2;
 use serde::{Deserialize, Serialize};
-use wolfpack_os::boottime;
+use wolfpack_host::boottime;
 pub(crate) use wolfpack_resource::equipment::PATH;
 use wolfpack_resource::kind::Fault;
 use wolfpack_types::properties::ProcessProperties;

@@ -6,8 +6,8 @@ use std::net::IpAddr;
 use std::slice::from_ref;
 use std::time::Duration;
 
+use wolfpack_host::boottime;
 use wolfpack_ipowner::{Address, Claim, IpError, IpOwner, LEASE_BATCH, TABLE};
-use wolfpack_os::boottime;
 use wolfpack_resource::kind::Fault;
 use wolfpack_types::ResourceId;
 

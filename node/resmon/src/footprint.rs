@@ -8,8 +8,8 @@ use std::os::unix::fs::MetadataExt;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
+use wolfpack_host::{boottime, mountinfo};
 use wolfpack_ipowner::{IpError, Undelivered};
-use wolfpack_os::{boottime, mountinfo};
 
 use crate::cgroup::Cgroup;
 use crate::netns::{self, Netns};

@@ -17,7 +17,7 @@ use std::sync::OnceLock;
 use std::time::{Duration, SystemTime};
 
 use serde::{Deserialize, Serialize};
-use wolfpack_os::replace_file;
+use wolfpack_host::replace_file;
 use wolfpack_types::{Guid, NodeInc, ResourceId};
 
 use crate::action::Action;

@@ -21,7 +21,7 @@ use tracing_subscriber::fmt::format::Writer;
 use tracing_subscriber::fmt::{FmtContext, FormatEvent, FormatFields, MakeWriter, format};
 use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::registry::LookupSpan;
-use wolfpack_os::lock;
+use wolfpack_host::lock;
 use wolfpack_types::config::Config;
 use wolfpack_types::log::{LEVEL_FILE, LogLevel};
 

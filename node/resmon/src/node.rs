@@ -8,8 +8,8 @@ use std::path::{Path, PathBuf};
 
 use nix::sys::memfd::{MFdFlags, memfd_create};
 use serde::{Deserialize, Serialize};
+use wolfpack_host::{CONFIG_BYTES_MAX, read_config};
 use wolfpack_netdrv::{ClusterKey, KeyError};
-use wolfpack_os::{CONFIG_BYTES_MAX, read_config};
 use wolfpack_types::codec::{self, DecodeError};
 use wolfpack_types::config::{Config, ConfigError, joined_path};
 use wolfpack_types::{ClusterId, NodeInc};

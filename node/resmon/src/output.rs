@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::stat::Mode;
-use wolfpack_os::{boottime, lock};
+use wolfpack_host::{boottime, lock};
 
 use crate::action::WORDS_MAX;
 

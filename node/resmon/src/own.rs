@@ -5,7 +5,7 @@ use std::path::Path;
 use std::sync::Mutex;
 
 use wolfpack_client::{ClientError, Service};
-use wolfpack_os::lock;
+use wolfpack_host::lock;
 use wolfpack_types::api::{ErrorKind, ErrorReply, Reply, Request, ResourceStatus};
 use wolfpack_types::monitor::ResourceSpec;
 use wolfpack_types::scope::{OWN_BYTES_MAX, Scope, growth};

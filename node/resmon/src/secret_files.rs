@@ -8,7 +8,7 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::sync::Mutex;
 
 use nix::fcntl::OFlag;
-use wolfpack_os::lock;
+use wolfpack_host::lock;
 use wolfpack_resource::kind::Fault;
 use wolfpack_types::redaction::Secrets;
 use wolfpack_types::secrets::{FILE_PREFIX, Secret};

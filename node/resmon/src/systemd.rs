@@ -15,7 +15,7 @@ use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 use std::time::Duration;
 
-use wolfpack_os::boottime;
+use wolfpack_host::boottime;
 use wolfpack_resource::kind::Fault;
 use zbus::fdo;
 use zbus::wire::{OwnedObjectPath, OwnedVariant};

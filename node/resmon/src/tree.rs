@@ -167,7 +167,7 @@ const HASTE: i32 = 1;
 
 /// The warning about a resource whose main process runs a deleted program.
 pub(crate) fn outdated(pid: i32) -> Option<String> {
-    let path = wolfpack_os::deleted_program(pid.try_into().ok()?)?;
+    let path = wolfpack_host::deleted_program(pid.try_into().ok()?)?;
     Some(format!(
         "it still runs the former {path}, which was replaced or deleted; a restart ends that"
     ))

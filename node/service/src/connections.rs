@@ -22,8 +22,8 @@ use std::time::Duration;
 
 use crossbeam_channel::{Receiver, Sender, bounded};
 use wolfpack_core::Core;
+use wolfpack_host::boottime;
 use wolfpack_ipowner::drain::stop_passing_back;
-use wolfpack_os::boottime;
 use wolfpack_types::connections::{Connection, DRAINS_VALUE};
 use wolfpack_types::disks::readiness_key;
 use wolfpack_types::monitor::MonitorEvent;

@@ -8,8 +8,8 @@ use std::path::Path;
 use std::thread;
 
 use crossbeam_channel::{Sender, unbounded};
+use wolfpack_host::update_file;
 use wolfpack_netdrv::NewPeer;
-use wolfpack_os::update_file;
 use wolfpack_types::NodeId;
 use wolfpack_types::config::{NodeConfig, joined_path};
 use wolfpack_types::objects::Node;

@@ -10,8 +10,8 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use crossbeam_channel::{RecvTimeoutError, bounded};
 use wolfpack_core::{Core, CoreConfig, EventStart, Input};
+use wolfpack_host::boottime;
 use wolfpack_netdrv::ClusterKey;
-use wolfpack_os::boottime;
 use wolfpack_resource::section::LeaseWriter;
 use wolfpack_store::{Store, StoreThread};
 use wolfpack_types::config::{Config, Role};

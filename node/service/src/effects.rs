@@ -333,7 +333,7 @@ impl Effects {
                 None
             }
             Ok(PeerMessage::Connections(list)) => {
-                self.connections.lists.heard(wolfpack_os::boottime(), from.node, *list);
+                self.connections.lists.heard(wolfpack_host::boottime(), from.node, *list);
                 None
             }
             Ok(PeerMessage::Clients(news)) => {

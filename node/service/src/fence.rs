@@ -14,7 +14,7 @@ use std::time::{Duration, Instant as StdInstant};
 
 use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, bounded};
 use wolfpack_core::Input;
-use wolfpack_os::{boottime, lock};
+use wolfpack_host::{boottime, lock};
 use wolfpack_types::config::Config;
 use wolfpack_types::event::{Event, EventKind, Severity};
 use wolfpack_types::fence::{FenceAgent, FenceReport, FenceTry};

@@ -10,8 +10,8 @@ use std::net::IpAddr;
 use std::time::Duration;
 use std::{io, thread};
 
+use wolfpack_host::boottime;
 use wolfpack_ipowner::{IpError, Links};
-use wolfpack_os::boottime;
 use wolfpack_types::Instant;
 use wolfpack_types::api::ClusterStatus;
 use wolfpack_types::config::{Config, Network, Role};

@@ -14,7 +14,7 @@ use std::sync::{Arc, Condvar, Mutex};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use wolfpack_core::EventStart;
-use wolfpack_os::{boottime, json_line, lock};
+use wolfpack_host::{boottime, json_line, lock};
 use wolfpack_types::event::{EventId, Severity, StampedEvent};
 use wolfpack_types::log::ObjectChange;
 use wolfpack_types::{NodeId, micros};

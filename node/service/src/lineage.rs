@@ -4,7 +4,7 @@
 use std::path::Path;
 
 use wolfpack_core::Input;
-use wolfpack_os::update_file;
+use wolfpack_host::update_file;
 use wolfpack_types::Force;
 
 const FILE: &str = "lineage.json";

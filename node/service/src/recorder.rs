@@ -26,7 +26,7 @@ use std::time::Duration;
 use crossbeam_channel::{Receiver, Sender, TrySendError, bounded};
 use wolfpack_core::flight::{self, Draft, Header};
 use wolfpack_core::{CoreConfig, Input, Output};
-use wolfpack_os::lock;
+use wolfpack_host::lock;
 use wolfpack_types::Instant;
 use wolfpack_types::store::Loaded;
 

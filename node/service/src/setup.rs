@@ -15,7 +15,7 @@ use crate::error::StartError;
 
 /// Reads and checks the configuration.
 pub(crate) fn config(path: &Path) -> Result<Config, StartError> {
-    let text = wolfpack_os::read_config(path).map_err(|source| match source.kind() {
+    let text = wolfpack_host::read_config(path).map_err(|source| match source.kind() {
         ErrorKind::NotFound => StartError::NoConfig { path: path.to_owned() },
         _ => StartError::Read { path: path.to_owned(), source },
     })?;

@@ -10,7 +10,7 @@ use std::thread;
 use std::time::Duration;
 
 use wolfpack_core::Core;
-use wolfpack_os::{boottime, lock};
+use wolfpack_host::{boottime, lock};
 use wolfpack_types::peer::{Class, PeerMessage};
 use wolfpack_types::{Instant, NodeId, VersionRange};
 

@@ -7,7 +7,7 @@ use std::os::fd::OwnedFd;
 use std::time::Duration;
 
 use wolfpack_core::{ExitReason, Input};
-use wolfpack_os::boottime;
+use wolfpack_host::boottime;
 use wolfpack_resource::rpc::RpcError;
 use wolfpack_types::hold::HoldEvent;
 use wolfpack_types::monitor::{

@@ -8,8 +8,8 @@ use std::time::Duration;
 use std::{fs, io, thread};
 
 use crossbeam_channel::{Receiver, bounded};
+use wolfpack_host::boottime;
 use wolfpack_netdrv::roll_call::{Heard, RollCall, Word};
-use wolfpack_os::boottime;
 use wolfpack_types::config::Config;
 use wolfpack_types::equipment::TWIN_VALUE;
 use wolfpack_types::{Incarnation, NodeId};

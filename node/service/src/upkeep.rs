@@ -7,7 +7,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use nix::sys::statvfs::statvfs;
-use wolfpack_os::{beat, boottime};
+use wolfpack_host::{beat, boottime};
 use wolfpack_types::api::{Reply, Request};
 use wolfpack_types::config::Config;
 use wolfpack_types::equipment::FULL_VALUE;

@@ -11,7 +11,7 @@ use std::time::Duration;
 use wolfpack_core::Core;
 use wolfpack_diskarb::proof::{Side, take_witness};
 use wolfpack_diskarb::thread::Defence;
-use wolfpack_os::boottime;
+use wolfpack_host::boottime;
 use wolfpack_types::disks::{DiskSpec, WITNESS_TRIAL_VALUE};
 use wolfpack_types::membership::WitnessSpec;
 use wolfpack_types::proof::{ProofAnswer, ProofStep};

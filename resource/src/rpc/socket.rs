@@ -15,7 +15,7 @@ use nix::sys::socket::{
     SockType, UnixAddr, bind, connect as nix_connect, getsockopt, listen, recvmsg, sendmsg, socket,
     socketpair,
 };
-use wolfpack_os::boottime;
+use wolfpack_host::boottime;
 use wolfpack_types::Instant;
 
 use super::{PACKET_BYTES_MAX, RpcError};

@@ -25,7 +25,7 @@ pub(super) fn passwords(lab: &Lab) {
             let session = sessions::token(&login.user, Right::Operator, true);
             let session = (login.password.expose() == "secret").then_some(session);
             let right = session.as_ref().map(|_| Right::Operator);
-            wolfpack_os::write_json_line(&stream, &LoginReply { right, session, why: None })
+            wolfpack_host::write_json_line(&stream, &LoginReply { right, session, why: None })
                 .unwrap();
         }
     });

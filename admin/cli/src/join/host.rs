@@ -52,7 +52,7 @@ impl Own {
     fn read(places: &Places) -> Result<Self, Failure> {
         let path = &places.config;
         let failed = |e: io::Error| refuse(format!("cannot read {}: {e}", path.display()), "");
-        let text = wolfpack_os::read_config(path).map_err(failed)?;
+        let text = wolfpack_host::read_config(path).map_err(failed)?;
         // None joined yet.
         let joined = fs::read_to_string(joined_path(path)).unwrap_or_default();
         let config = Config::parse_with(&text, &joined);

@@ -8,8 +8,8 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
+use wolfpack_host::boottime;
 use wolfpack_netdrv::join::{TokenName, TokenSecret, token_name};
-use wolfpack_os::boottime;
 use wolfpack_types::Instant;
 use wolfpack_types::security::PublicKey;
 use zeroize::Zeroizing;

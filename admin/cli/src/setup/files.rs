@@ -5,8 +5,8 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
+use wolfpack_host::replace_file;
 use wolfpack_netdrv::{KeyError, NodeKey};
-use wolfpack_os::replace_file;
 
 use crate::exit::{Exit, Failure};
 

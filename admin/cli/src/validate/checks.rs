@@ -177,7 +177,7 @@ fn clock(now: u64, synced: Option<&str>) -> Finding {
 
 fn config(places: &Places, found: &mut Vec<Finding>) -> Option<Config> {
     let path = places.config.display();
-    let text = match wolfpack_os::read_config(&places.config) {
+    let text = match wolfpack_host::read_config(&places.config) {
         Ok(text) => text,
         Err(e) if e.kind() == std::io::ErrorKind::NotFound => return None,
         Err(e) => {

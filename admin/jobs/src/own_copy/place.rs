@@ -7,8 +7,8 @@ use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use wolfpack_host::mountinfo;
 use wolfpack_insight::clock;
-use wolfpack_os::mountinfo;
 
 /// Has what is set aside. Patterns such as `sites/*` do not match it, and only root can enter it.
 pub const HOLDER: &str = ".before-wolfpack";

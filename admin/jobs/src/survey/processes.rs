@@ -5,7 +5,7 @@ use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use wolfpack_os::mountinfo::{self, Mount};
+use wolfpack_host::mountinfo::{self, Mount};
 
 use super::Findings;
 

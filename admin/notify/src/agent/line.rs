@@ -4,8 +4,8 @@
 //! repeated only if its sender is lost in between.
 
 use wolfpack_client::ClientError;
+use wolfpack_host::boottime;
 use wolfpack_insight::{Service, clock};
-use wolfpack_os::boottime;
 use wolfpack_types::event::Severity;
 use wolfpack_types::notify::{self, DELIVERY_VALUE, Delivery, Format, Tested};
 

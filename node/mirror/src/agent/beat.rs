@@ -5,7 +5,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use wolfpack_os::{beat, boottime};
+use wolfpack_host::{beat, boottime};
 use wolfpack_types::Instant;
 use wolfpack_types::mirror::BEATS_DIRECTORY;
 

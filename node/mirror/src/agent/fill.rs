@@ -1,7 +1,7 @@
 //! Lets the gate on a mirror, and a file system directly on it, take the room that the mirror has gained.
 
 use wolfpack_diskarb::gate;
-use wolfpack_os::mountinfo;
+use wolfpack_host::mountinfo;
 
 use super::tool::run;
 use crate::closing;

@@ -28,7 +28,7 @@ use std::time::Duration;
 
 use nix::fcntl::{Flock, FlockArg};
 use nix::sys::signal::{SigSet, Signal};
-use wolfpack_os::{lock, write_json_line};
+use wolfpack_host::{lock, write_json_line};
 use wolfpack_types::api::Reply;
 use wolfpack_types::config::Config;
 use wolfpack_types::mirror::{MIRRORS_KEY, Mirror, PLAN_VALUE};

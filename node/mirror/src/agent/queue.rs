@@ -4,7 +4,7 @@ use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
 
-use wolfpack_os::DeviceNumber;
+use wolfpack_host::DeviceNumber;
 
 /// The `queue` directory of a device in sysfs.
 pub(super) struct Queue(PathBuf);

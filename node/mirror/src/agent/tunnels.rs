@@ -8,7 +8,7 @@ use std::fs;
 use std::path::Path;
 use std::sync::Mutex;
 
-use wolfpack_os::lock;
+use wolfpack_host::lock;
 
 use super::tool::run;
 

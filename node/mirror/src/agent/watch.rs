@@ -9,7 +9,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use nix::fcntl::OFlag;
-use wolfpack_os::lock;
+use wolfpack_host::lock;
 
 use super::volume::Place;
 use super::{spawn, tunnels};

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender};
 use std::time::{Duration, SystemTime};
 
-use wolfpack_os::boottime;
+use wolfpack_host::boottime;
 use wolfpack_types::config::Config;
 use wolfpack_types::mirror::{Mirror, Replica, Report};
 use wolfpack_types::{Instant, Rules};

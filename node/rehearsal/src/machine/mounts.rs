@@ -7,7 +7,7 @@ use std::time::Duration;
 use std::{fs, io, thread};
 
 use nix::sys::statvfs::statvfs;
-use wolfpack_os::mountinfo::{self, Mount};
+use wolfpack_host::mountinfo::{self, Mount};
 
 use super::state;
 use crate::needs::{State, aspect};

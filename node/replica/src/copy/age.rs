@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use nix::fcntl::OFlag;
-use wolfpack_os::lock;
+use wolfpack_host::lock;
 
 use crate::engine::Site;
 

@@ -6,7 +6,7 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
-use wolfpack_os::{mountinfo, replace_file};
+use wolfpack_host::{mountinfo, replace_file};
 
 use super::{has_files, wall_s};
 use crate::engine::Site;

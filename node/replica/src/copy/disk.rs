@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant, SystemTime};
 
-use wolfpack_os::lock;
+use wolfpack_host::lock;
 
 use super::annex;
 

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use serde::{Deserialize, Serialize};
-use wolfpack_os::{lock, update_file};
+use wolfpack_host::{lock, update_file};
 use wolfpack_replica::comparison::Note;
 use wolfpack_replica::control::Setup;
 

@@ -76,7 +76,7 @@ impl Driver<'_> {
         let Run { look, silence, .. } = &self.run;
         let silence = silence.as_ref().filter(|(_, lasted)| *lasted >= LOOK);
         let deleted =
-            self.process.as_ref().and_then(|process| wolfpack_os::deleted_program(process.id()));
+            self.process.as_ref().and_then(|process| wolfpack_host::deleted_program(process.id()));
         // The status shows the warning of one instance, and a mistake on the primary matters more.
         let differs = source
             .filter(|peer| !peer.report.has_finding)

@@ -16,7 +16,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, SystemTime};
 
-use wolfpack_os::lock;
+use wolfpack_host::lock;
 use wolfpack_resource::equipment::OCF_ROOT;
 use wolfpack_resource::kind::Fault;
 use wolfpack_types::config::valid_name;

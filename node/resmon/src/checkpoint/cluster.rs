@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use wolfpack_client::{Client, ClientError};
 use wolfpack_core::checkpoint::{self, CheckpointError, CheckpointId, Saved};
-use wolfpack_os::lock;
+use wolfpack_host::lock;
 use wolfpack_types::ResourceId;
 use wolfpack_types::api::{ErrorKind, Reply, Request};
 use wolfpack_types::properties::checkpoints;

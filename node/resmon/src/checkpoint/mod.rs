@@ -23,7 +23,7 @@ use std::time::Duration;
 
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use wolfpack_core::checkpoint::{CheckpointInput, CheckpointManager, CheckpointOutput, hold, run};
-use wolfpack_os::boottime;
+use wolfpack_host::boottime;
 use wolfpack_resource::kind::{Authority, Fault};
 use wolfpack_types::monitor::{OnlineMode, ResourceSpec};
 use wolfpack_types::properties::checkpoints;

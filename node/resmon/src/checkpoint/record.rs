@@ -7,7 +7,7 @@ use std::io::{self, ErrorKind, Read};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
-use wolfpack_os::replace_file;
+use wolfpack_host::replace_file;
 use wolfpack_types::ResourceId;
 
 /// A record is two short lines.

@@ -18,7 +18,7 @@ use std::thread;
 use std::time::Duration;
 
 use nix::sys::signal::Signal;
-use wolfpack_os::boottime;
+use wolfpack_host::boottime;
 use wolfpack_resource::kind::Fault;
 use wolfpack_types::{Instant, ResourceId};
 

@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use nix::sys::inotify::{AddWatchFlags, InitFlags, Inotify};
 use nix::sys::signal::Signal;
-use wolfpack_os::boottime;
+use wolfpack_host::boottime;
 use wolfpack_types::{Instant, ResourceId};
 
 use crate::cgroup::Cgroup;

@@ -22,7 +22,7 @@ use std::os::fd::BorrowedFd;
 use std::time::Duration;
 
 use nix::sys::signal::Signal;
-use wolfpack_os::boottime;
+use wolfpack_host::boottime;
 use wolfpack_resource::section::Section;
 use wolfpack_types::{Instant, NodeInc};
 

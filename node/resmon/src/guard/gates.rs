@@ -15,7 +15,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use wolfpack_diskarb::gate::{self, Gate, State};
-use wolfpack_os::lock;
+use wolfpack_host::lock;
 
 use super::priority;
 use crate::log::error_once;

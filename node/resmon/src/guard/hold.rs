@@ -22,8 +22,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use nix::sys::signal::Signal;
+use wolfpack_host::boottime;
 use wolfpack_ipowner::Address;
-use wolfpack_os::boottime;
 use wolfpack_resource::section::LeaseReader;
 use wolfpack_types::hold::{HeldResource, INHERITED_MAX};
 use wolfpack_types::{Instant, ResourceId};

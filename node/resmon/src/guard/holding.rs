@@ -1,7 +1,7 @@
 //! When the guard begins a hold, thaws it, ends it or leaves it to an heir (P13), and what it says
 //! to the service. `hold` does the work.
 
-use wolfpack_os::boottime;
+use wolfpack_host::boottime;
 use wolfpack_types::Instant;
 use wolfpack_types::hold::{HoldCommand, HoldEvent, INHERITED_MAX};
 use wolfpack_types::monitor::GuardEvent;

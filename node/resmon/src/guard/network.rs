@@ -21,8 +21,8 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use std::{io, thread};
 
+use wolfpack_host::{boottime, lock};
 use wolfpack_ipowner::{Address, Claim, IpError};
-use wolfpack_os::{boottime, lock};
 use wolfpack_resource::kind::Fault;
 use wolfpack_resource::section::LeaseReader;
 use wolfpack_types::ResourceId;

@@ -5,7 +5,7 @@ use std::os::fd::AsFd;
 use std::sync::Arc;
 use std::time::Duration;
 
-use wolfpack_os::boottime;
+use wolfpack_host::boottime;
 use wolfpack_resource::rpc::{Channel, Peer, RpcError};
 use wolfpack_resource::section::{LeaseReader, MONITORS_MAX, Section};
 use wolfpack_types::monitor::{GuardCommand, GuardEvent, MONITOR_PROTOCOL};

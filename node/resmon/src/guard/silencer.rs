@@ -10,8 +10,8 @@ use std::sync::{Arc, Condvar, Mutex, PoisonError};
 use std::thread;
 use std::time::Duration;
 
+use wolfpack_host::{boottime, lock};
 use wolfpack_ipowner::{Address, CgroupId, IpError, Silence};
-use wolfpack_os::{boottime, lock};
 use wolfpack_resource::section::LeaseReader;
 
 use super::priority;

@@ -12,8 +12,8 @@ use std::sync::{Arc, Mutex, Weak};
 use std::thread::{self, JoinHandle};
 
 use wolfpack_diskarb::gate::{self, Gate, State};
+use wolfpack_host::lock;
 use wolfpack_mirror::closing;
-use wolfpack_os::lock;
 use wolfpack_resource::kind::Fault;
 use wolfpack_types::ResourceId;
 

@@ -15,11 +15,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use wolfpack_host::boottime;
 use wolfpack_ipowner::announce::{Input, Output, Schedule};
 use wolfpack_ipowner::balance::spare_connections;
 use wolfpack_ipowner::drain::{keep_all, pass_back};
 use wolfpack_ipowner::{Address, IpError, Links, Mac, ProbeOutcome, WatchEvent};
-use wolfpack_os::boottime;
 use wolfpack_resource::kind::{Authority, Fault, ResourceType, Terminator};
 use wolfpack_types::Instant;
 use wolfpack_types::access::CLUSTER_ADDRESS;

@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::signal::Signal;
-use wolfpack_os::boottime;
+use wolfpack_host::boottime;
 use wolfpack_resource::kind::{Authority, Fault, ResourceType, Terminator};
 use wolfpack_types::ResourceId;
 use wolfpack_types::condition::{Concern, ConcernKind};

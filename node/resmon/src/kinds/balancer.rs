@@ -8,9 +8,9 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use crossbeam_channel::{RecvTimeoutError, Sender, bounded};
+use wolfpack_host::{boottime, lock};
 use wolfpack_ipowner::balance::Servers;
 use wolfpack_ipowner::{Table, reset_clients_of};
-use wolfpack_os::{boottime, lock};
 use wolfpack_resource::equipment::lack;
 use wolfpack_resource::kind::{Authority, Fault, ResourceType, Terminator};
 use wolfpack_types::api::{ErrorKind, Reply, Request};

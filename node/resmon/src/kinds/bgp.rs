@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use wolfpack_os::{boottime, update_file};
+use wolfpack_host::{boottime, update_file};
 use wolfpack_resource::kind::{Authority, Fault, ResourceType, Terminator};
 use wolfpack_types::Instant;
 use wolfpack_types::condition::{Concern, ConcernKind};

@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
-use wolfpack_os::{boottime, lock};
+use wolfpack_host::{boottime, lock};
 use wolfpack_resource::kind::{Authority, Fault, Progress, ResourceType, Terminator};
 use wolfpack_types::condition::{Concern, ConcernKind};
 use wolfpack_types::health::{Check, Probe};

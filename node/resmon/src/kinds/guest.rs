@@ -14,7 +14,7 @@ use wolfpack_guests::files::{
 use wolfpack_guests::handover::{self, Step};
 use wolfpack_guests::stored::{Stored, ask, new_record};
 use wolfpack_guests::{UNFIT, VIRSH_OPTIONS, power, socket, storage};
-use wolfpack_os::boottime;
+use wolfpack_host::boottime;
 use wolfpack_resource::kind::{Authority, Fault, Progress, ResourceType, Terminator};
 use wolfpack_types::api::{NodeState, Reply, Request};
 use wolfpack_types::condition::{Concern, ConcernKind};

@@ -29,7 +29,7 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use wolfpack_os::{boottime, lock};
+use wolfpack_host::{boottime, lock};
 use wolfpack_resource::kind::{Fault, ResourceType, Terminator};
 use wolfpack_resource::section::LeaseReader;
 use wolfpack_types::kinds::{

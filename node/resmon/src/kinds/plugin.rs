@@ -5,7 +5,7 @@ use std::os::fd::BorrowedFd;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use wolfpack_os::boottime;
+use wolfpack_host::boottime;
 use wolfpack_plugin::abi;
 use wolfpack_resource::kind::{Authority, Fault, Progress, ResourceType, Terminator};
 use wolfpack_types::condition::Concern;

@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::socket;
+use wolfpack_host::{boottime, lock};
 use wolfpack_ipowner::{IpError, Table};
-use wolfpack_os::{boottime, lock};
 use wolfpack_resource::kind::{Authority, Fault, ResourceType, Terminator};
 use wolfpack_types::condition::{Concern, ConcernKind};
 use wolfpack_types::kinds::probe_port::{self, ProbeProperties};

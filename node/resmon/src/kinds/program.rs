@@ -10,7 +10,7 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use wolfpack_os::boottime;
+use wolfpack_host::boottime;
 use wolfpack_resource::kind::{Fault, Terminator};
 use wolfpack_types::monitor::ResourceSpec;
 use wolfpack_types::{Instant, ResourceId};

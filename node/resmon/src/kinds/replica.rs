@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use wolfpack_os::boottime;
+use wolfpack_host::boottime;
 use wolfpack_replica::control::{self, Ask, Health, Kept, SETUP_VARIABLE, Setup};
 use wolfpack_resource::kind::{Authority, Fault, Progress, ResourceType, Terminator};
 use wolfpack_types::Instant;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use wolfpack_os::boottime;
+use wolfpack_host::boottime;
 use wolfpack_resource::kind::Fault;
 use wolfpack_types::api::ResourceStatus;
 use wolfpack_types::kinds::{bgp_route, load_balancer, probe_port, provider_address};

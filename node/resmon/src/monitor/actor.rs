@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use std::fmt;
 use std::sync::{Arc, Mutex};
 
-use wolfpack_os::lock;
+use wolfpack_host::lock;
 use wolfpack_resource::kind::Terminator;
 use wolfpack_types::{Instant, ResourceId};
 

@@ -32,7 +32,7 @@ use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
 use std::thread;
 use std::time::Duration;
 
-use wolfpack_os::{boottime, lock};
+use wolfpack_host::{boottime, lock};
 use wolfpack_resource::kind::Fault;
 use wolfpack_resource::rpc::{Channel, RpcError};
 use wolfpack_resource::section::{CallReader, CallRecorder, InProgress, LeaseReader, SectionError};

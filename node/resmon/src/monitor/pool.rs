@@ -19,7 +19,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::thread::{self, Thread};
 use std::time::Duration;
 
-use wolfpack_os::{boottime, lock};
+use wolfpack_host::{boottime, lock};
 use wolfpack_resource::section::{CallRecorder, Lane};
 use wolfpack_types::monitor::EntryPoint;
 use wolfpack_types::{Instant, ResourceId};

@@ -20,7 +20,7 @@ use std::time::Duration;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::socket::{Shutdown, getsockopt, shutdown, sockopt};
 use serde::Deserialize;
-use wolfpack_os::{boottime, lock, write_json_line};
+use wolfpack_host::{boottime, lock, write_json_line};
 use wolfpack_resource::kind::Fault;
 use wolfpack_types::api::{ErrorKind, ErrorReply, LINE_BYTES_MAX, Reply, Request};
 use wolfpack_types::monitor::ResourceSpec;

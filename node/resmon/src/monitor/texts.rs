@@ -21,7 +21,8 @@ fn file(run_dir: &Path, resource: ResourceId) -> PathBuf {
 }
 
 pub(super) fn keep(run_dir: &Path, resource: ResourceId, output: &str) {
-    if let Err(e) = wolfpack_os::replace_file(&file(run_dir, resource), output.as_bytes(), 0o600) {
+    if let Err(e) = wolfpack_host::replace_file(&file(run_dir, resource), output.as_bytes(), 0o600)
+    {
         tracing::info!("the output of a failed resource is not kept: {e}");
     }
 }

@@ -19,7 +19,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::time::Duration;
 
-use wolfpack_os::{boottime, lock};
+use wolfpack_host::{boottime, lock};
 use wolfpack_resource::kind::{Authority, Fault, Progress, ResourceType};
 use wolfpack_types::Instant;
 use wolfpack_types::condition::Concern;

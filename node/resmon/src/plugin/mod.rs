@@ -16,7 +16,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 
-use wolfpack_os::lock;
+use wolfpack_host::lock;
 use wolfpack_plugin::abi;
 use wolfpack_resource::trust;
 use wolfpack_types::schema::TypeSchema;

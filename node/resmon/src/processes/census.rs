@@ -9,7 +9,7 @@ use std::os::unix::fs::DirEntryExt;
 use std::sync::Mutex;
 use std::time::Duration;
 
-use wolfpack_os::{boottime, lock};
+use wolfpack_host::{boottime, lock};
 use wolfpack_types::Instant;
 
 use crate::ledger::MARK_NAME;

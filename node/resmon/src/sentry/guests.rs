@@ -49,7 +49,7 @@ exit 1
 fn install(text: &str) -> io::Result<()> {
     let is_new = !Path::new(HOOK).exists();
     fs::create_dir_all(Path::new(HOOK).with_file_name(""))?;
-    wolfpack_os::update_file(Path::new(HOOK), text.as_bytes(), 0o755)?;
+    wolfpack_host::update_file(Path::new(HOOK), text.as_bytes(), 0o755)?;
     // libvirt looks only at its start and at a reload for whether there are hooks.
     let reload =
         || systemd::active(&DAEMONS)?.iter().try_for_each(|name| Unit::load(name)?.reload());

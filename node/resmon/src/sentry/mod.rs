@@ -17,8 +17,8 @@ use std::path::Path;
 use std::time::Duration;
 
 use wolfpack_client::{ClientError, Service};
+use wolfpack_host::beat;
 use wolfpack_ipowner::Undelivered;
-use wolfpack_os::beat;
 use wolfpack_resource::kind::Fault;
 use wolfpack_types::api::{Reply, Request, ResourceStatus};
 use wolfpack_types::config::Config;

@@ -9,7 +9,7 @@ pub(crate) mod smb;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use wolfpack_os::boottime;
+use wolfpack_host::boottime;
 use wolfpack_resource::kind::Fault;
 use wolfpack_types::{Guid, ResourceId};
 

@@ -7,7 +7,7 @@ use std::fs;
 use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
-use wolfpack_os::{DeviceNumber, mountinfo};
+use wolfpack_host::{DeviceNumber, mountinfo};
 
 use crate::tree::{self, Process};
 

@@ -10,7 +10,7 @@
 use std::time::{Duration, Instant};
 
 use wolfpack_diskarb::gate::{self, Gate};
-use wolfpack_os::DeviceNumber;
+use wolfpack_host::DeviceNumber;
 use wolfpack_resource::kind::Fault;
 use wolfpack_types::ClusterId;
 

@@ -19,8 +19,8 @@ use std::time::{Duration, Instant};
 
 use nix::sys::signal::Signal;
 use wolfpack_diskarb::gate::{self, Gate};
+use wolfpack_host::{DeviceNumber, mountinfo};
 use wolfpack_mirror::closing;
-use wolfpack_os::{DeviceNumber, mountinfo};
 use wolfpack_resource::kind::Fault;
 use wolfpack_types::ResourceId;
 use wolfpack_types::kinds::physical_disk::Holders;

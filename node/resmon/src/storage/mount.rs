@@ -8,8 +8,8 @@ use std::{fs, io};
 use nix::errno::Errno;
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
 use wolfpack_diskarb::gate;
-use wolfpack_os::DeviceNumber;
-use wolfpack_os::mountinfo::{self, Mount};
+use wolfpack_host::DeviceNumber;
+use wolfpack_host::mountinfo::{self, Mount};
 use wolfpack_resource::kind::Fault;
 use wolfpack_types::kinds::physical_disk::Filesystem;
 

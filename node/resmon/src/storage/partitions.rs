@@ -2,7 +2,7 @@
 //! would bypass the gate.
 
 use wolfpack_diskarb::gate::{self, Gate};
-use wolfpack_os::DeviceNumber;
+use wolfpack_host::DeviceNumber;
 use wolfpack_resource::kind::Fault;
 
 use super::tool;

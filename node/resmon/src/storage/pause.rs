@@ -8,7 +8,7 @@ use std::thread;
 use std::time::Duration;
 
 use wolfpack_diskarb::gate::State;
-use wolfpack_os::lock;
+use wolfpack_host::lock;
 use wolfpack_resource::kind::Fault;
 use wolfpack_types::ResourceId;
 

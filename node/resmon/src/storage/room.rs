@@ -5,7 +5,7 @@ use std::path::Path;
 
 use nix::sys::statvfs::statvfs;
 
-use wolfpack_os::mountinfo;
+use wolfpack_host::mountinfo;
 
 /// What the file system that is mounted at exactly this place lacks; none if it has room, if nothing is
 /// mounted there, or if it does not say. Nothing is read from the disk for it.

@@ -4,7 +4,7 @@
 
 use std::sync::Mutex;
 
-use wolfpack_os::{boottime, lock};
+use wolfpack_host::{boottime, lock};
 use zbus::connection::{Builder, Connection};
 
 use super::ANSWER;

@@ -13,7 +13,7 @@ use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
 
-use wolfpack_os::{replace_file, update_file};
+use wolfpack_host::{replace_file, update_file};
 
 use super::permits::Permits;
 use super::{BUS, CLUSTER, State, is_trigger};

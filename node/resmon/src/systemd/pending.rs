@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::sync::Mutex;
 use std::time::Duration;
 
-use wolfpack_os::{boottime, lock};
+use wolfpack_host::{boottime, lock};
 use wolfpack_resource::kind::Fault;
 use wolfpack_types::Instant;
 

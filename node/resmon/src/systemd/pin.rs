@@ -4,7 +4,7 @@
 use std::io::ErrorKind;
 use std::sync::Mutex;
 
-use wolfpack_os::lock;
+use wolfpack_host::lock;
 use zbus::connection::Connection;
 
 use super::bus::connect;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use wolfpack_os::boottime;
+use wolfpack_host::boottime;
 use wolfpack_types::Times;
 use wolfpack_types::monitor::{
     GuardEvent, MonitorCommand, MonitorEvent, Obstacle, OnlineMode, ResourceSpec,

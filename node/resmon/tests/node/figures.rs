@@ -8,7 +8,7 @@ use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use wolfpack_os::boottime;
+use wolfpack_host::boottime;
 use wolfpack_resource::section::{CallRecorder, Section};
 use wolfpack_types::monitor::{EntryPoint, MonitorEvent, OnlineMode, ResourceSpec};
 use wolfpack_types::objects::Policy;

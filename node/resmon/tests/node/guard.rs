@@ -5,8 +5,8 @@ use std::process::Command;
 use std::time::Duration;
 
 use nix::sys::signal::Signal;
+use wolfpack_host::boottime;
 use wolfpack_netdrv::all_terminated;
-use wolfpack_os::boottime;
 use wolfpack_resource::rpc::{Channel, RpcError};
 use wolfpack_types::NodeId;
 use wolfpack_types::monitor::{GuardCommand, GuardEvent};

@@ -337,7 +337,7 @@ fn nothing_is_started_when_everything_was_ended() {
     let Some((lab, mut service, monitor)) = setup() else { return };
     // Without a lease and held by nothing, the monitor lives on and refuses.
     service.stop_lease();
-    service.writer.publish(wolfpack_os::boottime());
+    service.writer.publish(wolfpack_host::boottime());
     let err = monitor.online(&lab.application(1, SLEEPER)).unwrap_err();
     assert!(err.contains("lease"), "{err}");
     std::thread::sleep(Duration::from_millis(50));

@@ -3,7 +3,7 @@
 
 use std::time::{Instant, UNIX_EPOCH};
 
-use wolfpack_os::lock;
+use wolfpack_host::lock;
 use wolfpack_types::access::{
     AUTHORITY_KEY, Access, Authority, CERTIFICATE_KEY, SESSIONS_KEY, Session, TlsKeys, Token,
     USERS_KEY,

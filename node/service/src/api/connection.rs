@@ -11,7 +11,7 @@ use std::time::Duration;
 use crossbeam_channel::{RecvTimeoutError, SendTimeoutError};
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::socket::{MsgFlags, recv};
-use wolfpack_os::json_line;
+use wolfpack_host::json_line;
 use wolfpack_types::api::{ErrorKind, ErrorReply, REPLY_BYTES_MAX, Reply, Request};
 use wolfpack_types::call::Call;
 use wolfpack_types::caller::Right;

@@ -23,7 +23,7 @@ use std::thread;
 use std::time::Duration;
 
 use crossbeam_channel::Sender;
-use wolfpack_os::Ration;
+use wolfpack_host::Ration;
 use wolfpack_types::api::Reply;
 use wolfpack_types::call::Call;
 

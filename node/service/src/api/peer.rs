@@ -11,7 +11,7 @@ use std::path::PathBuf;
 
 use nix::sys::socket::getsockopt;
 use nix::sys::socket::sockopt::PeerCredentials;
-use wolfpack_os::{Share, Shares};
+use wolfpack_host::{Share, Shares};
 use wolfpack_types::access::ACCESS_KEY;
 use wolfpack_types::api::{
     ErrorKind, ErrorReply, REQUEST_BYTES_MAX, Reason, Request, SMALL_BYTES_MAX,

@@ -3,8 +3,8 @@
 use std::net::IpAddr;
 
 use wolfpack_core::Core;
+use wolfpack_host::boottime;
 use wolfpack_ipowner::{Mac, Syn};
-use wolfpack_os::boottime;
 use wolfpack_types::connections::{ClientNews, ConnectionList};
 use wolfpack_types::event::EventKind;
 use wolfpack_types::monitor::ResourceSpec;

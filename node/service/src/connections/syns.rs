@@ -7,8 +7,8 @@ use std::time::Duration;
 use std::{io, thread};
 
 use crossbeam_channel::{Receiver, Sender, bounded};
+use wolfpack_host::lock;
 use wolfpack_ipowner::{IpError, SynGate, SynListener};
-use wolfpack_os::lock;
 
 use super::moves::Step;
 use crate::jobs::Done;

@@ -4,7 +4,7 @@
 use std::fs;
 use std::path::Path;
 
-use wolfpack_os::beat::is_overdue;
+use wolfpack_host::beat::is_overdue;
 use wolfpack_types::NodeId;
 use wolfpack_types::api::Request;
 use wolfpack_types::mirror::{BEATS_DIRECTORY, Mirror, Report, report_value, set};

@@ -31,7 +31,7 @@ use anyhow::{Context, Result, anyhow, bail, ensure};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use wolfpack_diskarb::find::Sysfs;
-use wolfpack_os::boottime;
+use wolfpack_host::boottime;
 use wolfpack_resource::rpc::Channel;
 use wolfpack_resource::section::LeaseWriter;
 use wolfpack_types::monitor::{

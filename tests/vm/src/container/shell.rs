@@ -10,7 +10,7 @@ use std::sync::Mutex;
 
 use anyhow::{Context, Result};
 use tempfile::tempfile;
-use wolfpack_os::lock;
+use wolfpack_host::lock;
 
 use crate::Output;
 

@@ -1,6 +1,6 @@
 //! Executes the steps of a keeper, and words them for the journal.
 
-use wolfpack_os::boottime;
+use wolfpack_host::boottime;
 use wolfpack_types::NodeId;
 use wolfpack_types::mirror::{Good, Origin};
 

@@ -7,7 +7,7 @@ use std::io::ErrorKind;
 use std::path::PathBuf;
 
 use anyhow::{Context, Result, ensure};
-use wolfpack_os::replace_file;
+use wolfpack_host::replace_file;
 use wolfpack_types::replica::Answers;
 
 use super::{Postgresql, name_of};

@@ -6,9 +6,9 @@ use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::Duration;
 
+use wolfpack_host::{boottime, lock};
 use wolfpack_ipowner::drain::{Drain, keep_all};
 use wolfpack_ipowner::{IpError, connections};
-use wolfpack_os::{boottime, lock};
 use wolfpack_types::Instant;
 
 use crate::addresses::QUICK;

@@ -10,8 +10,8 @@ use std::time::Duration;
 
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::eventfd::{EfdFlags, EventFd};
+use wolfpack_host::lock;
 use wolfpack_ipowner::{Address, IpError, Watch, WatchEvent};
-use wolfpack_os::lock;
 use wolfpack_resource::kind::Fault;
 
 use crate::STACK;

@@ -4,7 +4,7 @@
 use std::path::{Path, PathBuf};
 
 use wolfpack_diskarb::gate::{self, Gate};
-use wolfpack_os::DeviceNumber;
+use wolfpack_host::DeviceNumber;
 use wolfpack_resource::kind::Fault;
 use wolfpack_types::ClusterId;
 use wolfpack_types::kinds::physical_disk::{
