@@ -9,6 +9,7 @@
 
 mod again;
 mod connected;
+mod cut_off;
 mod failback;
 #[cfg(test)]
 mod figures;

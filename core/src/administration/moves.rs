@@ -3,7 +3,6 @@
 
 use std::collections::BTreeSet;
 
-use wolfpack_types::condition::ConcernKind;
 use wolfpack_types::disks::{MISSING_VALUE, readiness_key};
 use wolfpack_types::event::Cause;
 use wolfpack_types::objects::Wanted;
@@ -84,7 +83,7 @@ pub(super) fn move_group(
         )));
     }
     let (cause, decision) = match lost {
-        // A node's sentry asks for such a move, so no administrator has chosen that node.
+        // The sentry of 0.3.0 asks for such a move, so an administrator may not have chosen that node.
         Some(network) => {
             let best =
                 nodes.choose(group, Need::Best { home: None, not: Some(owner.node) }, 0).ok();
@@ -100,9 +99,7 @@ pub(super) fn move_group(
 
 /// The group's network, if its owner reaches none of its servers or routers.
 fn lost_network(database: &Database, group: GroupId) -> Option<String> {
-    let is_cut_off = database.resources_in(group).any(|r| {
-        ConcernKind::CutOff.is_among(&r.condition.concerns) && database.disk_of(r).is_none()
-    });
+    let is_cut_off = database.resources_in(group).any(|r| database.is_cut_off(r));
     database
         .networks_of(group)
         .pop_first()

@@ -1,5 +1,6 @@
 //! Looks up objects by name, and suggests a similar existing name if there is no match.
 
+use wolfpack_types::Seq;
 use wolfpack_types::disks::Disk;
 use wolfpack_types::objects::{Group, Node, Resource};
 use wolfpack_types::tree::TreeValue;
@@ -44,6 +45,11 @@ impl Database {
     /// The content of a value of the tree.
     pub fn content(&self, key: &str, name: &str) -> Option<&TreeValue> {
         self.tree.value(key, name).map(|v| &v.value)
+    }
+
+    /// The same, with the update that has set it.
+    pub(crate) fn dated_content(&self, key: &str, name: &str) -> Option<(&TreeValue, Seq)> {
+        self.tree.value(key, name).map(|v| (&v.value, v.changed))
     }
 
     /// A disk of the cluster; none if there is none of this name, or what is in its place in the tree

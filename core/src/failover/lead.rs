@@ -9,6 +9,7 @@ use wolfpack_types::fence::FenceReport;
 use wolfpack_types::update::Update;
 use wolfpack_types::{Instant, NodeId, View};
 
+use super::cut_off::CutOff;
 use super::succession::Succession;
 use super::{Returned, Silences, Situation, plan};
 use crate::Core;
@@ -30,6 +31,7 @@ pub(crate) struct Failover {
     pub(crate) silences: Silences,
     pub(crate) succession: Succession,
     fencing: Fencing,
+    cut_off: CutOff,
 }
 
 impl Failover {
@@ -65,7 +67,7 @@ impl Failover {
         self.note_returned(cx);
         self.silences.doubted = cx.membership.reprieve.doubted;
         self.succession.note_bounds(cx, view);
-        let plan = plan(&Situation {
+        let situation = Situation {
             now: cx.now,
             database: cx.database,
             view,
@@ -80,7 +82,9 @@ impl Failover {
             local: cx.clock.local(cx.now),
             random,
             rules: &cx.config.rules,
-        });
+        };
+        let mut plan = plan(&situation);
+        self.cut_off.plan(&situation, &mut plan);
         self.note_waits(cx, &plan.waits);
         self.fencing.note_unproven(cx, &plan);
         let fence_at = self.fencing.seek(cx, &plan, &self.silences);

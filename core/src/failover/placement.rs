@@ -217,16 +217,21 @@ impl<'a> Nodes<'a> {
 
     /// The group could go there at this moment, and nothing speaks against it.
     pub(crate) fn suits(&self, group: &Group, node: NodeId) -> bool {
-        self.bars(group, node).is_none()
+        self.can_serve(group, node)
             && self.quarantined(node).is_none()
             && self.rival(group, node).is_none()
             && self.no_room(group, node).is_none()
+            && self.database.unready_standby(group, node).is_none()
+            && tried(group, node).is_none()
+    }
+
+    /// Whether nothing is known that would keep the group from serving on the node.
+    pub(super) fn can_serve(&self, group: &Group, node: NodeId) -> bool {
+        self.bars(group, node).is_none()
             && self.lacks(group, node).is_none()
             && self.unequipped(group, node).is_none()
             && self.doubted(group, node).is_none()
             && self.cuts_off(group, node).is_none()
-            && self.database.unready_standby(group, node).is_none()
-            && tried(group, node).is_none()
     }
 
     /// A disk of the group that its machine does not have.

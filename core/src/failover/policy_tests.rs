@@ -13,12 +13,14 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use wolfpack_types::api::Request;
+use wolfpack_types::condition::ConcernKind;
 use wolfpack_types::disks::{MISSING_VALUE, readiness_key};
 use wolfpack_types::equipment::SHORT_VALUE;
 use wolfpack_types::event::{Cause, Proof};
 use wolfpack_types::objects::{Cluster, Node, ResourceState, ResourceType, Wanted};
 use wolfpack_types::policy::Decision;
 use wolfpack_types::rehearsal::DOUBTS_VALUE;
+use wolfpack_types::sightings::REACHES_VALUE;
 use wolfpack_types::tree::{Transaction, TreeOp, TreeValue};
 use wolfpack_types::update::{LogEntry, Update};
 use wolfpack_types::{
@@ -49,6 +51,7 @@ struct World {
     leaving: BTreeSet<NodeId>,
     returned: BTreeMap<NodeId, Returned>,
     expected: BTreeMap<NodeId, Instant>,
+    cut_off: super::cut_off::CutOff,
     made: u128,
     random: u64,
     out: String,
@@ -77,6 +80,7 @@ impl World {
             leaving: BTreeSet::new(),
             returned: BTreeMap::new(),
             expected: BTreeMap::new(),
+            cut_off: Default::default(),
             made: 100,
             random: 7,
             out: String::new(),
@@ -295,6 +299,17 @@ impl World {
             ["set", name, ref properties @ ..] => self.set(name, properties),
             ["online", group] => self.ask(&Request::GroupOnline { group: group.into() }),
             ["offline", group] => self.ask(&Request::GroupOffline { group: group.into() }),
+            ["reaches", node, resource] => {
+                self.says(node, REACHES_VALUE, &[]);
+                self.says(node, REACHES_VALUE, &[resource]);
+                Ok(())
+            }
+            ["cut-off", resource] => {
+                let id = self.db.resource_by_name(resource).unwrap().id;
+                let condition = &mut self.db.resources.get_mut(&id).unwrap().condition;
+                condition.concerns = ConcernKind::CutOff.of(Some("no server answers".into()));
+                Ok(())
+            }
             ["load", resource, load] => {
                 let (id, group) = {
                     let r = self.db.resource_by_name(resource).unwrap();
@@ -432,7 +447,7 @@ impl World {
     fn play(&mut self) {
         for _ in 0..ROUNDS_MAX {
             self.note_returned();
-            let plan = plan(&Situation {
+            let situation = Situation {
                 now: self.now,
                 database: &self.db,
                 view: &self.view,
@@ -447,7 +462,9 @@ impl World {
                 local: LocalTime { wall_ms: self.wall_ms, ahead_s: 0 },
                 random: self.random,
                 rules: &Rules::ALL,
-            });
+            };
+            let mut plan = plan(&situation);
+            self.cut_off.plan(&situation, &mut plan);
             for node in plan.waits.keys() {
                 let text = format!("waits for the lease of {}", self.db.node_name(*node));
                 self.say(text);

@@ -8,7 +8,7 @@ mod by_hand;
 mod callers;
 mod docker;
 mod guests;
-mod relief;
+mod reach;
 mod rules;
 mod units;
 
@@ -75,7 +75,7 @@ impl Look<'_> {
 #[derive(Default)]
 struct Sentry {
     units: Units,
-    relief: relief::Relief,
+    reach: reach::Reach,
     /// What the last look found. A resource may start or stop during one look, so only what two of
     /// them find is reported.
     suspected: BTreeSet<Sighting>,
@@ -183,7 +183,9 @@ impl Sentry {
         all: &[ResourceStatus],
         is_thorough: bool,
     ) -> Result<(), Fault> {
-        self.relief.look(config, &possible_here(all, &config.name));
+        if let Err(e) = self.reach.report(config, &possible_here(all, &config.name)) {
+            tracing::warn!("cannot report which servers this node reaches: {e}");
+        }
         let mut look = self.guard(config, all, is_thorough)?;
         docker::look(&mut look, &self.units);
         self.find_clients(&mut look);
