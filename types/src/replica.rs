@@ -12,6 +12,8 @@ use crate::mirror::{Choice, Good, MirrorRecord, PLAN_VALUE, STANDING_VALUE};
 use crate::record::{Unreadable, decode, set};
 use crate::tree::{Precondition, Transaction, TreeValue};
 
+/// How long a move waits for a further standby to become good. That takes a checkpoint of the primary.
+pub const SWITCH_MAX: std::time::Duration = std::time::Duration::from_mins(2);
 /// Has a subkey for each replicated resource, by the identity of its definition.
 pub const KEY: &str = "ClusterReplicas";
 /// The password with which the servers log in to each other.

@@ -1,21 +1,17 @@
-//! The commands for replicated databases, what precedes their move, and what follows new settings.
+//! The commands for replicated databases, and what follows new settings.
 
 use std::collections::BTreeMap;
-use std::time::{Duration, Instant};
 
 use clap::{ArgGroup, Args};
 use wolfpack_jobs::keeper;
-use wolfpack_types::api::{GroupStatus, Reply, Request, ResourceStatus};
+use wolfpack_types::api::{Request, ResourceStatus};
 use wolfpack_types::jobs::{Order, Restore, Upgrade};
-use wolfpack_types::objects::GroupState;
-use wolfpack_types::replica::{Instruction, Role};
+use wolfpack_types::replica::Instruction;
 
 use crate::exit::{Exit, Failure};
 use crate::output::Output;
 use crate::session::Session;
 
-/// A standby is good only after a checkpoint of the primary.
-const SWITCH: Duration = Duration::from_mins(2);
 const SETTINGS: &str = "settings";
 
 #[derive(Args, Debug)]
@@ -144,51 +140,4 @@ pub(crate) fn rebuild(
     let done =
         format!("the copy on {node} is replaced by a clone; 'wolfpack status' shows the progress");
     session.change(output, &instruct(group, node, Instruction::Rebuild), &done)
-}
-
-fn status(session: &Session, name: &str) -> Result<Option<GroupStatus>, Failure> {
-    Ok(match session.ask(&Request::GroupStatus { group: Some(name.into()) })? {
-        Reply::Groups { mut groups } => groups.pop(),
-        _ => None,
-    })
-}
-
-/// Whether the node has a standby that follows, while commits wait for another one.
-fn is_further_standby(session: &Session, servers: &str, node: &str) -> Result<bool, Failure> {
-    let all = status(session, servers)?.map(|g| g.instances).unwrap_or_default();
-    let standbys = all.iter().filter(|i| i.state == GroupState::Online);
-    let standbys =
-        standbys.filter_map(|i| Some((&i.node, i.replica.filter(|r| r.role == Role::Standby)?)));
-    let (own, others): (Vec<_>, Vec<_>) = standbys.partition(|(on, _)| *on == node);
-    Ok(own.iter().any(|(_, r)| !r.good) && others.iter().any(|(_, r)| r.good))
-}
-
-/// Makes the target of a move the synchronous standby. Where that is refused, the move says why.
-pub(crate) fn prepare_move(
-    session: &Session,
-    output: &mut Output,
-    group: &str,
-    to: &str,
-) -> Result<(), Failure> {
-    let Ok(Some(moved)) = status(session, group) else { return Ok(()) };
-    for servers in &moved.needs {
-        if !is_further_standby(session, servers, to)?
-            || session.ask(&instruct(servers, to, Instruction::Synchronous)).is_err()
-        {
-            continue;
-        }
-        output.progress(&format!("commits first wait for the standby on {to}"));
-        let is_good = |g: GroupStatus| {
-            g.instances.iter().any(|i| i.node == to && i.replica.is_some_and(|r| r.good))
-        };
-        let began = Instant::now();
-        while !status(session, servers)?.is_some_and(is_good) {
-            if began.elapsed() > SWITCH {
-                let what = format!("the standby on {to} has not caught up, so nothing was moved");
-                return Err(Failure::new(Exit::Failed, what, "see 'wolfpack status'"));
-            }
-            std::thread::sleep(Duration::from_millis(50));
-        }
-    }
-    Ok(())
 }

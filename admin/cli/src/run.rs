@@ -10,6 +10,7 @@ use wolfpack_types::VersionRange;
 use wolfpack_types::api::{Reply, Request};
 use wolfpack_types::jobs::Order;
 use wolfpack_types::log::LogLevel;
+use wolfpack_types::replica::SWITCH_MAX;
 use wolfpack_types::schema::AGENT_PREFIX;
 
 use crate::args::{
@@ -248,10 +249,16 @@ fn group(session: &Session, output: &mut Output, command: &Group) -> Result<(), 
                     output.progress(&format!("warning: {what}"));
                 }
             }
-            to.iter().try_for_each(|to| replicas::prepare_move(session, output, name, to))?;
+            // The service may first have to make a standby synchronous.
+            let session = &session.patient(SWITCH_MAX + session.timeout());
             let request = Request::GroupMove { group: name.clone(), to: to.clone(), force: *force };
             let goal = Goal::Group(name.clone(), Target::Moved { to: to.clone(), from: None });
-            change_and_wait(session, output, &request, wait.limit(), &goal)
+            let began = std::time::Instant::now();
+            change_and_wait(session, output, &request, wait.limit(), &goal).map_err(|failure| {
+                // Scripts know a standby that never catches up by this exit code.
+                let is_final = failure.exit == Exit::Busy && began.elapsed() > SWITCH_MAX;
+                if is_final { Failure { exit: Exit::Failed, ..failure } } else { failure }
+            })
         }
         Group::Rename { name, to } => {
             let request = Request::GroupRename { group: name.clone(), to: to.clone() };

@@ -21,7 +21,7 @@ use wolfpack_types::verbs::Server;
 
 use super::credentials::Visitor;
 use super::peer::{self, Peer};
-use super::{ApiCall, Context, access};
+use super::{ApiCall, Context, access, moves};
 use crate::effects::refusal;
 use crate::journal::{Cursor, NotYet};
 use crate::post;
@@ -131,7 +131,10 @@ fn serve_call(
             pass_on(access::serve(context, call, visitor).unwrap_or_else(Reply::Error))
         }
         Server::Journal | Server::Core | Server::Records | Server::Service => {
-            pass_on(ask(context, call))
+            match moves::prepare(&call, |call| ask(context, call), || hung_up(stream)) {
+                Ok(()) => pass_on(ask(context, call)),
+                Err(refusal) => pass_on(Reply::Error(refusal)),
+            }
         }
     }
 }

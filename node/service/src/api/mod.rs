@@ -7,6 +7,7 @@ mod access;
 mod connection;
 mod credentials;
 pub(crate) mod listening;
+mod moves;
 mod peer;
 #[cfg(test)]
 mod tests;
