@@ -3,7 +3,7 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use wolfpack_types::api::ErrorReply;
+use wolfpack_types::api::{ErrorReply, Reason};
 use wolfpack_types::record::Unreadable;
 
 /// Of the node that listens at the usual socket.
@@ -48,6 +48,18 @@ pub enum ClientError {
 }
 
 impl ClientError {
+    /// Whether the same request may succeed later, as after a regroup or a restart of the service.
+    #[must_use]
+    pub const fn is_transient(&self) -> bool {
+        match self {
+            Self::Refused(refusal) => {
+                matches!(refusal.reason, Some(Reason::Later | Reason::Changed))
+            }
+            Self::Unreadable(_) => false,
+            _ => true,
+        }
+    }
+
     /// What the administrator can do; empty if nothing is known to help.
     #[must_use]
     pub fn advice(&self) -> &str {

@@ -4,6 +4,8 @@
 //! `cargo xtask bench disk` runs it. It is no part of xtask, which must be built before the library of
 //! userspace iSCSI is installed.
 
+#![allow(clippy::disallowed_methods, reason = "tests start programs as they like")]
+
 use std::fmt::Write as _;
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};

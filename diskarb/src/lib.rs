@@ -14,6 +14,7 @@
 //! crate has no notion of groups. It treats a view as opaque bytes, and a lease as a closure that
 //! returns yes or no.
 
+#![cfg_attr(test, allow(clippy::disallowed_methods, reason = "tests start programs as they like"))]
 #![deny(unsafe_code)]
 
 pub mod arbiter;

@@ -63,6 +63,10 @@ impl Session {
         let start = || {
             let (ours, theirs) = UnixStream::pair()?;
             let (input, output) = (OwnedFd::from(theirs.try_clone()?), OwnedFd::from(theirs));
+            #[expect(
+                clippy::disallowed_methods,
+                reason = "the witness's program stays, and answers on a socket"
+            )]
             let mut command = Command::new(path);
             // What it says on standard error goes to the service's journal. It is not to speak to systemd.
             command

@@ -1,5 +1,7 @@
 //! The register at a witness on another machine: the real thread and the real server, on the loopback.
 
+#![allow(clippy::disallowed_methods, reason = "tests start programs as they like")]
+
 use std::collections::BTreeSet;
 use std::path::Path;
 use std::process::Command;

@@ -1,5 +1,9 @@
-//! Small operating-system helpers that several drivers and programs share. Nothing here knows
-//! the cluster, and the pure crates do not depend on it.
+//! Runs programs and reads the machine for the other crates, which judge what it finds. A failure
+//! is an [`Error`], and never an empty answer. Questions that go through [`Host`] can be recorded on
+//! a real server and replayed in a test.
+//!
+//! It also has the small helpers that drivers and programs share. Nothing here knows the cluster,
+//! and the pure crates do not depend on it.
 
 #![forbid(unsafe_code)]
 
@@ -7,12 +11,19 @@ pub mod beat;
 mod clock;
 mod config;
 mod device;
+mod error;
 mod file;
+pub mod files;
+mod host;
 pub mod mountinfo;
 pub mod net;
-mod process;
+pub mod packages;
+pub mod process;
+pub mod program;
 mod ration;
+pub mod script;
 mod shares;
+pub mod units;
 mod user;
 
 use std::io::{self, Write};
@@ -23,8 +34,11 @@ use serde::Serialize;
 pub use clock::boottime;
 pub use config::{CONFIG_BYTES_MAX, load_config, read_config};
 pub use device::DeviceNumber;
+pub use error::{Error, Result};
 pub use file::{replace_file, update_file};
-pub use process::deleted_program;
+pub use host::{Host, Recording};
+pub use process::{Process, deleted_program};
+pub use program::Program;
 pub use ration::Ration;
 pub use shares::{Share, Shares};
 pub use user::drop_root;

@@ -10,7 +10,7 @@ use std::net::{IpAddr, SocketAddr};
 use wolfpack_types::interfaces::Subnet;
 use wolfpack_types::kinds::load_balancer::{BalancerProperties, Mode};
 
-use crate::filter::{NFT, run_nft};
+use crate::filter::run_nft;
 use crate::route::Route;
 use crate::{IpError, Table};
 
@@ -53,5 +53,5 @@ impl Table {
 /// # Errors
 /// `nft` refuses.
 pub fn spare_connections(address: IpAddr, ports: &[u16]) -> Result<(), IpError> {
-    run_nft(&NFT, &ports.iter().map(|&port| rules::no_resets(address, port)).collect::<String>())
+    run_nft(&ports.iter().map(|&port| rules::no_resets(address, port)).collect::<String>())
 }

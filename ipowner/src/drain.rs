@@ -7,7 +7,7 @@ use std::io;
 use std::net::{IpAddr, Ipv6Addr};
 use std::time::{Duration, UNIX_EPOCH};
 
-use crate::filter::{Filter, NFT, run_nft};
+use crate::filter::{Filter, run_nft};
 use crate::nft::{Family, Key, SetPlace, Step};
 use crate::probe::{ProbeOutcome, probe};
 use crate::route::{Assigned, Route};
@@ -85,7 +85,7 @@ chain arriving {{ type filter hook prerouting priority -280; {ip} daddr @drainin
 }}\n{}",
         own.collect::<String>()
     );
-    run_nft(&NFT, &script)
+    run_nft(&script)
 }
 
 /// The former owner, in the words of `nft`. The cluster knows a node by one address on each network.
@@ -115,7 +115,7 @@ fn next_hop(address: &Address, former: IpAddr) -> Result<String, IpError> {
 /// `nft` refuses.
 pub fn keep_all(address: IpAddr) -> Result<(), IpError> {
     let family = if address.is_ipv4() { "ip" } else { "ip6" };
-    run_nft(&NFT, &format!("add table {family} {0}\ndelete table {family} {0}\n", table(address)))
+    run_nft(&format!("add table {family} {0}\ndelete table {family} {0}\n", table(address)))
 }
 
 /// Ends [`pass_back`] before its time, without a program. Older connections are reset from now on.

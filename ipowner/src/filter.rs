@@ -22,12 +22,13 @@
 //! `nft` writes the rules once; elements are renewed directly over netlink. By design, elements
 //! outlive every process.
 
-use std::io::{self, Write};
+use std::io;
 use std::net::{IpAddr, Ipv4Addr};
-use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use wolfpack_types::millis;
+
+use wolfpack_host::{Error, Program};
 
 use crate::IpError;
 use crate::channel::{Channel, Ends};
@@ -53,10 +54,6 @@ const LINGER: Duration = LEASE_MAX.saturating_add(Duration::from_secs(10));
 /// How long the kernel defers new connections. A group that takes longer to stop or start may have a
 /// server that works meanwhile.
 pub const DEFERRED_MAX: Duration = Duration::from_secs(2);
-
-/// Where nft is installed; the search path of a daemon need not name them.
-pub(crate) const NFT: [&str; 5] =
-    ["/usr/sbin/nft", "/sbin/nft", "/usr/local/sbin/nft", "/usr/bin/nft", "/bin/nft"];
 
 /// How a lease that runs is made longer.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -104,11 +101,11 @@ impl Filter {
     /// Writes tables, sets and rules; what the sets hold stays.
     pub(crate) fn prepare(&self) -> Result<(), IpError> {
         let rules = script(&self.table);
-        match run_nft(&NFT, &format!("{rules}{}", early(&self.table))) {
+        match run_nft(&format!("{rules}{}", early(&self.table))) {
             // An address without these rules is better than none: a kernel that was built without `fib`
             // has run the others for ever.
             Err(IpError::NftRefused { stderr }) => {
-                run_nft(&NFT, &rules)?;
+                run_nft(&rules)?;
                 tracing::warn!(
                     "published ports of containers are not blocked when a lease expires, because \
                      the kernel refuses the necessary rules (they need CONFIG_NFT_FIB_INET): \
@@ -445,38 +442,21 @@ flush chain inet {table} prerouting
     )
 }
 
-/// Feeds a script to the first of the programs that is there.
-pub(crate) fn run_nft(programs: &[&str], script: &str) -> Result<(), IpError> {
+pub(crate) fn run_nft(script: &str) -> Result<(), IpError> {
+    feed("nft", script)
+}
+
+fn feed(program: &str, script: &str) -> Result<(), IpError> {
     let what = "running nft";
-    for program in programs {
-        let spawned = Command::new(program)
-            .args(["-f", "-"])
-            .stdin(Stdio::piped())
-            .stdout(Stdio::null())
-            .stderr(Stdio::piped())
-            .spawn();
-        let mut child = match spawned {
-            Err(e) if e.kind() == io::ErrorKind::NotFound => continue,
-            Err(e) => return Err(IpError::kernel(what, e)),
-            Ok(child) => child,
-        };
-        // nft reads all before it writes. An nft that has died is reported below.
-        let written = child.stdin.take().map(|mut stdin| stdin.write_all(script.as_bytes()));
-        let output = child.wait_with_output().map_err(|e| IpError::kernel(what, e))?;
-        if output.status.success() {
-            return written.unwrap_or(Ok(())).map_err(|e| IpError::kernel(what, e));
+    match Program::isolated(program).args(["-f", "-"]).input(script).run() {
+        Ok(_) => Ok(()),
+        Err(Error::Missing { .. }) => Err(IpError::NftMissing),
+        Err(Error::Failed { reason, .. }) if reason.contains("Operation not permitted") => {
+            Err(IpError::Permission { what })
         }
-        let stderr = String::from_utf8_lossy(&output.stderr);
-        if stderr.contains("Operation not permitted") {
-            return Err(IpError::Permission { what });
-        }
-        let mut stderr: String = stderr.trim().chars().take(500).collect();
-        if stderr.is_empty() {
-            stderr = output.status.to_string();
-        }
-        return Err(IpError::NftRefused { stderr });
+        Err(Error::Failed { reason, .. }) => Err(IpError::NftRefused { stderr: reason }),
+        Err(e) => Err(IpError::kernel(what, e.into())),
     }
-    Err(IpError::NftMissing)
 }
 
 #[cfg(test)]
@@ -496,13 +476,13 @@ mod tests {
 
     #[test]
     fn a_missing_nft_is_named() {
-        let e = run_nft(&["/nonexistent/nft", "/nonexistent/too"], "").unwrap_err();
+        let e = feed("/nonexistent/nft", "").unwrap_err();
         assert!(matches!(e, IpError::NftMissing), "{e}");
     }
 
     #[test]
     fn a_program_that_refuses_is_quoted() {
-        let e = run_nft(&["/nonexistent/nft", "/bin/false"], "").unwrap_err();
+        let e = feed("false", "").unwrap_err();
         assert!(matches!(&e, IpError::NftRefused { stderr } if stderr.contains('1')), "{e}");
     }
 

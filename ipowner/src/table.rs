@@ -1,6 +1,6 @@
 //! The nftables table of one resource. [`crate::balance`] and [`crate::ports`] have its rules.
 
-use crate::filter::{NFT, run_nft};
+use crate::filter::run_nft;
 use crate::{IpError, Ruleset};
 
 const PREFIX: &str = "wolfpack_";
@@ -26,7 +26,7 @@ impl Table {
     }
 
     pub(crate) fn load(&mut self, script: &str) -> Result<(), IpError> {
-        run_nft(&NFT, script)?;
+        run_nft(script)?;
         self.written = self.ruleset.fingerprint(&self.name).unwrap_or_default();
         Ok(())
     }
@@ -53,7 +53,6 @@ pub fn remove_orphans(
     orphans.retain(|name| id(name).is_some_and(|id| !runs(id)));
     for name in &orphans {
         run_nft(
-            &NFT,
             &["ip", "ip6", "inet"]
                 .map(|ip| format!("add table {ip} {name}\ndelete table {ip} {name}\n"))
                 .concat(),

@@ -1,6 +1,8 @@
 //! Drivers in network namespaces of their own: links that go down, interfaces that vanish and come
 //! back, a stream that changes paths. Needs root and iproute2; without them it says so.
 
+#![allow(clippy::disallowed_methods, reason = "tests start programs as they like")]
+
 use std::fs::File;
 use std::net::IpAddr;
 use std::process::{Command, Stdio};

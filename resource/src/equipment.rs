@@ -10,14 +10,13 @@ use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
+pub use wolfpack_host::program::PATH;
 use wolfpack_types::config::Config;
 use wolfpack_types::equipment::Equipment;
 
 use crate::kind::Fault;
 use crate::trust;
 
-/// Where programs of resources are looked for, and what they see as PATH.
-pub const PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 /// Where OCF agents and their libraries are.
 pub const OCF_ROOT: &str = "/usr/lib/ocf";
 /// Where systemd finds units (systemd.unit(5)).

@@ -3,6 +3,8 @@
 //!
 //! This crate makes no decisions and starts nothing; the programs do. Only [`sys`] has unsafe code.
 
+#![cfg_attr(test, allow(clippy::disallowed_methods, reason = "tests start programs as they like"))]
+
 pub mod equipment;
 pub mod kind;
 pub mod rpc;

@@ -11,6 +11,7 @@
 //! updated later, from the log. The layouts are in `docs/format.md`. The service owns the
 //! [`StoreThread`] that drives the store.
 
+#![cfg_attr(test, allow(clippy::disallowed_methods, reason = "tests start programs as they like"))]
 #![forbid(unsafe_code)]
 
 mod database;

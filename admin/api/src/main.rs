@@ -6,6 +6,7 @@
 //! database determines whether it listens and who has which rights (`wolfpack api`,
 //! `wolfpack access`). Until it is enabled, it only waits.
 
+#![cfg_attr(test, allow(clippy::disallowed_methods, reason = "tests start programs as they like"))]
 #![forbid(unsafe_code)]
 
 mod answer;

@@ -5,8 +5,9 @@ use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use wolfpack_host::program::search_path;
+
 use crate::exit::{Exit, Failure};
-use crate::machine::search_path;
 
 const NAME: &str = "wolfpack-demo";
 const INSTALLED: &str = "/usr/lib/wolfpack";
@@ -20,9 +21,10 @@ pub(crate) fn demo(scenario: Option<&str>, list: bool, verbose: bool) -> Result<
     let beside = std::env::current_exe().ok().and_then(|me| Some(me.parent()?.join(NAME)));
     let installed = Path::new(INSTALLED).join(NAME);
     let program: PathBuf = beside.filter(|p| p.is_file()).unwrap_or(installed);
+    #[expect(clippy::disallowed_methods, reason = "this process becomes the demo")]
     let mut command = Command::new(&program);
     // All that it starts, it starts by name.
-    command.env("PATH", search_path(std::env::var_os("PATH")));
+    command.env("PATH", search_path());
     command.args(if list { Some("--list") } else { scenario });
     command.args(verbose.then_some("--verbose"));
     let error = command.exec();

@@ -4,10 +4,10 @@
 use std::fs::{self, OpenOptions};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use serde_json::{Value, json};
+use wolfpack_host::Program;
 use wolfpack_types::api::Request;
 use wolfpack_types::caller::Right;
 use wolfpack_types::membership::{REMOTE_WITNESS, shown_place};
@@ -152,18 +152,14 @@ fn collect(session: &Session, output: &mut Output, place: &Path) -> Result<(), F
 
 fn said(command: &str) -> String {
     let mut words = command.split(' ');
-    let mut tool = crate::machine::tool(words.next().unwrap_or_default());
-    tool.args(words).stdin(Stdio::null());
-    if command.ends_with(" -n") {
-        tool.arg(LINES);
-    }
-    match tool.output() {
-        Err(e) => format!("'{command}' cannot be run: {e}\n"),
-        Ok(mut out) => {
-            out.stdout.truncate(BYTES_MAX);
-            out.stdout.extend_from_slice(&out.stderr);
-            String::from_utf8_lossy(&out.stdout).into_owned()
+    let tool = Program::new(words.next().unwrap_or_default()).args(words);
+    let tool = tool.args(command.ends_with(" -n").then_some(LINES));
+    match tool.timeout(Duration::from_mins(2)).output() {
+        Ok(output) => {
+            output.stdout[..output.stdout.floor_char_boundary(BYTES_MAX)].to_owned()
+                + &output.stderr
         }
+        Err(e) => format!("'{command}' cannot be run: {e}\n"),
     }
 }
 
@@ -174,16 +170,14 @@ fn pack(work: &Path, name: &str, file: &Path) -> Result<(), Failure> {
     // Made here, as tar would let everybody read it.
     let archive = OpenOptions::new().write(true).create_new(true).mode(0o600).open(file);
     let archive = archive.map_err(|e| failed(e.to_string()))?;
-    let mut tar = Command::new("tar");
-    tar.args(["-czf", "-", "-C"]).arg(work).arg(name).stdin(Stdio::null()).stdout(archive);
-    let why = match tar.output() {
-        Ok(out) if out.status.success() => return Ok(()),
-        Ok(out) => String::from_utf8_lossy(&out.stderr).trim().to_owned(),
-        Err(e) => e.to_string(),
+    let tar = Program::new("tar").args(["-czf", "-", "-C"]).arg(work).arg(name);
+    let Err(why) = tar.with(|tar| tar.stdout(archive)).timeout(Duration::from_mins(10)).run()
+    else {
+        return Ok(());
     };
     // Half an archive is of no use; why there is no whole one is what is to be said.
     let _ = fs::remove_file(file);
-    Err(failed(why))
+    Err(failed(why.to_string()))
 }
 
 /// Whether something of this name is a secret.
@@ -371,8 +365,8 @@ mod tests {
         fs::write(dir.path().join("logs/a"), "words").unwrap();
         pack(dir.path(), "logs", &file).unwrap();
         assert_eq!(fs::metadata(&file).unwrap().permissions().mode() & 0o777, 0o600);
-        let list = Command::new("tar").arg("-tzf").arg(&file).output().unwrap();
-        assert!(String::from_utf8_lossy(&list.stdout).contains("logs/a"), "{list:?}");
+        let list = Program::new("tar").arg("-tzf").arg(&file).output().unwrap();
+        assert!(list.stdout.contains("logs/a"), "{list:?}");
         let whole = fs::read(&file).unwrap();
         pack(dir.path(), "logs", &file).unwrap_err();
         assert_eq!(fs::read(&file).unwrap(), whole, "what is there stays");

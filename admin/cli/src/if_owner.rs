@@ -72,8 +72,12 @@ impl IfOwner {
     }
 
     fn supervise(&self, session: &Session) -> Result<i32, String> {
-        let (mut command, has_terminal) =
-            (Command::new(&self.command[0]), std::io::stdin().is_terminal());
+        #[expect(
+            clippy::disallowed_methods,
+            reason = "the user's command has the terminal, and no limit"
+        )]
+        let mut command = Command::new(&self.command[0]);
+        let has_terminal = std::io::stdin().is_terminal();
         // In a process group of its own it could not read the terminal.
         if !has_terminal {
             command.process_group(0);

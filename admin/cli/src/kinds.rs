@@ -5,9 +5,10 @@
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::time::Duration;
 
 use clap::Subcommand;
+use wolfpack_host::Program;
 use wolfpack_types::api::{Reply, Request};
 use wolfpack_types::kinds::built_in;
 use wolfpack_types::properties::outside;
@@ -113,17 +114,10 @@ pub(crate) fn validate(
         crate::equipment::warn(name, kind, properties);
         return Ok(());
     }
-    let internal = |e: std::io::Error| Failure::new(Exit::Internal, e.to_string(), "");
-    let mut command = resmon(None);
-    command.args(["--validate", kind]).stdin(Stdio::piped()).stderr(Stdio::piped());
-    let mut child = command.spawn().map_err(|e| missing(&command, &e))?;
-    if let Some(mut stdin) = child.stdin.take() {
-        serde_json::to_writer(&mut stdin, &*outside::without(properties))
-            .map_err(|e| internal(e.into()))?;
-    }
-    let out = child.wait_with_output().map_err(internal)?;
-    let said = clean(String::from_utf8_lossy(&out.stderr).trim());
-    match out.status.code() {
+    let input = serde_json::json!(*outside::without(properties)).to_string();
+    let output = resmon(None).args(["--validate", kind]).input(input).output().map_err(not_run)?;
+    let said = clean(output.stderr.trim());
+    match output.status {
         Some(0) => Ok(()),
         Some(1) => Err(Failure::new(Exit::Invalid, said, "if the agent is wrong, use --unchecked")),
         _ => {
@@ -148,34 +142,30 @@ pub(crate) fn outside_note(
 }
 
 /// The program that runs plug-ins and agents: as given, else beside this one, else where packages have it.
-fn resmon(given: Option<&Path>) -> Command {
+fn resmon(given: Option<&Path>) -> Program {
     let beside = std::env::current_exe().ok().map(|exe| exe.with_file_name("wolfpack-resmon"));
     let beside = beside.filter(|path| path.exists());
-    Command::new(given.map(PathBuf::from).or(beside).unwrap_or_else(|| RESMON.into()))
+    let program = given.map(PathBuf::from).or(beside).unwrap_or_else(|| RESMON.into());
+    Program::new(program).timeout(Duration::from_mins(5))
 }
 
-fn missing(program: &Command, e: &std::io::Error) -> Failure {
-    let what = format!("cannot run {}: {e}", program.get_program().display());
-    Failure::new(Exit::Internal, what, "install wolfpack-resmon on this node")
+fn not_run(error: wolfpack_host::Error) -> Failure {
+    Failure::new(Exit::Internal, error.to_string(), "install wolfpack-resmon on this node")
 }
 
 /// Has a plug-in or an agent described by the program that would run it.
 fn describe(plug_in: &Path, given: Option<&Path>) -> Result<TypeSchema, Failure> {
-    let mut command = resmon(given);
-    command.arg("--describe").arg(plug_in).stdin(Stdio::null());
-    let out = command.output().map_err(|e| missing(&command, &e))?;
-    if !out.status.success() {
-        let said = String::from_utf8_lossy(&out.stderr);
-        let said = said.trim().strip_prefix("wolfpack-resmon: ").unwrap_or_else(|| said.trim());
-        let what = match out.status.code() {
-            Some(_) if !said.is_empty() => clean(said),
-            _ => format!("{} crashed when it was loaded ({})", plug_in.display(), out.status),
+    let output = resmon(given).arg("--describe").arg(plug_in).output().map_err(not_run)?;
+    if !output.is_success() {
+        let errors = output.stderr.trim().trim_start_matches("wolfpack-resmon: ");
+        let what = match output.status {
+            Some(_) if !errors.is_empty() => clean(errors),
+            _ => format!("{} crashed when it was loaded ({})", plug_in.display(), output.reason()),
         };
         return Err(Failure::new(Exit::Invalid, what, ""));
     }
-    serde_json::from_slice(&out.stdout).map_err(|e| {
-        let program = command.get_program().display();
-        let what = format!("{program} returned no description of it: {e}");
+    serde_json::from_str(&output.stdout).map_err(|e| {
+        let what = format!("wolfpack-resmon returned no description of it: {e}");
         Failure::new(Exit::Internal, what, "install all programs from the same release")
     })
 }

@@ -1,39 +1,19 @@
 //! Inspects this machine: its name, identity, networks, and disks that could be a witness.
 
-use std::ffi::OsString;
 use std::fs::{self, File};
 use std::io::Read;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 
 use nix::ifaddrs::getifaddrs;
 use nix::net::if_::InterfaceFlags;
 use nix::sys::socket::SockaddrStorage;
 use serde::{Deserialize, Serialize};
+use wolfpack_host::Program;
 use wolfpack_netdrv::join;
 use wolfpack_types::Guid;
 
 use crate::exit::{Exit, Failure};
-
-/// Where Debian has the programs for administrators, and ordinary users do not look.
-const MORE_PATHS: &str = "/usr/sbin:/sbin";
-
-/// A program of the system by its name, wherever it is.
-pub(crate) fn tool(name: &str) -> Command {
-    let mut command = Command::new(name);
-    // The program is looked for by the PATH that it is given.
-    command.env("PATH", search_path(std::env::var_os("PATH")));
-    command
-}
-
-/// The usual PATH, and behind it where the rest is.
-pub(crate) fn search_path(own: Option<OsString>) -> OsString {
-    let mut all = own.filter(|own| !own.is_empty()).unwrap_or_else(|| "/usr/bin:/bin".into());
-    all.push(":");
-    all.push(MORE_PATHS);
-    all
-}
 
 /// Interfaces whose names begin so belong to containers and virtual machines.
 const NOT_OURS: [&str; 11] =
@@ -181,8 +161,8 @@ pub(crate) struct Candidate {
 /// too. What cannot be told is left out: the administrator can always name a disk.
 pub(crate) fn witness_candidates() -> Vec<Candidate> {
     let columns = "NAME,SIZE,TYPE,TRAN,FSTYPE,MOUNTPOINT,MODEL";
-    let listed = tool("lsblk").args(["--json", "--bytes", "--output", columns]).output();
-    let disks = listed.map(|out| candidates(&out.stdout)).unwrap_or_default();
+    let listed = Program::new("lsblk").args(["--json", "--bytes", "--output", columns]).run();
+    let disks = listed.map(|text| candidates(text.as_bytes())).unwrap_or_default();
     let named = disks.into_iter().filter_map(|(name, bytes, model)| {
         let place = lasting_name(&name)?;
         let mut block = Vec::new();
@@ -284,15 +264,6 @@ mod tests {
         assert_eq!(witness_of(&block).as_deref(), Some("demo"));
         block[280] = 255;
         assert_eq!(witness_of(&block).as_deref(), Some(""));
-    }
-
-    #[test]
-    fn programs_for_administrators_are_found_by_everybody() {
-        let path = |own: Option<&str>| search_path(own.map(Into::into)).into_string().unwrap();
-        assert_eq!(path(Some("/usr/local/bin")), "/usr/local/bin:/usr/sbin:/sbin");
-        assert_eq!(path(None), "/usr/bin:/bin:/usr/sbin:/sbin");
-        let said = tool("sh").args(["-c", "echo $PATH"]).output().unwrap();
-        assert!(String::from_utf8_lossy(&said.stdout).trim().ends_with(MORE_PATHS));
     }
 
     #[test]

@@ -216,6 +216,7 @@ pub(crate) fn dial(
         advice: "install wolfpack-api of the same release on this machine".into(),
     };
     let (ours, theirs) = UnixStream::pair().map_err(failed)?;
+    #[expect(clippy::disallowed_methods, reason = "the connection lasts as long as its socket")]
     let mut command = Command::new(&program);
     command.arg("connect").stdin(OwnedFd::from(theirs)).stdout(Stdio::null()).stderr(Stdio::null());
     let mut child = command.spawn().map_err(failed)?;

@@ -1,9 +1,9 @@
 //! Starts a node's systemd units at set-up, and waits until the node is a member.
 
 use std::path::Path;
-use std::process::Stdio;
 use std::time::{Duration, Instant};
 
+use wolfpack_host::Program;
 use wolfpack_types::api::{ClusterStatus, Reply, Request, ServiceState};
 
 use crate::exit::{Exit, Failure};
@@ -16,17 +16,16 @@ const UNITS: [&str; 2] = ["wolfpack-guard.service", "wolfpackd.service"];
 const PAUSE: Duration = Duration::from_millis(300);
 /// A service that does not run after this time is asked why.
 const START_PATIENCE: Duration = Duration::from_secs(60);
+/// Longer than the limits of the units themselves.
+const SYSTEMD_TIMEOUT: Duration = Duration::from_mins(15);
 
 fn systemctl(arguments: &[&str]) -> Result<(), Failure> {
-    let mut command = crate::machine::tool("systemctl");
-    command.args(arguments).stdin(Stdio::null());
-    let said = command.output().map_err(|e| {
-        Failure::new(Exit::Internal, format!("systemctl cannot be started: {e}"), "")
-    })?;
-    if said.status.success() {
+    let output = Program::new("systemctl").args(arguments).timeout(SYSTEMD_TIMEOUT).output();
+    let output = output.map_err(|e| Failure::new(Exit::Internal, e.to_string(), ""))?;
+    if output.is_success() {
         return Ok(());
     }
-    let why = String::from_utf8_lossy(&said.stderr).trim().to_owned();
+    let why = output.reason();
     let what = format!("'systemctl {}' failed: {why}", arguments.join(" "));
     let advice = "see 'journalctl -u wolfpackd -u wolfpack-guard -n 20'";
     Err(Failure::new(Exit::NotRunning, what, advice))

@@ -1,5 +1,7 @@
 //! The real program against a hand-made service: what it asks, what it prints, how it ends.
 
+#![allow(clippy::disallowed_methods, reason = "tests start programs as they like")]
+
 use std::io::{BufRead, BufReader, Write};
 use std::os::unix::net::UnixListener;
 use std::path::Path;

@@ -5,8 +5,10 @@
 //! terminal that asked for it and the reboot of any node.
 //!
 //! `job`, `goal`, `update`, `replicas` and the plans of `role` are pure. `worker` is the loop of `wolfpack-jobs`,
-//! an ordinary client of the service. What touches a machine is in `machine`, `survey`, `own_copy` and `scripts/`.
+//! an ordinary client of the service. `inspection` and `survey` judge a machine, and `machine`, `passes`,
+//! `own_copy` and `scripts/` change it.
 
+#![cfg_attr(test, allow(clippy::disallowed_methods, reason = "tests start programs as they like"))]
 #![forbid(unsafe_code)]
 
 #[cfg(test)]
@@ -14,11 +16,13 @@
 #[expect(dead_code, reason = "these tests need only the status")]
 mod fixtures;
 mod goal;
+pub mod inspection;
 pub mod job;
 pub mod keeper;
 mod machine;
 pub mod own_copy;
 pub mod ownership;
+pub mod passes;
 mod process;
 mod rehearsal;
 mod replicas;

@@ -3,7 +3,7 @@
 mod environment;
 
 use std::collections::BTreeMap;
-use std::os::unix::fs::MetadataExt;
+use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
@@ -19,6 +19,8 @@ use crate::role::Instance;
 
 /// Keeps the files of roles that differed from their record when a job replaced them.
 const EDITED: &str = "/var/backups/wolfpack";
+/// Files in these may have passwords, and only root needs them.
+const PRIVATE: [&str; 2] = ["/etc/cron.d", "/etc/wolfpack"];
 const REMARKS_MAX: usize = 12;
 
 /// The files of `scripts/`, which say what they do.
@@ -96,7 +98,7 @@ impl Chore {
             Self::Adopt => "own_copy adopt",
             Self::Abandon => "own_copy abandon",
             Self::StartPlain => "start_plain",
-            Self::Versions => "versions",
+            Self::Versions => "inspect versions",
             Self::Convert => "convert",
         }
     }
@@ -105,8 +107,8 @@ impl Chore {
 impl Script {
     pub(crate) fn text(self, job: &Job) -> String {
         let own = match self {
-            Self::Inspect if job.detection.is_some() => include_str!("scripts/detect.sh"),
-            Self::Inspect => include_str!("scripts/inspect.sh"),
+            Self::Inspect if job.detection.is_some() => "inspect parameters",
+            Self::Inspect => "inspect_node",
             Self::Format => include_str!("scripts/format.sh"),
             Self::Copy => include_str!("scripts/copy.sh"),
             Self::Prepare => include_str!("scripts/prepare.sh"),
@@ -122,7 +124,7 @@ impl Script {
             Self::Guest(task) => &format!("guest_task {}", serde_json::json!(task)),
             Self::Role(chore) => &[include_str!("scripts/role.sh"), chore.function()].concat(),
         };
-        [include_str!("scripts/common.sh"), include_str!("scripts/pass.sh"), own].concat()
+        [include_str!("scripts/common.sh"), own].concat()
     }
 
     pub(crate) const fn prints_facts(self) -> bool {
@@ -215,11 +217,20 @@ pub(crate) fn set_up(
 }
 
 fn change_file(script: Script, job: &Job, name: &str, content: &str) -> io::Result<()> {
-    let (path, found) = (Path::new(name), fs::read(name).ok());
+    let path = Path::new(name);
     let writes =
         matches!(script, Script::Prepare | Script::Install | Script::Role(Chore::InstallFormer));
     if !writes && !matches!(script, Script::Restore | Script::Release) {
         return Ok(());
+    }
+    let found = match fs::read(name) {
+        Err(e) if e.kind() == io::ErrorKind::NotFound => None,
+        read => Some(read?),
+    };
+    let is_private = PRIVATE.iter().any(|top| path.starts_with(top));
+    // An earlier release has let everybody read it.
+    if writes && is_private && found.is_some() {
+        fs::set_permissions(path, fs::Permissions::from_mode(0o600))?;
     }
     let recorded = Vec::from_iter(
         job.role
@@ -243,7 +254,7 @@ fn change_file(script: Script, job: &Job, name: &str, content: &str) -> io::Resu
         return found.map_or(Ok(()), |_| fs::remove_file(path));
     }
     fs::create_dir_all(path.with_file_name(""))?;
-    replace_file(path, content.as_bytes(), 0o644)
+    replace_file(path, content.as_bytes(), if is_private { 0o600 } else { 0o644 })
 }
 
 /// What a script has printed, and which of the role's files this machine has.
@@ -262,29 +273,4 @@ pub(crate) fn facts(role: Option<&Instance>, output: &str) -> Facts {
 /// What a script has to tell the administrator.
 pub(crate) fn remarks(output: &str) -> impl Iterator<Item = &str> {
     output.lines().filter_map(|line| line.strip_prefix("remark: ")).take(REMARKS_MAX)
-}
-
-#[cfg(test)]
-mod tests {
-    use std::process::Command;
-
-    #[test]
-    fn the_last_pass_copies_what_size_and_time_do_not_show() {
-        let dir = tempfile::tempdir().unwrap();
-        let story = r#"
-            mkdir "my data" outside; cd "my data"; mkdir -p one two was-dir/x; echo kept > ../outside/f
-            echo old | tee mapped gone linked one/f 'new
-            line' > was-file; echo two > two/f; touch -r one/f two/f; ln linked twin; ln -s ../outside was-link
-            sleep 2.1; cd ..; warm_pass "$PWD/my data" ./copy ./state; cd "my data"
-            echo new > mapped; touch -r ../copy/mapped mapped; chmod 750 .
-            rm -r gone linked was-file was-dir was-link; mkdir was-file was-link
-            echo new | tee linked was-dir was-link/f; mv one x; mv two one; mv x two
-            cd ..; pass "$PWD/my data" ./copy ./state
-            [ -z "$(rsync -aHcni --delete "my data/" copy/ | tee /dev/stderr)" ]; grep kept outside/f
-        "#;
-        let script =
-            [include_str!("scripts/common.sh"), include_str!("scripts/pass.sh"), story].concat();
-        let done = Command::new("sh").args(["-ec", &script]).current_dir(&dir).output().unwrap();
-        assert!(done.status.success(), "{done:?}");
-    }
 }

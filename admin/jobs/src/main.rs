@@ -11,8 +11,9 @@ use std::time::Duration;
 use std::{env, thread};
 
 use clap::{Parser, Subcommand};
+use wolfpack_host::Host;
 use wolfpack_jobs::survey::Survey;
-use wolfpack_jobs::{own_copy, ownership};
+use wolfpack_jobs::{inspection, own_copy, ownership, passes};
 
 /// Carries out this node's part of 'wolfpack role' and 'wolfpack node update'.
 #[derive(Parser, Debug)]
@@ -35,7 +36,12 @@ enum Helper {
     },
     #[command(hide = true, subcommand)]
     OwnCopy(own_copy::Verb),
-    /// With places: fails if a process uses one of them.
+    #[command(hide = true, subcommand)]
+    Data(passes::Verb),
+    #[command(hide = true)]
+    Inspect { question: inspection::Question },
+    /// Fails if a process uses one of the places. Without any, it prints the facts for a worker of 0.3.0,
+    /// which runs on after the package's upgrade.
     #[command(hide = true)]
     Survey { places: Vec<String> },
 }
@@ -45,6 +51,8 @@ fn main() -> ExitCode {
     let done = match helper {
         None => serve(&socket),
         Some(Helper::OwnCopy(verb)) => own_copy::run(&verb),
+        Some(Helper::Data(verb)) => passes::run(verb),
+        Some(Helper::Inspect { question }) => inspection::print(question),
         Some(Helper::Survey { places }) => survey(&places),
         Some(Helper::Docker { words }) => {
             let Err(e) = become_python(include_str!("scripts/docker.py"), &words);
@@ -74,15 +82,16 @@ fn serve(socket: &Path) -> ! {
 fn survey(places: &[String]) -> io::Result<()> {
     let survey: Survey = serde_json::from_str(&env::var("WOLFPACK_SURVEY").unwrap_or_default())?;
     if places.is_empty() {
-        return survey
-            .facts(env::var_os("WOLFPACK_MOVES_IN").is_some())
-            .iter()
-            .try_for_each(|line| writeln!(io::stdout(), "{line}"));
+        inspection::print_facts(
+            &survey.facts(&Host::Local, env::var_os("WOLFPACK_MOVES_IN").is_some()),
+        );
+        return Ok(());
     }
-    survey.users_of(places).pop().map_or(Ok(()), |user| Err(io::Error::other(user)))
+    survey.user_of(&Host::Local, places).map_or(Ok(()), |user| Err(io::Error::other(user)))
 }
 
 /// The script must fit into a pipe. As an argument it would fill every list of processes.
+#[expect(clippy::disallowed_methods, reason = "this process becomes the interpreter")]
 fn become_python(script: &str, words: &[String]) -> io::Result<Infallible> {
     let (input, mut writer) = io::pipe()?;
     writer.write_all(script.as_bytes())?;

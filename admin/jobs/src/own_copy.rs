@@ -11,15 +11,15 @@ use std::fs::{self, File};
 use std::io::{self, ErrorKind};
 use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 
 use clap::Subcommand;
 use nix::poll::{PollFd, PollFlags, poll};
 use serde::{Deserialize, Serialize};
-use wolfpack_host::{mountinfo, replace_file};
+use wolfpack_host::{Program, mountinfo, replace_file};
 
 pub use self::place::HOLDER;
 use self::place::Place;
+pub(crate) use self::place::aside;
 
 /// Not in the cluster's state directory, which an eviction or restore replaces.
 const HOME: &str = "/var/lib/wolfpack-roles";
@@ -40,7 +40,7 @@ pub enum Verb {
     Adopt,
     /// Leaves data aside for good. Packages get their configuration back.
     Abandon,
-    /// Prints a fact if a directory is not set aside.
+    /// Prints a fact if a directory is not set aside, for a worker of 0.3.0.
     Inspect,
     /// Prints where a directory is set aside.
     Where {
@@ -225,18 +225,13 @@ pub fn run(verb: &Verb) -> io::Result<()> {
     let variable = |name: &str| std::env::var(format!("WOLFPACK_{name}")).unwrap_or_default();
     let data = variable("DATA");
     match verb {
-        Verb::Where { path } => println!("{}", place::aside(path)?.display()),
+        Verb::Where { path } => println!("{}", aside(path)?.display()),
         Verb::Lend { dpkg } => for_all(|list, path, entry| list.lend(path, entry, *dpkg))?,
         Verb::Reclaim { dpkg } => {
             for_all(|list, path, entry| list.sweep(path, entry, Some(*dpkg)))?
         }
         Verb::Inspect => {
-            let known = entries()?;
-            if data
-                .lines()
-                .map(Path::new)
-                .any(|path| !known.contains_key(path) || has_stray_files(path))
-            {
+            if is_exposed(&Vec::from_iter(data.lines().map(Into::into)))? {
                 println!("fact exposed=yes");
             }
         }
@@ -254,28 +249,38 @@ pub fn run(verb: &Verb) -> io::Result<()> {
     Ok(())
 }
 
+/// Whether one of these directories is not set aside, or has files again.
+pub(crate) fn is_exposed(data: &[String]) -> io::Result<bool> {
+    for path in data.iter().map(Path::new) {
+        if !entries()?.contains_key(path) || has_stray_files(path)? {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
 /// Whether this node has files there that the group's disk will hide.
-#[must_use]
-pub fn has_stray_files(path: &Path) -> bool {
-    let entry =
-        entries().ok().and_then(|mut all| all.remove(path)).filter(|entry| !entry.is_lent());
-    entry.and_then(|entry| entry.place(path).ok()?).is_some_and(|place| place.has_files())
+pub fn has_stray_files(path: &Path) -> io::Result<bool> {
+    let Some(entry) = entries()?.remove(path).filter(|entry| !entry.is_lent()) else {
+        return Ok(false);
+    };
+    Ok(entry.place(path)?.is_some_and(|place| place.has_files()))
 }
 
 /// The same where the disk is mounted. This looks below it, in a mount namespace of its own.
-#[must_use]
-pub fn covers_stray_files(path: &Path) -> bool {
+pub fn covers_stray_files(path: &Path) -> io::Result<bool> {
     const LOOK: &str = r#"umount -nl "$0" && find "$0/" \( -name "$1" -o -name lost+found \) -prune -o ! -type d -print -quit"#;
-    let entry = entries().ok().and_then(|mut all| all.remove(path));
-    let mut look = Command::new("unshare");
-    look.args(["--mount", "--propagation=slave", "sh", "-c", LOOK]).args([path, HOLDER.as_ref()]);
-    entry.is_some_and(|entry| !entry.is_visible && matches!(entry.place(path), Ok(None)))
-        && look.output().is_ok_and(|done| !done.stdout.is_empty())
+    let entry = entries()?.remove(path);
+    if !entry.is_some_and(|entry| !entry.is_visible && matches!(entry.place(path), Ok(None))) {
+        return Ok(false);
+    }
+    let options = ["--mount", "--propagation=slave", "sh", "-c", LOOK];
+    Ok(!Program::new("unshare").args(options).args([path, HOLDER.as_ref()]).run()?.is_empty())
 }
 
 /// Where a former role has left the data of a path that is now empty.
 pub(crate) fn abandoned(path: &Path) -> Option<PathBuf> {
-    let aside = place::aside(path).ok()?;
+    let aside = aside(path).ok()?;
     (place::has_files(&aside) && !place::has_files(path)).then_some(aside)
 }
 

@@ -14,10 +14,10 @@ use std::time::{Duration, Instant};
 
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
+use wolfpack_host::program::PATH;
 
 use crate::step::Trouble;
 
-const PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 const WRAPPER: &str =
     r#"echo $$ > "$0.pid"; WOLFPACK_SCRIPT=$1 /bin/sh -ec "$1"; echo $? > "$0.status""#;
 /// So much of the output's end is read.
@@ -148,6 +148,7 @@ impl Process {
             DirBuilder::new().recursive(true).mode(0o700).create(self.files.with_file_name(""))?;
             let log = File::create(self.log())?;
             log.lock()?;
+            #[expect(clippy::disallowed_methods, reason = "the script outlives this program")]
             let mut command = Command::new("/bin/sh");
             command.args(["-c", WRAPPER]).arg(&self.files).arg(script).current_dir("/");
             command.envs([("PATH", PATH), ("LC_ALL", "C.UTF-8")]).envs(environment);

@@ -8,7 +8,7 @@ use std::time::Instant;
 use wolfpack_client::ClientError;
 use wolfpack_insight::Service;
 use wolfpack_insight::source;
-use wolfpack_types::api::{ClusterStatus, ErrorKind, NodeState, Reason, Reply, Request};
+use wolfpack_types::api::{ClusterStatus, ErrorKind, NodeState, Reply, Request};
 use wolfpack_types::jobs::Order;
 use wolfpack_types::replica::Instruction;
 
@@ -38,15 +38,8 @@ impl From<String> for Trouble {
 
 impl From<ClientError> for Trouble {
     fn from(error: ClientError) -> Self {
-        match error {
-            ClientError::Refused(e)
-                if !matches!(e.reason, Some(Reason::Later | Reason::Changed)) =>
-            {
-                Self::Failed(e.to_string())
-            }
-            ClientError::Unreadable(e) => Self::Failed(e.to_string()),
-            passing => Self::NotYet(passing.to_string()),
-        }
+        let why = error.to_string();
+        if error.is_transient() { Self::NotYet(why) } else { Self::Failed(why) }
     }
 }
 

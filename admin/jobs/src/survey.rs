@@ -8,12 +8,13 @@ mod units;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
-use std::process::Command;
 
 use serde::{Deserialize, Serialize};
+use wolfpack_host::script::without_comments;
+use wolfpack_host::{Host, Result};
 
 pub(crate) use self::files::OWN_FILES_MAX;
-use crate::own_copy;
+use crate::job::Facts;
 
 /// Of neighbours, and of warnings.
 const FOUND_MAX: usize = 12;
@@ -44,7 +45,8 @@ pub struct Survey {
 /// The facts of one survey.
 struct Findings<'a> {
     survey: &'a Survey,
-    all: BTreeMap<String, String>,
+    host: &'a Host,
+    all: Facts,
 }
 
 impl Findings<'_> {
@@ -60,78 +62,46 @@ impl Findings<'_> {
     fn neighbour(&mut self, name: &str, what: &str, remedy: &str) {
         self.add("neighbour", name, format!("{what}: {remedy}, or add --ignore {name}"));
     }
-}
 
-/// Empty if the program cannot be started.
-fn output(program: &str, arguments: &[&str]) -> String {
-    let done = Command::new(program).args(arguments).output();
-    done.map(|done| String::from_utf8_lossy(&done.stdout).into()).unwrap_or_default()
+    /// What cannot be read may hide a neighbour, so it counts as one.
+    fn examine(&mut self, name: &str, search: impl FnOnce(&mut Self) -> Result<()>) {
+        if let Err(e) = search(self) {
+            self.neighbour(name, &format!("{name} cannot be examined ({e})"), "repair that");
+        }
+    }
 }
 
 /// A small text file without its comments. Empty for any other file.
-fn text_of(path: &Path) -> String {
-    let is_small =
-        path.metadata().is_ok_and(|about| about.is_file() && (1..256 << 10).contains(&about.len()));
-    let text = is_small
-        .then(|| std::fs::read(path).ok())
-        .flatten()
-        .filter(|bytes| !bytes.contains(&0))
-        .unwrap_or_default();
-    Vec::from_iter(
-        String::from_utf8_lossy(&text).lines().filter(|line| !line.trim_start().starts_with('#')),
-    )
-    .join("\n")
+fn text_of(host: &Host, path: &Path) -> Result<String> {
+    Ok(without_comments(&host.text(path)?.unwrap_or_default()))
 }
 
-fn real(path: &String) -> PathBuf {
-    Path::new(path).canonicalize().unwrap_or_else(|_| path.into())
+fn real_paths(host: &Host, paths: &[String]) -> Result<Vec<PathBuf>> {
+    paths.iter().map(|path| host.real_path(path.as_ref())).collect()
 }
 
 impl Survey {
     /// `is_source`: this node's data moves in.
     #[must_use]
-    pub fn facts(&self, is_source: bool) -> Vec<String> {
-        let mut found = Findings { survey: self, all: BTreeMap::new() };
-        let own = units::survey(&mut found);
-        let tops = Vec::from_iter(self.data.iter().map(real));
-        processes::survey(&mut found, &tops, &own);
-        processes::mounts(&mut found, &tops);
-        schedules::survey(&mut found, &own);
-        files::survey(&mut found, is_source);
+    pub fn facts(&self, host: &Host, is_source: bool) -> BTreeMap<String, String> {
+        let mut found = Findings { survey: self, host, all: Facts::new() };
+        let mut own = self.units.clone();
+        found.examine("units", |found| units::survey(found, &mut own));
+        found.examine("processes", |found| processes::survey(found, &self.data, &own));
+        found.examine("mounts", processes::mounts);
+        found.examine("schedules", |found| schedules::survey(found, &own));
+        found.examine("files", |found| files::survey(found, is_source));
         if is_source {
-            units::try_checks(&mut found);
-            for (path, aside) in self
-                .data
-                .iter()
-                .filter_map(|path| Some((path, own_copy::abandoned(path.as_ref())?)))
-            {
-                let what = format!(
-                    "{path} is empty, and a former role has left its old content in {}",
-                    aside.display()
-                );
-                found.neighbour(
-                    path,
-                    &what,
-                    "use --existing-data keep for the disk's data, move that content back",
-                );
-            }
+            found.examine("check", units::try_checks);
         }
-        let line = |(fact, text): (&String, &String)| {
-            format!("fact {}={text}", fact.replace('=', "_")).replace(char::is_control, "?")
-        };
-        found.all.iter().map(line).collect()
+        found.all
     }
 
     /// What still uses the originals, now that the application has stopped and they are at these places.
     #[must_use]
-    pub fn users_of(&self, places: &[String]) -> Vec<String> {
-        let mut found = Findings { survey: self, all: BTreeMap::new() };
-        processes::survey(&mut found, &Vec::from_iter(places.iter().map(real)), &BTreeSet::new());
-        found
-            .all
-            .into_iter()
-            .filter(|(fact, _)| fact.starts_with("neighbour"))
-            .map(|(_, text)| text)
-            .collect()
+    pub fn user_of(&self, host: &Host, places: &[String]) -> Option<String> {
+        let mut found = Findings { survey: self, host, all: Facts::new() };
+        found.examine("processes", |found| processes::survey(found, places, &BTreeSet::new()));
+        found.all.into_iter().find(|(fact, _)| fact.starts_with("neighbour")).map(|(_, text)| text)
     }
 }

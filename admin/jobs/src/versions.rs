@@ -1,5 +1,6 @@
 //! The versions of the roles' packages after an update: where groups may return, and whose data is converted.
 
+use wolfpack_host::packages::compare_versions;
 use wolfpack_types::VersionRange;
 use wolfpack_types::api::{ClusterStatus, NodeState};
 use wolfpack_types::jobs::Order;
@@ -9,16 +10,12 @@ use crate::job::{Action, Job, Step};
 use crate::machine::{Chore, Script};
 use crate::role::{self, Instance};
 
-/// The numbers of a package's version, after its epoch.
-fn numbers(version: &str) -> Vec<u64> {
-    let rest = version.split_once(':').map_or(version, |(_, rest)| rest);
-    rest.split(|c: char| !c.is_ascii_digit()).flat_map(str::parse).collect()
-}
-
 /// The numbers with which the format of data may change. `postgresql-17` has them in its name.
 #[must_use]
 pub fn series(package: &str, version: &str) -> Vec<u64> {
-    let all = numbers(version.split(['-', '+', '~']).next().unwrap_or(version));
+    let upstream = version.split_once(':').map_or(version, |(_, rest)| rest);
+    let upstream = upstream.split(['-', '+', '~']).next().unwrap_or(upstream);
+    let all = Vec::from_iter(upstream.split(|c: char| !c.is_ascii_digit()).flat_map(str::parse));
     let count = if all.len() < 3 || package.starts_with("postgresql") { 1 } else { 2 };
     all.into_iter().take(count).collect()
 }
@@ -87,7 +84,7 @@ pub(crate) fn compare(s: &ClusterStatus, roles: &[Instance], job: &mut Job) {
                 lines.push(format!("warning: {what}"))
             }
             if all.iter().any(|(name, [ours, theirs])| {
-                numbers(theirs) < numbers(ours) || series(name, theirs) != series(name, ours)
+                compare_versions(theirs, ours).is_lt() || series(name, theirs) != series(name, ours)
             }) {
                 barred.push((group, node));
             }
@@ -134,6 +131,5 @@ mod tests {
         ] {
             assert_eq!(series(package, version), wanted);
         }
-        assert!(numbers("1.22.1-9+deb12u2") < numbers("1.22.1-9+deb12u10"));
     }
 }

@@ -1,5 +1,7 @@
 //! The real program and the real PAM, for users that only this test has.
 
+#![allow(clippy::disallowed_methods, reason = "tests start programs as they like")]
+
 use std::fs;
 use std::io::{BufRead, BufReader, Write};
 use std::os::unix::net::UnixListener;

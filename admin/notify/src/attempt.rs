@@ -88,6 +88,7 @@ impl Drop for Process {
     }
 }
 
+#[expect(clippy::disallowed_methods, reason = "attempts run side by side, and are polled")]
 fn start(channel: &Channel, options: &Options, notification: &Notification) -> io::Result<Child> {
     let (mut command, input) = match channel {
         Channel::Run { command } => {
@@ -105,12 +106,14 @@ fn start(channel: &Channel, options: &Options, notification: &Notification) -> i
     command.stdin(theirs).process_group(0).spawn()
 }
 
+#[expect(clippy::disallowed_methods, reason = "attempts run side by side, and are polled")]
 fn program(line: &str, notification: &Notification) -> io::Result<Command> {
     let (program, arguments) = health::command(line).map_err(io::Error::other)?;
     if std::fs::metadata(&program).is_ok_and(|meta| wolfpack_resource::trust::is_anybodys(&meta)) {
         return Err(io::Error::other("it is world-writable (chmod o-w)"));
     }
-    let (mut command, json) = (Command::new(program), notification.json());
+    let mut command = Command::new(program);
+    let json = notification.json();
     for field in
         ["id", "cluster", "node", "kind", "severity", "title", "what", "advice", "code", "problem"]
     {

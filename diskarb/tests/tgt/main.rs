@@ -1,5 +1,7 @@
 //! The disk driver against a real SCSI target (tgtd on loopback, one per test).
 
+#![allow(clippy::disallowed_methods, reason = "tests start programs as they like")]
+
 mod data;
 mod device;
 mod fixture;

@@ -1,11 +1,12 @@
 //! Moves the guests away before their node shuts down. The service alone would shut them down with it.
 
+use std::collections::BTreeMap;
 use std::path::Path;
-use std::process::Command;
 
 use anyhow::Result;
 use wolfpack_client::Service;
 use wolfpack_guests::files::{DAEMON, Files};
+use wolfpack_host::Program;
 use wolfpack_types::api::{GroupStatus, Request};
 use wolfpack_types::guest::Way;
 use wolfpack_types::objects::Wanted;
@@ -16,12 +17,8 @@ use crate::guest::LOOK;
 pub(crate) const LEAVING: &str = "leaving";
 
 fn is_service_stopping() -> Result<bool> {
-    let jobs = Command::new("systemctl")
-        .args(["list-jobs", "--no-legend", "wolfpackd.service"])
-        .output()?;
-    Ok(String::from_utf8_lossy(&jobs.stdout)
-        .split_whitespace()
-        .any(|word| ["stop", "restart"].contains(&word)))
+    let jobs = Program::new("systemctl").args(["list-jobs", "--no-legend", "wolfpackd.service"]);
+    Ok(jobs.run()?.split_whitespace().any(|word| ["stop", "restart"].contains(&word)))
 }
 
 /// A drain repeats a migration that has failed.
@@ -38,10 +35,16 @@ pub(crate) fn run(run_dir: &Path) -> Result<()> {
     let is_here = |g: &&GroupStatus| {
         g.guest.is_some() && g.unknown.is_none() && g.owner.as_ref() == Some(&status.node)
     };
+    let has_maintenance =
+        |policy: &BTreeMap<String, String>| policy.get("maintenance").is_some_and(|v| v == "yes");
+    let own = status.nodes.iter().filter(|node| node.name == status.node);
+    // In maintenance, only commands move anything.
+    let may_move = !own.map(|node| &node.policy).chain([&status.policy]).any(has_maintenance);
     for group in status
         .groups
         .iter()
         .filter(is_here)
+        .filter(|g| may_move && !has_maintenance(&g.policy))
         .filter(|g| g.wanted == Wanted::Online && g.moving_to.is_none())
     {
         let ways = Vec::from_iter(group.guest.iter().flat_map(|guest| &guest.ways));

@@ -7,12 +7,11 @@ mod move_out;
 mod trial;
 
 use std::path::{Path, PathBuf};
-use std::process::Command;
 
-use anyhow::{Context, Error, Result, ensure};
+use anyhow::{Context, Error, Result};
 use clap::ValueEnum;
 use serde::{Deserialize, Serialize};
-use wolfpack_host::replace_file;
+use wolfpack_host::{Program, replace_file};
 use wolfpack_types::domain::Domain;
 
 use crate::packed::Packed;
@@ -67,23 +66,15 @@ struct About {
 
 /// Fails unless an image and all below it can be read. A guest may have them open.
 fn size(path: &str, format: &str) -> Result<u64> {
-    let done = Command::new("qemu-img")
-        .args(["info", "-U", "--backing-chain", "--output=json", "-f", format, "--", path])
-        .output();
-    let done = done.context("cannot run qemu-img; install qemu-utils")?;
-    ensure!(done.status.success(), "{}", String::from_utf8_lossy(&done.stderr).trim());
-    Ok(serde_json::from_slice::<Vec<About>>(&done.stdout)?
-        .first()
-        .map_or(0, |top| top.virtual_size))
+    let options = ["info", "-U", "--backing-chain", "--output=json", "-f", format, "--", path];
+    let chain = Program::new("qemu-img").args(options).run().context("cannot read the image")?;
+    Ok(serde_json::from_str::<Vec<About>>(&chain)?.first().map_or(0, |top| top.virtual_size))
 }
 
 fn convert(options: &[&str], from: &str, to: &str) -> Result<()> {
-    let status = Command::new("qemu-img")
-        .args(["convert", "-p"])
-        .args(options)
-        .args(["--", from, to])
-        .status()?;
-    ensure!(status.success(), "cannot copy {from} to {to}");
+    let convert =
+        Program::new("qemu-img").args(["convert", "-p"]).args(options).args(["--", from, to]);
+    convert.with_progress().run().with_context(|| format!("cannot copy {from} to {to}"))?;
     Ok(Path::new(to)
         .ancestors()
         .take(2)

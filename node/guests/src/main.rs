@@ -1,6 +1,7 @@
 //! `wolfpack-guests`: records what changes in the virtual machines of a node, migrates them, receives those of
 //! others, and says beforehand how each could move. Guests run and fail over without the daemon.
 
+#![cfg_attr(test, allow(clippy::disallowed_methods, reason = "tests start programs as they like"))]
 #![forbid(unsafe_code)]
 
 mod bell;

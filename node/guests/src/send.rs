@@ -47,7 +47,7 @@ pub(crate) fn run(guest: &Guest<'_>, former: &Record, to: &str) -> Result<()> {
     guest.stored.put(PACE_VALUE, &Pace::default())?;
     let record =
         new_record(Stage::Sends { to: to.into(), certificate: identity.certificate.clone() })?;
-    if !commit(guest, former, &record) {
+    if !commit(guest, former, &record)? {
         return Ok(());
     }
     guest.files.forget(FAILURE);
@@ -81,12 +81,19 @@ pub(crate) fn withdraw(guest: &Guest<'_>, record: &Record) -> Result<()> {
         .map(drop)?)
 }
 
-/// Waits out a regroup. False: another record has come first.
-fn commit(guest: &Guest<'_>, former: &Record, new: &Record) -> bool {
+/// Waits out a regroup, which keeps all other migrations from being recorded too. False: another record
+/// has come first.
+fn commit(guest: &Guest<'_>, former: &Record, new: &Record) -> Result<bool> {
+    let mut has_logged = false;
     loop {
         match guest.stored.replace(former, new, &guest.config.name) {
-            Ok(replaced) => return replaced,
-            Err(_) => thread::sleep(LOOK),
+            Err(e) if e.is_transient() => {
+                if !std::mem::replace(&mut has_logged, true) {
+                    guest.say(&format!("its migration waits to be recorded: {e}"));
+                }
+                thread::sleep(LOOK);
+            }
+            outcome => return outcome.context("cannot record the migration"),
         }
     }
 }
@@ -186,7 +193,8 @@ fn migrate(guest: &Guest<'_>, arguments: &[&str], record: &Record, to: &str) -> 
             .spawn(|| follow(guest, arguments, to, guest.subject.properties.migration_timeout));
         while !command.is_finished() {
             if guest.files.qemu().is_none() && has_succeeded() {
-                commit(guest, record, &sent);
+                // The guest has left, whatever this returns. The record is written again at the end.
+                let _ = commit(guest, record, &sent);
                 return Ok(sent.stage);
             }
             thread::sleep(GLANCE);
@@ -288,7 +296,7 @@ fn finish(guest: &Guest<'_>, record: &Record, to: &str, outcome: Result<Stage>) 
         }
     };
     let new = Record { stage, ..*record };
-    if !commit(guest, record, &new) {
+    if !commit(guest, record, &new)? {
         return Ok(());
     }
     match new.stage {

@@ -1,12 +1,15 @@
 //! Runs `virsh`.
 
-use std::io::Write;
 use std::process::{Command, Stdio};
+use std::time::Duration;
 
 use anyhow::{Error, Result};
 use wolfpack_guests::VIRSH_OPTIONS;
+use wolfpack_host::Program;
 
 use crate::xml::Xml;
+
+const TIMEOUT: Duration = Duration::from_mins(2);
 
 /// The last line of what it has said, without its prefix.
 pub(crate) fn complaint(said: &str) -> String {
@@ -17,6 +20,10 @@ pub(crate) fn complaint(said: &str) -> String {
     format!("{:.400}", last.split_once("error: ").map_or(last, |(_, why)| why))
 }
 
+#[expect(
+    clippy::disallowed_methods,
+    reason = "migrations, copies and events are followed while they run"
+)]
 pub(crate) fn command(arguments: &[&str]) -> Command {
     let mut command = Command::new("virsh");
     command.args(VIRSH_OPTIONS).args(arguments).env("LC_ALL", "C").stdin(Stdio::null());
@@ -53,17 +60,7 @@ pub(crate) fn inactive(name: &str) -> Result<String> {
 }
 
 fn run_with(arguments: &[&str], input: &str) -> Result<String, String> {
-    let mut limited = Command::new("timeout");
-    limited.args(["120", "virsh"]).args(VIRSH_OPTIONS).args(arguments).env("LC_ALL", "C");
-    let child = limited.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn();
-    let output = child.and_then(|mut child| {
-        // A command that fails early does not read it.
-        let _ = child.stdin.take().map(|mut pipe| pipe.write_all(input.as_bytes()));
-        child.wait_with_output()
-    });
-    let output = output.map_err(|e| format!("cannot run virsh: {e}"))?;
-    match output.status.success() {
-        true => Ok(String::from_utf8_lossy(&output.stdout).into()),
-        false => Err(complaint(&String::from_utf8_lossy(&output.stderr))),
-    }
+    let virsh = Program::new("virsh").args(VIRSH_OPTIONS).args(arguments).input(input);
+    let output = virsh.timeout(TIMEOUT).output().map_err(|e| e.to_string())?;
+    if output.is_success() { Ok(output.stdout) } else { Err(complaint(&output.stderr)) }
 }

@@ -57,6 +57,7 @@ pub(crate) fn uninstall() -> io::Result<()> {
 pub fn run(event: &str, about: &str) -> u8 {
     let by_minor = about.strip_prefix("minor-").and_then(|n| drbd::minor_of(&format!("drbd{n}")));
     let Some(minor) = by_minor.or_else(|| marks::minor_of_resource(about)) else {
+        #[expect(clippy::disallowed_methods, reason = "this process becomes the former helper")]
         let e = Command::new(former_program()).args([event, about]).exec();
         // A helper that is not there objects to nothing, also for the kernel.
         return u8::from(e.kind() != io::ErrorKind::NotFound);

@@ -12,8 +12,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, anyhow, ensure};
 use ipnet::IpNet;
-
-use crate::command::run;
+use wolfpack_host::Program;
 
 const RULES_BYTES_MAX: usize = 4 << 20;
 const SOURCES_MAX: usize = 16;
@@ -84,6 +83,11 @@ fn legacy() -> Result<Vec<(String, String)>> {
         Ok((format!("{ip}tables-legacy-restore"), saved(&[&format!("{ip}tables-legacy-save")])?))
     })
     .collect()
+}
+
+/// Runs a tool of the network, which must succeed.
+fn run(words: &[&str], input: &str) -> Result<String> {
+    Ok(Program::isolated(words[0]).args(&words[1..]).input(input).run()?)
 }
 
 /// Without dates and counters.

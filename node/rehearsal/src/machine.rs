@@ -14,9 +14,11 @@ use std::fs;
 use std::net::{IpAddr, SocketAddr};
 use std::os::unix::fs::FileTypeExt;
 use std::path::Path;
+use std::time::Duration;
 
 use anyhow::Result;
 use nix::unistd::{Group, User, getgrouplist};
+use wolfpack_host::{Error, Host, Program};
 use wolfpack_ipowner::{Answer, knock};
 use wolfpack_netdrv::ClusterKey;
 use wolfpack_types::config::Config;
@@ -26,7 +28,6 @@ use self::mounts::Mounts;
 use self::packages::Packages;
 use self::sockets::Sockets;
 use self::units::Units;
-use crate::command;
 use crate::firewall::Firewall;
 use crate::needs::{Kind, RELEASE, State, Thing, aspect};
 use crate::subject::Subject;
@@ -105,17 +106,18 @@ impl Machine {
     }
 
     /// The group's own address and the nodes' are a matter of the clients' path.
-    fn server(&self, subject: &Subject<'_>, name: &str) -> Option<State> {
-        let address: SocketAddr = name.parse().ok().or_else(|| {
-            let (name, port) = name.split_once(':')?;
-            let ip =
-                host(name, &|_| true)?[aspect::VALUE].split(',').next()?.parse::<IpAddr>().ok();
-            Some((ip.filter(|ip| !ip.is_loopback())?, port.parse().ok()?).into())
-        })?;
-        let is_asked = is_near(address.ip())
-            && !subject.has_address(address.ip())
-            && !self.is_node(address.ip());
-        present(is_asked && knock(address).ok()? == Answer::Accepted)
+    fn server(&self, subject: &Subject<'_>, name: &str) -> Result<Option<State>> {
+        let mut address = name.parse::<SocketAddr>().ok();
+        if let (None, Some((name, port))) = (address, name.split_once(':')) {
+            let resolved = host(name, &|_| true)?;
+            let ip = resolved
+                .and_then(|all| all[aspect::VALUE].split(',').next()?.parse::<IpAddr>().ok());
+            address = ip.filter(|ip| !ip.is_loopback()).zip(port.parse().ok()).map(Into::into);
+        }
+        let Some(address) = address else { return Ok(None) };
+        let ip = address.ip();
+        let is_asked = is_near(ip) && !subject.has_address(ip) && !self.is_node(ip);
+        Ok(present(is_asked && knock(address).is_ok_and(|answer| answer == Answer::Accepted)))
     }
 
     /// The settings among the lines of a role's script `needs`. Their values may be secret.
@@ -139,14 +141,18 @@ impl Machine {
         wants: &dyn Fn(&str) -> bool,
         memo: &mut Memo,
     ) -> Result<Option<State>> {
-        let (name, path) = (thing.1.as_str(), Path::new(&thing.1));
-        let mut once = |measure: &dyn Fn() -> Option<State>| {
-            memo.entry(thing.clone()).or_insert_with(measure).clone()
+        let name = thing.1.as_str();
+        let path = Path::new(name);
+        let mut once = |measure: &dyn Fn() -> Result<Option<State>>| -> Result<Option<State>> {
+            if !memo.contains_key(thing) {
+                memo.insert(thing.clone(), measure()?);
+            }
+            Ok(memo[thing].clone())
         };
         Ok(match thing.0 {
             Kind::System => Some(state([(
                 aspect::VALUE,
-                &if name == RELEASE { release() } else { time_zone() },
+                &if name == RELEASE { Host::Local.release()? } else { time_zone() },
             )])),
             Kind::Package => self.packages.measure(name, wants),
             Kind::Unit => self.units.get(name)?.measure(wants, &self.files),
@@ -159,8 +165,11 @@ impl Machine {
             Kind::File | Kind::Directory if self.mounts.hangs(path) => None,
             Kind::File => self.files.measure(path, wants),
             Kind::Directory => {
-                let content =
-                    wants(aspect::CONTENT).then(|| once(&|| self.files.tree(path))).flatten();
+                let content = if wants(aspect::CONTENT) {
+                    once(&|| Ok(self.files.tree(path)))?
+                } else {
+                    None
+                };
                 self.files
                     .measure(path, wants)
                     .map(|own| own.into_iter().chain(content.into_iter().flatten()).collect())
@@ -172,12 +181,12 @@ impl Machine {
             Kind::FreePort => present(subject.runs_here || !self.sockets().is_taken(name.parse()?)),
             Kind::Address => present(sockets::interface_with(name.parse()?).is_some()),
             Kind::Subnet => present(!subject.misplaced.contains(&&thing.1)),
-            Kind::Host => once(&|| host(name, wants)),
-            Kind::Server => once(&|| self.server(subject, name)),
+            Kind::Host => once(&|| host(name, wants))?,
+            Kind::Server => once(&|| self.server(subject, name))?,
             Kind::Log => self.files.measure(path, &|name| name == aspect::MODE).and_then(|all| {
                 Some(state([(aspect::OWNER, all.get(aspect::OWNER)?.split(':').next()?)]))
             }),
-            Kind::Locale => once(&|| locale(name)),
+            Kind::Locale => once(&|| locale(name))?,
             Kind::Sysctl => {
                 let value = fs::read_to_string(format!("/proc/sys/{}", name.replace('.', "/")));
                 value.ok().map(|value| state([(aspect::VALUE, value.trim())]))
@@ -198,14 +207,6 @@ pub(crate) const fn is_near(ip: IpAddr) -> bool {
         IpAddr::V4(ip) => ip.is_private() || ip.is_loopback(),
         IpAddr::V6(ip) => ip.is_unique_local() || ip.is_loopback(),
     }
-}
-
-fn release() -> String {
-    let text = fs::read_to_string("/etc/os-release").unwrap_or_default();
-    let value = |name| {
-        text.lines().find_map(|line| line.strip_prefix(name)).unwrap_or_default().trim_matches('"')
-    };
-    format!("{} {}", value("ID="), value("VERSION_ID="))
 }
 
 /// Its rule, such as `CET-1CEST,M3.5.0,M10.5.0/3`: two names may stand for the same time.
@@ -232,21 +233,25 @@ fn user(name: &str, wants: &dyn Fn(&str) -> bool) -> Option<State> {
     Some(memberships.chain(number(user.uid.as_raw(), wants)).collect())
 }
 
-/// A program is asked, because a resolver cannot be given a time limit.
-fn host(name: &str, wants: &dyn Fn(&str) -> bool) -> Option<State> {
-    let lines = command::run(&["timeout", "3", "getent", "ahosts", "--", name], "").ok()?;
-    let all = Vec::from_iter(BTreeSet::from_iter(
-        lines.lines().filter_map(|line| line.split(' ').next()),
-    ));
-    Some(if wants(aspect::VALUE) {
-        state([(aspect::VALUE, &all.join(", "))])
+/// A program is asked, because a resolver cannot be given a time limit. A name that gets no answer in time is
+/// as useless as an unknown one.
+fn host(name: &str, wants: &dyn Fn(&str) -> bool) -> Result<Option<State>> {
+    let getent = Program::isolated("getent").args(["ahosts", "--", name]);
+    let lines = match getent.timeout(Duration::from_secs(3)).run() {
+        Err(Error::Failed { .. } | Error::TimedOut { .. }) => return Ok(None),
+        lines => lines?,
+    };
+    let all = BTreeSet::from_iter(lines.lines().filter_map(|line| line.split(' ').next()));
+    Ok(Some(if wants(aspect::VALUE) {
+        state([(aspect::VALUE, &Vec::from_iter(all).join(", "))])
     } else {
         State::new()
-    })
+    }))
 }
 
-fn locale(name: &str) -> Option<State> {
-    let tried = command::limited(&["locale", "charmap"]).env("LC_ALL", name).output().ok()?;
-    let library = command::run(&["getconf", "GNU_LIBC_VERSION"], "").unwrap_or_default();
-    tried.stderr.is_empty().then(|| state([("collation", library.trim())]))
+fn locale(name: &str) -> Result<Option<State>> {
+    let trial =
+        Program::isolated("locale").arg("charmap").with(|c| c.env("LC_ALL", name)).output()?;
+    let library = Program::isolated("getconf").arg("GNU_LIBC_VERSION").run()?;
+    Ok(trial.stderr.is_empty().then(|| state([("collation", library.trim())])))
 }

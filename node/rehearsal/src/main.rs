@@ -12,7 +12,6 @@
 #![forbid(unsafe_code)]
 
 mod clients;
-mod command;
 mod firewall;
 mod judge;
 mod machine;

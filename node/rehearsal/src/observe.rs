@@ -86,7 +86,7 @@ pub(crate) fn observe(
     declared: &str,
     recollection: &mut Recollection,
 ) -> Result<Observation> {
-    let all = processes::sample(&machine.processes_of(subject));
+    let all = processes::sample(&machine.processes_of(subject))?;
     let sockets = all.iter().flat_map(|process| &process.sockets).copied().collect();
     let (travelling, hosts) = (data::travelling(machine, subject), system::hosts(machine));
     let (found, queue, seen, made, companions, named_addresses) = Default::default();
@@ -217,27 +217,25 @@ impl Observer<'_> {
         for code in mapped.chain([(Use::Program, process.program.clone())]) {
             recollection.code.entry(code).or_insert_with(|| name.into());
         }
-        for (&descriptor, path) in &process.open {
-            let Some(flags) = (!self.travels(path)).then(|| process.flags(descriptor)).flatten()
-            else {
-                continue;
-            };
-            let how = match flags.intersects(OFlag::O_WRONLY | OFlag::O_RDWR) {
+        for open in &process.open {
+            let how = match open.is_writable() {
                 false => Use::Read,
-                true if descriptor <= 2 || flags.contains(OFlag::O_APPEND) => Use::Logged,
+                true if open.number <= 2 || open.flags.contains(OFlag::O_APPEND) => Use::Logged,
                 true => Use::Stored,
             };
-            self.follow(path, how, &because);
+            if !self.travels(&open.target) {
+                self.follow(&open.target, how, &because);
+            }
         }
         self.follow(&process.directory, Use::Named, &because);
-        for argument in process.text("cmdline").split_terminator('\0') {
+        for argument in process.arguments.split_terminator('\0') {
             self.line(argument, &because);
             if !argument.contains(' ') && argument.contains('.') {
                 self.follow(&process.directory.join(argument), Use::Named, &because);
             }
         }
         for (variable, value) in
-            process.text("environ").split('\0').filter_map(|pair| pair.split_once('='))
+            process.environment.split('\0').filter_map(|pair| pair.split_once('='))
         {
             if (variable == "LANG" || variable.starts_with("LC_")) && value.contains('_') {
                 self.want(Thing(Kind::Locale, value.into()), &[], false, &because);
@@ -310,7 +308,7 @@ impl Observer<'_> {
         for service in self.machine.units.get(name)?.list(&["Id", "Triggers"]) {
             let pids = Vec::from_iter(self.machine.units.get(&service)?.get("MainPID").parse());
             self.companions
-                .extend(processes::sample(&pids).into_iter().flat_map(|process| process.sockets));
+                .extend(processes::sample(&pids)?.into_iter().flat_map(|process| process.sockets));
         }
         Ok(())
     }

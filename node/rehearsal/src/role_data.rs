@@ -1,6 +1,9 @@
 //! What would happen to a role's data on this node: files that its disk would hide, and a release that
 //! would convert it.
 
+use std::io;
+use std::path::Path;
+
 use wolfpack_jobs::own_copy;
 use wolfpack_jobs::role::Instance;
 use wolfpack_jobs::versions::series;
@@ -14,8 +17,9 @@ pub(crate) fn judge(
     measured: &[(&Need, Option<State>)],
     report: &mut Report,
 ) {
-    let written = role.data.iter().filter(|path| own_copy::has_stray_files(path.as_ref()));
-    report.findings.extend(written.map(|path| stray(node, path)));
+    for path in with_strays(role, own_copy::has_stray_files, report) {
+        report.findings.push(stray(node, path));
+    }
     let has_data =
         !role.replicated.is_empty() || role.data.iter().any(|path| path.starts_with("/var/lib"));
     for (need, own) in measured.iter().filter(|(need, _)| {
@@ -40,12 +44,28 @@ pub(crate) fn judge(
 }
 
 /// On the owner.
-pub(crate) fn covered(role: &Instance, node: &str) -> impl Iterator<Item = Drift> {
-    role.data.iter().filter(|path| own_copy::covers_stray_files(path.as_ref())).map(move |path| Drift {
-        what: format!("the group's disk hides files that were written to {path} while node '{node}' was idle"),
-        remedy: "they appear again when the group moves away".into(),
-        ..stray(node, path)
-    })
+pub(crate) fn covered(role: &Instance, node: &str, report: &mut Report) {
+    for path in with_strays(role, own_copy::covers_stray_files, report) {
+        report.findings.push(Drift {
+            what: format!("the group's disk hides files that were written to {path} while node '{node}' was idle"),
+            remedy: "they appear again when the group moves away".into(),
+            ..stray(node, path)
+        });
+    }
+}
+
+fn with_strays<'a>(
+    role: &'a Instance,
+    has_any: fn(&Path) -> io::Result<bool>,
+    report: &mut Report,
+) -> Vec<&'a String> {
+    let all = role.data.iter().filter(|path| {
+        has_any(path.as_ref()).unwrap_or_else(|e| {
+            report.unknown.push(format!("whether this node has files of its own in {path}: {e}"));
+            false
+        })
+    });
+    all.collect()
 }
 
 fn stray(node: &str, path: &str) -> Drift {

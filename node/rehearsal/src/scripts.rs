@@ -4,14 +4,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, Permissions};
 use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::{Component, Path, PathBuf};
-use std::process::Output;
 
 use anyhow::{Result, bail, ensure};
 use serde::{Deserialize, Serialize};
+use wolfpack_host::Program;
+use wolfpack_host::program::{Output, TIMEOUT};
 use wolfpack_jobs::role::Instance;
 use wolfpack_types::rehearsal::{Drift, DriftCode, Report};
 
-use crate::command::{SECONDS_MAX, TIMED_OUT, limited};
 use crate::machine::Machine;
 use crate::machine::files::entries;
 use crate::subject::Subject;
@@ -19,6 +19,9 @@ use crate::subject::Subject;
 const PRELUDE: &str = "fail() { printf '%s\\n' \"$1\" >&2; exit 1; }\n";
 /// The exit status of a script that cannot tell.
 const UNKNOWN: i32 = 77;
+const SYSTEMD_RUN: &str = "--quiet --collect --pipe -pProtectSystem=strict -pProtectHome=read-only \
+    -pPrivateDevices=yes -pCPUWeight=20 -pLogLevelMax=err";
+const UNSHARE: &str = "unshare --mount --propagation=slave --net --ipc --pid --fork";
 const CONFIGURATION_BYTES_MAX: usize = 64 << 10;
 const PRINTED_CHARS_MAX: usize = 16 << 10;
 /// A test finds these writable, with their directories and without their files.
@@ -68,10 +71,9 @@ impl Scripts<'_> {
 
     /// On the owner. `carried`: the configuration that travels.
     pub(crate) fn order(&mut self, carried: &BTreeSet<PathBuf>) -> Orders {
-        let (checks, mut orders) = (self.role.checks(), Orders::default());
-        self.report
-            .findings
-            .extend(crate::role_data::covered(self.role, &self.machine.config.name));
+        let checks = self.role.checks();
+        let mut orders = Orders::default();
+        crate::role_data::covered(self.role, &self.machine.config.name, self.report);
         let verdict = self.run(&checks.inspect, None);
         orders.found = self
             .note("inspect", verdict, false)
@@ -171,32 +173,29 @@ impl Scripts<'_> {
         if script.is_empty() {
             return Ok(Ok(String::new()));
         }
-        let done = limited(&["sh", "-ec", &format!("{PRELUDE}{script}")])
-            .envs(self.environment(found))
-            .output()?;
-        let errors = String::from_utf8_lossy(&done.stderr);
-        self.verdict(
-            &done,
-            &errors,
-            errors.lines().next_back().unwrap_or("a script of the role fails"),
-        )
+        let shell = Program::isolated("sh").args(["-ec", &format!("{PRELUDE}{script}")]);
+        let output = shell.with(|command| command.envs(self.environment(found))).output()?;
+        let why = output.stderr.lines().next_back().unwrap_or("a script of the role fails");
+        self.verdict(&output, &output.stderr, why)
     }
 
-    fn verdict(&self, done: &Output, errors: &str, why: &str) -> Result<Verdict> {
+    fn verdict(&self, output: &Output, errors: &str, why: &str) -> Result<Verdict> {
         let why = format!("{:.400}", why.trim_end_matches([' ', '.']));
-        if !done.status.success() {
+        if !output.is_success() {
             eprintln!("a script of group '{}' has failed:\n{errors:.4000}", self.role.name);
         }
-        match done.status.code() {
-            Some(0) => Ok(Ok(String::from_utf8_lossy(&done.stdout).into())),
-            Some(TIMED_OUT) | None => bail!("it takes more than {SECONDS_MAX} s"),
+        match output.status {
+            Some(0) => Ok(Ok(output.stdout.clone())),
+            None => bail!("it was killed"),
             Some(UNKNOWN) => bail!(why),
             _ => Ok(Err(why)),
         }
     }
 
     fn stage(&mut self, carried: &BTreeSet<PathBuf>) -> Stage {
-        let (mut stage, mut bytes, mut withheld) = (Stage::new(), 0, 0);
+        let mut stage = Stage::new();
+        let mut bytes = 0;
+        let mut withheld = 0;
         for path in carried
             .iter()
             .filter(|path| self.subject.carried.iter().any(|top| path.starts_with(top)))
@@ -227,7 +226,10 @@ impl Scripts<'_> {
                 None => withheld += 1,
             }
         }
-        self.report.unknown.extend((withheld > 0).then(|| format!("the test on other nodes lacks secret or large files of the configuration: {withheld}")));
+        if withheld > 0 {
+            let what = "the test on other nodes lacks secret or large files of the configuration";
+            self.report.unknown.push(format!("{what}: {withheld}"));
+        }
         stage
     }
 
@@ -237,7 +239,8 @@ impl Scripts<'_> {
             .prefix("rehearsal")
             .permissions(Permissions::from_mode(0o700))
             .tempdir_in(&self.machine.config.run_dir)?;
-        let (root, place) = (work.path().join("root"), work.path().to_string_lossy());
+        let root = work.path().join("root");
+        let place = work.path().to_string_lossy();
         let tops = self
             .subject
             .carried
@@ -276,48 +279,24 @@ impl Scripts<'_> {
             addresses.iter().fold(String::new(), |all, ip| format!("{all} {ip}")),
         );
         environment.insert("WOLFPACK_TEST".into(), format!("{PRELUDE}{script}"));
-        let mut command = limited(&[
-            "systemd-run",
-            "--quiet",
-            "--collect",
-            "--pipe",
-            "--description=Wolfpack test of a configuration",
-        ]);
-        command.args([
-            "-pProtectSystem=strict",
-            "-pProtectHome=read-only",
-            "-pPrivateDevices=yes",
-            "-pCPUWeight=20",
-            "-pLogLevelMax=err",
-        ]);
-        command.args([
-            format!("-pRuntimeMaxSec={SECONDS_MAX}s 5s"),
-            format!("-pReadWritePaths={place}"),
-        ]);
-        // By name, so that no value is in the list of processes.
-        command.args(environment.keys().map(|name| format!("--setenv={name}"))).envs(&environment);
-        command.args([
-            "unshare",
-            "--mount",
-            "--propagation=slave",
-            "--net",
-            "--ipc",
-            "--pid",
-            "--fork",
-            "sh",
-            "-e",
-            &format!("{place}/sandbox"),
-            &place,
-        ]);
-        let done = command.args(covered).args(SCRATCH.map(|(top, _)| top)).output()?;
+        let sandbox = Program::isolated("systemd-run")
+            .args(SYSTEMD_RUN.split(' '))
+            .arg("--description=Wolfpack test of a configuration")
+            .arg(format!("-pRuntimeMaxSec={}s 5s", TIMEOUT.as_secs()))
+            .arg(format!("-pReadWritePaths={place}"))
+            // By name, so that no value is in the list of processes.
+            .args(environment.keys().map(|name| format!("--setenv={name}")))
+            .with(|command| command.envs(&environment))
+            .args(UNSHARE.split(' '))
+            .args(["sh", "-e", &format!("{place}/sandbox"), &place]);
+        let done = sandbox.args(covered).args(SCRATCH.map(|(top, _)| top)).output()?;
 
         // The test itself has only the standard output.
-        let (said, trouble) =
-            (String::from_utf8_lossy(&done.stdout), String::from_utf8_lossy(&done.stderr));
+        let said = &done.stdout;
         ensure!(
-            done.status.success() || trouble.is_empty() && !said.is_empty(),
+            done.is_success() || done.stderr.is_empty() && !said.is_empty(),
             "its sandbox fails, or it says nothing: {:.200}",
-            trouble.trim()
+            done.stderr.trim()
         );
         let is_grave = |line: &&str| {
             ["emerg", "alert", "error", "fatal", "invalid", "unrecognized"]
@@ -335,11 +314,8 @@ impl Scripts<'_> {
             .into_iter()
             .chain(absent.iter().filter_map(|top| top.to_str()))
             .any(|words| line.contains(words));
-        ensure!(
-            done.status.success() || !is_excused,
-            "it needs the network or the data: {why:.300}"
-        );
-        self.verdict(&done, &said, &why)
+        ensure!(done.is_success() || !is_excused, "it needs the network or the data: {why:.300}");
+        self.verdict(&done, said, &why)
     }
 }
 

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeSet;
 
+use wolfpack_host::script::{is_in_name, statements};
+
 /// A file that all users may read still stays on its node if it has one of these.
 const SECRET_WORDS: [&str; 12] = [
     "password",
@@ -18,47 +20,20 @@ const SECRET_WORDS: [&str; 12] = [
     "token",
 ];
 
-/// The lines stay where they are, so that a test names the right one.
-pub(crate) fn without_comments(text: &str) -> String {
-    let is_comment = |line: &str| {
-        !line.starts_with("#!")
-            && line.trim() != ";"
-            && ["#", "//", ";"].iter().any(|mark| line.trim_start().starts_with(mark))
-    };
-    let lines = text.trim_start_matches('\u{feff}').split_inclusive('\n');
-    lines.map(|line| if is_comment(line) { "\n" } else { line }).collect()
-}
-
-/// The lines that say something, without the comments at their ends.
-pub(crate) fn statements(text: &str) -> impl Iterator<Item = &str> {
-    let lines = text.lines().map(|line| {
-        [" # ", "\t#"].iter().fold(line, |line, mark| line.split(mark).next().unwrap_or(line))
-    });
-    lines.map(str::trim).filter(|line| !line.is_empty())
-}
-
 pub(crate) fn may_have_secret(text: &str) -> bool {
     let text = text.to_lowercase().replace("server_tokens", "").replace("htpasswd", "");
     SECRET_WORDS.iter().any(|word| text.contains(word))
         || text.split_whitespace().any(|word| word.contains("://") && word.contains('@'))
 }
 
-pub(crate) fn is_in_word(c: char) -> bool {
-    c.is_alphanumeric() || "._-".contains(c)
-}
-
-pub(crate) fn words(line: &str) -> impl Iterator<Item = &str> {
-    line.split(|c| !is_in_word(c)).filter(|word| !word.is_empty())
-}
-
 /// Without what is rightly different on each node: its name, its addresses, and a database's number.
 pub(crate) fn without_identity(text: &str, own: &BTreeSet<String>) -> String {
     let lines = statements(text).filter(|line| !line.replace('-', "_").starts_with("server_id"));
-    let pieces = lines.flat_map(|line| line.split_inclusive(|c| !is_in_word(c)).chain(["\n"]));
+    let pieces = lines.flat_map(|line| line.split_inclusive(|c| !is_in_name(c)).chain(["\n"]));
     pieces
         .map(
             |piece| {
-                if own.contains(piece.trim_end_matches(|c| !is_in_word(c))) { "@" } else { piece }
+                if own.contains(piece.trim_end_matches(|c| !is_in_name(c))) { "@" } else { piece }
             },
         )
         .collect()
@@ -84,7 +59,7 @@ pub(crate) fn neighbours(line: &str) -> impl Iterator<Item = &str> {
         .trim_start_matches(['!', '@', '.'])
         .get(..7)
         .is_some_and(|word| word.eq_ignore_ascii_case("include"));
-    let all = line.split(|c: char| !is_in_word(c) && !"/*".contains(c)).skip(1);
+    let all = line.split(|c: char| !is_in_name(c) && !"/*".contains(c)).skip(1);
     all.filter(move |word| {
         word.starts_with(char::is_alphabetic)
             && (includes || word.contains('.') && !word.contains('*'))
@@ -93,7 +68,7 @@ pub(crate) fn neighbours(line: &str) -> impl Iterator<Item = &str> {
 
 /// Each `HOST:PORT`.
 pub(crate) fn endpoints(line: &str) -> impl Iterator<Item = (&str, u16)> {
-    line.split(|c: char| !is_in_word(c) && !":[]".contains(c)).filter_map(|word| {
+    line.split(|c: char| !is_in_name(c) && !":[]".contains(c)).filter_map(|word| {
         let (host, port) = word.rsplit_once(':')?;
         let is_host = host.starts_with('[') || host.contains('.') && !host.contains(':');
         Some((host.trim_matches(['[', ']']), port.parse().ok()?)).filter(|_| is_host)
@@ -104,7 +79,7 @@ pub(crate) fn endpoints(line: &str) -> impl Iterator<Item = (&str, u16)> {
 pub(crate) fn urls(line: &str) -> impl Iterator<Item = (&str, u16)> {
     line.split_whitespace().filter_map(|word| {
         let (before, rest) = word.split_once("://")?;
-        let place = rest.rsplit('@').next()?.split(|c| !is_in_word(c) && c != ':').next()?;
+        let place = rest.rsplit('@').next()?.split(|c| !is_in_name(c) && c != ':').next()?;
         let usual = [("http", "80"), ("https", "443")]
             .into_iter()
             .find(|(scheme, _)| before.ends_with(scheme));
@@ -135,6 +110,8 @@ pub(crate) fn is_output(name: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use wolfpack_host::script::without_comments;
+
     use super::*;
 
     #[test]

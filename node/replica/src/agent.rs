@@ -6,7 +6,6 @@ pub(crate) mod notice;
 pub(crate) mod tools;
 
 use std::path::PathBuf;
-use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
@@ -16,7 +15,7 @@ use wolfpack_types::replica::Role;
 use self::notice::Notice;
 use crate::cluster::{Cluster, Peer, Report};
 use crate::inbox::Inbox;
-use crate::process::{Stopwatch, wait};
+use crate::process::{self, Stopwatch, wait};
 
 const TICK: Duration = Duration::from_millis(500);
 /// Agents elect and score in their monitor action, so it runs more often after a change.
@@ -177,7 +176,7 @@ impl Instance<'_> {
             ("interval", interval.as_millis().to_string()),
         ];
         meta.extend(own.map(|(name, value)| (name.into(), value)));
-        let mut command = Command::new(&self.agent.program);
+        let mut command = process::command(&self.agent.program);
         command.arg(action).envs(
             meta.into_iter().map(|(name, value)| (format!("OCF_RESKEY_CRM_meta_{name}"), value)),
         );

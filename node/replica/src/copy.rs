@@ -13,7 +13,6 @@ use std::fs::{self, File};
 use std::io::ErrorKind;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context, Result, bail, ensure};
@@ -23,7 +22,7 @@ use wolfpack_replica::keeper::Data;
 
 use self::note::{Log, Page};
 use crate::engine::Site;
-use crate::process::{Tool, output};
+use crate::process::{self, Tool, output};
 
 const STAMP: &str = "wolfpack-copy";
 const OUTDATED: &str = "wolfpack-outdated";
@@ -142,7 +141,7 @@ impl Site<'_> {
         let real = fs::canonicalize(&self.properties.data)?;
         let Some((free, all)) = disk::room(&real.with_file_name("")) else { return Ok(()) };
         // As root, because the server's user cannot read the `lost+found` of a mount point.
-        let mut measure = Command::new("du");
+        let mut measure = process::command("du");
         measure.arg("-sB1").arg(&real);
         let said = output(measure)?;
         let bytes: u64 = said.split_whitespace().next().unwrap_or_default().parse()?;
@@ -173,7 +172,7 @@ impl Site<'_> {
         if fs::rename(&real, &aside).is_ok() {
             self.make_directory(&real)?;
         } else {
-            let mut copy = Command::new("sh");
+            let mut copy = process::command("sh");
             copy.args(["-ec", COPY_ASIDE, "sh"]).arg(&real).arg(&aside);
             self.rebuild("setting its data aside", copy).with_context(|| {
                 format!("{} has other data, and cannot be renamed; empty it", real.display())
@@ -249,7 +248,7 @@ impl Site<'_> {
     pub(crate) fn delete_outdated(&self) -> Result<Option<Tool>> {
         let Some(kept) = self.outdated().filter(|kept| kept.exists()) else { return Ok(None) };
         eprintln!("deleting {}", kept.display());
-        let mut command = Command::new("rm");
+        let mut command = process::command("rm");
         let annexes = annex::links(&kept).into_iter().map(|(_, annex)| annex);
         // A copy that a person has put back keeps using annexes with this ending.
         let live = annex::links(&self.properties.data);

@@ -24,7 +24,7 @@ use wolfpack_types::replica::Answers;
 use crate::cluster::Peer;
 use crate::copy::note::{Log, Notebook};
 use crate::inbox::Inbox;
-use crate::process::{Stopwatch, Tool};
+use crate::process::{self, Stopwatch, Tool};
 use crate::unit::Unit;
 
 /// The user as which the servers log in to each other.
@@ -44,6 +44,8 @@ pub(crate) struct Look {
     /// Of a primary: those that receive its log, and for which commits could wait.
     pub(crate) standbys: Vec<NodeId>,
     pub(crate) streams: bool,
+    /// When its stream ends, the standby must be compared and told to follow again.
+    pub(crate) cannot_reconnect: bool,
     /// Changes with its data.
     pub(crate) position: String,
     /// Of a server that can forget writes, once it has loaded its data.
@@ -278,7 +280,8 @@ impl Site<'_> {
 
     /// Runs as the server's user. Root writes no file where that user could have put a link.
     pub(crate) fn command(&self, program: &Path) -> Command {
-        let (mut command, User { uid, gid, dir, .. }) = (Command::new("setpriv"), &self.user);
+        let User { uid, gid, dir, .. } = &self.user;
+        let mut command = process::command("setpriv");
         command
             .args([format!("--reuid={uid}"), format!("--regid={gid}")])
             .args(["--init-groups", "--"]);

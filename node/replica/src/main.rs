@@ -1,6 +1,7 @@
 //! `wolfpack-replica`: the keeper of one instance of a replicated server or promotable agent. A resource
 //! monitor starts it, and the guard holds or kills it together with the server.
 
+#![cfg_attr(test, allow(clippy::disallowed_methods, reason = "tests start programs as they like"))]
 #![forbid(unsafe_code)]
 
 mod agent;

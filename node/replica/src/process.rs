@@ -1,5 +1,6 @@
 //! Runs the tools of a server, and speaks with its command-line client.
 
+use std::ffi::OsStr;
 use std::io::{self, PipeReader, Read, Write};
 use std::os::fd::AsFd;
 use std::process::{Child, ChildStdin, Command, ExitStatus, Stdio};
@@ -17,6 +18,14 @@ const OUTPUT_BYTES_MAX: usize = 1 << 20;
 pub(crate) const PATIENCE: Duration = Duration::from_secs(30);
 /// The line that ends an answer in a [`Session`].
 pub(crate) const END: &str = "wolfpack-end";
+
+#[expect(
+    clippy::disallowed_methods,
+    reason = "a hold freezes the keeper with its programs, so their limits count by `Stopwatch`"
+)]
+pub(crate) fn command(program: impl AsRef<OsStr>) -> Command {
+    Command::new(program)
+}
 
 pub(crate) fn random() -> Result<u64> {
     getrandom::u64().ok().context("the kernel has no random numbers")

@@ -5,15 +5,18 @@ use std::fs::{self, Permissions};
 use std::os::unix::fs::{PermissionsExt, lchown};
 use std::path::Path;
 use std::process::Command;
+use std::time::Duration;
 
 use anyhow::{Context, Result};
 use nix::unistd::User;
+use wolfpack_host::units;
 use wolfpack_types::kinds::replica::Engine;
 use wolfpack_types::properties::split_words;
 
 use crate::engine::Site;
-use crate::process::output;
+use crate::process::{self, output};
 
+const SYSTEMD_TIMEOUT: Duration = Duration::from_secs(5);
 const LIMITS: [&str; 6] = ["AS", "CORE", "MEMLOCK", "NOFILE", "NPROC", "STACK"];
 /// The arguments are the options of prlimit, the adjustment for the OOM killer, the mask and the command.
 /// A container may refuse a value, which is logged, and no reason to stay down.
@@ -25,8 +28,8 @@ const EXPORT: &str = r#"eval "$WOLFPACK_EXPORTS"; unset WOLFPACK_EXPORTS; exec "
 
 #[derive(Debug, Default)]
 pub(crate) struct Unit {
-    /// By `systemctl show`. Empty if the server has no unit.
-    shown: String,
+    /// Empty if the server has no unit.
+    shown: units::Unit,
     environment: BTreeMap<String, String>,
 }
 
@@ -66,22 +69,23 @@ fn variables(text: &str, has_comments: bool) -> impl Iterator<Item = (String, St
 impl Unit {
     /// A systemd that does not answer must not keep a database down.
     pub(crate) fn read(site: &Site<'_>) -> Self {
-        let (server, mut unit) = (site.properties, Self::default());
+        let server = site.properties;
+        let mut unit = Self::default();
         let Some(name) = name(&server.config).filter(|_| Path::new("/run/systemd/system").exists())
         else {
             return unit;
         };
-        let mut show = Command::new("timeout");
-        show.args(["5", "systemctl", "show", &format!("{name}.service")]);
-        match output(show) {
-            Ok(shown) => unit.shown = shown,
+        match units::show(&[&format!("{name}.service")], &[]).timeout(SYSTEMD_TIMEOUT).run() {
+            Ok(shown) => unit.shown = units::Unit::parse(&shown),
             Err(e) => eprintln!("the server lacks the limits and environment of {name}: {e:#}"),
         }
-        let words = split_words(unit.get("Environment")).unwrap_or_default();
+        let words = split_words(unit.shown.get("Environment")).unwrap_or_default();
         let pairs = words.iter().filter_map(|word| word.split_once('='));
         let mut all: BTreeMap<_, _> =
             pairs.map(|(name, value)| (name.into(), value.into())).collect();
-        for (file, _) in unit.all("EnvironmentFiles").filter_map(|file| file.rsplit_once(" (")) {
+        for (file, _) in
+            unit.shown.lines("EnvironmentFiles").filter_map(|file| file.rsplit_once(" ("))
+        {
             all.extend(variables(&fs::read_to_string(file).unwrap_or_default(), false));
         }
         if server.engine == Engine::Postgresql {
@@ -94,29 +98,22 @@ impl Unit {
         Self { environment: all, ..unit }
     }
 
-    fn all(&self, name: &str) -> impl Iterator<Item = &str> {
-        self.shown.lines().filter_map(move |line| line.strip_prefix(name)?.strip_prefix('='))
-    }
-
-    fn get(&self, name: &str) -> &str {
-        self.all(name).next().unwrap_or_default()
-    }
-
     fn limit(&self, kind: &str) -> Option<String> {
         let most = match kind {
             "NOFILE" => fs::read_to_string("/proc/sys/fs/nr_open").ok()?,
             _ => "unlimited".into(),
         };
-        let (soft, hard) =
-            (self.get(&format!("Limit{kind}Soft")), self.get(&format!("Limit{kind}")));
+        let soft = self.shown.get(&format!("Limit{kind}Soft"));
+        let hard = self.shown.get(&format!("Limit{kind}"));
         (!hard.is_empty()).then(|| {
             format!("--{}={soft}:{hard}", kind.to_lowercase()).replace("infinity", most.trim())
         })
     }
 
     pub(crate) fn make_directories(&self, user: &User) -> Result<()> {
-        let mode = u32::from_str_radix(self.get("RuntimeDirectoryMode"), 8).unwrap_or(0o755);
+        let mode = u32::from_str_radix(self.shown.get("RuntimeDirectoryMode"), 8).unwrap_or(0o755);
         let all = self
+            .shown
             .get("RuntimeDirectory")
             .split_whitespace()
             .map(|name| Path::new("/run").join(name));
@@ -132,16 +129,17 @@ impl Unit {
     /// only after the change of user. They may be secret, so they are on no command line.
     pub(crate) fn command(&self, site: &Site<'_>, program: &Path) -> Command {
         let limits: Vec<_> = LIMITS.iter().filter_map(|kind| self.limit(kind)).collect();
-        let (mut command, shell) = (Command::new("sh"), site.command(Path::new("sh")));
+        let mut command = process::command("sh");
+        let shell = site.command(Path::new("sh"));
         command.args([
             "-c",
             WRAPPER,
             "sh",
             &limits.join(" "),
-            self.get("OOMScoreAdjust"),
-            self.get("UMask"),
+            self.shown.get("OOMScoreAdjust"),
+            self.shown.get("UMask"),
         ]);
-        command.args(self.all("Nice").flat_map(|nice| ["nice", "-n", nice]));
+        command.args(self.shown.lines("Nice").flat_map(|nice| ["nice", "-n", nice]));
         command
             .arg(shell.get_program())
             .args(shell.get_args())

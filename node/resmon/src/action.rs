@@ -159,6 +159,10 @@ impl Action {
     ) -> Result<Outcome, Fault> {
         go_on()?;
         let (hear, speak) = pipe2(nix::fcntl::OFlag::O_CLOEXEC).map_err(|e| Fault::of(&e))?;
+        #[expect(
+            clippy::disallowed_methods,
+            reason = "an action runs in its resource's control group and sandbox"
+        )]
         let mut command = Command::new(&self.program);
         command.args(&self.arguments).env_clear().current_dir("/");
         for (name, value) in &self.environment {
@@ -204,17 +208,12 @@ impl Action {
             let now = boottime();
             if now >= until {
                 let ms = self.timeout.as_millis();
-                let words = Outcome {
-                    status: None,
-                    words: said.bytes,
-                    cut: said.cut,
-                    secrets: self.secrets(),
-                }
-                .line();
-                return Err(Fault(format!(
-                    "{} had not finished after {ms} ms ({words})",
-                    self.named()
-                )));
+                let late = format!("{} had not finished after {ms} ms", self.named());
+                tracing::warn!(
+                    "{late}: {}",
+                    output::plain_lines(&String::from_utf8_lossy(&said.bytes))
+                );
+                return Err(Fault(late));
             }
             go_on().map_err(|f| f.while_doing(format_args!("{} was killed", self.named())))?;
             let wait =
@@ -375,11 +374,12 @@ mod tests {
 
     #[test]
     fn what_takes_too_long_is_ended_with_its_children() {
-        let script = "echo waiting; sleep 600 & echo $! > /dev/stderr; wait";
-        let err = run(&shell(script, Duration::from_secs(3)), Keep::End).unwrap_err();
-        assert!(err.0.contains("had not finished after 3000 ms (waiting; "), "{err}");
-        let pid = err.0.split("waiting; ").nth(1).unwrap().trim_end_matches(')');
-        let pid: i32 = pid.parse().unwrap();
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let script =
+            format!("echo password; sleep 600 & echo $! > {}; wait", file.path().display());
+        let err = run(&shell(&script, Duration::from_secs(3)), Keep::End).unwrap_err();
+        assert_eq!(err.0, "'sh -c' had not finished after 3000 ms");
+        let pid: i32 = std::fs::read_to_string(&file).unwrap().trim().parse().unwrap();
         while tree::process(pid).is_some_and(|p| !p.zombie) {
             std::thread::yield_now();
         }

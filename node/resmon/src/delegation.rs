@@ -5,6 +5,7 @@ use std::fs::{self, File};
 use std::io::Read;
 use std::path::Path;
 
+use wolfpack_host::script::{program_name, words};
 use wolfpack_resource::kind::Fault;
 use wolfpack_types::api::{Request, ResourceStatus};
 use wolfpack_types::instances;
@@ -23,7 +24,7 @@ const ENGINES: Clients = &[
     ("nerdctl", &["run", "start", "restart", "up", "exec"]),
     ("ctr", &["run", "start"]),
     ("crictl", &["run", "runp", "start"]),
-    ("podman", &["--remote", "--connection"]),
+    ("podman", &["--remote", "--connection", "--url"]),
     ("podman-remote", &["run", "start", "restart", "exec"]),
     ("virsh", &["start", "create", "restore", "resume"]),
     ("xl", &["create"]),
@@ -31,6 +32,7 @@ const ENGINES: Clients = &[
     ("pct", &["start"]),
     ("vboxmanage", &["startvm"]),
     ("lxc", &["start", "launch", "exec"]),
+    ("lxc-start", &[]),
     ("incus", &["start", "launch", "exec"]),
     ("machinectl", &["start", "shell"]),
     ("supervisorctl", &["start", "restart"]),
@@ -49,10 +51,6 @@ const DAEMONS: [&str; 4] =
     ["docker.service", "containerd.service", "libvirtd.service", "lxd.service"];
 const SCRIPT_BYTES_MAX: u64 = 256 << 10;
 
-fn words(command: &str) -> impl Iterator<Item = &str> {
-    command.split(|c: char| c.is_whitespace() || "\"'`(){}$".contains(c)).filter(|w| !w.is_empty())
-}
-
 /// The first client that a text in the syntax of the shell calls.
 fn called(text: &str, clients: Clients) -> Option<&'static str> {
     // `$DOCKER_COMPOSE up` counts too.
@@ -66,10 +64,12 @@ fn called(text: &str, clients: Clients) -> Option<&'static str> {
             return None;
         }
         words.iter().enumerate().find_map(|(at, word)| {
-            let program = word.rsplit('/').next()?;
+            let program = program_name(word);
             let (client, verbs) = clients.iter().find(|(client, _)| *client == program)?;
-            let mut arguments = words[at + 1..].iter();
-            arguments.any(|word| verbs.is_empty() || verbs.contains(word)).then_some(*client)
+            let arguments = &words[at + 1..];
+            let starts_work = arguments.iter().any(|word| verbs.is_empty() || verbs.contains(word))
+                || program == "podman" && outside::is_remote_podman(arguments);
+            starts_work.then_some(*client)
         })
     })
 }
@@ -171,11 +171,21 @@ mod tests {
             ("systemd-run --unit=web /bin/web", Some("systemd-run")),
             ("systemd-run --scope /bin/web", None),
             ("podman run docker.io/web start", None),
+            ("podman --url=ssh://x run web", Some("podman")),
+            ("podman -r run web", Some("podman")),
+            ("podman run web sh -c true", None),
             ("docker pull web; /bin/web run", None),
             ("gitlab-runner run --executor docker", None),
             ("  # docker run web\necho 'try docker run web'", None),
         ] {
             assert_eq!(called(text, ENGINES), client, "{text}");
+        }
+    }
+
+    #[test]
+    fn every_client_that_a_command_may_not_be_counts_in_a_unit_too() {
+        for (client, _) in outside::CLIENTS {
+            assert!(ENGINES.iter().chain(INIT).any(|(known, _)| *known == client), "{client}");
         }
     }
 

@@ -12,6 +12,8 @@
 //! die at any time, because what it started is recorded in the `ledger`. Neither knows anything
 //! about membership. The `sentry` is a third process, which looks at what the cluster has not started.
 
+#![cfg_attr(test, allow(clippy::disallowed_methods, reason = "tests start programs as they like"))]
+
 mod action;
 mod addresses;
 pub mod agent;

@@ -129,7 +129,7 @@ pub(crate) fn prepare_application(command: &mut Command, home: &Home, sandbox: S
 }
 
 /// Makes the command of a disk's tool die with the thread that starts it, and hear signals.
-pub(crate) fn prepare_tool(command: &mut Command) {
+pub(crate) fn prepare_tool(command: &mut Command) -> &mut Command {
     let parent = std::process::id();
     let between = move || {
         // SAFETY: prctl, getppid and sigprocmask are async-signal-safe; nothing is allocated.
@@ -145,7 +145,7 @@ pub(crate) fn prepare_tool(command: &mut Command) {
         }
     };
     // SAFETY: the closure does only what is allowed between fork and exec (see above).
-    unsafe { command.pre_exec(between) };
+    unsafe { command.pre_exec(between) }
 }
 
 /// What an application may not do, as the child needs it between fork and exec.

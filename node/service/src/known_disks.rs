@@ -13,13 +13,13 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
 use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
 use crossbeam_channel::Receiver;
 use wolfpack_diskarb::readonly;
+use wolfpack_host::Program;
 use wolfpack_host::update_file;
 use wolfpack_types::api::{ErrorKind, Reply, Request};
 use wolfpack_types::call::Call;
@@ -164,11 +164,10 @@ fn keep(list: &Path, disks: &[Disk]) {
         }
     }
     tracing::info!(disks = disks.len(), "{} names the cluster's disks", list.display());
-    let mut udev = Command::new("udevadm");
-    udev.args(["trigger", "--action=change", "--subsystem-match=block"]);
-    udev.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
+    let udev =
+        Program::new("udevadm").args(["trigger", "--action=change", "--subsystem-match=block"]);
     // Where there is no udev there is nothing to be hidden from it.
-    if let Err(e) = udev.status() {
+    if let Err(e) = udev.run() {
         tracing::debug!("cannot notify udev of the disks: {e}");
     }
 }

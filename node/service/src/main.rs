@@ -18,6 +18,7 @@
 //! All channels are bounded, and the core never blocks on a send. A message that cannot be sent is
 //! dropped and counted if the protocol repeats it; otherwise the service exits.
 
+#![cfg_attr(test, allow(clippy::disallowed_methods, reason = "tests start programs as they like"))]
 #![deny(unsafe_code)]
 
 mod api;

@@ -1,5 +1,7 @@
 //! Starts that must come to nothing, each with its words and its exit code, by the real program.
 
+#![allow(clippy::disallowed_methods, reason = "tests start programs as they like")]
+
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;

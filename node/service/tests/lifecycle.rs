@@ -3,6 +3,8 @@
 //!
 //! Traffic goes to loopback alone, on an address of 127.0.0.0/8 of the test's own.
 
+#![allow(clippy::disallowed_methods, reason = "tests start programs as they like")]
+
 use std::collections::BTreeMap;
 use std::fs;
 use std::io::Write;

@@ -86,7 +86,7 @@ const KERNEL_WRITERS: [&str; 17] = [
 /// Programs that only ask a daemon for the work, and what to use instead of a generic application.
 /// Nodes of all releases must judge a resource alike, so this list does not grow: the sentry finds
 /// other clients, and sets the property.
-const CLIENTS: [(&str, &str); 14] = [
+pub const CLIENTS: [(&str, &str); 14] = [
     ("docker", "type 'ocf:heartbeat:docker'"),
     ("docker-compose", "type 'ocf:heartbeat:docker-compose'"),
     ("podman-remote", "type 'ocf:heartbeat:podman'"),
@@ -186,12 +186,16 @@ pub fn client(command: &str) -> Option<(&'static str, &'static str)> {
     let (program, arguments) = words.split_first()?;
     let program = base(program);
     if program == "podman" {
-        // Options of podman itself; those of its command come later.
-        let mut options = arguments.iter().take_while(|a| a.starts_with('-'));
-        let remote = options.any(|a| REMOTE.contains(&a.split('=').next().unwrap_or_default()));
+        let remote = is_remote_podman(arguments);
         return remote.then_some(("podman --remote", "type 'ocf:heartbeat:podman'"));
     }
     CLIENTS.into_iter().find(|(client, _)| *client == program)
+}
+
+/// Whether podman's own options, which precede its command, have a daemon do the work.
+pub fn is_remote_podman(arguments: &[impl AsRef<str>]) -> bool {
+    let mut options = arguments.iter().map(AsRef::as_ref).take_while(|a| a.starts_with('-'));
+    options.any(|option| REMOTE.contains(&option.split('=').next().unwrap_or_default()))
 }
 
 fn base(program: &str) -> &str {

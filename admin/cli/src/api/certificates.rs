@@ -1,8 +1,8 @@
 //! The certificates of the Cluster API. This program has no TLS, so `wolfpack-api` makes and checks them.
 
 use std::path::Path;
-use std::process::{Command, Stdio};
 
+use wolfpack_host::Program;
 use wolfpack_insight::access;
 use wolfpack_types::VersionRange;
 use wolfpack_types::access::{
@@ -125,22 +125,12 @@ impl Certificates<'_> {
         input: &Authority,
     ) -> Result<Result<Authority, String>, Failure> {
         let run = || -> std::io::Result<_> {
-            let mut command = Command::new(self.program);
-            command
-                .args(arguments)
-                .stdin(Stdio::piped())
-                .stdout(Stdio::piped())
-                .stderr(Stdio::piped());
-            let mut child = command.spawn()?;
-            if let Some(stdin) = child.stdin.take() {
-                serde_json::to_writer(stdin, input)?;
+            let input = serde_json::to_vec(input)?;
+            let output = Program::new(self.program).args(arguments).input(input).output()?;
+            if output.is_success() {
+                return Ok(Ok(serde_json::from_str(&output.stdout)?));
             }
-            let out = child.wait_with_output()?;
-            if out.status.success() {
-                return Ok(Ok(serde_json::from_slice(&out.stdout)?));
-            }
-            let said = String::from_utf8_lossy(&out.stderr);
-            Ok(Err(said.trim().trim_start_matches("wolfpack-api: ").to_owned()))
+            Ok(Err(output.stderr.trim().trim_start_matches("wolfpack-api: ").to_owned()))
         };
         run().map_err(|e| {
             let what = format!("{} did not run: {e}", self.program.display());

@@ -3,9 +3,10 @@
 
 use std::fs;
 use std::path::Path;
-use std::process::Stdio;
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use wolfpack_host::units::{self, Unit};
+use wolfpack_host::{Host, Program};
 use wolfpack_netdrv::ClusterKey;
 use wolfpack_types::api::{ClusterStatus, Reply, Request, ServiceState};
 use wolfpack_types::config::{CLUSTER_PORT, Config, joined_path};
@@ -31,11 +32,9 @@ const KERNEL_MIN: (u32, u32) = (5, 10);
 /// IPv6 asks for it, and heartbeats with their headers fit.
 const MTU_MIN: u32 = 1280;
 
-/// What a tool says; nothing where it is missing or fails.
+/// None: the tool is missing or fails, which the caller reports as unknown.
 pub(super) fn tool(program: &str, arguments: &[&str]) -> Option<String> {
-    let mut command = machine::tool(program);
-    let out = command.args(arguments).stdin(Stdio::null()).stderr(Stdio::null()).output().ok()?;
-    out.status.success().then(|| String::from_utf8_lossy(&out.stdout).into_owned())
+    Program::new(program).args(arguments).run().ok()
 }
 
 pub(super) fn cluster_port(config: Option<&Config>, rules: Option<&str>) -> Finding {
@@ -69,10 +68,16 @@ pub(super) fn all(session: &Session) -> Vec<Finding> {
     let rules = tool("nft", &["list", "ruleset"]);
     found.push(cluster_port(config.as_ref(), rules.as_deref()));
     let timer = config.as_ref().and_then(|c| c.watchdog.as_ref());
-    let systemd = tool("systemctl", &["show", "--property=RuntimeWatchdogUSec,WatchdogDevice"]);
-    found.extend(watchdog::all(Path::new("/"), timer, &systemd.unwrap_or_default()));
-    if config.is_some() && Path::new("/run/systemd/system").is_dir() {
-        found.extend(services::all());
+    let has_systemd = Path::new("/run/systemd/system").is_dir();
+    let systemd = units::show(&[], &["RuntimeWatchdogUSec", "WatchdogDevice"]).run();
+    if let Err(e) = &systemd
+        && has_systemd
+    {
+        found.push(MACHINE.unknown(format!("whether systemd uses the watchdog: {e}")));
+    }
+    found.extend(watchdog::all(Path::new("/"), timer, &Unit::parse(&systemd.unwrap_or_default())));
+    if config.is_some() && has_systemd {
+        found.extend(services::all(&Host::Local));
     }
     found.extend(readiness::all(config.as_ref().map(|c| c.state_dir.as_path())));
     match session.ask(&Request::ClusterStatus) {

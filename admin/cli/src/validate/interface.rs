@@ -6,9 +6,11 @@ use std::path::Path;
 
 use nix::net::if_::{if_indextoname, if_nametoindex};
 use nix::sys::statvfs::{FsFlags, statvfs};
+use wolfpack_host::Program;
+use wolfpack_host::units::Unit;
 use wolfpack_types::config::{Config, Role};
 
-use super::{Finding, Topic, services};
+use super::{Finding, Topic};
 
 const NETWORKS: Topic = Topic("Networks");
 
@@ -34,10 +36,13 @@ pub(super) fn carriers(config: &Config) -> Vec<Finding> {
     if managed.is_empty() {
         return Vec::new();
     }
-    let said = crate::machine::tool("NetworkManager").arg("--print-config").output();
-    let settings = said.map(|said| String::from_utf8_lossy(&said.stdout).into_owned());
-    let settings = settings.unwrap_or_default();
-    managed.into_iter().map(|interface| network_manager(interface, &settings)).collect()
+    match Program::new("NetworkManager").arg("--print-config").run() {
+        Ok(settings) => managed.iter().map(|name| network_manager(name, &settings)).collect(),
+        Err(e) => vec![
+            NETWORKS
+                .unknown(format!("whether NetworkManager keeps addresses without a carrier: {e}")),
+        ],
+    }
 }
 
 /// `NetworkManager` takes all addresses from an interface that has had no carrier for some seconds, the node's own
@@ -117,7 +122,8 @@ fn takes_along(interface: &str) -> Finding {
 /// systemd-networkd drops addresses that it does not know when it sets an interface up anew. Those of the
 /// cluster have a lifetime, so `KeepConfiguration=static` does not count for them.
 fn networkd(interface: &str, state: &str) -> Option<Finding> {
-    let value = |key: &str| services::value(state, key).trim_matches('"');
+    let state = Unit::parse(state);
+    let value = |key: &str| state.get(key).trim_matches('"');
     let file = value("NETWORK_FILE");
     if file.is_empty() || value("ADMIN_STATE") == "unmanaged" {
         return None;

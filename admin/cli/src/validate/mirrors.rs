@@ -2,15 +2,15 @@
 //! link that is fast enough and not blocked.
 
 use std::fs;
-use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
+use wolfpack_host::Host;
+use wolfpack_host::units::Unit;
 use wolfpack_types::api::ClusterStatus;
 use wolfpack_types::copies::{CopyStatus, Health, MirrorStatus, POOL_FULL, size};
 
 use super::checks::tool;
 use super::{Finding, Topic, firewall};
-use crate::machine;
 
 const MIRRORS: Topic = Topic("Mirrored disks");
 
@@ -42,10 +42,7 @@ fn read(path: &str) -> Option<String> {
 }
 
 fn has_tool(name: &str) -> bool {
-    let runs = |dir: std::path::PathBuf| {
-        fs::metadata(dir.join(name)).is_ok_and(|m| m.permissions().mode() & 0o111 != 0)
-    };
-    std::env::split_paths(&machine::search_path(std::env::var_os("PATH"))).any(runs)
+    Host::Local.has_program(name) == Ok(true)
 }
 
 /// Everything; nothing where this node has no copy. `rules`: of the packet filter.
@@ -71,7 +68,10 @@ pub(super) fn all(status: &ClusterStatus, rules: Option<&str>) -> Vec<Finding> {
         found.push(state(mirror));
         found.extend(look_at_room(mirror, copy).map(|seen| room(mirror, copy, &seen)));
         let ip = copy.address.ip().to_string();
-        let Some(said) = tool("ip", &["-o", "address", "show", "to", &ip]) else { continue };
+        let Some(said) = tool("ip", &["-o", "address", "show", "to", &ip]) else {
+            found.push(MIRRORS.unknown(format!("the interface of {ip}: 'ip address' fails")));
+            continue;
+        };
         let interface = said.split_whitespace().nth(1);
         let speed = interface.and_then(|name| read(&format!("/sys/class/net/{name}/speed")));
         found.push(line(mirror, copy, interface, speed.and_then(|mbit| mbit.parse().ok())));
@@ -213,10 +213,11 @@ fn tunnel(m: &MirrorStatus, interface: &str) -> Option<Finding> {
         )));
     }
     about("uevent").filter(|uevent| uevent.contains("DEVTYPE=wireguard"))?;
-    let unit = format!("wg-quick@{interface}.service");
-    tool("systemctl", &["is-active", &unit])?;
-    let before = tool("systemctl", &["show", "--value", "--property=Before", &unit])?;
-    Some(match before.contains("wolfpack-") {
+    let unit = match Host::Local.units(&[&format!("wg-quick@{interface}.service")], &["Before"]) {
+        Ok(mut units) => units.pop().filter(Unit::is_active)?,
+        Err(e) => return Some(MIRRORS.unknown(format!("{what}: {e}"))),
+    };
+    Some(match unit.get("Before").contains("wolfpack-") {
         true => MIRRORS.good(format!("{what}, which stops after the mirrors")),
         false => MIRRORS.warning(
             format!("{what}, which may stop before the group has moved at a shutdown"),

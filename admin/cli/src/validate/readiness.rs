@@ -4,7 +4,6 @@
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
-use std::process::{Command, Stdio};
 
 use super::{Finding, Topic};
 
@@ -22,9 +21,6 @@ const RECORDS: [&str; 2] = ["/etc/iscsi/nodes", "/var/lib/iscsi/nodes"];
 /// Everything; `state`: the node's directory, of a machine that is one.
 pub(super) fn all(state: Option<&Path>) -> Vec<Finding> {
     let mut found = vec![room(state.unwrap_or_else(|| Path::new("/var/lib/wolfpack")))];
-    if state.is_some() && Path::new("/run/systemd/system").is_dir() {
-        found.extend(units(&enabled()));
-    }
     found.extend(sessions(Path::new("/sys/class/iscsi_session"), &RECORDS.map(Path::new)));
     found.extend(real_time());
     found.extend(selinux(&read("/sys/fs/selinux/enforce")));
@@ -67,19 +63,12 @@ fn judge_room(place: &str, mib: u64, files: Option<u64>) -> Finding {
     }
 }
 
-/// What systemd says of guard and service, a line for each.
-fn enabled() -> String {
-    let mut command = Command::new("systemctl");
-    command.args(["is-enabled", "wolfpack-guard.service", "wolfpackd.service"]);
-    // It ends with 1 when one of them is not enabled.
-    let out = command.stdin(Stdio::null()).stderr(Stdio::null()).output();
-    out.map(|out| String::from_utf8_lossy(&out.stdout).into_owned()).unwrap_or_default()
-}
-
-fn units(answer: &str) -> Option<Finding> {
-    let states: Vec<&str> = answer.lines().map(str::trim).collect();
-    let [guard, service] = states.as_slice() else { return None };
-    if (*guard, *service) == ("enabled", "enabled") {
+/// By the states of the two unit files. None: the node is not started by these units.
+pub(super) fn boot(guard: &str, service: &str) -> Option<Finding> {
+    if guard.is_empty() || service.is_empty() {
+        return None;
+    }
+    if guard == "enabled" && service == "enabled" {
         return Some(READINESS.good("guard and service start at boot"));
     }
     let what = format!(
@@ -206,14 +195,14 @@ mod tests {
 
     #[test]
     fn a_node_that_does_not_come_back_is_named() {
-        assert_eq!(units("enabled\nenabled\n").unwrap().grade, Grade::Good);
-        for answer in ["enabled\ndisabled\n", "enabled-runtime\nenabled\n"] {
-            let found = units(answer).unwrap();
+        assert_eq!(boot("enabled", "enabled").unwrap().grade, Grade::Good);
+        for (guard, service) in [("enabled", "disabled"), ("enabled-runtime", "enabled")] {
+            let found = boot(guard, service).unwrap();
             assert!(found.grade == Grade::Warning && found.advice.contains("enable"), "{found:?}");
         }
-        assert!(units("masked\nenabled\n").unwrap().advice.contains("unmask"));
+        assert!(boot("masked", "enabled").unwrap().advice.contains("unmask"));
         // No such units: nothing is known of how it is started.
-        assert_eq!(units(""), None);
+        assert_eq!(boot("", ""), None);
     }
 
     #[test]

@@ -4,8 +4,10 @@
 use std::fs;
 use std::path::Path;
 
-use super::checks::tool;
-use super::{Finding, Topic};
+use wolfpack_host::Host;
+use wolfpack_host::units::Unit;
+
+use super::{Finding, Topic, readiness};
 
 const SERVICES: Topic = Topic("Services");
 
@@ -13,32 +15,34 @@ const SERVICES: Topic = Topic("Services");
 const TASKS_MIN: u64 = 32_768;
 
 /// Of a machine that is a node and runs systemd.
-pub(super) fn all() -> Vec<Finding> {
-    let asked =
-        ["show", "--property=Id,LoadState,TasksMax", "wolfpack-guard.service", "wolfpack.slice"];
-    let mut found = tasks(&tool("systemctl", &asked).unwrap_or_default());
+pub(super) fn all(host: &Host) -> Vec<Finding> {
+    let names = ["wolfpack-guard.service", "wolfpackd.service", "wolfpack.slice"];
+    let mut found = match host.units(&names, &["TasksMax"]) {
+        Ok(units) => judge_units(&units),
+        Err(e) => {
+            vec![SERVICES.unknown(format!("the limits of the units, and their start at boot: {e}"))]
+        }
+    };
     found.extend(needrestart(Path::new("/etc/needrestart")));
     found
 }
 
-/// Of lines `KEY=VALUE`; empty if there is none.
-pub(super) fn value<'a>(text: &'a str, key: &str) -> &'a str {
-    text.lines().find_map(|line| line.strip_prefix(key)?.strip_prefix('=')).unwrap_or_default()
+fn judge_units(units: &[Unit]) -> Vec<Finding> {
+    let [guard, service, slice] = units else { return Vec::new() };
+    let boot = readiness::boot(guard.get("UnitFileState"), service.get("UnitFileState"));
+    [guard, slice].into_iter().filter_map(task_limit).chain(boot).collect()
 }
 
-/// Units that somebody has limited to fewer processes than the package does.
-fn tasks(answer: &str) -> Vec<Finding> {
-    let mut found = Vec::new();
-    for unit in answer.split("\n\n") {
-        let limit = value(unit, "TasksMax").parse::<u64>().ok().filter(|limit| *limit < TASKS_MIN);
-        let Some(limit) = limit.filter(|_| value(unit, "LoadState") == "loaded") else { continue };
-        let id = value(unit, "Id");
-        found.push(SERVICES.warning(
+/// A unit that was limited to fewer processes than the package allows.
+fn task_limit(unit: &Unit) -> Option<Finding> {
+    let limit = unit.get("TasksMax").parse::<u64>().ok()?;
+    let id = unit.get("Id");
+    (limit < TASKS_MIN && unit.get("LoadState") == "loaded").then(|| {
+        SERVICES.warning(
             format!("{id} allows {limit} processes and threads for all resources of this node"),
             format!("run 'systemctl set-property {id} TasksMax=infinity'"),
-        ));
-    }
-    found
+        )
+    })
 }
 
 /// It counts applications as their guard, and restarts that when one of their libraries was updated.
@@ -70,18 +74,20 @@ mod tests {
 
     #[test]
     fn a_limit_for_all_resources_is_named() {
-        let answer = |guard: &str, slice: &str| {
-            format!(
-                "Id=wolfpack-guard.service\nLoadState=loaded\nTasksMax={guard}\n\nId=wolfpack.slice\n\
-                 LoadState=loaded\nTasksMax={slice}\n"
-            )
+        let slice = |state: &str, limit: &str| {
+            task_limit(&Unit::parse(&format!(
+                "Id=wolfpack.slice\nLoadState={state}\nTasksMax={limit}"
+            )))
         };
-        assert_eq!(tasks(&answer("infinity", "infinity")), []);
-        assert_eq!(tasks(&answer("4915", "infinity").replace("=loaded", "=not-found")), []);
-        assert_eq!(tasks(""), []);
-        let found = tasks(&answer("infinity", "4915"));
-        assert_eq!(found.len(), 1);
-        assert!(found[0].advice.contains("wolfpack.slice TasksMax=infinity"), "{found:?}");
+        assert_eq!(slice("loaded", "infinity"), None);
+        assert_eq!(slice("not-found", "4915"), None);
+        let found = slice("loaded", "4915").unwrap();
+        assert!(found.advice.contains("wolfpack.slice TasksMax=infinity"), "{found:?}");
+    }
+
+    #[test]
+    fn a_systemd_that_does_not_answer_is_reported() {
+        assert_eq!(all(&Host::Recorded([].into()))[0].grade, Grade::Unknown);
     }
 
     #[test]

@@ -6,9 +6,9 @@ use std::ffi::OsString;
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use wolfpack_host::units::Unit;
 use wolfpack_types::config::Watchdog;
 
-use super::services::value;
 use super::{Finding, Topic};
 
 const WATCHDOG: Topic = Topic("Watchdog timer");
@@ -26,7 +26,7 @@ const GUARD: &str = "systemd/system/wolfpack-guard.service.d";
 
 /// `root`: the machine's directory. `configured`: the timer of this node, if it is to use one. `systemd`: what that
 /// says of its own use of a timer.
-pub(super) fn all(root: &Path, configured: Option<&Watchdog>, systemd: &str) -> Vec<Finding> {
+pub(super) fn all(root: &Path, configured: Option<&Watchdog>, systemd: &Unit) -> Vec<Finding> {
     let Some(configured) = configured else { return vec![unused(root)] };
     let (device, timer) = (configured.device.display(), Timer::of(root, &configured.device));
     if !below(root, &configured.device).exists() {
@@ -136,9 +136,9 @@ fn number(device: &Path) -> String {
     if name == "watchdog" { "watchdog0".into() } else { name.into_owned() }
 }
 
-fn is_taken(systemd: &str, device: &Path) -> bool {
-    let its = Some(value(systemd, "WatchdogDevice")).filter(|its| !its.is_empty());
-    !["", "0"].contains(&value(systemd, "RuntimeWatchdogUSec"))
+fn is_taken(systemd: &Unit, device: &Path) -> bool {
+    let its = Some(systemd.get("WatchdogDevice")).filter(|its| !its.is_empty());
+    !["", "0"].contains(&systemd.get("RuntimeWatchdogUSec"))
         && number(Path::new(its.unwrap_or(DEFAULT))) == number(device)
 }
 
@@ -197,7 +197,7 @@ mod tests {
         #[track_caller]
         fn must(&self, device: &str, grade: Grade, part: &str) {
             let watchdog = Watchdog { device: device.into(), timeout: Duration::from_secs(2) };
-            let found = all(&self.root, Some(&watchdog), self.systemd);
+            let found = all(&self.root, Some(&watchdog), &Unit::parse(self.systemd));
             let right = |f: &Finding| {
                 f.grade == grade && (f.what.contains(part) || f.advice.contains(part))
             };
@@ -215,7 +215,7 @@ mod tests {
     fn a_timer_that_the_guard_could_not_use_is_named_with_the_remedy() {
         let machine = Machine::new("hardware");
         machine.must(DEFAULT, Grade::Bad, "modprobe softdog");
-        assert_eq!(all(&machine.root, None, "")[0].grade, Grade::Warning);
+        assert_eq!(all(&machine.root, None, &Unit::default())[0].grade, Grade::Warning);
         machine.has("/dev/watchdog", "");
         // That of a BMC.
         machine.must(DEFAULT, Grade::Good, "can use");
@@ -223,7 +223,9 @@ mod tests {
         machine.must(DEFAULT, Grade::Bad, "without nowayout=1");
         machine.has("/sys/class/watchdog/watchdog0/identity", "iTCO_wdt\n");
         machine.must(DEFAULT, Grade::Good, "(iTCO_wdt)");
-        assert!(all(&machine.root, None, "")[0].what.contains("configure [watchdog]"));
+        assert!(
+            all(&machine.root, None, &Unit::default())[0].what.contains("configure [watchdog]")
+        );
         machine.has("/sys/class/watchdog/watchdog0/min_timeout", "4\n");
         machine.must(DEFAULT, Grade::Bad, "margin_ms under [times] by 2000");
         machine.has("/sys/class/watchdog/watchdog0/min_timeout", "1\n");

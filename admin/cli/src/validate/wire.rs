@@ -2,9 +2,9 @@
 //! datagrams of the interface's full MTU reach the other nodes.
 
 use std::net::IpAddr;
-use std::process::Stdio;
 use std::thread;
 
+use wolfpack_host::Program;
 use wolfpack_ipowner::{Address, IpOwner, ProbeOutcome};
 use wolfpack_netdrv::NodeKey;
 use wolfpack_types::config::{Config, Role};
@@ -69,11 +69,9 @@ pub(super) fn sizes(config: &Config) -> Vec<Finding> {
 /// Whether an unbroken datagram of so many bytes is answered; none: it could not be asked.
 fn ping(address: IpAddr, bytes: u32) -> Option<bool> {
     let headers = if address.is_ipv4() { HEADERS_V4 } else { HEADERS_V6 };
-    let mut command = crate::machine::tool("ping");
-    command.args(["-n", "-q", "-c", "2", "-i", "0.2", "-W", "1", "-M", "do", "-s"]);
-    command.arg(bytes.saturating_sub(headers).to_string()).arg(address.to_string());
-    command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
-    Some(command.status().ok()?.success())
+    let options = ["-n", "-q", "-c", "2", "-i", "0.2", "-W", "1", "-M", "do", "-s"];
+    let ping = Program::new("ping").args(options).arg(bytes.saturating_sub(headers).to_string());
+    Some(ping.arg(address.to_string()).output().ok()?.is_success())
 }
 
 fn size(network: &str, node: &str, mtu: u32, ask: impl Fn(u32) -> Option<bool>) -> Finding {

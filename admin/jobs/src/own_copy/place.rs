@@ -5,9 +5,8 @@ use std::io::{self, ErrorKind};
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::{Path, PathBuf};
-use std::process::Command;
 
-use wolfpack_host::mountinfo;
+use wolfpack_host::{Program, mountinfo};
 use wolfpack_insight::clock;
 
 /// Has what is set aside. Patterns such as `sites/*` do not match it, and only root can enter it.
@@ -25,7 +24,7 @@ fn is_fixed(path: &Path) -> io::Result<bool> {
     Ok(path.is_symlink() || mountinfo::own()?.iter().any(|mount| mount.point == real))
 }
 
-pub(super) fn aside(path: &Path) -> io::Result<PathBuf> {
+pub(crate) fn aside(path: &Path) -> io::Result<PathBuf> {
     let holder = if is_fixed(path)? { path.join(HOLDER) } else { path.with_file_name(HOLDER) };
     Ok(holder.join(path.file_name().unwrap_or_default()))
 }
@@ -62,11 +61,8 @@ fn by_descriptor(directory: &File) -> PathBuf {
 fn rename(from: &Path, to: &Path) -> io::Result<()> {
     match fs::rename(from, to) {
         // An overlay cannot rename the directories of its lower layer.
-        Err(e)
-            if e.kind() == ErrorKind::CrossesDevices
-                && Command::new("mv").arg("-T").args([from, to]).status()?.success() =>
-        {
-            Ok(())
+        Err(e) if e.kind() == ErrorKind::CrossesDevices => {
+            Ok(Program::new("mv").arg("-T").args([from, to]).with_progress().run().map(drop)?)
         }
         done => done,
     }
@@ -231,9 +227,8 @@ mod tests {
             assert_eq!(twice(Place::show), "text own");
             write(&aside(&path).unwrap().with_extension("incoming"), "text newest");
             assert_eq!(twice(Place::adopt), "text newest");
-            let all =
-                Command::new("grep").args(["-rh", "text"]).arg(dir.path()).output().unwrap().stdout;
-            assert_eq!(String::from_utf8(all).unwrap().lines().count(), 3, "{name}");
+            let all = Program::new("grep").args(["-rh", "text"]).arg(dir.path()).run().unwrap();
+            assert_eq!(all.lines().count(), 3, "{name}");
         }
     }
 }

@@ -4,12 +4,15 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
+use serde_json::json;
+use wolfpack_host::{Host, Program};
 use wolfpack_types::api::{ClusterStatus, NodeState};
 use wolfpack_types::jobs::{NewRole, Order, Storage};
 
 use super::file::{self, RoleFile};
 use super::{create, decide};
 use crate::fixtures;
+use crate::inspection;
 use crate::job::tests::{job_of, play};
 use crate::job::{Action, Job};
 use crate::machine::{self, Chore, Script};
@@ -263,10 +266,14 @@ fn detected(script: Option<&str>, set: &[(&str, &str)]) -> Result<Job, String> {
     create::open(&s, &[], file()?, &new, &mut job)?;
     let nodes: Vec<_> = job.steps.drain(..).filter_map(|step| step.node).collect();
     assert_eq!(nodes, ["b", "a"]);
-    let mut shell = Command::new("sh");
-    shell.envs(machine::set_up(Script::Inspect, &job, &s, &[])?);
-    let output = shell.args(["-ec", &Script::Inspect.text(&job)]).output().unwrap().stdout;
-    let facts = machine::facts(job.role.as_ref(), &String::from_utf8(output).unwrap());
+    let environment = machine::set_up(Script::Inspect, &job, &s, &[])?;
+    let detect = &environment["WOLFPACK_DETECT"];
+    let shell = Program::new("sh").args(["-ec", inspection::HOOK, "role", detect]);
+    let output = shell.with(|command| command.envs(&environment)).output().unwrap();
+    let answers = [("variable WOLFPACK_DETECT", json!(detect)), ("script detect", json!(output))];
+    let host =
+        Host::Recorded(answers.map(|(question, answer)| (question.into(), Ok(answer))).into());
+    let facts = inspection::facts(&host, inspection::Question::Parameters).unwrap();
     job.facts.insert("b".into(), facts);
     job.detection.take_if(|_| script.is_none());
     create::open(&s, &[], file()?, &new, &mut job).map(|()| job)

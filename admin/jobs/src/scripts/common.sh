@@ -55,21 +55,24 @@ guest_task() {
     "${WOLFPACK_JOBS%/*}/wolfpack-guests" job "$1"
 }
 
-fact() {
-    printf 'fact %s=%s\n' "$1" "$2"
+data() {
+    "$WOLFPACK_JOBS" data "$1"
+}
+
+inspect() {
+    "$WOLFPACK_JOBS" inspect "$1"
+}
+
+inspect_node() {
+    [ -z "$WOLFPACK_GUEST" ] || [ -z "$WOLFPACK_SURVEY" ] || guest_task try
+    inspect fitness
+    file=$(naming_address '')
+    [ -z "$file" ] || [ -z "$WOLFPACK_FIRST" ] || printf 'fact warning address=%s\n' "$file still names $WOLFPACK_ENDING_ADDRESS"
 }
 
 # Adds a line to the job's output.
 remark() {
     printf '\nremark: %s\n' "$1"
-}
-
-version() {
-    if command -v dpkg-query > /dev/null; then
-        dpkg-query -W -f '${db:Status-Status} ${Version}\n' -- "$1" 2> /dev/null | sed -n 's/^installed //p'
-    elif rpm --quiet -q -- "$1"; then
-        rpm -q --qf '%{EVR}' -- "$1"
-    fi
 }
 
 # Prints a file of the configuration in which the pattern $1 precedes the address that the group gives up.

@@ -14,10 +14,4 @@ rm -rf .moving-in .passes
     fail "the group's disk has too little room"
 # The directories above the originals may have kept other users out.
 mkdir -m 700 .moving-in .passes
-all() {
-    for path in $WOLFPACK_DATA; do
-        warm_pass "$path" "./.moving-in$path" "./.passes$path"
-    done
-    sync -f .
-}
-converge all
+data copy-in

@@ -1,8 +1,6 @@
 # Copies what has changed, now that the application has stopped. Only a whole copy gets the role's name.
 enter_disk
-for path in $WOLFPACK_DATA; do
-    pass "$path" "./.moving-in$path" "./.passes$path"
-done
+data finish-copy-in
 # An undo tells by these two files what the role has changed, and what the application has.
 mark() {
     sleep .02

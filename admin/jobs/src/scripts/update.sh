@@ -4,7 +4,7 @@
 own_files() {
     for path in $WOLFPACK_DATA; do
         for place in "$path" "$path/.before-wolfpack/${path##*/}" "${path%/*}/.before-wolfpack/${path##*/}"; do
-            [ ! -d "$place" ] || walk "$place" -type f ! -empty -printf '%s:%T@ %P\n' -o -type l -printf '%s %P\n'
+            [ ! -d "$place" ] || find "$place/" -ignore_readdir_race -name .before-wolfpack -prune -o -type f ! -empty -printf '%s:%T@ %P\n' -o -type l -printf '%s %P\n'
         done | top=$path awk '{ print ENVIRON["top"] "\t" $0 }'
     done
 }

@@ -1,11 +1,12 @@
 //! The cron jobs, timers, shares and stopped services that name the application or its directories.
 
 use std::collections::BTreeSet;
-use std::fs;
 use std::path::{Path, PathBuf};
 
-use super::units::Unit;
-use super::{Findings, Survey, output, real, text_of};
+use wolfpack_host::script::{is_in_name, program_name, values};
+use wolfpack_host::{Host, Result};
+
+use super::{Findings, Survey, text_of};
 
 const TABLES: [&str; 3] = ["/etc/cron.d", "/var/spool/cron/crontabs", "/var/spool/cron"];
 const SCRIPTS: [&str; 5] = ["hourly", "daily", "weekly", "monthly", "yearly"];
@@ -18,26 +19,32 @@ const CONFIGURATIONS: [(&str, &str); 3] = [
     ("backup-manager", "/etc/backup-manager.conf"),
 ];
 const GUARD: &str = "if-owner";
-
-fn words(text: &str) -> impl Iterator<Item = &str> {
-    text.split(|c: char| c.is_whitespace() || "\"'`;&|<>()=,:{}[]".contains(c))
-        .filter(|word| !word.is_empty())
-}
+/// Where a job finds a script that it names without a directory.
+const LOCAL_PROGRAMS: [&str; 2] = ["/usr/local/bin", "/usr/local/sbin"];
+const NOT_FOLLOWED: [&str; 8] =
+    ["/proc", "/sys", "/var/log", "/etc/passwd", "/usr/bin", "/usr/sbin", "/bin", "/sbin"];
+/// So many words of a text are tried as names of scripts.
+const WORDS_MAX: usize = 500;
+const UNIT_COMMANDS: [&str; 8] = [
+    "ExecCondition",
+    "ExecStartPre",
+    "ExecStart",
+    "ExecStartPost",
+    "WorkingDirectory",
+    "ReadWritePaths",
+    "Environment",
+    "EnvironmentFiles",
+];
 
 fn names_path(text: &str, top: &str) -> bool {
-    let goes_on = |c: char| c.is_alphanumeric() || "._-".contains(c);
     text.match_indices(top).any(|(at, _)| {
-        !text[..at].ends_with(char::is_alphanumeric) && !text[at + top.len()..].starts_with(goes_on)
+        !text[..at].ends_with(char::is_alphanumeric)
+            && !text[at + top.len()..].starts_with(is_in_name)
     })
 }
 
 /// Outside of quotes, a redirection would empty its file on the idle node, and a further command would run there.
-fn is_guarded(line: &str) -> bool {
-    let Some((_, rest)) = line.split_once(GUARD) else { return false };
-    // systemd shows a command with its state in braces.
-    let Some((_, command)) = rest.split_once(" -- ").filter(|_| !line.starts_with('{')) else {
-        return true;
-    };
+fn is_one_command(command: &str) -> bool {
     let bare: String =
         command.split(['\'', '"']).step_by(2).flat_map(str::split_whitespace).collect();
     let bare = [">>", ">/dev/null", ">&", "||", "|logger", ">/var/log/"]
@@ -46,196 +53,190 @@ fn is_guarded(line: &str) -> bool {
     !bare.contains(['>', '|', ';']) && !bare.contains("&&")
 }
 
+/// The lines that also run where the group is not. A guard with a command covers that command. One
+/// without, as in `wolfpack if-owner web || exit`, covers all that follows, unless `&&` limits it to its line.
+fn unguarded(text: &str, group: &str) -> String {
+    let mut lines = Vec::new();
+    let text = text.replace("\\\n", " ");
+    for line in text.lines() {
+        let guard = line.split_once(GUARD).filter(|(_, rest)| values(rest).next() == Some(group));
+        let Some((_, rest)) = guard else {
+            lines.push(line);
+            continue;
+        };
+        match rest.split_once(" -- ") {
+            // systemd shows a command with its state in braces.
+            Some((_, command)) if line.starts_with('{') || is_one_command(command) => {}
+            Some(_) => lines.push(line),
+            None if rest.contains("&&") && !rest.contains('{') => {}
+            None => break,
+        }
+    }
+    lines.join("\n")
+}
+
 struct Search<'a> {
     survey: &'a Survey,
+    host: &'a Host,
     tops: BTreeSet<String>,
 }
 
 impl Search<'_> {
     /// What a command uses of the application. It follows the scripts that it names, to this depth.
-    fn touched(&self, text: &str, depth: u8) -> Option<String> {
-        if text.lines().any(is_guarded) {
-            return None;
-        }
-        let program = |word: &str| word.rsplit('/').next().unwrap_or(word).to_owned();
+    fn touched(&self, text: &str, depth: u8) -> Result<Option<String>> {
+        let text = unguarded(text, &self.survey.group);
         let controls = |unit: &&String| {
             text.lines().any(|line| {
-                words(line).any(|word| ["systemctl", "service"].contains(&&*program(word)))
-                    && words(line)
+                values(line).any(|word| ["systemctl", "service"].contains(&program_name(word)))
+                    && values(line)
                         .any(|word| word == *unit || Some(word) == unit.strip_suffix(".service"))
             })
         };
-        let named = self
-            .tops
-            .iter()
-            .find(|top| names_path(text, top))
-            .or_else(|| self.survey.entering.iter().find(controls))
-            .cloned();
-        let is_client = |name: &String| {
-            self.survey.programs.contains(name)
-                || name == "certbot" && self.tops.contains(super::files::CERTBOT)
+        let is_client = |name: &&str| {
+            self.survey.programs.iter().any(|client| client == name)
+                || *name == "certbot" && self.tops.contains(super::files::CERTBOT)
         };
-        named.or_else(|| words(text).map(program).find(is_client)).or_else(|| {
-            BTreeSet::from_iter(words(text))
-                .into_iter()
-                .take(if depth == 0 { 0 } else { 500 })
-                .find_map(|word| {
-                    let known = CONFIGURATIONS
-                        .iter()
-                        .find(|(name, _)| *name == program(word))
-                        .map(|(_, file)| PathBuf::from(file));
-                    let path = known
-                        .into_iter()
-                        .chain(
-                            ["/usr/local/bin", "/usr/local/sbin"]
-                                .map(|home| Path::new(home).join(word)),
-                        )
-                        .find(|path| path.is_file())?;
-                    let is_followed = ![
-                        "/proc",
-                        "/sys",
-                        "/var/log",
-                        "/etc/passwd",
-                        "/usr/bin",
-                        "/usr/sbin",
-                        "/bin",
-                        "/sbin",
-                    ]
-                    .iter()
-                    .any(|top| path.starts_with(top));
-                    self.touched(&text_of(Some(&path).filter(|_| is_followed)?), depth - 1)
-                })
-        })
+        let path = self.tops.iter().find(|top| names_path(&text, top));
+        let named = path.or_else(|| self.survey.entering.iter().find(controls)).map(String::as_str);
+        let named = named.or_else(|| values(&text).map(program_name).find(is_client));
+        if named.is_some() || depth == 0 {
+            return Ok(named.map(Into::into));
+        }
+        for word in BTreeSet::from_iter(values(&text)).into_iter().take(WORDS_MAX) {
+            if let Some(thing) = self.touched(&self.script(word)?, depth - 1)? {
+                return Ok(Some(thing));
+            }
+        }
+        Ok(None)
+    }
+
+    /// The script or configuration that a word stands for, if any.
+    fn script(&self, word: &str) -> Result<String> {
+        let known = CONFIGURATIONS.iter().find(|(name, _)| *name == program_name(word));
+        let known = known.map(|(_, file)| PathBuf::from(file));
+        for path in known.into_iter().chain(LOCAL_PROGRAMS.map(|home| Path::new(home).join(word))) {
+            let is_followed = !NOT_FOLLOWED.iter().any(|top| path.starts_with(top));
+            if is_followed && self.host.stat(&path)?.is_some_and(|stat| stat.is_file) {
+                return text_of(self.host, &path);
+            }
+        }
+        Ok(String::new())
+    }
+
+    fn in_cron_table(&self, text: &str) -> Result<Option<String>> {
+        let is_job = |line: &&str| {
+            line.trim_start().starts_with(|c: char| c.is_ascii_digit() || "*@".contains(c))
+        };
+        let (jobs, variables): (Vec<_>, Vec<_>) = text.lines().partition(is_job);
+        let variables = variables.join("\n");
+        for job in jobs.into_iter().map(|job| unguarded(job, &self.survey.group)) {
+            let variables = if job.contains('$') { &variables } else { "" };
+            if let Some(thing) = self.touched(&format!("{job}\n{variables}"), 2)? {
+                return Ok(Some(thing));
+            }
+        }
+        Ok(None)
     }
 }
 
 /// Such jobs do housekeeping, and expect that their application may not run.
-fn is_packaged(path: &str) -> bool {
-    let owner = output("dpkg-query", &["-S", "--", path]);
-    let Some((package, _)) = owner.split_once(": ") else {
-        return path.starts_with("/lib/") || path.starts_with("/usr/lib/");
-    };
-    !package.contains("backup")
-        && CONFIGURATIONS.iter().all(|(name, _)| *name != package)
-        && path != "/etc/crontab"
-}
-
-fn files(directory: impl AsRef<Path>) -> impl Iterator<Item = PathBuf> {
-    fs::read_dir(directory).into_iter().flatten().flatten().map(|entry| entry.path())
+fn is_packaged(host: &Host, path: &str) -> Result<bool> {
+    Ok(match host.package_of(path)? {
+        Some(package) => {
+            !package.contains("backup")
+                && CONFIGURATIONS.iter().all(|(name, _)| *name != package)
+                && path != "/etc/crontab"
+        }
+        None => path.starts_with("/lib/") || path.starts_with("/usr/lib/"),
+    })
 }
 
 /// `own`: the units that move too.
-pub(super) fn survey(found: &mut Findings<'_>, own: &BTreeSet<String>) {
-    let survey = found.survey;
-    let paths = survey.data.iter().chain(&survey.checkpoints);
-    let search = Search {
-        survey,
-        tops: paths.flat_map(|path| [path.clone(), real(path).to_string_lossy().into()]).collect(),
-    };
-    let tables =
-        TABLES.iter().flat_map(files).chain(["/etc/crontab".into()]).map(|path| (path, true));
-    let scripts = SCRIPTS
-        .iter()
-        .flat_map(|name| files(format!("/etc/cron.{name}")))
-        .map(|path| (path, false));
+pub(super) fn survey(found: &mut Findings<'_>, own: &BTreeSet<String>) -> Result<()> {
+    let Findings { survey, host, .. } = *found;
+    let mut search = Search { survey, host, tops: BTreeSet::new() };
+    for path in survey.data.iter().chain(&survey.checkpoints) {
+        search.tops.extend([path.clone(), host.real_path(path.as_ref())?.to_string_lossy().into()]);
+    }
+    let mut files = vec![(PathBuf::from("/etc/crontab"), true)];
+    let scripts = SCRIPTS.map(|name| (format!("/etc/cron.{name}"), false));
+    for (directory, is_table) in
+        TABLES.map(|name| (name.to_owned(), true)).into_iter().chain(scripts)
+    {
+        files.extend(
+            host.entries(directory.as_ref(), usize::MAX)?.into_iter().map(|path| (path, is_table)),
+        );
+    }
     // cron skips such leftovers as job.dpkg-old.
-    for (path, is_table) in tables
-        .chain(scripts)
-        .filter(|(path, _)| path.starts_with("/var") || path.extension().is_none())
-    {
-        let (text, name) = (text_of(&path), path.to_string_lossy());
-        let is_job = |line: &&str| {
-            line.trim_start().starts_with(|c: char| c.is_ascii_digit() || "*@".contains(c))
-        };
-        let variables = Vec::from_iter(text.lines().filter(|line| !is_job(line))).join("\n");
-        let thing = match is_table {
-            true => text.lines().filter(is_job).find_map(|job| {
-                search.touched(
-                    &format!("{job}\n{}", if job.contains('$') { &variables } else { "" }),
-                    2,
-                )
-            }),
-            false => search.touched(&text, 1),
-        };
-        if let Some(thing) = thing.filter(|_| !is_packaged(&name)) {
-            let remedy = format!(
-                "on every node, make it: wolfpack {GUARD} {} -- sh -c 'COMMAND'",
-                survey.group
-            );
-            found.neighbour(
-                &name,
-                &format!("a cron job in {name} uses {thing}, and would not follow the group"),
-                &remedy,
-            );
+    files.retain(|(path, _)| path.starts_with("/var") || path.extension().is_none());
+    for (path, is_table) in files {
+        let name = path.to_string_lossy();
+        found.examine(&name, |found| {
+            if is_packaged(host, &name)? {
+                return Ok(());
+            }
+            let text = text_of(host, &path)?;
+            let thing =
+                if is_table { search.in_cron_table(&text)? } else { search.touched(&text, 1)? };
+            if let Some(thing) = thing {
+                let what =
+                    format!("a cron job in {name} uses {thing}, and would not follow the group");
+                let guard = format!("wolfpack {GUARD} {} -- sh -c 'COMMAND'", survey.group);
+                found.neighbour(&name, &what, &format!("on every node, make it: {guard}"));
+            }
+            Ok(())
+        });
+    }
+    for file in SHARES {
+        let text = text_of(host, file.as_ref())?;
+        let is_carried = survey.carried.iter().any(|top| Path::new(file).starts_with(top));
+        if let Some(top) = survey.data.iter().find(|top| !is_carried && names_path(&text, top)) {
+            let what = format!("{file} shares {top}, and would not follow the group");
+            found.neighbour(file, &what, "take its server along by --with");
         }
     }
-    for file in SHARES
-        .iter()
-        .filter(|file| survey.carried.iter().all(|top| !Path::new(file).starts_with(top)))
-    {
-        if let Some(top) = survey.data.iter().find(|top| names_path(&text_of(file.as_ref()), top)) {
-            found.neighbour(
-                file,
-                &format!("{file} shares {top}, and would not follow the group"),
-                "take its server along by --with",
-            );
-        }
-    }
-    services(found, &search, own);
+    services(found, &search, own)
 }
 
-fn services(found: &mut Findings<'_>, search: &Search<'_>, own: &BTreeSet<String>) {
-    const COMMANDS: [&str; 8] = [
-        "ExecCondition",
-        "ExecStartPre",
-        "ExecStart",
-        "ExecStartPost",
-        "WorkingDirectory",
-        "ReadWritePaths",
-        "Environment",
-        "EnvironmentFiles",
-    ];
-    let timers = Vec::from_iter(
-        Unit::all(["*.timer"], "ActiveState,Triggers").into_iter().filter(Unit::is_active),
-    );
-    let local = Vec::from_iter(
-        files("/etc/systemd/system")
-            .filter_map(|path| Some(path.file_name()?.to_str()?.to_owned())),
-    );
-    let local = local
-        .iter()
-        .map(String::as_str)
-        .filter(|name| name.ends_with(".service") && !name.ends_with("@.service"));
+fn services(found: &mut Findings<'_>, search: &Search<'_>, own: &BTreeSet<String>) -> Result<()> {
+    let Findings { survey, host, .. } = *found;
+    let mut timers = host.units(&["*.timer"], &["Triggers"])?;
+    timers.retain(|timer| timer.is_active());
+    let files = host.entries("/etc/systemd/system".as_ref(), usize::MAX)?;
+    let local = files.iter().filter_map(|path| path.file_name()?.to_str());
+    let local = local.filter(|name| name.ends_with(".service") && !name.ends_with("@.service"));
     let names = BTreeSet::from_iter(
-        timers
-            .iter()
-            .map(|timer| timer.get("Triggers"))
-            .chain(local)
-            .filter(|name| !name.is_empty()),
+        timers.iter().flat_map(|timer| timer.words(&["Triggers"])).chain(local),
     );
     for service in
-        Unit::all(names, &format!("FragmentPath,ActiveState,UnitFileState,{}", COMMANDS.join(",")))
+        host.units(&Vec::from_iter(names), &[&["FragmentPath"][..], &UNIT_COMMANDS].concat())?
     {
         let id = service.get("Id");
-        let timer =
-            timers.iter().find(|timer| timer.get("Triggers") == id).map(|timer| timer.get("Id"));
-        let name = timer.unwrap_or(id);
+        let timer = timers.iter().find(|timer| timer.get("Triggers") == id);
+        let name = timer.map_or(id, |timer| timer.get("Id"));
         let is_taken = own.contains(id)
             || own.contains(name)
-            || found.survey.files.iter().any(|path| path.contains(&format!("/{id}.d/")));
-        let runs =
-            timer.is_some() || service.is_active() || service.get("UnitFileState") == "enabled";
-        let thing = (runs && !is_taken)
-            .then(|| search.touched(&COMMANDS.map(|key| service.get(key)).join("\n"), 2))
-            .flatten();
-        if let Some(thing) = thing.filter(|_| !is_packaged(service.get("FragmentPath"))) {
-            found.neighbour(
-                name,
-                &format!("{name} uses {thing}, and would not follow the group"),
-                &format!("take it along by --with {name}"),
-            );
+            || survey.files.iter().any(|path| path.contains(&format!("/{id}.d/")));
+        if is_taken || !(timer.is_some() || service.is_active() || service.is_enabled()) {
+            continue;
         }
+        // The other settings only matter for a command that runs.
+        let lines = UNIT_COMMANDS.iter().flat_map(|property| service.lines(property));
+        let text = unguarded(&Vec::from_iter(lines).join("\n"), &survey.group);
+        if !text.lines().any(|line| line.starts_with('{')) {
+            continue;
+        }
+        found.examine(name, |found| {
+            if !is_packaged(host, service.get("FragmentPath"))?
+                && let Some(thing) = search.touched(&text, 2)?
+            {
+                let what = format!("{name} uses {thing}, and would not follow the group");
+                found.neighbour(name, &what, &format!("take it along by --with {name}"));
+            }
+            Ok(())
+        });
     }
+    Ok(())
 }
 
 #[cfg(test)]
@@ -243,16 +244,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_job_is_found_by_directory_unit_or_client_also_through_its_script() {
+    fn a_job_is_found_by_directory_unit_or_client_unless_its_own_group_guards_it() {
         let script = tempfile::NamedTempFile::new().unwrap();
-        fs::write(&script, "# /etc/nginx\nSITE=/var/www\n").unwrap();
+        std::fs::write(&script, "# /etc/nginx\nSITE=/var/www\n").unwrap();
         let survey = Survey {
+            group: "web".into(),
             entering: vec!["nginx.service".into()],
             programs: vec!["mysqldump".into()],
             ..Survey::default()
         };
-        let search =
-            Search { survey: &survey, tops: ["/var/www".into(), "/etc/nginx".into()].into() };
+        let tops = ["/var/www".into(), "/etc/nginx".into()].into();
+        let search = Search { survey: &survey, host: &Host::Local, tops };
         for (command, thing) in [
             ("tar cf /b \"/var/www/my site\"", "/var/www"),
             (&format!("nice {}", script.path().display()), "/var/www"),
@@ -262,8 +264,14 @@ mod tests {
             ("wolfpack if-owner web -- sh -c 'tar c /var/www > /b' > /dev/null 2>&1", ""),
             ("wolfpack if-owner web && tar c /var/www > /b", ""),
             ("wolfpack if-owner web -- tar c /var/www > /b", "/var/www"),
+            ("wolfpack if-owner web -- \\\n tar cf /b /var/www", ""),
+            ("wolfpack if-owner web -- true\ntar cf /b /var/www", "/var/www"),
+            ("wolfpack if-owner web && true\ntar cf /b /var/www", "/var/www"),
+            ("wolfpack if-owner db -- tar cf /b /var/www", "/var/www"),
+            ("wolfpack if-owner 'web' || exit 0\ntar cf /b /var/www", ""),
+            ("tar cf /b /var/www\nwolfpack if-owner web || exit 0", "/var/www"),
         ] {
-            assert_eq!(search.touched(command, 2).unwrap_or_default(), thing, "{command}");
+            assert_eq!(search.touched(command, 2).unwrap().unwrap_or_default(), thing, "{command}");
         }
     }
 }

@@ -1,141 +1,107 @@
 //! The units that depend on those of the application, and the trial of its health checks.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::net::UdpSocket;
-use std::process::Command;
+use std::time::Duration;
+use std::{env, thread};
 
+use wolfpack_host::{Error, Program, Result};
 use wolfpack_types::health::{CHECK, Check, Probe};
+use wolfpack_types::secrets::Secret;
 
-use super::{Findings, output};
+use super::Findings;
 use crate::role::text::replace_address;
 
-const CHECK_SECONDS: &str = "15";
+const CHECK_TIMEOUT: Duration = Duration::from_secs(15);
+const NEEDS: [&str; 3] = ["Requires", "Requisite", "BindsTo"];
+const STOPS: [&str; 4] = ["RequiredBy", "RequisiteOf", "BoundBy", "ConsistsOf"];
 
-/// What systemd says about one unit.
-pub(super) struct Unit(BTreeMap<String, String>);
-
-impl Unit {
-    /// A name may be a pattern.
-    pub(super) fn all<'a>(
-        names: impl IntoIterator<Item = &'a str>,
-        properties: &'a str,
-    ) -> Vec<Self> {
-        let names = Vec::from_iter(names);
-        let text = if names.is_empty() {
-            String::new()
-        } else {
-            output("systemctl", &[&["show", "-pId", "-p", properties, "--"], &names[..]].concat())
-        };
-        let unit = |block: &str| {
-            let mut all = BTreeMap::<String, String>::new();
-            for (key, value) in block.lines().filter_map(|line| line.split_once('=')) {
-                all.entry(key.into()).or_default().extend([value, "\n"]);
-            }
-            Self(all)
-        };
-        text.split_terminator("\n\n").map(unit).collect()
-    }
-
-    pub(super) fn get(&self, key: &str) -> &str {
-        self.0.get(key).map_or("", |value| value.trim_end())
-    }
-
-    pub(super) fn names<'a>(&'a self, keys: &'a str) -> impl Iterator<Item = &'a str> {
-        keys.split(',').flat_map(|key| self.get(key).split_whitespace())
-    }
-
-    pub(super) fn is_active(&self) -> bool {
-        !["inactive", "failed", ""].contains(&self.get("ActiveState"))
-    }
-}
-
-/// Returns the group's units with their components.
-pub(super) fn survey(found: &mut Findings<'_>) -> BTreeSet<String> {
-    const NEEDS: &str = "Requires,Requisite,BindsTo";
-    const STOPS: &str = "RequiredBy,RequisiteOf,BoundBy,ConsistsOf";
-    let survey = found.survey;
-    let mut own = survey.units.clone();
-    for unit in
-        Unit::all(survey.units.iter().map(String::as_str), &format!("{NEEDS},{STOPS},After,Wants"))
-    {
+/// Adds the components of the group's units to `own`.
+pub(super) fn survey(found: &mut Findings<'_>, own: &mut BTreeSet<String>) -> Result<()> {
+    let Findings { survey, host, .. } = *found;
+    let names = Vec::from_iter(survey.units.iter().map(String::as_str));
+    for unit in host.units(&names, &[&NEEDS[..], &STOPS, &["After", "Wants"]].concat())? {
         let id = unit.get("Id");
-        for (fact, keys) in [("requires", NEEDS), ("after", "After")] {
+        for (fact, properties) in [("requires", &NEEDS[..]), ("after", &["After"])] {
             let others =
-                Vec::from_iter(unit.names(keys).filter(|other| survey.units.contains(*other)));
-            found
-                .all
-                .extend((!others.is_empty()).then(|| (format!("{fact} {id}"), others.join(" "))));
+                Vec::from_iter(unit.words(properties).filter(|other| names.contains(other)));
+            if !others.is_empty() {
+                found.all.insert(format!("{fact} {id}"), others.join(" "));
+            }
         }
-        own.extend(
-            unit.names(STOPS)
-                .filter(|other| unit.names("Wants,Requires").any(|wanted| wanted == *other))
-                .map(Into::into),
-        );
-        let dependents = unit.names(STOPS).filter(|other| {
-            other.ends_with(".service")
-                && !own.contains(*other)
-                && survey.entering.iter().any(|new| new == id)
-        });
-        for other in Unit::all(dependents, "ActiveState,UnitFileState")
-            .iter()
-            .filter(|other| other.is_active() || other.get("UnitFileState") == "enabled")
-        {
+        let is_wanted =
+            |other: &&str| unit.words(&["Wants", "Requires"]).any(|wanted| wanted == *other);
+        own.extend(unit.words(&STOPS).filter(is_wanted).map(Into::into));
+        if survey.entering.iter().all(|new| new != id) {
+            continue;
+        }
+        let dependents =
+            unit.words(&STOPS).filter(|other| other.ends_with(".service") && !own.contains(*other));
+        for other in host.units(&Vec::from_iter(dependents), &[])? {
             let name = other.get("Id");
-            found.neighbour(
-                name,
-                &format!("{name} depends on {id}, and would be stopped for good"),
-                &format!("take it along by --with {name}"),
-            );
+            if other.is_active() || other.is_enabled() {
+                let what = format!("{name} depends on {id}, and would be stopped for good");
+                found.neighbour(name, &what, &format!("take it along by --with {name}"));
+            }
         }
     }
-    own
+    Ok(())
 }
 
-/// Why it fails.
-fn failure(check: &str) -> Option<String> {
-    let mut command = Command::new("timeout");
-    command.args(["-k1", CHECK_SECONDS]);
-    match Check::of(&[(CHECK.into(), check.into())].into()).ok()??.probe {
-        Probe::Network(target) => command
-            .arg(std::env::current_exe().ok()?.with_file_name("wolfpack-probe"))
-            .env("WOLFPACK_CHECK", target.expose()),
-        Probe::Command { program, arguments } => {
-            command.arg(program).args(arguments.iter().map(wolfpack_types::secrets::Secret::expose))
-        }
-    };
-    let done = command.output().ok().filter(|done| !done.status.success())?;
-    Some(
-        String::from_utf8_lossy(&done.stderr)
-            .lines()
-            .next_back()
-            .map_or_else(|| done.status.to_string(), |line| format!("{line:.200}")),
-    )
+/// Why a check fails. None: it passes.
+fn failure(text: &str) -> Result<Option<String>> {
+    let unusable = |why: String| Error::io("the health check", why);
+    let check =
+        Check::of(&[(CHECK.into(), text.into())].into()).map_err(|e| unusable(e.to_string()))?;
+    let Some(Check { probe, .. }) = check else { return Ok(None) };
+    let own = env::current_exe().map_err(|e| unusable(e.to_string()))?;
+    let mut why = String::new();
+    // The application may just have been started.
+    for pause in 0..3 {
+        thread::sleep(Duration::from_secs(pause));
+        let program = match &probe {
+            Probe::Network(target) => Program::new(own.with_file_name("wolfpack-probe"))
+                .with(|command| command.env("WOLFPACK_CHECK", target.expose())),
+            Probe::Command { program, arguments } => {
+                Program::new(program).args(arguments.iter().map(Secret::expose))
+            }
+        };
+        why = match program.timeout(CHECK_TIMEOUT).output() {
+            Ok(output) if output.is_success() => return Ok(None),
+            Ok(output) => {
+                output.stderr.lines().next_back().map_or_else(|| output.reason(), Into::into)
+            }
+            Err(e) => e.to_string(),
+        };
+    }
+    Ok(Some(format!("{why:.200}")))
+}
+
+/// This node's address towards the group's, which is not there yet. The socket sends nothing.
+fn own_address(address: &str) -> Option<String> {
+    let socket =
+        UdpSocket::bind(if address.contains(':') { "[::]:0" } else { "0.0.0.0:0" }).ok()?;
+    socket.connect((address, 9)).ok()?;
+    Some(socket.local_addr().ok()?.ip().to_string())
 }
 
 /// Otherwise a check that can never pass would show only after the application has stopped.
-pub(super) fn try_checks(found: &mut Findings<'_>) {
-    let survey = found.survey;
-    // The group's address is not there yet. This socket sends nothing.
-    let socket = UdpSocket::bind(if survey.address.contains(':') { "[::]:0" } else { "0.0.0.0:0" });
-    let Ok(own) = socket.and_then(|socket| {
-        socket.connect((&*survey.address, 9)).and_then(|()| socket.local_addr())
-    }) else {
-        return;
-    };
-    for unit in Unit::all(survey.checks.keys().map(String::as_str), "ActiveState")
-        .iter()
-        .filter(|unit| unit.is_active())
-    {
-        let Some((id, check)) = survey.checks.get_key_value(unit.get("Id")) else { continue };
-        let here = replace_address(check, &survey.address, &own.ip().to_string());
-        // The application may just have been started.
-        let attempts = (0..3).map(|pause| {
-            std::thread::sleep(std::time::Duration::from_secs(pause));
-            failure(&here)
-        });
-        let Some(why) = attempts.collect::<Option<Vec<_>>>().and_then(|mut all| all.pop()) else {
+pub(super) fn try_checks(found: &mut Findings<'_>) -> Result<()> {
+    let Findings { survey, host, .. } = *found;
+    for (id, check) in &survey.checks {
+        if !host.units(&[id], &[])?.iter().any(|unit| unit.is_active()) {
+            continue;
+        }
+        let Some(own) = host.call("own address", || Ok(own_address(&survey.address)))? else {
+            let what = format!(
+                "the health check of {id} was not tried: there is no route to {}",
+                survey.address
+            );
+            found.add("warning", "check", what);
             continue;
         };
+        let here = replace_address(check, &survey.address, &own);
+        let Some(why) = host.call(format_args!("check {id}"), || failure(&here))? else { continue };
         let what = format!("the health check fails for the running {id} ({why})");
         if why.contains("HTTP status") || here == *check && !survey.will_be_configured {
             found.neighbour("check", &what, "correct it or the role's parameters");
@@ -143,4 +109,5 @@ pub(super) fn try_checks(found: &mut Findings<'_>) {
             found.add("warning", "check", format!("{what}; it must pass after the restart"));
         }
     }
+    Ok(())
 }

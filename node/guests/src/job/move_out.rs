@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::fs::OpenOptions;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
@@ -13,6 +12,7 @@ use nix::sys::statvfs::statvfs;
 use wolfpack_guests::files::{Files, qemu};
 use wolfpack_guests::images::Image;
 use wolfpack_guests::storage;
+use wolfpack_host::Program;
 use wolfpack_types::objects::ResourceState;
 
 use super::move_in::{SHUTDOWN, copies};
@@ -89,10 +89,11 @@ pub(super) fn copy(run_dir: &Path) -> Result<()> {
     };
     let original = original()?;
     let is_unchanged = |(disk, path, device): &(&wolfpack_types::domain::Disk, &str, String)| {
-        Command::new("qemu-img")
+        Program::new("qemu-img")
             .args(["compare", "-q", "-f", &disk.format, "-F", "raw", "--", path, device])
-            .status()
-            .is_ok_and(|status| status.success())
+            .with_progress()
+            .run()
+            .is_ok()
     };
     if plain.is_stopping
         && (subject.stored.get::<Followed>(FOLLOWED)?.is_none()

@@ -2,11 +2,11 @@
 
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
-use std::process::Command;
 
 use anyhow::{Context, Result, anyhow, ensure};
 use wolfpack_guests::files::qemu;
 use wolfpack_guests::storage;
+use wolfpack_host::Program;
 
 use super::describe::Source;
 use super::{fact, original, size, value};
@@ -130,7 +130,7 @@ impl Trial {
                 virsh::ask(&["secret-dumpxml", "--", uuid]).context("see 'virsh secret-define'")?;
             }
             ("backend", "emulator") => drop(
-                Command::new("swtpm_setup")
+                Program::new("swtpm_setup")
                     .arg("--version")
                     .output()
                     .context("its TPM needs the package swtpm-tools")?,

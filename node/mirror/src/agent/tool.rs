@@ -1,14 +1,13 @@
 //! Runs the external programs that volumes need. None of them is on the failover path.
 
 use std::io;
-use std::process::{Command, Stdio};
+use std::time::Duration;
 
-/// How a program has ended.
-pub(super) struct Outcome {
-    pub(super) status: Option<i32>,
-    pub(super) said: String,
-    complaint: String,
-}
+use wolfpack_host::program::Output;
+use wolfpack_host::{Error, Program};
+
+/// Making or growing a large file system takes minutes, and must not be cut short.
+const TIMEOUT: Duration = Duration::from_hours(24);
 
 fn package(program: &str) -> &'static str {
     match program {
@@ -23,35 +22,18 @@ fn package(program: &str) -> &'static str {
     }
 }
 
-/// Runs a program to its end, whatever that is.
-pub(super) fn attempt(program: &str, args: &[&str]) -> Result<Outcome, String> {
-    let mut command = Command::new(program);
-    command.args(args).stdin(Stdio::null());
-    command.env_clear().env("PATH", "/usr/sbin:/usr/bin:/sbin:/bin").env("LC_ALL", "C");
-    let output = command.output().map_err(|e| match e.kind() {
-        io::ErrorKind::NotFound => {
+pub(super) fn attempt(program: &str, args: &[&str]) -> Result<Output, String> {
+    Program::isolated(program).args(args).timeout(TIMEOUT).output().map_err(|e| match e {
+        Error::Missing { .. } => {
             format!("{program} is missing: install the package {}", package(program))
         }
-        _ => format!("cannot start {program}: {e}"),
-    })?;
-    let complaint = String::from_utf8_lossy(&output.stderr);
-    let lines: Vec<&str> = complaint.lines().map(str::trim).filter(|l| !l.is_empty()).collect();
-    Ok(Outcome {
-        status: output.status.code(),
-        said: String::from_utf8_lossy(&output.stdout).trim().to_owned(),
-        complaint: format!("{program} has failed: {:.500}", lines.join("; ")),
+        e => e.to_string(),
     })
 }
 
-/// Runs a program that must succeed; what it has printed.
+/// The output of a program that must succeed.
 pub(super) fn run(program: &str, args: &[&str]) -> Result<String, String> {
-    attempt(program, args)?.succeeded()
-}
-
-impl Outcome {
-    pub(super) fn succeeded(self) -> Result<String, String> {
-        if self.status == Some(0) { Ok(self.said) } else { Err(self.complaint) }
-    }
+    Ok(attempt(program, args)?.success().map_err(|e| e.to_string())?.trim().into())
 }
 
 /// What a device or file has, by its signature: a file system, a partition table, DRBD's metadata.
@@ -66,7 +48,7 @@ pub(super) fn signature(path: &str) -> Result<Option<String>, String> {
         return Ok(None);
     }
     // Of an empty partition it finds the entry in the table, and neither of the two.
-    Ok(found.succeeded()?.lines().next().map(str::to_owned))
+    Ok(found.success().map_err(|e| e.to_string())?.trim().lines().next().map(str::to_owned))
 }
 
 /// Makes a file system, unless the device has something: a record from a backup may still ask for it.

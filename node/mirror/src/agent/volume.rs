@@ -58,25 +58,24 @@ impl Place {
         format!("{}: {e}", self.path)
     }
 
-    /// `--force`: there is nobody to answer its questions. What they guard against is looked at before.
-    fn metadata(&self, on: &str, command: &[&str]) -> Result<tool::Outcome, String> {
-        let args = [&["--force", &self.minor, "v08", on, "internal"], command].concat();
-        tool::attempt("drbdmeta", &args)
+    /// The arguments of drbdmeta. `--force` skips its questions; what they guard against is checked before.
+    fn metadata<'a>(&'a self, on: &'a str, command: &[&'a str]) -> Vec<&'a str> {
+        [&["--force", &self.minor, "v08", on, "internal"], command].concat()
     }
 
     /// None: it has no metadata, or cannot be read.
     fn id_on(&self, device: &str) -> Result<Option<u64>, String> {
-        let said = self.metadata(device, &["read-dev-uuid"])?.succeeded().ok();
-        Ok(said.and_then(|digits| u64::from_str_radix(&digits, 16).ok()))
+        let output = tool::attempt("drbdmeta", &self.metadata(device, &["read-dev-uuid"]))?;
+        Ok(output.success().ok().and_then(|digits| u64::from_str_radix(digits.trim(), 16).ok()))
     }
 
     fn stamp(&self, on: &str) -> Result<(), String> {
         let id = format!("{:016X}", self.copy.id);
-        self.metadata(on, &["write-dev-uuid", &id])?.succeeded().map(drop)
+        run("drbdmeta", &self.metadata(on, &["write-dev-uuid", &id])).map(drop)
     }
 
     fn begin_anew(&self, on: &str) -> Result<(), String> {
-        self.metadata(on, &["create-md"])?.succeeded()?;
+        run("drbdmeta", &self.metadata(on, &["create-md"]))?;
         self.stamp(on)
     }
 
@@ -106,7 +105,7 @@ impl Place {
                 return Err(format!("{path} has no internal metadata of DRBD 8.4 to take over"));
             }
             (Origin::Adopted, Some(_)) => {
-                self.metadata(path, &["apply-al"])?.succeeded()?;
+                run("drbdmeta", &self.metadata(path, &["apply-al"]))?;
                 return self.stamp(path).map(|()| false);
             }
             (Origin::Replaces(former), Some(id)) if id == former => {}
@@ -203,20 +202,20 @@ impl Place {
         };
         fs::create_dir_all(SIZES).map_err(|e| format!("{SIZES}: {e}"))?;
         // Moves the metadata to the end of a volume that has grown; its failure shows in the next step.
-        self.metadata(&device, &["check-resize"])?;
+        tool::attempt("drbdmeta", &self.metadata(&device, &["check-resize"]))?;
         if self.id_on(&device)? != Some(self.copy.id) {
             return Err(format!(
                 "{path} cannot be read, or is not the copy of '{name}': {replace}"
             ));
         }
-        self.metadata(&device, &["apply-al"])?.succeeded()?;
+        run("drbdmeta", &self.metadata(&device, &["apply-al"]))?;
         Ok(device)
     }
 
     /// M7: DRBD crosses off resynchronised blocks without a flush. After a crash, a target cannot say which it has.
     pub(super) fn restart_resynchronisation(&self, device: &str) -> Result<(), String> {
         // The fields are as in `forget_generations`; the first flag says that it is whole.
-        let said = self.metadata(device, &["get-gi"])?.succeeded()?;
+        let said = run("drbdmeta", &self.metadata(device, &["get-gi"]))?;
         let fields: Vec<&str> = said.split(':').collect();
         let new = u64::from_str_radix(fields[0], 16).is_ok_and(|g| g & !1 == NO_GENERATION);
         if !new && fields.get(4) == Some(&"0") {
@@ -224,7 +223,7 @@ impl Place {
                 mirror = self.name,
                 "a crash has interrupted its resynchronisation: all is copied"
             );
-            self.metadata(device, &["set-gi", "::::::::1"])?.succeeded()?;
+            run("drbdmeta", &self.metadata(device, &["set-gi", "::::::::1"]))?;
         }
         Ok(())
     }
@@ -278,7 +277,8 @@ impl Place {
     pub(super) fn forget_generations(&self) -> Result<(), String> {
         // Four generations, then flags, of which the fifth asks for a full resynchronisation. An empty field is kept.
         let fields = format!("{NO_GENERATION:X}:0:0:0:::::1");
-        let done = self.open().and_then(|on| self.metadata(&on, &["set-gi", &fields])?.succeeded());
+        let done =
+            self.open().and_then(|on| run("drbdmeta", &self.metadata(&on, &["set-gi", &fields])));
         let closed = self.close();
         done.and(closed)
     }

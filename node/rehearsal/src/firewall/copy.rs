@@ -13,8 +13,8 @@ use nix::net::if_::if_nameindex;
 use nix::sched::{CloneFlags, setns, unshare};
 use socket2::{Domain, Socket, Type};
 
+use super::run;
 use super::{Passed, Question, Rules, Target};
-use crate::command::run;
 
 /// Without ARP a frame goes to the sender's own hardware address, so both ends of the cable have this one.
 const LINK: &str = "address 02:00:00:00:00:01 arp off";

@@ -14,6 +14,7 @@ use nix::fcntl::OFlag;
 use nix::sys::statvfs::{FsFlags, statvfs};
 use nix::unistd::{Group, User};
 use sha2::Sha256;
+use wolfpack_host::script;
 
 use super::state;
 use crate::needs::{DIGEST, State, aspect};
@@ -128,7 +129,7 @@ impl Files {
 
     /// A file that lists all nodes matches by the first digest, and one that names only its own by the second.
     pub(crate) fn digests_of(&self, plain: &str) -> String {
-        let whole = Vec::from_iter(text::statements(plain)).join("\n");
+        let whole = Vec::from_iter(script::statements(plain)).join("\n");
         format!(
             "{} {}",
             self.digest(whole.as_bytes()),
@@ -145,7 +146,7 @@ impl Files {
         let plain = str::from_utf8(&bytes)
             .ok()
             .filter(|text| about.len() <= READ_BYTES_MAX && !text.contains('\0'));
-        let plain = plain.map(text::without_comments);
+        let plain = plain.map(script::without_comments);
         let is_private = about.mode() & 0o004 == 0 || !is_reachable(path);
         let digests = match plain.as_deref() {
             // A password may look like a comment.
@@ -163,14 +164,14 @@ impl Files {
         let secrets =
             || self.texts.values().filter(|text| text.is_secret).flat_map(|text| &text.plain);
         let is_secret = |word: &str| {
-            word.len() > 3 && secrets().any(|plain| text::words(plain).any(|known| known == word))
+            word.len() > 3 && secrets().any(|plain| script::names(plain).any(|known| known == word))
         };
         let is_path = |part: &str| {
             text::paths(part)
                 .any(|path| Path::new(path).ancestors().any(|p| p.parent().is_some() && p.exists()))
         };
         let shown = message.split(' ').map(|part| {
-            if !is_path(part) && text::words(part).any(is_secret) { "..." } else { part }
+            if !is_path(part) && script::names(part).any(is_secret) { "..." } else { part }
         });
         Vec::from_iter(shown).join(" ")
     }

@@ -61,10 +61,13 @@ impl Mounts {
         if self.hung.contains_key(&point) {
             return true;
         }
-        let ((tell, answer), asked) = (channel(), point.clone());
+        let (tell, answer) = channel();
+        let asked = point.clone();
         thread::spawn(move || tell.send(statvfs(&asked).is_ok()));
         let works = answer.recv_timeout(PATIENCE);
-        self.hung.extend(works.is_err().then_some((point, answer)));
+        if works.is_err() {
+            self.hung.insert(point, answer);
+        }
         works != Ok(true)
     }
 

@@ -1,16 +1,15 @@
 //! dpkg's packages and their files. Its lists are read again only after it has changed something.
 
-use std::cell::OnceCell;
 use std::collections::BTreeMap;
 use std::fs;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::path::Path;
 
-use anyhow::Result;
+use anyhow::{Context, Result};
+use wolfpack_host::Host;
 
 use super::files::{Stamp, name_of, stamp};
 use super::state;
-use crate::command;
 use crate::needs::{State, aspect};
 
 /// They have most of a system's files, and no application needs them.
@@ -22,7 +21,7 @@ pub(crate) struct Packages {
     /// None: the system has no dpkg.
     pub(crate) stamp: Option<Stamp>,
     versions: BTreeMap<String, String>,
-    index: OnceCell<Index>,
+    index: Index,
 }
 
 #[derive(Default)]
@@ -40,26 +39,19 @@ fn hash(path: &str) -> u64 {
 }
 
 impl Index {
-    fn read() -> Self {
+    fn read() -> Result<Self> {
         let mut index = Self::default();
-        for file in fs::read_dir("/var/lib/dpkg/info")
-            .into_iter()
-            .flatten()
-            .flatten()
-            .map(|entry| entry.path())
-        {
-            let Some(name) =
-                name_of(&file).strip_suffix(".list").and_then(|stem| stem.split(':').next())
-            else {
-                continue;
-            };
-            let list = fs::read_to_string(&file).unwrap_or_default();
+        for file in Host::Local.entries("/var/lib/dpkg/info".as_ref(), usize::MAX)? {
+            let stem = name_of(&file).strip_suffix(".list");
+            let Some(name) = stem.and_then(|stem| stem.split(':').next()) else { continue };
+            let list = fs::read(&file).with_context(|| file.display().to_string())?;
+            let list = String::from_utf8_lossy(&list);
             let used = list.lines().filter(|path| !UNUSED.iter().any(|top| path.starts_with(top)));
             index.paths.extend(used.map(|path| (hash(path), index.names.len())));
             index.names.push(name.into());
         }
         index.paths.sort_unstable();
-        index
+        Ok(index)
     }
 }
 
@@ -67,23 +59,15 @@ impl Packages {
     pub(crate) fn refresh(&mut self) -> Result<()> {
         let now = fs::metadata("/var/lib/dpkg/status").ok().map(|about| stamp(&about));
         if now != self.stamp {
-            let list = command::run(
-                &["dpkg-query", "-W", "-f", "${db:Status-Status} ${Package} ${Version}\n"],
-                "",
-            )?;
-            let rows = list.lines().filter_map(|line| line.split_once(' '));
-            let present =
-                rows.filter(|(status, _)| !["not-installed", "config-files"].contains(status));
-            let versions = present
-                .filter_map(|(_, rest)| rest.split_once(' '))
-                .map(|(name, version)| (name.into(), version.into()));
-            *self = Self { stamp: now, versions: versions.collect(), index: OnceCell::new() };
+            let all = Host::Local.packages("*")?.into_iter();
+            let versions = all.map(|(name, package)| (name, package.version));
+            *self = Self { stamp: now, versions: versions.collect(), index: Index::read()? };
         }
         Ok(())
     }
 
     pub(crate) fn owner_of(&self, path: &Path) -> Option<&String> {
-        let index = self.index.get_or_init(Index::read);
+        let index = &self.index;
         let at = index.paths.binary_search_by_key(&hash(path.to_str()?), |(hash, _)| *hash).ok()?;
         Some(&index.names[index.paths[at].1])
     }

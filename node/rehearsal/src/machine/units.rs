@@ -5,10 +5,10 @@ use std::fs;
 use std::rc::Rc;
 
 use anyhow::Result;
+use wolfpack_host::units;
 
 use super::files::{Files, Stamp, stamp};
 use super::state;
-use crate::command;
 use crate::needs::{State, aspect};
 
 const SIGNS_OF_CHANGE: [&str; 3] = ["/run/systemd", "/run/systemd/units", "/etc/systemd/system"];
@@ -25,8 +25,7 @@ pub(crate) struct Units {
     known: BTreeMap<String, Rc<Unit>>,
 }
 
-/// The output of `systemctl show`.
-pub(crate) struct Unit(String);
+pub(crate) struct Unit(units::Unit);
 
 impl Units {
     pub(crate) fn refresh(&mut self) {
@@ -38,10 +37,8 @@ impl Units {
 
     pub(crate) fn get(&mut self, name: &str) -> Result<Rc<Unit>> {
         if !self.known.contains_key(name) {
-            self.known.insert(
-                name.into(),
-                Rc::new(Unit(command::run(&["systemctl", "show", "--", name], "")?)),
-            );
+            let unit = units::Unit::parse(&units::show(&[name], &[]).run()?);
+            self.known.insert(name.into(), Rc::new(Unit(unit)));
         }
         Ok(Rc::clone(&self.known[name]))
     }
@@ -50,8 +47,7 @@ impl Units {
 impl Unit {
     /// A command is followed by the times of its last run, which are left out.
     pub(crate) fn get(&self, property: &str) -> String {
-        let values =
-            self.0.lines().filter_map(|line| line.strip_prefix(property)?.strip_prefix('='));
+        let values = self.0.lines(property);
         Vec::from_iter(values.filter_map(|value| value.split(" ; start_time=").next())).join(" ")
     }
 

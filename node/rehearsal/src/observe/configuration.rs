@@ -5,6 +5,7 @@ use std::net::IpAddr;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
+use wolfpack_host::script;
 use wolfpack_resource::equipment::PATH;
 
 use super::paths::{CHILDREN_MAX, Use};
@@ -42,7 +43,7 @@ impl Observer<'_> {
             return;
         }
         text::paths(line).for_each(|path| self.pattern(path, because));
-        for word in text::words(line) {
+        for word in script::names(line) {
             if self.hosts.contains(word) {
                 self.want(Thing(Kind::Host, word.into()), &[aspect::VALUE], false, because);
             }
@@ -102,7 +103,7 @@ impl Observer<'_> {
                 .next()
                 .is_some_and(|first| first.starts_with("#!") && first.contains("sh"));
         let mut commands = BTreeSet::new();
-        for line in text::statements(plain).take(LINES_MAX) {
+        for line in script::statements(plain).take(LINES_MAX) {
             self.line(line, &because);
             for name in text::neighbours(line) {
                 let beside = path.with_file_name(name);
@@ -121,13 +122,13 @@ impl Observer<'_> {
                 self.endpoint(host, port, &because);
             }
             self.named_addresses
-                .extend(text::words(line).filter(|_| travels).flat_map(str::parse::<IpAddr>));
-            match text::words(line).next() {
+                .extend(script::names(line).filter(|_| travels).flat_map(str::parse::<IpAddr>));
+            match script::names(line).next() {
                 Some("import" | "from") if is_script => self.imports(path, line, &because),
                 Some(first)
                     if is_shell || first.ends_with("_command") || first.starts_with("Exec") =>
                 {
-                    commands.extend(text::words(line))
+                    commands.extend(script::names(line))
                 }
                 _ => {}
             }
@@ -144,7 +145,7 @@ impl Observer<'_> {
     }
 
     fn imports(&mut self, script: &Path, line: &str, because: &str) {
-        let names = text::words(line)
+        let names = script::names(line)
             .skip(1)
             .take_while(|word| *word != "import")
             .filter_map(|word| word.split('.').next());

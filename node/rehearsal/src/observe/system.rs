@@ -7,6 +7,7 @@ use std::os::unix::fs::MetadataExt;
 
 use anyhow::Result;
 use nix::unistd::User;
+use wolfpack_host::{Host, Program, script};
 
 use super::Observer;
 use super::paths::thing;
@@ -14,7 +15,7 @@ use crate::machine::processes::Process;
 use crate::machine::sockets::{self, EPHEMERAL};
 use crate::machine::{Machine, files, is_near};
 use crate::needs::{Kind, RELEASE, TIME_ZONE, Thing, aspect};
-use crate::{command, text};
+use crate::text;
 
 /// Applications are known not to start without them, so they count also if no file sets them.
 const SYSCTLS: [&str; 6] = [
@@ -33,33 +34,33 @@ const DYNAMIC_USERS: std::ops::RangeInclusive<u32> = 61_184..=65_519;
 
 /// The names in `/etc/hosts` that mean the same on each node.
 pub(super) fn hosts(machine: &Machine) -> BTreeSet<String> {
-    let text = text::without_comments(&fs::read_to_string("/etc/hosts").unwrap_or_default());
+    let text = script::without_comments(&fs::read_to_string("/etc/hosts").unwrap_or_default());
     let is_foreign = |line: &&str| {
         let mut words = line.split_whitespace();
         words.next().and_then(|ip| ip.parse().ok()).is_some_and(|ip| !machine.is_node(ip))
             && words.all(|name| !machine.files.own.contains(name))
     };
-    let names =
-        text::statements(&text).filter(is_foreign).flat_map(|line| line.split_whitespace().skip(1));
+    let names = script::statements(&text)
+        .filter(is_foreign)
+        .flat_map(|line| line.split_whitespace().skip(1));
     names.filter(|name| !name.starts_with("localhost")).map(Into::into).collect()
 }
 
-fn unit_behind(Thing(kind, name): &Thing) -> Option<String> {
-    let listed = match kind {
-        Kind::Socket => {
-            command::run(&["ss", "-Hlpx", "src", fs::canonicalize(name).ok()?.to_str()?], "")
+/// The unit of a local server. None: the thing is no such server.
+fn unit_behind(Thing(kind, name): &Thing) -> Result<Option<String>> {
+    let ss = Program::isolated("ss");
+    let listed = match (kind, name.split_once(':')) {
+        (Kind::Socket, _) => {
+            ss.args(["-Hlpx", "src"]).arg(Host::Local.real_path(name.as_ref())?).run()?
         }
-        Kind::Server if name.starts_with("127.") => {
-            command::run(&["ss", "-Hlpt", "sport", name.split_once(':')?.1], "")
+        (Kind::Server, Some((ip, port))) if ip.starts_with("127.") => {
+            ss.args(["-Hlpt", "sport", port]).run()?
         }
-        _ => return None,
+        _ => return Ok(None),
     };
-    let pid: u32 = listed.ok()?.split_once(",pid=")?.1.split_once(',')?.0.parse().ok()?;
-    let cgroup = fs::read_to_string(format!("/proc/{pid}/cgroup")).ok()?;
-    cgroup
-        .split(['/', '\n'])
-        .find(|part| part.ends_with(".service") && !part.starts_with("wolfpack"))
-        .map(Into::into)
+    let pid = listed.split_once(",pid=").and_then(|(_, rest)| rest.split(',').next()?.parse().ok());
+    let Some(pid) = pid else { return Ok(None) };
+    Ok(wolfpack_host::Process(pid).unit()?.filter(|unit| !unit.starts_with("wolfpack")))
 }
 
 impl Observer<'_> {
@@ -88,10 +89,11 @@ impl Observer<'_> {
             .into_iter()
             .flatten()
             .chain(["/etc/sysctl.conf".into()]);
-        let tuning =
-            text::without_comments(&Vec::from_iter(tuning.flat_map(fs::read_to_string)).join("\n"));
+        let tuning = script::without_comments(
+            &Vec::from_iter(tuning.flat_map(fs::read_to_string)).join("\n"),
+        );
         let tuned =
-            text::statements(&tuning).filter_map(|line| Some(line.split_once('=')?.0.trim()));
+            script::statements(&tuning).filter_map(|line| Some(line.split_once('=')?.0.trim()));
         // Others are about the machine, or one of its interfaces.
         let of_applications = |name: &&str| {
             ["fs.", "kernel.s", "net.core.", "net.ipv4.ip_", "net.ipv4.tcp_"]
@@ -124,8 +126,9 @@ impl Observer<'_> {
         {
             for path in process
                 .open
-                .range(3..)
-                .map(|(_, path)| path)
+                .iter()
+                .filter(|open| open.number > 2)
+                .map(|open| &open.target)
                 .filter(|path| text::is_output(files::name_of(path)))
             {
                 if !self.travels(path)
@@ -164,7 +167,7 @@ impl Observer<'_> {
         );
         for table in files::entries("/etc/cron.d".as_ref()).into_iter().flatten() {
             let is_own = |plain: &String| {
-                text::statements(plain)
+                script::statements(plain)
                     .any(|line| line.split_whitespace().nth(5) == Some(&user.name))
             };
             if self.machine.packages.owner_of(&table).is_none()
@@ -206,7 +209,18 @@ impl Observer<'_> {
     /// Observes the units of the local servers that the application calls, such as PHP's. They only warn.
     pub(super) fn neighbours(&mut self, units: &mut Option<BTreeSet<String>>) -> Result<()> {
         let known = BTreeSet::from_iter(self.found.wants.keys().cloned());
-        for unit in &*units.get_or_insert_with(|| known.iter().filter_map(unit_behind).collect()) {
+        if units.is_none() {
+            let found = units.insert(BTreeSet::new());
+            for thing in &known {
+                match unit_behind(thing) {
+                    Ok(unit) => found.extend(unit),
+                    Err(e) => {
+                        _ = self.found.unknown.insert(format!("the server behind {thing}: {e}"))
+                    }
+                }
+            }
+        }
+        for unit in units.iter().flatten() {
             self.unit(unit, false)?;
         }
         self.follow_all();

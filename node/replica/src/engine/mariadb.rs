@@ -17,7 +17,7 @@ use wolfpack_types::NodeId;
 use self::progress::Progress;
 use super::{Audit, Engine, Finding, Keeps, LOGIN, LOOK, Look, Site, field, number, series};
 use crate::cluster::Peer;
-use crate::process::{END, PATIENCE, Session, Stopwatch, end, output, wait};
+use crate::process::{self, END, PATIENCE, Session, Stopwatch, end, output, wait};
 
 /// By itself the primary would stop waiting after 10 s (R3). A server that starts as a semi-synchronous
 /// standby may cut its log, although it may have acknowledged those commits alone.
@@ -94,7 +94,7 @@ impl<'a> Mariadb<'a> {
 
     /// As root, whom the server knows by the socket.
     fn local(&self) -> Command {
-        let mut command = Command::new(self.site.tool("mariadb"));
+        let mut command = process::command(self.site.tool("mariadb"));
         command.arg(self.defaults()).args([
             "--batch",
             "--vertical",
@@ -182,7 +182,7 @@ fn ask(
 
 /// MariaDB needs far more open files than a service has by default, also where no unit says so.
 fn with_more_files(command: &Command) -> Command {
-    let mut raised = Command::new("sh");
+    let mut raised = process::command("sh");
     raised.args(["-ec", r#"ulimit -n "$(ulimit -Hn)"; exec "$@""#, "sh"]);
     raised.arg(command.get_program()).args(command.get_args());
     raised.envs(command.get_envs().filter_map(|(name, value)| Some((name, value?))));

@@ -161,6 +161,7 @@ impl PartialClearing {
 }
 
 fn command(ledger: &Path, cgroup: Option<&OwnedFd>) -> Command {
+    #[expect(clippy::disallowed_methods, reason = "the guard never waits for a child")]
     let mut command = Command::new("/proc/self/exe");
     command.arg0("wolfpack-resmon").arg("--clear").arg(ledger).stdin(Stdio::null());
     sys::prepare_monitor(&mut command, &[], cgroup);

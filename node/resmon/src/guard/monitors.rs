@@ -65,6 +65,7 @@ impl Monitors {
             cgroup.procs_file().ok()
         });
         // The running program itself, also when its file has been replaced by an upgrade.
+        #[expect(clippy::disallowed_methods, reason = "a monitor runs as long as the guard")]
         let mut command = Command::new("/proc/self/exe");
         command.arg0("wolfpack-resmon").args(["--monitor", &number.to_string()]);
         command.stdin(Stdio::null());

@@ -220,6 +220,7 @@ impl GenericApplication {
 
     fn command(&self) -> Result<Command, Fault> {
         let p = &self.properties;
+        #[expect(clippy::disallowed_methods, reason = "this is the application")]
         let mut command = Command::new(&p.program);
         command
             .args(&p.arguments)

@@ -1,12 +1,13 @@
 //! Finds the processes that keep a file system or block device busy, and how they hold it.
 //! Everything is read from `/proc`; no file on the file system itself is touched, because that may
-//! hang.
+//! hang. A process that cannot be read is left out: only the unmount says that nothing is left.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::os::unix::fs::{FileTypeExt, MetadataExt};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
+use wolfpack_host::process::Descriptor;
 use wolfpack_host::{DeviceNumber, mountinfo};
 
 use crate::tree::{self, Process};
@@ -64,7 +65,7 @@ fn look(devices: &BTreeSet<DeviceNumber>, openers: bool) -> Vec<Holder> {
     let me = tree::own_id();
     let own_space = namespace(me.pid);
     // One look per mount namespace: there may be thousands of processes in few.
-    let mut spaces: BTreeMap<String, bool> = BTreeMap::new();
+    let mut spaces: BTreeMap<PathBuf, bool> = BTreeMap::new();
     let mut found = Vec::new();
     for process in tree::snapshot() {
         if process.id == me || process.zombie {
@@ -86,14 +87,12 @@ fn look(devices: &BTreeSet<DeviceNumber>, openers: bool) -> Vec<Holder> {
     found
 }
 
-fn namespace(pid: i32) -> Option<String> {
-    let link = fs::read_link(format!("/proc/{pid}/ns/mnt")).ok()?;
-    Some(link.to_string_lossy().into_owned())
+fn namespace(pid: i32) -> Option<PathBuf> {
+    wolfpack_host::Process(pid).link("ns/mnt").ok()?
 }
 
 fn mounts_one(pid: i32, wanted: &Wanted) -> bool {
-    let text = fs::read(format!("/proc/{pid}/mountinfo")).unwrap_or_default();
-    keeps_one(&String::from_utf8_lossy(&text), wanted)
+    wolfpack_host::Process(pid).text("mountinfo").is_ok_and(|mounts| keeps_one(&mounts, wanted))
 }
 
 /// Services of systemd often have a mount namespace of their own, into which every mount of the machine
@@ -105,73 +104,40 @@ fn keeps_one(mounts: &str, wanted: &Wanted) -> bool {
 }
 
 fn by_file(pid: i32, wanted: &Wanted) -> Option<String> {
+    let process = wolfpack_host::Process(pid);
     for (link, what) in [("cwd", "stands in"), ("root", "has its root in")] {
-        let Ok(path) = fs::read_link(format!("/proc/{pid}/{link}")) else { continue };
+        let Ok(Some(path)) = process.link(link) else { continue };
         if wanted.points.iter().any(|point| path.starts_with(point)) {
             return Some(format!("{what} {}", path.display()));
         }
     }
-    let fds = fs::read_dir(format!("/proc/{pid}/fd")).ok()?;
-    for fd in fds.flatten() {
-        let name = fd.file_name();
-        let Some(number) = name.to_str() else { continue };
-        let info = fs::read_to_string(format!("/proc/{pid}/fdinfo/{number}")).unwrap_or_default();
-        let on_mount = mount_id(&info).is_some_and(|id| wanted.mounts.contains(&id));
-        if on_mount || (wanted.openers && is_device(&fd.path(), wanted)) {
-            let path = fs::read_link(fd.path()).unwrap_or_default();
-            return Some(format!("has {} open", path.display()));
-        }
-    }
-    None
-}
-
-/// Only for what is in /dev: to ask about a file of a network file system may hang.
-fn is_device(fd: &Path, wanted: &Wanted) -> bool {
-    fs::read_link(fd).is_ok_and(|path| path.starts_with("/dev"))
-        && fs::metadata(fd).is_ok_and(|meta| {
-            meta.file_type().is_block_device()
-                && wanted.devices.contains(&DeviceNumber::of_stat(meta.rdev()))
-        })
-}
-
-fn mount_id(fdinfo: &str) -> Option<u32> {
-    fdinfo.lines().find_map(|line| line.strip_prefix("mnt_id:")?.trim().parse().ok())
+    // Only for what is in /dev: to ask about a file of a network file system may hang.
+    let is_device = |open: &Descriptor| {
+        open.target.starts_with("/dev")
+            && fs::metadata(process.path(&format!("fd/{}", open.number))).is_ok_and(|meta| {
+                meta.file_type().is_block_device()
+                    && wanted.devices.contains(&DeviceNumber::of_stat(meta.rdev()))
+            })
+    };
+    let open = process.descriptors(usize::MAX).ok()?.into_iter().find(|open| {
+        open.mount.is_some_and(|id| wanted.mounts.contains(&id))
+            || wanted.openers && is_device(open)
+    })?;
+    Some(format!("has {} open", open.target.display()))
 }
 
 /// Programs and libraries that run from it, and files mapped into memory.
 fn by_map(pid: i32, wanted: &Wanted) -> Option<String> {
-    let maps = fs::read(format!("/proc/{pid}/maps")).ok()?;
-    let maps = String::from_utf8_lossy(&maps);
-    let mapped = maps.lines().find_map(|line| map_of(line, &wanted.devices))?;
-    Some(format!("runs or has mapped {mapped}"))
-}
-
-fn map_of<'a>(line: &'a str, devices: &BTreeSet<DeviceNumber>) -> Option<&'a str> {
-    // 08048000-08049000 r-xp 00000000 03:00 8312       /opt/test
-    let mut words = line.splitn(6, ' ').skip(3);
-    let (major, minor) = words.next()?.split_once(':')?;
-    let hex = |text| u32::from_str_radix(text, 16).ok();
-    let device = DeviceNumber { major: hex(major)?, minor: hex(minor)? };
-    devices.contains(&device).then(|| words.nth(1).unwrap_or_default().trim())
+    let all = wolfpack_host::Process(pid).mappings().ok()?;
+    let mapped = all.iter().find(|mapping| wanted.devices.contains(&mapping.device))?;
+    Some(format!("runs or has mapped {}", mapped.path.display()))
 }
 
 #[cfg(test)]
 mod tests {
     use std::fs::File;
 
-    use proptest::prelude::*;
-
     use super::*;
-
-    #[test]
-    fn lines_of_the_kernel_are_read() {
-        let devices = BTreeSet::from([DeviceNumber { major: 0xfd, minor: 0x10 }]);
-        let line = "7f00-7f01 r-xp 00000000 fd:10 8312                       /srv/d/a b";
-        assert_eq!(map_of(line, &devices), Some("/srv/d/a b"));
-        assert_eq!(map_of("7f00-7f01 rw-p 00000000 00:00 0", &devices), None);
-        assert_eq!(mount_id("pos:\t0\nflags:\t02\nmnt_id:\t29\n"), Some(29));
-        assert_eq!(mount_id("pos: 0"), None);
-    }
 
     #[test]
     fn a_copy_that_goes_with_the_machines_own_mount_holds_nothing() {
@@ -200,17 +166,12 @@ mod tests {
         let mut wanted = Wanted::default();
         wanted.devices.insert(device);
         let info = fs::read_to_string(format!("/proc/{pid}/fdinfo/0")).unwrap();
-        wanted.mounts.insert(mount_id(&info).unwrap());
+        wanted
+            .mounts
+            .insert(wolfpack_host::process::field(&info, "mnt_id:").unwrap().parse().unwrap());
         let how = by_file(pid, &wanted).unwrap();
         let _ = (child.kill(), child.wait());
         assert!(how.ends_with("open open"), "{how}");
         assert_eq!(by_file(pid, &wanted), None, "it has ended");
-    }
-
-    proptest! {
-        #[test]
-        fn no_text_panics(text in ".{0,200}") {
-            let _ = (map_of(&text, &BTreeSet::new()), mount_id(&text));
-        }
     }
 }

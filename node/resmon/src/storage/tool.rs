@@ -2,21 +2,15 @@
 //! until they finish or are cancelled. They die with their monitor, because two concurrent checks
 //! of one file system would destroy it.
 
-use std::fs::File;
-use std::io::{Read, Seek, SeekFrom, Write};
-use std::process::{Command, Stdio};
-use std::thread;
 use std::time::Duration;
 
-use nix::sys::memfd::{MFdFlags, memfd_create};
+use wolfpack_host::{Error, Program};
 use wolfpack_resource::kind::Fault;
 
 use crate::sys;
 
-/// How often it is looked whether a program has ended.
-const LOOK: Duration = Duration::from_millis(10);
-/// Of its words, so many at the end are kept.
-const WORDS_MAX: u64 = 4096;
+/// So much of the output's end is kept.
+const WORDS_MAX: usize = 4096;
 
 /// How a program ended.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -62,43 +56,20 @@ pub(crate) fn run_with(
     go_on: &dyn Fn() -> Result<(), Fault>,
 ) -> Result<Outcome, Fault> {
     go_on()?;
-    let (mut words, mut stdin) = (memory()?, memory()?);
-    stdin.write_all(input.as_bytes()).and_then(|()| stdin.rewind()).map_err(|e| Fault::of(&e))?;
-    let copy = || words.try_clone().map(Stdio::from).map_err(|e| Fault::of(&e));
-    let mut command = Command::new(program);
-    command.args(args).stdin(stdin).stdout(copy()?).stderr(copy()?);
-    command.env_clear().env("PATH", "/usr/sbin:/usr/bin:/sbin:/bin").env("LC_ALL", "C");
-    sys::prepare_tool(&mut command);
-    let mut child = command.spawn().map_err(|e| {
-        Fault::of(&e).while_doing(format_args!("starting {program} (Debian package {package})"))
+    let tool = Program::isolated(program).args(args).input(input).with(sys::prepare_tool);
+    let mut verdict = Ok(());
+    let output = tool.timeout(Duration::MAX).output_while(&mut || {
+        verdict = go_on();
+        verdict.is_ok()
+    });
+    verdict.map_err(|fault| fault.while_doing(format_args!("{program} was killed")))?;
+    let output = output.map_err(|e| match e {
+        Error::Missing { .. } => Fault(format!("{e} (Debian package {package})")),
+        e => Fault::of(&e),
     })?;
-    let status = loop {
-        match child.try_wait() {
-            Ok(Some(status)) => break status,
-            Ok(None) => {}
-            Err(e) => return Err(Fault::of(&e).while_doing(program)),
-        }
-        if let Err(fault) = go_on() {
-            // It may have ended just now.
-            let _ = child.kill();
-            let _ = child.wait();
-            return Err(fault.while_doing(format_args!("{program} was killed")));
-        }
-        thread::sleep(LOOK);
-    };
-    let length = words.metadata().map_or(0, |m| m.len());
-    let mut said = Vec::new();
-    words
-        .seek(SeekFrom::Start(length.saturating_sub(WORDS_MAX)))
-        .and_then(|_| words.take(WORDS_MAX).read_to_end(&mut said))
-        .map_err(|e| Fault::of(&e))?;
-    let words = String::from_utf8_lossy(&said).into_owned();
-    Ok(Outcome { status: status.code(), words })
-}
-
-fn memory() -> Result<File, Fault> {
-    let memory = memfd_create(c"wolfpack-words", MFdFlags::MFD_CLOEXEC);
-    memory.map(File::from).map_err(|e| Fault::of(&e))
+    let mut words = output.stdout + &output.stderr;
+    words.drain(..words.ceil_char_boundary(words.len().saturating_sub(WORDS_MAX)));
+    Ok(Outcome { status: output.status, words })
 }
 
 #[cfg(test)]

@@ -1,5 +1,7 @@
 //! A real guard and its monitors, with the test in the place of the service.
 
+#![allow(clippy::disallowed_methods, reason = "tests start programs as they like")]
+
 mod address;
 mod agents;
 mod daemons;

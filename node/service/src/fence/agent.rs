@@ -244,6 +244,10 @@ fn start(path: &Path) -> std::io::Result<Child> {
     // off and on.
     let place = format!("/proc/self/fd/{}", theirs.as_raw_fd());
     let theirs = File::options().read(true).write(true).open(place)?;
+    #[expect(
+        clippy::disallowed_methods,
+        reason = "an agent gets its secrets by a pipe, and is ended in stages"
+    )]
     let mut command = Command::new(path);
     command
         .env_clear()

@@ -18,6 +18,7 @@ mod on_call;
 mod package;
 mod planned_move;
 mod readme;
+mod recorded;
 mod rehearsal;
 mod roles;
 mod routed;

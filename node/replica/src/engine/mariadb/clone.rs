@@ -11,7 +11,7 @@ use wolfpack_types::copies::size;
 
 use super::{Mariadb, with_more_files};
 use crate::engine::{LOOK, field};
-use crate::process::{PATIENCE, Tool, end, random, wait};
+use crate::process::{self, PATIENCE, Tool, end, random, wait};
 use crate::transfer;
 
 const BACKUP: &str = "mariadb-backup";
@@ -49,7 +49,7 @@ impl Mariadb<'_> {
 
     /// As root, whom the server knows by the socket.
     pub(super) fn backup(&self) -> Option<Command> {
-        let mut command = Command::new(self.site.tool(BACKUP));
+        let mut command = process::command(self.site.tool(BACKUP));
         command.arg(self.defaults()).args(["--backup", "--stream=mbstream", "--user=root"]);
         command.arg(format!("--datadir={}", self.site.properties.data.display()));
         command.arg("--target-dir").arg(self.site.own_config().with_extension("backup"));
@@ -86,7 +86,7 @@ impl Mariadb<'_> {
         let mut install = self.with_data(&self.site.tool("mariadb-install-db"));
         install.args(["--skip-test-db", "--skip-name-resolve", "--skip-log-bin"]);
         self.site.rebuild("making an empty database", install)?;
-        let mut load = Command::new("bash");
+        let mut load = process::command("bash");
         load.args(["-c", LOAD, "load"])
             .args(["mariadb-dump", "mariadb"].map(|name| self.site.tool(name)))
             .arg(self.defaults());
