@@ -62,9 +62,14 @@ pub(crate) enum Verdict {
 impl Verdict {
     /// By the exit status, and the reason that the agent gives.
     pub(crate) fn of(action: &str, outcome: &Outcome) -> Self {
-        let fault = |meaning: &str| {
-            let (reason, said) = (reason(&outcome.text()), outcome.line());
-            Fault(format!("{meaning}: {}", reason.unwrap_or(said)))
+        // A start or stop also has the application's own output, which may have a password.
+        let report = || {
+            reason(&outcome.text())
+                .or_else(|| ["monitor", "validate-all"].contains(&action).then(|| outcome.line()))
+        };
+        let fault = |meaning: &str| match report() {
+            Some(report) => Fault(format!("{meaning}: {report}")),
+            None => meaning.into(),
         };
         let Some(status) = outcome.status else {
             return Self::Failed(fault("the agent was killed by a signal"));

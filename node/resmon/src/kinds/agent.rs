@@ -320,6 +320,10 @@ impl ResourceType for AgentResource {
         self.load.get()
     }
 
+    fn last_output(&self) -> Option<String> {
+        self.end.last_output()
+    }
+
     fn terminator(&self) -> Arc<dyn Terminator> {
         Arc::clone(&self.end) as Arc<dyn Terminator>
     }

@@ -47,6 +47,8 @@ pub(super) struct End {
     own_processes: AtomicBool,
     /// Nobody waits for an orderly end any more: all its processes have been killed, and others may start it.
     at_once: bool,
+    /// Of the latest action, if that has failed.
+    output: Mutex<Option<String>>,
 }
 
 #[derive(Clone, Default)]
@@ -67,6 +69,7 @@ impl End {
             busy: AtomicBool::new(false),
             own_processes: AtomicBool::new(false),
             at_once: false,
+            output: Mutex::default(),
         }
     }
 
@@ -123,7 +126,13 @@ impl End {
         self.busy.store(true, Ordering::SeqCst);
         let outcome = action.run(cgroup.as_ref(), Keep::End, go_on);
         self.busy.store(false, Ordering::SeqCst);
+        let failed = outcome.as_ref().ok().filter(|outcome| outcome.status != Some(0));
+        *lock(&self.output) = failed.map(Outcome::text);
         outcome
+    }
+
+    pub(super) fn last_output(&self) -> Option<String> {
+        lock(&self.output).clone()
     }
 
     /// The resource's program says that it has ended: what still runs of it is ended hard.
@@ -165,7 +174,7 @@ impl Terminator for End {
         for &(force, limit) in rounds {
             outcome = if force { self.kill(&how) } else { Ok(()) };
             let killed = force && outcome.is_ok();
-            outcome = outcome.and_then(|()| match end_with(&how, limit, force) {
+            outcome = outcome.and_then(|()| match end_with(self, &how, limit, force) {
                 Ok(()) => Ok(()),
                 Err(Failure::NotRun(why))
                     if killed && self.own_processes.load(Ordering::SeqCst) =>
@@ -205,7 +214,7 @@ impl From<Fault> for Failure {
     }
 }
 
-fn end_with(how: &How, limit: Duration, force: bool) -> Result<(), Failure> {
+fn end_with(end: &End, how: &How, limit: Duration, force: bool) -> Result<(), Failure> {
     let Some(action) = &how.action else { return Ok(()) };
     launch::startable(&action.program).map_err(Failure::NotRun)?;
     action.process.user.as_deref().map(launch::user).transpose().map_err(Failure::NotRun)?;
@@ -223,8 +232,10 @@ fn end_with(how: &How, limit: Duration, force: bool) -> Result<(), Failure> {
         // 7: it does not run (OCF and LSB).
         Some(0 | 7) => Ok(()),
         Some(status) => {
-            let said = outcome.line();
-            let why = Fault(format!("{} failed with status {status}: {said}", action.named()));
+            // Only the guard's reasons stay in the journal. A monitor's reach every viewer.
+            let output = if end.at_once { format!(": {}", outcome.line()) } else { String::new() };
+            *lock(&end.output) = Some(outcome.text());
+            let why = Fault(format!("{} failed with status {status}{output}", action.named()));
             // 5: something that it needs is not installed (OCF and LSB).
             Err(if status == 5 { Failure::NotRun(why) } else { Failure::Failed(why) })
         }

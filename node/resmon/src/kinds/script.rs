@@ -90,18 +90,19 @@ impl GenericScript {
             runnable(&action.program).and_then(|()| self.end.act(action, &|| Ok(())))
         };
         let outcome = Miss::of(&self.action(verb, CHECK_MAX), run)?;
-        self.load =
-            succeeded(verb, outcome).map_err(|fault| Miss::Dead(fault.0))?.load().or(self.load);
+        let report = outcome.line();
+        let outcome = succeeded(verb, outcome)
+            .map_err(|Fault(why)| Miss::Dead(format!("{why}: {report}")))?;
+        self.load = outcome.load().or(self.load);
         Ok(())
     }
 }
 
 fn succeeded(verb: &str, outcome: Outcome) -> Result<Outcome, Fault> {
-    let said = outcome.line();
     match outcome.status {
         Some(0) => Ok(outcome),
-        Some(status) => Err(Fault(format!("its {verb} failed with status {status}: {said}"))),
-        None => Err(Fault(format!("its {verb} was killed by a signal: {said}"))),
+        Some(status) => Err(Fault(format!("its {verb} failed with status {status}"))),
+        None => Err(Fault(format!("its {verb} was killed by a signal"))),
     }
 }
 
@@ -183,6 +184,10 @@ impl ResourceType for GenericScript {
 
     fn load(&self) -> Option<u32> {
         self.load
+    }
+
+    fn last_output(&self) -> Option<String> {
+        self.end.last_output()
     }
 
     fn terminator(&self) -> Arc<dyn Terminator> {

@@ -38,7 +38,7 @@ use super::{Note, Shared};
 use crate::cgroup::meter::Meter;
 use crate::checkpoint::CheckpointWatcher;
 use crate::ledger::{Entry, Held};
-use crate::output::{last_lines, plain_lines};
+use crate::output::plain_lines;
 use crate::{kinds, tree};
 
 /// What a worker is told.
@@ -304,29 +304,35 @@ impl Worker {
     }
 
     fn output(&self) -> Option<String> {
-        Some(plain_lines(&clean(&self.spec, &self.kind.as_ref()?.last_output()?)))
+        Some(plain_lines(&self.kind.as_ref()?.last_output()?))
     }
 
-    /// A program that has just been restarted has not written anything yet.
+    /// A failure's event points here, so its output stays in front of that of the restarted program.
     fn recent_output(&self) -> Result<String, String> {
-        match self.output() {
-            Some(output) if !output.is_empty() => Ok(output),
-            empty => texts::kept(&self.shared.context.setup.config.run_dir, self.spec.id)
-                .or_else(|why| empty.ok_or(why)),
+        match (texts::kept(&self.shared.context.setup.config.run_dir, self.spec.id), self.output())
+        {
+            (Ok(kept), Some(output))
+                if !kept.is_empty() && !output.is_empty() && output != kept =>
+            {
+                Ok(format!("{kept}\n-- its last failure --\n{output}"))
+            }
+            (_, Some(output)) if !output.is_empty() => Ok(output),
+            (kept, empty) => kept.or_else(|why| empty.ok_or(why)),
         }
     }
 
-    /// Also keeps the output.
+    /// Keeps the application's output, and does not quote it: viewers and chats get this text, and the
+    /// output may have a password that only the application knows.
     fn explain(&self, fault: &Fault) -> String {
-        let (context, output) = (&self.shared.context, self.output());
+        let context = &self.shared.context;
+        let config = &context.setup.config;
         let why = clean(&self.spec, &context.explain(&self.spec, fault));
-        output
-            .iter()
-            .for_each(|text| texts::keep(&context.setup.config.run_dir, self.spec.id, text));
-        match output.as_deref().and_then(last_lines) {
-            Some(lines) => format!("{why}; its last output: {lines}"),
-            None => why,
+        let Some(output) = self.output() else { return why };
+        texts::keep(&config.run_dir, self.spec.id, &output);
+        if output.trim().is_empty() {
+            return why;
         }
+        format!("{why}; see 'wolfpack resource output {} --node {}'", self.spec.name, config.name)
     }
 
     /// The fingerprint for the ledger; none if it cannot be held now.
