@@ -213,6 +213,31 @@ fn redis_moves_without_a_restart_and_waits_for_a_slow_standby() -> Result<()> {
 }
 
 #[test]
+fn a_redis_standby_reconnects_only_through_its_keeper() -> Result<()> {
+    on_stage(2, "/usr/bin/redis-cli", |stage| {
+        create(stage, REDIS, REDIS_REPLICA)?;
+        let lab = &stage.lab;
+        let count = &mut 0;
+        let ask = |node, command: &str| {
+            let at = lab.node(node).address(Wire::Public);
+            client(lab, &Vec::from_iter(format!("redis-cli -a lab -h {at} {command}").split(' ')))
+        };
+        for _ in 0..2 {
+            whole(lab).and_then(|_| replicates(lab, redis, count))?;
+            eventually("a standby without the password", || {
+                ensure!(ask("b", "CONFIG GET masterauth")?.contains("awaits-comparison"));
+                Ok(())
+            })?;
+            ask("a", "CLIENT KILL TYPE replica")?;
+        }
+        replicates(lab, redis, count)?;
+        let stats = ask("a", "INFO stats")?;
+        ensure!(stats.lines().any(|line| line.trim() == "sync_full:1"), "{stats}");
+        Ok(())
+    })
+}
+
+#[test]
 fn a_restarted_redis_does_not_empty_its_standby() -> Result<()> {
     on_stage(2, "/usr/bin/redis-cli", |stage| {
         create(stage, &format!("{REDIS}\necho 'save \"\"' >> redis.conf"), REDIS_REPLICA)?;

@@ -229,7 +229,9 @@ impl Driver<'_> {
             self.keeper.streams();
             (self.trouble, self.pause.1) = (None, Duration::ZERO);
         }
-        let is_orphan = self.source(record) != Some(node) && !self.run.look.streams;
+        let look = &self.run.look;
+        let is_orphan =
+            !look.streams && (look.cannot_reconnect || self.source(record) != Some(node));
         if is_orphan && self.run.silence.is_none() && self.engine.detach().unwrap_or(false) {
             self.server = Server::Standby { follows: None };
         }

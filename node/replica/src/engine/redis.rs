@@ -43,6 +43,10 @@ pub(super) struct Redis<'a> {
     history: History,
     /// It has been told to follow, and its append-only file may still have the data from before that.
     may_rewrite: bool,
+    /// The configuration has not renamed CONFIG.
+    has_config: bool,
+    /// The standby lacks the password for another connection to its primary.
+    is_login_revoked: bool,
 }
 
 /// How much of the stream of writes a server has. A snapshot keeps the number; an append-only file does not.
@@ -59,6 +63,8 @@ impl<'a> Redis<'a> {
             cannot_copy: false,
             history: History::default(),
             may_rewrite: false,
+            has_config: false,
+            is_login_revoked: false,
         }
     }
 
@@ -147,6 +153,7 @@ impl Engine for Redis<'_> {
     fn prepare(&mut self) -> Result<Command> {
         *self = Self::new(self.site);
         let settings = Settings::read(&self.site.properties.config)?;
+        self.has_config = !settings.renames("config");
         settings.keep_snapshot(self.site)?;
         self.make_runtime_directory(&settings).context("making its directory in /run")?;
         let Site { properties, password, .. } = self.site;
@@ -156,7 +163,7 @@ impl Engine for Redis<'_> {
              repl-diskless-load disabled\nrepl-backlog-ttl 0\nreplica-announce-ip \"\"\n\
              shutdown-on-sigterm save\nmasteruser {LOGIN}\n\
              masterauth {password}\nuser {LOGIN} on >{password} +psync +replconf +ping +info +echo +replicaof \
-             +client|pause +client|unpause +client|kill\n",
+             +client|pause +client|unpause +client|kill +config|set\n",
             properties.config.display(),
             properties.data.display(),
             properties.port
@@ -182,6 +189,11 @@ impl Engine for Redis<'_> {
         let streams = field(&state, "master_link_status") == "up";
         if streams {
             (self.full_copies, self.cannot_copy) = (None, false);
+        }
+        // R12: the server reconnects by itself, and the primary may have less by then.
+        if streams && self.has_config && !self.is_login_revoked {
+            self.order("CONFIG SET masterauth awaits-comparison")?;
+            self.is_login_revoked = true;
         }
         let is_primary = field(&state, "role") == "master";
         let obstacle = if field(&state, "rdb_last_bgsave_status") == "err" {
@@ -212,6 +224,7 @@ impl Engine for Redis<'_> {
             is_primary,
             standbys: peers.iter().filter(is_attached).map(|peer| peer.id).collect(),
             streams,
+            cannot_reconnect: self.is_login_revoked,
             position: offset(&state).to_string(),
             lag_bytes: number(&state, "slave_read_repl_offset")
                 .saturating_sub(number(&state, "slave_repl_offset")),
@@ -229,6 +242,10 @@ impl Engine for Redis<'_> {
     }
 
     fn follow(&mut self, source: IpAddr, primary: Option<&Position>) -> Result<()> {
+        if self.is_login_revoked {
+            self.order(&format!("CONFIG SET masterauth {}", self.site.password))?;
+            self.is_login_revoked = false;
+        }
         self.history.follows(primary);
         self.may_rewrite = true;
         self.set_source(&format!("{source} {}", self.site.properties.port))

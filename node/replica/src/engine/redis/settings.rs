@@ -59,6 +59,12 @@ impl Settings {
         self.get(name, "no").eq_ignore_ascii_case("yes")
     }
 
+    pub(super) fn renames(&self, command: &str) -> bool {
+        self.0
+            .iter()
+            .any(|(name, old)| name == "rename-command" && old.eq_ignore_ascii_case(command))
+    }
+
     pub(super) fn mentions(&self, directory: &str) -> bool {
         self.0.iter().any(|(name, value)| !name.starts_with('#') && value.contains(directory))
     }
