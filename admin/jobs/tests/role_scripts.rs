@@ -1,6 +1,8 @@
 //! The scripts inside the shipped role files: their lints, and what they make of programs that shell
 //! functions stand in for. The labs run them with the real programs.
 
+#![allow(clippy::disallowed_methods, reason = "tests start programs as they like")]
+
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -176,6 +178,26 @@ fn samba_gets_a_share_only_if_it_has_none() {
         let file = run("samba", "configure", &scene).unwrap();
         assert_eq!(file.contains("[files]"), gets_one, "{more}");
     }
+}
+
+#[test]
+fn an_edit_as_the_owner_follows_no_link_to_a_file_of_root() {
+    if !nix::unistd::geteuid().is_root() {
+        return wolfpack_skip::skip("this needs root");
+    }
+    let story = r#"
+        chmod 755 .; mkdir -m 755 app root; echo kept | tee root/file > app/of-root; chown daemon: app
+        ln -s ../root/file app/file; ln -s ../root app/directory
+        (cd app; ! echo new | append_as_owner file || [ ! -L file ])
+        (cd app/directory; if echo new | append_as_owner file; then exit 1; fi)
+        [ "$(cat root/file)" = kept ]
+        (cd app; echo new | append_as_owner of-root; [ "$(tail -n 1 of-root)" = new ])
+        (cd root; echo new | append_as_owner file; [ "$(stat -c %u file)" = 0 ])
+    "#;
+    let dir = tempfile::tempdir().unwrap();
+    let script = [include_str!("../src/scripts/owner.sh"), story].concat();
+    let done = Command::new("sh").args(["-ec", &script]).current_dir(&dir).output().unwrap();
+    assert!(done.status.success(), "{done:?}");
 }
 
 #[test]

@@ -59,7 +59,13 @@ impl Task {
             Self::UpgradeStanzas => (UPGRADE, "upgrade_stanzas"),
             Self::Analyze => (UPGRADE, "analyze"),
         };
-        [include_str!("../scripts/database.sh"), script, function].concat()
+        [
+            include_str!("../scripts/owner.sh"),
+            include_str!("../scripts/database.sh"),
+            script,
+            function,
+        ]
+        .concat()
     }
 
     pub(crate) const fn may_be_killed(self) -> bool {

@@ -28,6 +28,7 @@ pub(crate) fn open(
     if role.group(s).is_none() {
         return Err(format!("group '{name}' was deleted; 'wolfpack role remove {name}' cleans up"));
     }
+    role.renew_scripts();
     role.nodes = role.owners(s);
     check_members(s, &role.nodes)?;
     job.steps.extend(role.inspection());

@@ -143,6 +143,16 @@ pub(crate) struct Later {
 }
 
 impl Scripts {
+    /// The functions are stored with a script, because a node of an earlier release may run it.
+    fn add_functions(&mut self) {
+        let Self { prepare, restore, configure, confirm, convert, leave, .. } = self;
+        for script in [prepare, restore, configure, confirm, convert, leave] {
+            if script.contains("as_owner") {
+                script.insert_str(0, include_str!("../scripts/owner.sh"));
+            }
+        }
+    }
+
     pub(super) fn later(&self) -> Later {
         Later {
             confirm: self.confirm.clone(),
@@ -177,10 +187,11 @@ pub fn find(name: &str) -> Result<RoleFile, String> {
 pub fn read(path: &Path) -> Result<RoleFile, String> {
     let text = text_of(path)?;
     let keys = decode::<toml::Table>(path, text.clone());
-    match keys.is_ok_and(|(keys, _)| keys.contains_key("like")) {
-        true => parse(path, vary(path, text)?),
-        false => parse(path, text),
-    }
+    let is_variant = keys.is_ok_and(|(keys, _)| keys.contains_key("like"));
+    let mut file = parse(path, if is_variant { vary(path, text)? } else { text })?;
+    let of_cases = file.when.values_mut().flat_map(|case| &mut case.script);
+    of_cases.chain([&mut file.script]).for_each(Scripts::add_functions);
+    Ok(file)
 }
 
 /// The text that a [`Variant`] stands for. Its model is beside it, or shipped.

@@ -17,7 +17,9 @@ pub(crate) fn open(
     order: &Removal,
     job: &mut Job,
 ) -> Result<(), String> {
-    let (name, mut role) = (&order.group, super::find(s, roles, &order.group)?.clone());
+    let name = &order.group;
+    let mut role = super::find(s, roles, name)?.clone();
+    role.renew_scripts();
     if order.keep_address && (order.to.is_none() || order.part.is_some()) {
         return Err("the address can only be kept when the whole group moves out to a node".into());
     }

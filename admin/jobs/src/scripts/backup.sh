@@ -47,7 +47,7 @@ save_copy() {
         relink "$data.$ending.partial${link#"$data"}" "$(realpath "$link").$ending"
     done
     for place in $(places "$data" | tac); do
-        mv -T "$place.$ending.partial" "$place.$ending"
+        (cd "${place%/*}/" && as_owner mv -T "${place##*/}.$ending.partial" "${place##*/}.$ending")
         sync -f "$place.$ending"
     done
 }

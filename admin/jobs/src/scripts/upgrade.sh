@@ -137,13 +137,21 @@ check_upgrade() {
     run_pg_upgrade "$work/etc" "$work/data" --check -p "$WOLFPACK_PORT" -O '-c shared_buffers=16MB -c huge_pages=off'
 }
 
+# With those above it that are missing, for the server's user.
+make_directory() (
+    [ ! -d "$1/" ] || exit 0
+    make_directory "${1%/*}"
+    cd "${1%/*}/"
+    as_owner mkdir "${1##*/}"
+    as_owner chown -h "$WOLFPACK_ACCOUNT:" "${1##*/}"
+)
+
 create_instance() {
     check_vacancy
     # pg_dropcluster leaves the files that it does not know.
-    [ ! -e "$new_etc" ] || mv -T "$new_etc" "$new_etc.before-$WOLFPACK_BEGAN"
-    for place in "${new_etc%/*}" "${new_data%/*}" "$new_etc" "$new_data"; do
-        [ -d "$place" ] || { mkdir -p "$place"; chown -h "$WOLFPACK_ACCOUNT:" "$place"; }
-    done
+    [ ! -e "$new_etc" ] || (cd "${new_etc%/*}" && as_owner mv -T "${new_etc##*/}" "${new_etc##*/}.before-$WOLFPACK_BEGAN")
+    make_directory "$new_etc"
+    make_directory "$new_data"
     as_server touch "$new_etc/.job-$WOLFPACK_BEGAN"
     copy_configuration "$new_etc"
     retire "$new"
