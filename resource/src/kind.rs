@@ -160,7 +160,7 @@ pub trait ResourceType: Send {
         false
     }
 
-    /// The end of what its program has written. The monitor hides its secrets.
+    /// The end of what its program has written. Only administrators get to read it.
     fn last_output(&self) -> Option<String> {
         None
     }

@@ -14,6 +14,8 @@ use wolfpack_types::kinds::replica::ReplicaProperties;
 
 /// Has the [`Setup`].
 pub const SETUP_VARIABLE: &str = "WOLFPACK_REPLICA";
+/// Begins the line in which a keeper says why it exits. Its other output is mostly the server's.
+pub const FAILURE_PREFIX: &str = "the keeper exits: ";
 const TIMEOUT: Duration = Duration::from_secs(20);
 
 #[derive(Clone, Debug, Serialize, Deserialize)]

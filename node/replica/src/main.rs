@@ -54,7 +54,7 @@ fn run() -> Result<ExitCode> {
 
 fn main() -> ExitCode {
     run().unwrap_or_else(|e| {
-        eprintln!("{e:#}");
+        eprintln!("{}{e:#}", control::FAILURE_PREFIX);
         ExitCode::FAILURE
     })
 }

@@ -208,7 +208,7 @@ fn no_reply_event_log_or_datagram_has_a_secret() -> Result<()> {
 }
 
 #[test]
-fn what_programs_checks_and_scripts_print_is_shown_without_their_secrets() -> Result<()> {
+fn what_programs_checks_and_scripts_print_shows_no_secret() -> Result<()> {
     with_cluster(|lab| {
         let [script, password] =
             ["script", "password"].map(|name| lab.dir().join(name).display().to_string());
@@ -236,10 +236,21 @@ fn what_programs_checks_and_scripts_print_is_shown_without_their_secrets() -> Re
                 let shown = ["status", "events --all-nodes"]
                     .map(|line| run(lab, line, &[]).unwrap_or_else(|e| format!("{e:#}")))
                     .concat();
-                if shown.contains(&format!("{name} says: ")) { Ok(shown) } else { Err(shown) }
+                // Only a check is quoted.
+                let sign = if name == "check" {
+                    "check says: ".into()
+                } else {
+                    format!("resource output {name}")
+                };
+                if shown.contains(&sign) { Ok(shown) } else { Err(shown) }
             })?;
-            ensure_none(name, &shown, &["MARKER"])?;
+            ensure_none(name, &shown, &["MARKER", "program says", "script says"])?;
         }
+        let outputs = ["a", "b"].map(|node| run(lab, "resource output script --node", &[node]));
+        ensure!(
+            outputs.iter().flatten().any(|output| output.contains("script says")),
+            "{outputs:?}"
+        );
         Ok(())
     })
 }

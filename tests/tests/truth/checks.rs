@@ -79,7 +79,7 @@ fn a_check_must_pass_first_and_may_then_fail_for_a_while() -> Result<()> {
 }
 
 #[test]
-fn a_failure_has_the_last_output_also_after_a_crash_of_the_monitor() -> Result<()> {
+fn a_failure_keeps_the_last_output_also_after_a_crash_of_the_monitor() -> Result<()> {
     on_stage(LabOptions::default(), &[], |stage| {
         stage.make_cluster_without_disk()?;
         let (lab, a) = (&stage.lab, stage.lab.node("a"));
@@ -100,7 +100,11 @@ fn a_failure_has_the_last_output_also_after_a_crash_of_the_monitor() -> Result<(
         )?;
         says(lab, "a", "status", WELL)?;
         fs::write(format!("{program}.end"), "")?;
-        says(lab, "b", "events --all-nodes", "login (hidden) refused")?;
+        let events =
+            says(lab, "b", "events --all-nodes", "see 'wolfpack resource output app --node a'")?;
+        ensure!(!events.contains("refused"), "{events}");
+        // The program has been restarted, and has printed again.
+        says(lab, "b", "resource output app --node a", "refused -- its last failure -- working")?;
         ensure!(
             a.log_tail("guard.log", 10_000).contains("working\n"),
             "the output is not in the log"

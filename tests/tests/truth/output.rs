@@ -6,7 +6,7 @@ use wolfpack_lab::lab::LabOptions;
 use crate::{on_stage, run, says, script};
 
 #[test]
-fn the_output_of_a_failed_program_is_read_on_the_other_node_without_its_secret() -> Result<()> {
+fn the_output_of_a_failed_program_is_read_on_the_other_node_and_only_on_request() -> Result<()> {
     on_stage(LabOptions::default(), &[], |stage| {
         stage.make_empty_cluster()?;
         let (lab, dir) = (&stage.lab, tempfile::tempdir()?);
@@ -16,14 +16,14 @@ fn the_output_of_a_failed_program_is_read_on_the_other_node_without_its_secret()
         run(lab, "resource create app --group job --type generic-application --set", &[&command])?;
         run(lab, "resource set app --restart-action none --retry-period-ms never", &[])?;
         run(lab, "group online job --wait", &[])?;
-        says(lab, "b", "resource output app", "token (hidden)")?;
+        says(lab, "b", "resource output app", "token MARKER-1")?;
         for node in ["a", "b"] {
             says(lab, node, "--json group delete job", r#""reason":"state""#)?;
         }
         std::fs::write(dir.path().join("app.end"), "")?;
         let shown = says(lab, "b", "status", "then run 'wolfpack group online job'")?;
         ensure!(!shown.contains("restarts in") && !shown.contains("MARKER"), "{shown}");
-        says(lab, "b", "resource output app", "token (hidden) died")?;
+        says(lab, "b", "resource output app", "token MARKER-1 died")?;
         says(lab, "a", "resource output app --node b", "keeps no output")?;
         says(lab, "b", "log --incidents", "still down").map(drop)
     })

@@ -122,8 +122,17 @@ impl Replicated {
         Ok(health)
     }
 
+    fn keeper_runs(&mut self) -> Result<(), Fault> {
+        self.application.looks_alive().map_err(|fault| {
+            let output = self.application.last_output().unwrap_or_default();
+            let reason =
+                output.lines().rev().find_map(|line| line.strip_prefix(control::FAILURE_PREFIX));
+            reason.map_or(fault, Into::into)
+        })
+    }
+
     fn has_started(&mut self) -> Result<bool, Fault> {
-        self.application.looks_alive()?;
+        self.keeper_runs()?;
         // A keeper that has just started has no socket yet.
         let health = self.ask(Ask::Health).unwrap_or_default();
         match health.refusal {
@@ -176,7 +185,7 @@ impl ResourceType for Replicated {
     }
 
     fn looks_alive(&mut self) -> Result<(), Fault> {
-        self.application.looks_alive()?;
+        self.keeper_runs()?;
         let result = match self.ask(Ask::Health) {
             Ok(health) if self.is_primary && !health.serves => {
                 Err(Miss::Dead("the server is no longer the primary".into()))

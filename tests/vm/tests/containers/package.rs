@@ -50,7 +50,7 @@ fn a_reboot_is_a_move() -> Result<()> {
     })
 }
 
-/// The package starts the notifier, which reports a unit whose check fails with the unit's last lines.
+/// The package starts the notifier, which reports a unit whose check fails, and where to read its last lines.
 #[test]
 fn a_failed_check_and_a_full_disk_are_notified() -> Result<()> {
     let unit = "[Service]\nExecStart=/bin/sh -c 'seq 5; echo out of luck; exec sleep infinity'\n";
@@ -78,7 +78,8 @@ fn a_failed_check_and_a_full_disk_are_notified() -> Result<()> {
         }
         a.sh("rm /run/healthy; ! WOLFPACK_CHECK=tcp:9 wolfpack-probe 2> /run/probed; grep 'port 9' /run/probed")?;
         b.sh("cd /var/lib/wolfpack; fallocate -l $(( $(df --output=avail -B1 . | tail -1) / 100 * 96 )) ballast")?;
-        notified("its check keeps failing: exit status 1; its last output: 4; 5; out of luck")?;
+        notified("exit status 1; see 'wolfpack resource output ballast --node a'")?;
+        b.sh("wolfpack resource output ballast --node a | grep 'out of luck'")?;
         notified("the disk with the database of node 'b' is nearly full")?;
         b.sh("rm /var/lib/wolfpack/ballast")?;
         notified("RESOLVED: the disk")?;
