@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 use std::{env, thread};
 
 use nix::errno::Errno;
-use nix::poll::{PollFd, PollFlags, poll};
+use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::memfd::{MFdFlags, memfd_create};
 use rustix::process::{Pid, PidfdFlags, Signal, kill_process_group, pidfd_open};
 use serde::{Deserialize, Serialize};
@@ -24,7 +24,7 @@ pub const PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:
 pub const TIMEOUT: Duration = Duration::from_secs(30);
 /// Of each output. A large ruleset or journal has tens of megabytes.
 const OUTPUT_BYTES_MAX: usize = 256 << 20;
-const POLL_MS: u8 = 20;
+const POLL: Duration = Duration::from_millis(20);
 
 /// This process's search path, followed by the directories that ordinary users lack in theirs.
 #[must_use]
@@ -162,17 +162,22 @@ impl Program {
 
     /// For a program whose exit status is part of the answer.
     pub fn output(self) -> Result<Output> {
-        self.output_while(&mut || true)
+        self.finish(Duration::MAX, &mut || true)
     }
 
     /// The same, but kills the program and waits for its end as soon as `is_wanted` says no.
-    pub fn output_while(mut self, is_wanted: &mut dyn FnMut() -> bool) -> Result<Output> {
+    pub fn output_while(self, is_wanted: &mut dyn FnMut() -> bool) -> Result<Output> {
+        self.finish(POLL, is_wanted)
+    }
+
+    /// Wakes only as often as `interval` asks: a job recognizes a script that hangs by its processor time.
+    fn finish(mut self, interval: Duration, is_wanted: &mut dyn FnMut() -> bool) -> Result<Output> {
         let program = self.name();
         let mut child = self.spawn().map_err(|e| match e.kind() {
             io::ErrorKind::NotFound => Error::Missing { program: program.clone() },
             _ => Error::io(format_args!("cannot start {program}"), e),
         })?;
-        let outcome = self.collect(&mut child, is_wanted);
+        let outcome = self.collect(&mut child, interval, is_wanted);
         if outcome.is_err() {
             // The group may just have ended.
             let _ = kill_process_group(Pid::from_child(&child), Signal::KILL);
@@ -198,7 +203,12 @@ impl Program {
     }
 
     /// Reads until the program ends. A daemon that it has started may keep the pipes open.
-    fn collect(&self, child: &mut Child, is_wanted: &mut dyn FnMut() -> bool) -> Result<Output> {
+    fn collect(
+        &self,
+        child: &mut Child,
+        interval: Duration,
+        is_wanted: &mut dyn FnMut() -> bool,
+    ) -> Result<Output> {
         let program = self.name();
         let failure = |e: io::Error| Error::io(self.name(), e);
         let began = Instant::now();
@@ -209,8 +219,12 @@ impl Program {
         loop {
             let pipes = stdout.file.iter().chain(&stderr.file).map(AsFd::as_fd);
             let all = pipes.chain([process.as_fd()]).map(|fd| PollFd::new(fd, PollFlags::POLLIN));
+            let wait = self.timeout.saturating_sub(began.elapsed()).min(interval);
             // An interruption only shortens the wait.
-            let _ = poll(&mut Vec::from_iter(all), POLL_MS);
+            let _ = poll(
+                &mut Vec::from_iter(all),
+                PollTimeout::try_from(wait).unwrap_or(PollTimeout::MAX),
+            );
             let has_ended = is_readable(&process);
             let has_read = stdout.read().map_err(failure)? | stderr.read().map_err(failure)?;
             if has_ended && !has_read {

@@ -80,7 +80,16 @@ impl Secrets {
 
     /// All but paths and the names of options.
     pub fn add_arguments(&mut self, arguments: &[String]) {
-        for word in arguments {
+        // A user's name is part of too many other words.
+        for word in
+            arguments.iter().filter(|w| !w.starts_with("--reuid=") && !w.starts_with("--regid="))
+        {
+            // As in `-pPASSWORD`.
+            if let Some(value) =
+                word.get(2..).filter(|_| word.starts_with('-') && !word.starts_with("--"))
+            {
+                self.add(value);
+            }
             // A token in Base64 may end with '='.
             let value = word.split_once('=').map_or(&**word, |(_, value)| value);
             for part in [word, value].into_iter().filter(|_| !value.starts_with('/')) {
@@ -152,13 +161,14 @@ mod tests {
             secrets.add_variable(name, value);
         }
         secrets.add_arguments(
-            &["--token=abcdef", "c2VjcmV0cw==", "--config=/etc/app"].map(Into::into),
+            &["--token=abcdef", "c2VjcmV0cw==", "--config=/etc/app", "-ptopsecret"].map(Into::into),
         );
         for (text, clean) in [
             ("no user=shopuser password=tiger!", "no *!"),
             ("wrong: gr\u{fc}nspan", "wrong: *"),
             ("ord=tiger is the rest", "* is the rest"),
             ("bad second-line", "bad *"),
+            ("topsecret is refused", "* is refused"),
             ("orders: swordfish opens no /dev/sdb1", "orders: * opens no /dev/sdb1"),
             ("--token=abcdef c2VjcmV0cw== --config=/etc/app", "--token=* * --config=/etc/app"),
             ("redis://:p@ss@db:1/0 ssh://me@db:22", "redis://:*@db:1/0 ssh://me@db:22"),

@@ -65,7 +65,13 @@ pub fn run(verb: Verb) -> io::Result<()> {
                 Verb::CopyIn => inward.warm_pass(),
                 Verb::FinishCopyIn => inward.pass(),
                 Verb::CheckOriginals => inward.check_unchanged(&aside),
-                Verb::CopyBack => copy_back(&on_disk, &aside, path.starts_with("/etc/"), &began),
+                Verb::CopyBack => copy_back(
+                    Path::new("./.passes"),
+                    &on_disk,
+                    &aside,
+                    path.starts_with("/etc/"),
+                    &began,
+                ),
                 _ if !on_disk.is_dir() => Err(io::Error::other("the disk lacks this directory")),
                 Verb::CopyOut => outward.warm_pass(),
                 Verb::FinishCopyOut => {
@@ -203,16 +209,26 @@ impl Copy {
 
 /// The undo of a move in. What changed between the two marks of `finish-copy.sh` is the role's own
 /// configuration, and stays behind. Replaced files are kept beside the original.
-fn copy_back(on_disk: &Path, aside: &Path, is_configuration: bool, began: &str) -> io::Result<()> {
-    let marks = Path::new("./.passes");
+fn copy_back(
+    marks: &Path,
+    on_disk: &Path,
+    aside: &Path,
+    is_configuration: bool,
+    began: &str,
+) -> io::Result<()> {
     let mark = |name: &str| marks.join(format!("{name}-{began}"));
     let copied = mark("copied").metadata()?.modified()?;
     let configured = mark("configured").metadata()?.modified()?;
     let mut written = Names::new(marks)?;
     let mut excluded = Names::new(marks)?;
+    let mut renamed: Option<PathBuf> = None;
     for entry in scan(on_disk) {
         let entry = entry?;
-        if entry.kind == Kind::File && entry.changed() > configured {
+        let is_changed = entry.changed() > configured;
+        let has_moved = renamed.as_ref().is_some_and(|above| entry.path.starts_with(above));
+        if entry.kind == Kind::Directory && is_changed && !has_moved && entry.may_be_renamed() {
+            renamed = Some(entry.path);
+        } else if entry.kind == Kind::File && (is_changed || has_moved) {
             written.add("./", &entry.path)?;
         } else if entry.kind != Kind::Directory && entry.changed() > copied && is_configuration {
             excluded.add("/", &entry.path)?;
@@ -220,7 +236,7 @@ fn copy_back(on_disk: &Path, aside: &Path, is_configuration: bool, began: &str) 
     }
     let backups = format!("--backup-dir={}.{began}", aside.display());
     let mut options = vec!["--no-inplace", "--backup", &backups];
-    let listed = [&options[..], &["--ignore-times", "--force", "--files-from=-"]].concat();
+    let listed = [&options[..], &["--checksum", "--force", "--files-from=-"]].concat();
     rsync(&listed, Some(written.finish()?), on_disk, aside)?;
     // After a power cut, flushed data may be newer than the time of its file.
     if fs::read_to_string(mark("configured"))? != crate::machine::boot() {

@@ -188,7 +188,8 @@ fn an_edit_as_the_owner_follows_no_link_to_a_file_of_root() {
     let story = r#"
         chmod 755 .; mkdir -m 755 app root; echo kept | tee root/file > app/of-root; chown daemon: app
         ln -s ../root/file app/file; ln -s ../root app/directory
-        (cd app; ! echo new | append_as_owner file || [ ! -L file ])
+        (cd app; echo new | append_as_owner file; [ ! -L file ]; [ -L file.before-wolfpack ])
+        (cd root; ln -s file link; echo new | append_as_owner link)
         (cd app/directory; if echo new | append_as_owner file; then exit 1; fi)
         [ "$(cat root/file)" = kept ]
         (cd app; echo new | append_as_owner of-root; [ "$(tail -n 1 of-root)" = new ])

@@ -40,6 +40,10 @@ pub(super) struct Entry {
     is_settled: bool,
 }
 
+fn time(seconds: i64, nanoseconds: i64) -> Duration {
+    Duration::from_secs(seconds.unsigned_abs()) + Duration::from_nanos(nanoseconds.unsigned_abs())
+}
+
 impl Entry {
     pub(super) fn unsettled(self) -> Self {
         Self { is_settled: false, ..self }
@@ -47,6 +51,12 @@ impl Entry {
 
     pub(super) fn changed(&self) -> SystemTime {
         SystemTime::UNIX_EPOCH + self.stamp.1
+    }
+
+    /// A new entry in a directory sets both of its times, and a rename of the directory only one.
+    pub(super) fn may_be_renamed(&self) -> bool {
+        let (_, seconds, nanoseconds) = self.look;
+        self.stamp.1 != time(seconds, nanoseconds)
     }
 
     pub(super) fn looks_like(&self, other: &Self) -> bool {
@@ -70,8 +80,7 @@ pub(super) fn scan(top: &Path) -> impl Iterator<Item = io::Result<Entry>> {
             kind if kind.is_file() || kind.is_symlink() => Kind::File,
             _ => Kind::Special,
         };
-        let changed = Duration::from_secs(stat.ctime().unsigned_abs())
-            + Duration::from_nanos(stat.ctime_nsec().unsigned_abs());
+        let changed = time(stat.ctime(), stat.ctime_nsec());
         Ok(Entry {
             path: path.strip_prefix(top).map_err(io::Error::other)?.into(),
             kind,

@@ -77,3 +77,20 @@ fn a_late_write_is_found_and_so_is_a_list_that_cannot_be_read() {
     fs::write(scene.directory.path().join("lists").join(SOURCE), "torn").unwrap();
     scene.copy.check_unchanged(&scene.copy.source).unwrap_err();
 }
+
+#[test]
+fn an_undo_brings_back_the_applications_changes_and_not_the_roles() {
+    let scene = Scene::new(
+        "mkdir live next ../lists; echo 1 > live/v; echo 2 > next/v; touch -r live/v next/v
+        echo old | tee conf data > gone; cp -a . ../copy
+        mark() { sleep .05; cat /proc/sys/kernel/random/boot_id > ../lists/$1-7; sleep .05; }
+        mark copied; echo role >> conf; mark configured
+        echo new > data; touch -r ../copy/data data; rm gone; mv live t; mv next live; mv t next",
+    );
+    let Copy { source, target, lists } = &scene.copy;
+    copy_back(lists, source, target, true, "7").unwrap();
+    assert_eq!(
+        scene.shell("cd ../copy; cat conf data live/v next/v ../copy.7/gone"),
+        "old\nnew\n2\n1\nold\n"
+    );
+}

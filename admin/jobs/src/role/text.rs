@@ -62,7 +62,8 @@ fn first_word(text: &str) -> (&str, Option<String>) {
                 value.iter_mut().for_each(|value| value.extend(next));
                 rest.next();
             }
-            ('\\' | '%', _) | ('$', Some('{')) => value = None,
+            ('\\', Some(escape)) if "abfnrstuvxU01234567; ".contains(escape) => value = None,
+            ('%', Some('a'..='z' | 'A'..='Z')) | ('$', Some('{')) => value = None,
             _ => value.iter_mut().for_each(|value| value.push(c)),
         }
     }
@@ -128,6 +129,7 @@ mod tests {
                 "-e HOST=%H -e B=${B} -e PLAIN -e 'A=open",
                 "",
             ),
+            (r"-e URL=pg://u:p%40s\q@db", "", "URL=pg://u:p%40s\\q@db\n"),
             ("--entrypoint=/a --env-file=/b", "--entrypoint=/a --env-file=/b", ""),
         ] {
             assert_eq!(split_variables(options), (kept.into(), variables.into()), "{options}");

@@ -246,6 +246,9 @@ class Application(ABC):
 
     def inspect(self) -> None:
         """Prints what the first node has, and compares the others with that."""
+        question = ["timeout", "20", "docker", "version"]
+        if subprocess.run(question, env=ENVIRONMENT, capture_output=True, check=False).returncode == 124:
+            raise Fault("Docker does not answer within 20 s: see 'journalctl -u docker'")
         check_daemon()
         if os.environ.get("WOLFPACK_MOVES_IN"):
             self.inspect_original()

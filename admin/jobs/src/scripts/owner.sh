@@ -11,8 +11,15 @@ as_owner() (
     exec setpriv --reuid="${owner%:*}" --regid="${owner#*:}" --clear-groups -- "$@"
 )
 
-# Appends the standard input to a file there. A file that the owner cannot write is replaced by a copy.
+# Appends the standard input to a file there. A link may lead out of the group's copy, so it is replaced
+# by a copy, as is a file that the owner cannot write. The original is kept.
 append_as_owner() {
-    # shellcheck disable=SC2016
-    as_owner sh -ec '[ -w "$0" ] || [ ! -e "$0" ] || { cp -p "$0" "$0.new"; chmod u+w "$0.new"; mv -f "$0.new" "$0"; }; cat >> "$0"' "$1"
+    if [ -L "$1" ] || { [ -e "$1" ] && ! as_owner test -w "$1"; }; then
+        as_owner cp -p -- "$1" "$1.new"
+        as_owner chmod u+w -- "$1.new"
+        as_owner mv -fT -- "$1" "$1.before-wolfpack"
+        as_owner mv -T -- "$1.new" "$1"
+        printf '\nremark: warning: %s was a link or read-only, and is replaced by a copy\n' "$1" >&2
+    fi
+    as_owner tee -a -- "$1" > /dev/null
 }

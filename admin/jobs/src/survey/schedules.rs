@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
-use wolfpack_host::script::{is_in_name, program_name, values};
+use wolfpack_host::script::{is_in_name, program_name, statements, values, words};
 use wolfpack_host::{Host, Result};
 
 use super::{Findings, Survey, text_of};
@@ -53,26 +53,58 @@ fn is_one_command(command: &str) -> bool {
     !bare.contains(['>', '|', ';']) && !bare.contains("&&")
 }
 
-/// The lines that also run where the group is not. A guard with a command covers that command. One
-/// without, as in `wolfpack if-owner web || exit`, covers all that follows, unless `&&` limits it to its line.
+/// What also runs where the group is not. Only the forms that are known to guard something count.
 fn unguarded(text: &str, group: &str) -> String {
-    let mut lines = Vec::new();
+    let mut kept = Vec::new();
+    let mut exits_on_error = false;
     let text = text.replace("\\\n", " ");
-    for line in text.lines() {
+    for line in statements(&text) {
+        let has_option_e = words(line).any(|word| word.starts_with('-') && word.contains('e'));
+        exits_on_error |= has_option_e && (line.starts_with("set ") || line.starts_with("#!"));
         let guard = line.split_once(GUARD).filter(|(_, rest)| values(rest).next() == Some(group));
-        let Some((_, rest)) = guard else {
-            lines.push(line);
+        let Some((before, rest)) = guard else {
+            kept.push(line);
             continue;
         };
-        match rest.split_once(" -- ") {
-            // systemd shows a command with its state in braces.
-            Some((_, command)) if line.starts_with('{') || is_one_command(command) => {}
-            Some(_) => lines.push(line),
-            None if rest.contains("&&") && !rest.contains('{') => {}
-            None => break,
+        // systemd shows a command with its state in braces.
+        if line.starts_with("{ path=") {
+            if rest.contains(" -- ") || rest.contains("&&") || line.contains("ignore_errors=yes") {
+                continue;
+            }
+            break;
+        }
+        kept.push(before);
+        let after = rest
+            .split_once(group)
+            .map_or("", |(_, after)| after.trim_start_matches(['\'', '"', ' ']));
+        let is_condition = words(before).any(|word| word == "if");
+        let leaves =
+            after.contains("||") && values(after).any(|word| ["exit", "return"].contains(&word));
+        match after.strip_prefix("-- ") {
+            Some(command) if is_one_command(command) => {
+                let expanded = command.split('\'').step_by(2);
+                let substitutions = expanded.flat_map(|part| part.split("$(").skip(1));
+                kept.extend(substitutions.filter_map(|inner| inner.split(')').next()));
+            }
+            None if leaves
+                || is_condition
+                || after.ends_with('{')
+                || after.is_empty() && exits_on_error =>
+            {
+                break;
+            }
+            None if after.starts_with("&&") => {
+                let mut is_quoted = false;
+                let end = after.find(|c| {
+                    is_quoted ^= c == '\'' || c == '"';
+                    c == ';' && !is_quoted
+                });
+                kept.extend(end.map(|end| &after[end..]));
+            }
+            _ => kept.push(after),
         }
     }
-    lines.join("\n")
+    kept.join("\n")
 }
 
 struct Search<'a> {
@@ -270,6 +302,23 @@ mod tests {
             ("wolfpack if-owner db -- tar cf /b /var/www", "/var/www"),
             ("wolfpack if-owner 'web' || exit 0\ntar cf /b /var/www", ""),
             ("tar cf /b /var/www\nwolfpack if-owner web || exit 0", "/var/www"),
+            ("wolfpack if-owner web; tar cf /b /var/www", "/var/www"),
+            ("wolfpack if-owner web && echo go; tar cf /b /var/www", "/var/www"),
+            ("wolfpack if-owner web && sh -c 'true; tar cf /b /var/www'", ""),
+            ("wolfpack if-owner web || tar cf /b /var/www", "/var/www"),
+            ("tar cf /b /var/www # later: wolfpack if-owner web --", "/var/www"),
+            ("wolfpack if-owner web -- echo $(tar cf /b /var/www)", "/var/www"),
+            ("wolfpack if-owner web -- sh -c 'tar cf /b/$(date) /var/www'", ""),
+            ("wolfpack if-owner web -- tar cf /b/$(date +%F) /var/www", ""),
+            ("tar c /var/www | wolfpack if-owner web -- dd of=/b", "/var/www"),
+            ("wolfpack if-owner web\ntar cf /b /var/www", "/var/www"),
+            ("#!/bin/sh -e\nwolfpack if-owner web\ntar cf /b /var/www", ""),
+            ("if wolfpack if-owner web; then\ntar cf /b /var/www\nfi", ""),
+            ("{ path=wolfpack ; argv[]=wolfpack if-owner web ; ignore_errors=no }\n/var/www", ""),
+            (
+                "{ path=wolfpack ; argv[]=wolfpack if-owner web ; ignore_errors=yes }\n/var/www",
+                "/var/www",
+            ),
         ] {
             assert_eq!(search.touched(command, 2).unwrap().unwrap_or_default(), thing, "{command}");
         }
