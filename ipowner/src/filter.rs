@@ -159,10 +159,14 @@ impl Filter {
 
     /// The same for the ports of a resource's table.
     pub(crate) fn lease_ports(&mut self, table: &str, remaining: Duration) -> Result<(), IpError> {
-        let (place, renewal) = (place(Family::Inet, table, "leased"), self.renewal()?);
-        let steps = Key::tcp_and_udp().map(|key| match remaining < LEASE_MIN {
-            true => vec![Step::Add(place, key.clone(), Some(LEASE_MIN)), Step::Delete(place, key)],
-            false => renew(renewal, place, &key, remaining.min(LEASE_MAX)),
+        let place = place(Family::Inet, table, "leased");
+        let renewal = self.renewal()?;
+        let steps = Key::tcp_and_udp().map(|key| {
+            if remaining < LEASE_MIN {
+                vec![Step::Add(place, key.clone(), Some(LEASE_MIN)), Step::Delete(place, key)]
+            } else {
+                renew(renewal, place, &key, remaining.min(LEASE_MAX))
+            }
         });
         self.commit("renewing the lease of a port", &steps.concat())
     }
@@ -181,7 +185,8 @@ impl Filter {
 
     /// Puts an address into its family's set for a time, or takes it out.
     fn enter(&mut self, set: &str, ip: IpAddr, time: Option<Duration>) -> Result<(), IpError> {
-        let (table, key) = (self.table.clone(), Key::address(ip));
+        let table = self.table.clone();
+        let key = Key::address(ip);
         let set = format!("{set}{}", if ip.is_ipv4() { "" } else { "6" });
         let place = place(Family::Inet, &table, &set);
         let steps = match time {
@@ -488,8 +493,10 @@ mod tests {
 
     #[test]
     fn ending_something_never_fails_for_its_absence() {
-        let (four, six) = (Ipv4Addr::new(10, 0, 0, 5).into(), std::net::Ipv6Addr::LOCALHOST.into());
-        let (four, six) = (absent("t", four), absent("t", six));
+        let four = Ipv4Addr::new(10, 0, 0, 5).into();
+        let six = std::net::Ipv6Addr::LOCALHOST.into();
+        let four = absent("t", four);
+        let six = absent("t", six);
         assert_eq!((four.len(), six.len()), (4, 2));
         for pair in four.chunks(2).chain(six.chunks(2)) {
             let [Step::Add(at, key, Some(time)), Step::Delete(from, gone)] = pair else {

@@ -257,7 +257,8 @@ fn scrubbed_line(line: &str) -> String {
         out.push_str(name);
         rest = after;
         let Some(before) = gap(name, after) else { continue };
-        let (follows, length) = (&after[before..], value(&after[before..]));
+        let follows = &after[before..];
+        let length = value(&after[before..]);
         let length = match name.to_lowercase().as_str() {
             // Of a unit or an application: the rest of the line.
             ENVIRONMENT => follows.trim_end().len(),
@@ -295,7 +296,8 @@ fn gap(name: &str, after: &str) -> Option<usize> {
 
 /// The length of a value: to the next blank or semicolon that is not within quotes.
 fn value(text: &str) -> usize {
-    let (mut quote, mut escaped) = (None, false);
+    let mut quote = None;
+    let mut escaped = false;
     let mut bearer = text.get(..7).is_some_and(|word| word.eq_ignore_ascii_case("bearer "))
         || text.get(..6).is_some_and(|word| word.eq_ignore_ascii_case("basic "));
     for (at, c) in text.char_indices() {

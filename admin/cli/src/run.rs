@@ -2,7 +2,7 @@
 
 use std::io::{self, Read};
 use std::os::unix::net::UnixStream;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use serde_json::json;
 use wolfpack_insight::rehearsals;
@@ -250,10 +250,11 @@ fn group(session: &Session, output: &mut Output, command: &Group) -> Result<(), 
                 }
             }
             // The service may first have to make a standby synchronous.
-            let session = &session.patient(SWITCH_MAX + session.timeout());
+            let switch = if to.is_some() { SWITCH_MAX } else { Duration::ZERO };
+            let session = &session.patient(switch + session.timeout());
             let request = Request::GroupMove { group: name.clone(), to: to.clone(), force: *force };
             let goal = Goal::Group(name.clone(), Target::Moved { to: to.clone(), from: None });
-            let began = std::time::Instant::now();
+            let began = Instant::now();
             change_and_wait(session, output, &request, wait.limit(), &goal).map_err(|failure| {
                 // Scripts know a standby that never catches up by this exit code.
                 let is_final = failure.exit == Exit::Busy && began.elapsed() > SWITCH_MAX;

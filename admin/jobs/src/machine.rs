@@ -136,7 +136,8 @@ impl Script {
 
     /// What it works on: all of the job's role, or what enters or leaves the group on this node.
     fn scope(self, job: &Job, node: &String) -> Option<Instance> {
-        let (role, former) = (job.role.as_ref()?, job.former.as_ref());
+        let role = job.role.as_ref()?;
+        let former = job.former.as_ref();
         let is_here = |role: &&Instance| role.nodes.contains(node);
         Some(match self {
             Self::Install => role.whole(),
@@ -187,12 +188,12 @@ pub(crate) fn restart_command(job: &Job) -> Option<&'static str> {
         Reboot::IfNeeded => Path::new("/run/reboot-required").exists() || has_new_kernel(),
         other => other == Reboot::Always,
     };
-    match reboot {
-        true => Some("systemctl reboot"),
-        // This program is of the same package as the service, and restarts with it.
-        false => wolfpack_host::deleted_program(std::process::id())
-            .map(|_| "systemctl restart --no-block wolfpack-guard"),
+    if reboot {
+        return Some("systemctl reboot");
     }
+    // This program is of the same package as the service, and restarts with it.
+    wolfpack_host::deleted_program(std::process::id())
+        .map(|_| "systemctl restart --no-block wolfpack-guard")
 }
 
 fn has_new_kernel() -> bool {

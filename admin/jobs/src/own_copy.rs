@@ -137,7 +137,8 @@ impl List {
 
     /// Below a mount, the copy is set aside when the group leaves.
     fn set_aside(&mut self, path: &Path, new: Entry) -> io::Result<()> {
-        let (known, place) = (self.entries.get(path).cloned(), new.place(path)?);
+        let known = self.entries.get(path).cloned();
+        let place = new.place(path)?;
         if known.is_none() {
             place.iter().try_for_each(Place::retire_former)?;
         }
@@ -286,7 +287,8 @@ pub(crate) fn abandoned(path: &Path) -> Option<PathBuf> {
 
 /// Removes the mount points when a group leaves, and after a boot. Runs until the process is killed.
 pub fn keep_aside() -> ! {
-    let (mounts, mut said) = (File::open("/proc/self/mountinfo").ok(), None);
+    let mounts = File::open("/proc/self/mountinfo").ok();
+    let mut said = None;
     loop {
         let trouble =
             for_all(|list, path, entry| list.sweep(path, entry, None)).err().map(|e| e.to_string());

@@ -308,7 +308,8 @@ impl Arbiter {
 
     /// Repeats a postponed command. The lease under which it was first sent may have ended.
     fn resume(&mut self, now: Instant, authority: bool, op: DiskOp) {
-        let (common, why) = (&mut self.common, "the node has no lease");
+        let common = &mut self.common;
+        let why = "the node has no lease";
         match &mut self.method {
             _ if authority || matches!(op, DiskOp::PrIn(_) | DiskOp::Test) => common.send(op),
             _ if common.state == State::Taking => common.fail(Failure::NoAuthority),

@@ -41,7 +41,8 @@ pub(crate) fn run(guest: &Guest<'_>, former: &Record, to: &str) -> Result<()> {
     else {
         return Ok(());
     };
-    let (described, identity) = (describe(guest), Identity::new()?);
+    let described = describe(guest);
+    let identity = Identity::new()?;
     described.iter().try_for_each(|(needs, _)| guest.stored.put(NEEDS_VALUE, needs))?;
     guest.stored.put(PROGRESS_VALUE, &0)?;
     guest.stored.put(PACE_VALUE, &Pace::default())?;
@@ -116,7 +117,8 @@ fn transfer(
     record: &Record,
     to: &str,
 ) -> Result<Stage> {
-    let (began, properties) = (Instant::now(), &guest.subject.properties);
+    let began = Instant::now();
+    let properties = &guest.subject.properties;
     let answer = loop {
         if let Ok(Some(answer)) = guest.stored.get::<Answer>(ANSWER_VALUE)
             && answer.number == record.number
@@ -225,8 +227,10 @@ fn follow(guest: &Guest<'_>, arguments: &[&str], to: &str, limit: Duration) -> R
     let log = guest.files.path(LOG);
     let mut child =
         virsh::command(arguments).arg("--verbose").stderr(File::create(&log)?).spawn()?;
-    let (began, said) = (Instant::now(), || fs::read_to_string(&log).unwrap_or_default());
-    let (mut looked, mut given_up) = (began, None::<(anyhow::Error, Instant)>);
+    let began = Instant::now();
+    let said = || fs::read_to_string(&log).unwrap_or_default();
+    let mut looked = began;
+    let mut given_up = None::<(anyhow::Error, Instant)>;
     loop {
         match child.try_wait()? {
             // Too late to give up.
@@ -258,7 +262,8 @@ fn follow(guest: &Guest<'_>, arguments: &[&str], to: &str, limit: Duration) -> R
 
 /// libvirt leaves a guest paused if it does not know what the target has done.
 fn resume(guest: &Guest<'_>) -> Result<()> {
-    let (name, began) = (guest.files.domain().unwrap_or_default(), Instant::now());
+    let name = guest.files.domain().unwrap_or_default();
+    let began = Instant::now();
     while guest.files.qemu().is_some() {
         // Each fails if there is nothing to do.
         let _ = (virsh::run(&["domjobabort", &name]), virsh::run(&["resume", &name]));

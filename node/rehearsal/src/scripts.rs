@@ -351,7 +351,8 @@ mod tests {
     #[test]
     fn nothing_is_unpacked_outside_the_stage() {
         let dir = tempfile::tempdir().unwrap();
-        let (root, text) = (dir.path().join("root"), Entry::Text("x".into()));
+        let root = dir.path().join("root");
+        let text = Entry::Text("x".into());
         unpack(&root, "/etc/out".as_ref(), &Entry::Link(dir.path().into())).unwrap();
         for path in ["/etc/out/file", "/../file", "/etc/file"] {
             unpack(&root, path.as_ref(), &text).unwrap();

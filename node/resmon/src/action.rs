@@ -335,7 +335,8 @@ mod tests {
     fn a_program_that_needs_more_processor_time_differs_from_one_that_waits() {
         for (script, expected) in [("sh -c 'while :; do :; done'; :", true), ("sleep 60; :", false)]
         {
-            let (action, mut was_at_work) = (shell(script, Duration::from_secs(3)), !expected);
+            let action = shell(script, Duration::from_secs(3));
+            let mut was_at_work = !expected;
             action.run_noting_work(None, Keep::End, &|| Ok(()), &mut was_at_work).unwrap_err();
             assert_eq!(was_at_work, expected, "{script}");
         }

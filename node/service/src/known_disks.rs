@@ -19,8 +19,7 @@ use std::time::Duration;
 
 use crossbeam_channel::Receiver;
 use wolfpack_diskarb::readonly;
-use wolfpack_host::Program;
-use wolfpack_host::update_file;
+use wolfpack_host::{Program, update_file};
 use wolfpack_types::api::{ErrorKind, Reply, Request};
 use wolfpack_types::call::Call;
 use wolfpack_types::disks::{DISKS_KEY, Disk, DiskId};

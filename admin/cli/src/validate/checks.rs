@@ -258,7 +258,8 @@ fn networks(config: Option<&Config>, found: &mut Vec<Finding>) {
     let Some(config) = config else { return };
     let own = config.nodes.get(&config.me);
     for network in &config.networks {
-        let (name, interface) = (&network.name, interface::kernel_name(&network.interface));
+        let name = &network.name;
+        let interface = interface::kernel_name(&network.interface);
         let Some(address) = own.and_then(|own| own.addresses.get(&network.id)) else { continue };
         let mtu = read(&format!("/sys/class/net/{interface}/mtu"));
         let mtu: Option<u32> = mtu.and_then(|mtu| mtu.parse().ok());

@@ -80,9 +80,11 @@ fn split_variables(options: &str) -> (String, String) {
         let (written, word) = first_word(rest);
         rest = rest[written.len()..].trim_start();
         let follows_option = matches!(kept.last(), Some(&("-e" | "--env")));
-        let variable = word.as_deref().and_then(|word| match follows_option {
-            true => Some(word),
-            false => ["--env=", "-e=", "-e"].iter().find_map(|option| word.strip_prefix(option)),
+        let variable = word.as_deref().and_then(|word| {
+            if follows_option {
+                return Some(word);
+            }
+            ["--env=", "-e=", "-e"].iter().find_map(|option| word.strip_prefix(option))
         });
         match variable.filter(|variable| variable.contains('=')) {
             Some(variable) => {
@@ -102,7 +104,8 @@ pub(super) fn quoted(text: &str) -> String {
 
 /// Replaces an address where it is no piece of a longer one.
 pub(crate) fn replace_address(text: &str, old: &str, new: &str) -> String {
-    let (mut done, mut end) = (String::new(), 0);
+    let mut done = String::new();
+    let mut end = 0;
     for (at, _) in text.match_indices(old).filter(|_| !old.is_empty()) {
         let goes_on = |c: char| c.is_ascii_hexdigit();
         if !text[..at].ends_with(goes_on) && !text[at + old.len()..].starts_with(goes_on) {

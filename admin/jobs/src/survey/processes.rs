@@ -10,7 +10,24 @@ use wolfpack_host::{Process, Result};
 use super::{Findings, real_paths};
 
 /// What a person's terminal has, such as the one in which the command was typed.
-const OF_TERMINALS: &str = "bash,sh,dash,zsh,fish,sudo,su,tmux: server,tmux: client,screen,less,tail,tee,watch,timeout,wolfpack";
+const OF_TERMINALS: [&str; 16] = [
+    "bash",
+    "sh",
+    "dash",
+    "zsh",
+    "fish",
+    "sudo",
+    "su",
+    "tmux: server",
+    "tmux: client",
+    "screen",
+    "less",
+    "tail",
+    "tee",
+    "watch",
+    "timeout",
+    "wolfpack",
+];
 /// These units only host other people's programs.
 const HOSTS: [&str; 5] = ["user@", "ssh", "cron", "getty", "atd"];
 
@@ -93,7 +110,7 @@ pub(super) fn survey(
                     &format!("take it along by --with {unit}"),
                 );
             }
-            _ if !writes && OF_TERMINALS.split(',').any(|known| known == name) => {
+            _ if !writes && OF_TERMINALS.iter().any(|known| *known == name) => {
                 found.add(
                     "warning",
                     "terminal",

@@ -96,7 +96,8 @@ impl Place {
         if id == Some(self.copy.id) {
             return Ok(false);
         }
-        let (path, name) = (&self.path, &self.name);
+        let path = &self.path;
+        let name = &self.name;
         // Of a device this means: not mounted, and below no other device.
         let alone = OpenOptions::new().read(true).custom_flags(OFlag::O_EXCL.bits()).open(path);
         drop(alone.map_err(|e| format!("{path} is in use, or cannot be opened: {e}"))?);
@@ -144,7 +145,8 @@ impl Place {
                 made.map(|()| true)
             }
             Volume::Lvm { group, pool } => {
-                let (name, size) = (format!("wolfpack-{}", self.name), format!("{room}b"));
+                let name = format!("wolfpack-{}", self.name);
+                let size = format!("{room}b");
                 let sized = match pool {
                     Some(pool) => vec!["--virtualsize", &size, "--thinpool", pool],
                     None => vec!["--size", &size, "--wipesignatures", "y"],
@@ -193,7 +195,8 @@ impl Place {
     /// The block device, if it is this copy, ready to be attached.
     pub(super) fn open(&self) -> Result<String, String> {
         self.activate();
-        let (path, name) = (&self.path, &self.name);
+        let path = &self.path;
+        let name = &self.name;
         let replace = format!("bring it back, or see 'wolfpack disk replace {name} --help'");
         self.bytes().map_err(|e| format!("{e}: {replace}"))?;
         let device = match &self.copy.volume {
@@ -322,7 +325,8 @@ impl Place {
     }
 
     fn extend(&self, bytes: u64) -> Result<(), String> {
-        let (has, room) = (self.bytes()?, with_metadata(bytes));
+        let has = self.bytes()?;
+        let room = with_metadata(bytes);
         // A device is not rounded: it may be as large as the other copy's, to the sector.
         let least = bytes + (bytes.div_ceil(128 * MIB) * 4096) + 36 * 1024;
         match &self.copy.volume {

@@ -77,9 +77,10 @@ impl Packages {
         let version = self.versions.get(name)?;
         let series =
             Vec::from_iter(version.split(['-', '+', '~']).next()?.split('.').take(2)).join(".");
-        Some(match wants(aspect::VERSION) {
-            true => state([(aspect::VERSION, version)]),
-            false => state([(aspect::UPSTREAM, &series), (aspect::BUILD, version)]),
+        Some(if wants(aspect::VERSION) {
+            state([(aspect::VERSION, version)])
+        } else {
+            state([(aspect::UPSTREAM, &series), (aspect::BUILD, version)])
         })
     }
 }

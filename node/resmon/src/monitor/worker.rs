@@ -133,22 +133,20 @@ impl Worker {
         shared: Arc<Shared>,
         authority: Arc<CallAuthority>,
     ) -> Self {
-        let (kind, keeper, state) = (None, None, State::Off);
-        let (held, deferred) = (false, VecDeque::new());
         Self {
             spec,
-            kind,
-            keeper,
+            kind: None,
+            keeper: None,
             meter: None,
             door: None,
             shared,
             authority,
-            state,
-            held,
+            state: State::Off,
+            held: false,
             holdable: None,
             has_long_wait: false,
             concerns: Vec::new(),
-            deferred,
+            deferred: VecDeque::new(),
         }
     }
 
@@ -352,7 +350,8 @@ impl Worker {
 
     /// Tells people something of the resource.
     fn remark(&self) -> impl Fn(bool, String) + Send + use<> {
-        let (notes, spec) = (self.shared.notes.clone(), self.spec.clone());
+        let notes = self.shared.notes.clone();
+        let spec = self.spec.clone();
         // The supervisor is gone only when the process ends.
         move |trouble, text| {
             drop(notes.send(Note::Remark { resource: spec.id, trouble, text: clean(&spec, &text) }))
@@ -404,7 +403,8 @@ impl Worker {
         if self.kind.is_some() {
             return Ok(());
         }
-        let (spec, context) = (&self.spec, &self.shared.context);
+        let spec = &self.spec;
+        let context = &self.shared.context;
         let guarded = |act: &mut dyn FnMut() -> Result<Box<dyn ResourceType>, Fault>| {
             catch_unwind(AssertUnwindSafe(act)).unwrap_or_else(|panic| {
                 Err(Fault(format!("open panicked: {}", panic_text(&*panic))))
@@ -534,7 +534,8 @@ impl Worker {
     fn put_back(&mut self, mode: OnlineMode, site: &mut CallSite<'_>) -> Result<(), Fault> {
         let remark = self.remark();
         let tell = Box::new(move |text| remark(true, text));
-        let (spec, setup) = (&self.spec, &self.shared.context.setup);
+        let spec = &self.spec;
+        let setup = &self.shared.context.setup;
         let begin = || CheckpointWatcher::begin(spec, setup, mode, &*self.authority, tell);
         self.keeper = site.call(EntryPoint::Online, spec.id, begin)?;
         Ok(())
@@ -543,7 +544,8 @@ impl Worker {
     fn open_door(&mut self) -> Result<(), Fault> {
         // First: a former one takes its path along.
         self.door = None;
-        let (spec, context) = (&self.spec, &self.shared.context);
+        let spec = &self.spec;
+        let context = &self.shared.context;
         let open =
             |path| ResourceSocket::open(path, spec, context.own(spec), self.shared.notes.clone());
         self.door = context.socket_of(spec).map(open).transpose()?;
@@ -700,13 +702,13 @@ impl Worker {
                 tracing::warn!(resource = self.spec.name, "does not look alive: {looks}");
                 // One that hangs would only hang once more.
                 let hangs = boottime().since(now) >= HANGS;
-                let checked = match hangs {
-                    true => Err(looks.clone()),
-                    false => self.call(site, EntryPoint::IsAlive, |kind| kind.is_alive()),
+                let checked = if hangs {
+                    Err(looks.clone())
+                } else {
+                    self.call(site, EntryPoint::IsAlive, |kind| kind.is_alive())
                 };
-                health = checked.map_err(|fault| match fault == looks {
-                    true => fault,
-                    false => Fault(format!("{looks}; {fault}")),
+                health = checked.map_err(|fault| {
+                    if fault == looks { fault } else { Fault(format!("{looks}; {fault}")) }
                 });
                 is_at = after(now, policy.is_alive_ms);
             }
@@ -754,7 +756,8 @@ impl Worker {
                 why: clean(&self.spec, &fault.0),
             });
         }
-        let (resource, why) = (self.spec.id, self.explain(fault));
+        let resource = self.spec.id;
+        let why = self.explain(fault);
         tracing::error!(resource = self.spec.name, "failed: {why}");
         let _ = self.shared.notes.send(Note::Failed { resource, why });
     }

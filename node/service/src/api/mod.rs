@@ -1,7 +1,8 @@
 //! The local API: a Unix socket for this node's administrator, with one JSON object per line.
 //!
 //! Each connection has its own thread, so a slow reader blocks no other. The thread passes requests
-//! to the core through a bounded channel and contains no cluster logic.
+//! to the core through a bounded channel and decides nothing itself; `moves` only sends several
+//! requests for one.
 
 mod access;
 mod connection;
