@@ -29,6 +29,8 @@ use crate::subject::Subject;
 /// Between two looks at the cluster, and more for each resource.
 const LOOK: Duration = Duration::from_secs(5);
 const EACH: Duration = Duration::from_millis(5);
+/// The pause until the first round, which makes the key. Without the key, `role check` rehearses nothing.
+const FIRST_LOOK: Duration = Duration::from_secs(1);
 /// The cheap checks are repeated after so many looks.
 const ROUND: u32 = 8;
 /// A new owner has better things to do for so long, and a finding is looked at again after it.
@@ -72,7 +74,7 @@ pub(crate) fn run(config_file: &Path) -> Result<()> {
         machine,
         entries: BTreeMap::new(),
         next_round: Instant::now(),
-        pause: LOOK,
+        pause: FIRST_LOOK,
     };
     let (mut has_news, mut said) = (true, None);
     loop {
@@ -125,10 +127,10 @@ impl Worker<'_> {
     /// `has_news`: a record of the rehearsals has changed.
     fn look(&mut self, has_news: bool) -> Result<()> {
         let s = self.service.summary()?;
-        self.pause = LOOK + EACH * u32::try_from(s.resources.len())?;
         if !may_write(&s) {
             return Ok(());
         }
+        self.pause = LOOK + EACH * u32::try_from(s.resources.len())?;
         let is_round = self.next_round <= Instant::now();
         let upkeep = if is_round { self.keys(&s)? } else { Vec::new() };
         self.apply(upkeep.into_iter().chain(self.doubts(&s)?).collect())?;
