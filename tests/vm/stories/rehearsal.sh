@@ -134,6 +134,8 @@ firewall_of_owner() {
     sysctl -w net.ipv4.ip_forward=1
 }
 
+both_are_up() { [ "$(wolfpack status | grep -cE '^[ab] +up')" = 2 ]; }
+
 firewalls_of_standby() {
     ufw allow from 10.77.0.1
     ufw allow 3343
@@ -144,6 +146,8 @@ firewalls_of_standby() {
     ufw disable
     firewall-offline-cmd --add-port=3343/udp --add-port=3343/tcp
     systemctl start firewalld
+    # While ufw unloads its rules it drops every packet, which can be long enough to exclude this node.
+    eventually both_are_up
     finds 'firewall-cmd --permanent --add-port=8080/tcp'
     firewall-cmd --add-port=8080/tcp
     is_ready 'firewall admits'

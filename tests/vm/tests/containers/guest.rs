@@ -27,9 +27,11 @@ fn a_guest_migrates_and_fails_over_on_debian_13() -> Result<()> {
 }
 
 fn no_second_guest(cluster: &Cluster, idle: &str) -> Result<()> {
+    // The source's libvirt cleans up for a moment after the move, and until then asks no hook.
     cluster.shown(
         idle,
-        "virsh create --paused /tmp/erp.xml 2>&1 | grep 'belongs to the cluster'
+        "timeout 30 sh -c 'while virsh list --name | grep -x erp; do sleep 0.1; done'
+        virsh create --paused /tmp/erp.xml 2>&1 | tee /dev/stderr | grep 'belongs to the cluster'
         systemctl stop wolfpack-sentry; rm /etc/libvirt/hooks/qemu.d/wolfpack
         virsh create --paused /tmp/erp.xml; systemctl start wolfpack-sentry",
     )?;
