@@ -141,7 +141,7 @@ check_upgrade() {
 make_directory() (
     [ ! -d "$1/" ] || exit 0
     make_directory "${1%/*}"
-    cd "${1%/*}/"
+    cd "${1%/*}/" || exit
     as_owner mkdir "${1##*/}"
     as_owner chown -h "$WOLFPACK_ACCOUNT:" "${1##*/}"
 )
