@@ -44,11 +44,23 @@ depends_on = ["address"]
 command = "/bin/sh -c 'echo ${greeting}; exec sleep 100000'"
 "#;
 
-/// Lays the directory `$0` over `/usr`, with the role files of `$1` and the role `$2`. The lab's
-/// nodes have no systemd, and a job must not reach the host's.
+/// Knows no unit, and accepts every command. The lab's nodes have no systemd, and a job must not reach
+/// the host's.
+const SYSTEMCTL: &str = r#"#!/bin/sh
+[ "$1 $2" = "show -pId" ] || exit 0
+for word; do
+    case $word in
+        show | -* | *"*"*) ;;
+        *) printf 'Id=%s\nLoadState=not-found\nActiveState=inactive\n\n' "$word" ;;
+    esac
+done
+"#;
+
+/// Lays the directory `$0` over `/usr`, with the role files of `$1`, the role `$2` and the `systemctl` `$3`.
 const INSTALLED: &str = r#"mkdir -p "$0/share/wolfpack" "$0/bin"; cp -r "$1" "$0/share/wolfpack"
-printf %s "$2" > "$0/share/wolfpack/roles/sleeper.toml"; ln -s true "$0/bin/systemctl"
-mount -t overlay -o "lowerdir=$0:/usr" overlay /usr; shift 2; exec "$@""#;
+printf %s "$2" > "$0/share/wolfpack/roles/sleeper.toml"
+printf %s "$3" > "$0/bin/systemctl"; chmod +x "$0/bin/systemctl"
+mount -t overlay -o "lowerdir=$0:/usr" overlay /usr; shift 3; exec "$@""#;
 
 /// Starts the API, the jobs and the notifier on every node, with the role files and `sleeper`.
 ///
@@ -62,7 +74,7 @@ pub fn start_all(lab: &Lab) -> Result<Vec<Background>> {
             command
                 .args(["-m", "sh", "-ec", INSTALLED])
                 .arg(node.dir().join(format!("{name}.usr")));
-            command.args([concat!(env!("CARGO_MANIFEST_DIR"), "/../roles"), SLEEPER]);
+            command.args([concat!(env!("CARGO_MANIFEST_DIR"), "/../roles"), SLEEPER, SYSTEMCTL]);
             command.arg(lab.binaries.directory().join(format!("wolfpack-{name}")));
             command.arg("--socket").arg(node.socket());
             running.push(Background::start(&mut command, &node.dir().join(format!("{name}.log")))?);
