@@ -130,6 +130,7 @@ pub(crate) fn translate(
         | Request::NodeResume { .. }
         | Request::NodeEvict { .. }
         | Request::NodeAdmit { .. }
+        | Request::NodeReaddress { .. }
         | Request::NodeAdd { .. } => match membership::translate(database, up, request, entropy) {
             Some(update) => update,
             None => return Ok(None),

@@ -46,7 +46,7 @@ impl Core {
         if m.record.accepted.is_none() {
             return Some(
                 "a cluster: run 'wolfpack cluster create NAME' on one node, or let a running \
-                 cluster invite this one"
+                 cluster invite this one; if all nodes have lost their databases, run 'wolfpack database restore'"
                     .into(),
             );
         }

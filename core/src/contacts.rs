@@ -77,6 +77,15 @@ impl Core {
         }
     }
 
+    /// This node takes only such an update for its own addresses, and never its admission: its
+    /// configuration may have been edited since then.
+    pub(crate) fn on_readdressed(&mut self, now: Instant, node: NodeId) {
+        self.know_nodes(now);
+        if let Some(own) = self.database.nodes.get(&node).filter(|_| node == self.config.me.node) {
+            self.output(Output::Meet(own.clone()));
+        }
+    }
+
     /// Another node tells whom it knows. Who is in a living view has it from the database.
     pub(crate) fn on_contacts(&mut self, now: Instant, from: NodeId, nodes: Vec<Node>) {
         if self.has_lease(now) {

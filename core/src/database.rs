@@ -123,6 +123,7 @@ pub enum Change {
     QuorumChanged,
     /// A node is paused, resumed, evicted or added.
     NodeChanged(NodeId),
+    Readdressed(NodeId),
     /// Made, deleted, or different in anything but its owner.
     GroupChanged(GroupId),
     /// Made, deleted, or different in anything, its volatile state included.

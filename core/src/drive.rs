@@ -370,6 +370,7 @@ impl Core {
         for change in changes {
             match change {
                 Change::NodeChanged(node) => self.node_changed(now, *node),
+                Change::Readdressed(node) => self.on_readdressed(now, *node),
                 Change::ResourceChanged(id) => {
                     self.since.note(now, *id, self.database.resources.get(id));
                     if self.database.runs_outside(*id) {

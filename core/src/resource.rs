@@ -393,6 +393,7 @@ impl ResourceManager {
             | Change::ClusterChanged
             | Change::QuorumChanged
             | Change::NodeChanged(_)
+            | Change::Readdressed(_)
             | Change::GroupChanged(_)
             | Change::MoveStarted { .. }
             | Change::Preempted(_)

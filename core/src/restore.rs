@@ -103,7 +103,7 @@ impl Core {
             }
         }
         let then = nodes_in(&backup.snapshot);
-        let key = |node: &Node| node.contact.as_ref().map(|contact| contact.public_key);
+        let key = |node: &Node| node.admission().map(|contact| contact.public_key);
         for node in self.database.active_nodes().filter(|node| view.has_node(node.id)) {
             if !then.iter().any(|old| old.id == node.id && (foreign || key(old) == key(node))) {
                 let name = &node.name;

@@ -206,7 +206,7 @@ fn node(facts: &Facts<'_>, id: NodeId) -> NodeStatus {
     let alive = me || matches!(reach, Some(Reach::Up | Reach::Suspected));
     let state = marked(facts.marks.get(&id), state_of(member, heard, alive));
     let paths = facts.paths.range((id, NetworkId(0))..=(id, NetworkId(u8::MAX)));
-    let contact = facts.marks.get(&id).and_then(|node| node.contact.as_ref());
+    let contact = facts.marks.get(&id).and_then(|node| node.admission());
     NodeStatus {
         machine: contact.map(|contact| contact.machine),
         avoided_ms: facts.marks.get(&id).and_then(|node| node.losses.avoided_ms(facts.wall_ms)),

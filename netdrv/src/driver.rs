@@ -35,6 +35,7 @@ pub(crate) enum Command {
     Expel { node: NodeId, expelled: bool },
     ExpelInstance(NodeInc),
     Meet(NewPeer),
+    Relocate(NewPeer),
 }
 
 /// A peer that the configuration did not name, or that is another machine now.
@@ -304,6 +305,11 @@ impl Driver {
         }
         self.give(Command::Meet(peer));
         Ok(())
+    }
+
+    /// A known peer has other addresses on the same networks. Its session and stream continue.
+    pub fn relocate(&self, peer: NewPeer) {
+        self.give(Command::Relocate(peer));
     }
 
     /// What is given from here on waits for [`Driver::uncork`]. The driver's thread is a real-time one:

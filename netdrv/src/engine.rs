@@ -396,18 +396,23 @@ impl Engine {
         self.outputs.push_back(Output::Ended(node));
         let networks = peer.addresses.keys().filter(|network| self.addresses.contains_key(network));
         let networks: BTreeSet<NetworkId> = networks.copied().collect();
-        for (network, at) in &mut self.addresses {
-            at.retain(|_, known| *known != node);
-            if let Some(&address) = peer.addresses.get(network) {
-                at.insert(address, node);
-            }
-        }
+        self.relocate(peer);
         self.up.retain(|(known, _)| *known != node);
         self.ended.remove(&node);
         self.paths.insert(node, networks.clone());
         self.sessions.meet(now, node, &networks, peer.key);
         self.detector.handle(now, Input::Meet { node, networks });
         self.drain_detector();
+    }
+
+    /// Accepts a peer's datagrams only from these addresses.
+    pub(crate) fn relocate(&mut self, peer: &NewPeer) {
+        for (network, at) in &mut self.addresses {
+            at.retain(|_, known| *known != peer.node);
+            if let Some(&address) = peer.addresses.get(network) {
+                at.insert(address, peer.node);
+            }
+        }
     }
 
     /// Whether a peer is refused whatever it says: then its session ends, too.

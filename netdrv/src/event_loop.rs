@@ -335,6 +335,10 @@ impl Loop {
                     self.links.meet(&peer);
                     self.engine.meet(boottime(), &peer);
                 }
+                Command::Relocate(peer) => {
+                    self.links.meet(&peer);
+                    self.engine.relocate(&peer);
+                }
             }
         }
     }

@@ -19,7 +19,7 @@ pub enum StoreError {
     /// Never repaired silently: a forgotten promise could make two clusters of one.
     #[error(
         "the local database is damaged: {}: {what}; if other nodes of the cluster are running, \
-         move the directory away and start again. This node then copies everything from them; it \
+         move all but node.key out of the directory, and start again. This node then copies everything from them; it \
          has no vote until it is a member again",
         path.display()
     )]

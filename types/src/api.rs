@@ -230,6 +230,10 @@ pub enum Request {
         id: NodeId,
         contact: Contact,
     },
+    /// Records other addresses for these nodes: `wolfpack cluster readdress` asks for it.
+    NodeReaddress {
+        contacts: BTreeMap<String, Contact>,
+    },
     /// On a node without quorum: give up its copy of the cluster; it comes back as a learner.
     NodeDiscard,
     Events(EventQuery),
@@ -379,6 +383,9 @@ pub enum Request {
         rate_bytes: Option<u64>,
         /// [`crate::mirror::Plan::wait_s`]; 0: for ever.
         wait_s: Option<u64>,
+        /// From functional level 5 on.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        line: Option<Line>,
     },
     /// Forgets a mirror. Its volumes stay.
     MirrorRemove {

@@ -129,6 +129,10 @@ pub enum Order {
         upgrade: Upgrade,
     },
     Drill(NewDrill),
+    /// Starts `wolfpack node leave` on that node, outside the job, which needs the node as a member.
+    NodeLeave {
+        node: String,
+    },
 }
 
 /// As the command that asks for it, without values.
@@ -141,6 +145,7 @@ impl fmt::Display for Order {
             Self::RoleAdd { group, part } => write!(f, "role add {group:.64} {:.64}", part.role),
             Self::RoleSet { group, .. } => write!(f, "role set {group:.64}"),
             Self::NodeUpdate(_) => f.write_str("node update"),
+            Self::NodeLeave { node } => write!(f, "node leave {node:.64}"),
             Self::GroupRestart { group } => write!(f, "group restart {group:.64}"),
             Self::GroupRestore { group, .. } => write!(f, "group restore {group:.64}"),
             Self::GroupUpgrade { group, .. } => write!(f, "group upgrade {group:.64}"),

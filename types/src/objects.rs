@@ -44,7 +44,7 @@ pub struct Node {
     pub evicted: bool,
     pub policy: NodePolicy,
     pub losses: Losses,
-    /// Of a node that joined later; the others are in every node's configuration.
+    /// Of a node that joined later or was readdressed; the others are in every node's configuration.
     pub contact: Option<Contact>,
 }
 
@@ -57,12 +57,23 @@ pub struct Contact {
     pub public_key: PublicKey,
     /// Made from the machine's own identity (`/etc/machine-id`), so that its copy is noticed.
     pub machine: Guid,
-    /// The update that let it in; of two contacts of one node the later holds.
+    /// The update that has admitted or readdressed it; of two contacts of one node the later holds.
     #[serde(default)]
     pub since: Seq,
 }
 
+impl Contact {
+    /// The `machine` of a founding node, which has never applied with its identity.
+    pub const FOUNDER: Guid = Guid(0);
+}
+
 impl Node {
+    /// Its contact, if it has joined with a token.
+    #[must_use]
+    pub fn admission(&self) -> Option<&Contact> {
+        self.contact.as_ref().filter(|contact| contact.machine != Contact::FOUNDER)
+    }
+
     /// A node as it begins: active.
     #[must_use]
     pub fn new(id: NodeId, name: String) -> Self {

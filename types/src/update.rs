@@ -2,6 +2,7 @@
 //! deterministic.
 
 use std::cell::Cell;
+use std::collections::BTreeMap;
 
 use schemars::JsonSchema;
 use serde::de::Error;
@@ -10,7 +11,7 @@ use serde::{Deserialize, Deserializer, Serialize};
 use crate::cause::Cause;
 use crate::condition::Condition;
 use crate::membership::QuorumConfig;
-use crate::objects::{Cluster, Group, Node, Resource, ResourceState, Wanted};
+use crate::objects::{Cluster, Contact, Group, Node, Resource, ResourceState, Wanted};
 use crate::policy::Decision;
 use crate::tree::Transaction;
 use crate::{Ballot, EventId, GroupId, NodeId, NodeInc, RequestId, ResourceId, Seq};
@@ -176,6 +177,8 @@ pub enum Update {
         why: String,
         condition: Condition,
     },
+    /// These nodes have other addresses from their next start on. From functional level 5 on.
+    Readdress(BTreeMap<NodeId, Contact>),
 }
 
 /// What has properties.

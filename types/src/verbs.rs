@@ -74,7 +74,7 @@ impl Request {
             Self::NodeSet { set, .. } => row(to_set(set), Core, Change),
             Self::NodeEvict { .. } => row(Administrator, Core, Change),
             Self::NodeAdd { .. } => row(Administrator, Core, Change),
-            Self::NodeAdmit { .. } => row(Administrator, Core, Change),
+            Self::NodeAdmit { .. } | Self::NodeReaddress { .. } => row(Administrator, Core, Change),
             Self::NodeDiscard => row(Superuser, Core, Change),
 
             Self::GroupStatus { .. } => row(Viewer, Core, Question),

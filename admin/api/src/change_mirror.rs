@@ -88,11 +88,12 @@ pub(crate) fn choose(context: &Context, call: &Call) -> Answered {
 pub(crate) struct SetMirror {
     rate_bytes: Option<u64>,
     wait_s: Option<u64>,
+    line: Option<Line>,
 }
 
 pub(crate) fn set(context: &Context, call: &Call) -> Answered {
-    let SetMirror { rate_bytes, wait_s } = call.body()?;
-    context.change(call, &Request::MirrorSet { disk: call.name(0), rate_bytes, wait_s })
+    let SetMirror { rate_bytes, wait_s, line } = call.body()?;
+    context.change(call, &Request::MirrorSet { disk: call.name(0), rate_bytes, wait_s, line })
 }
 
 pub(crate) fn remove(context: &Context, call: &Call) -> Answered {

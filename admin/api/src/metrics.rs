@@ -213,7 +213,7 @@ fn groups(page: &mut Page, s: &ClusterStatus) {
 }
 
 fn verdicts(page: &mut Page, s: &ClusterStatus) {
-    let groups = Overview::of(s, &Default::default()).groups;
+    let groups = Overview::of(s, &Default::default(), wolfpack_insight::clock::now_us()).groups;
     page.gauge(
         "group_serves",
         "Whether the group answers its clients, as far as the cluster knows.",

@@ -35,7 +35,7 @@ pub(crate) struct Args {
 
 #[derive(Subcommand, Debug)]
 pub(crate) enum Command {
-    /// Create, configure, upgrade or stop the cluster
+    /// Create, configure, upgrade, stop or dissolve the cluster
     #[command(subcommand)]
     Cluster(Cluster),
     /// Show the cluster's state, problems first (same as 'cluster status')
@@ -196,8 +196,23 @@ pub(crate) enum Cluster {
         /// Confirm the outage
         #[arg(long)]
         yes: bool,
+        #[command(flatten)]
+        wait: Wait,
     },
+    /// Change the IP addresses of nodes, before or after those of their machines
+    #[command(after_help = READDRESS)]
+    Readdress(crate::life::Readdress),
+    /// Make every role a plain server again with the newest data, and end the cluster
+    #[command(after_help = "Example:\n  wolfpack cluster dissolve --to a")]
+    Dissolve(crate::life::Dissolve),
 }
+
+const READDRESS: &str = "\
+Run it on each node whose address changes, and on one that has the quorum. It changes no interface.
+
+Examples:
+  wolfpack cluster readdress 10.0.0.2=10.0.0.12
+  wolfpack cluster readdress 10.0.0.0/24=10.9.0.0/24";
 
 /// How a cluster is upgraded.
 const UPGRADE: &str = "\
@@ -209,7 +224,10 @@ of the former release, and each node can return to that release. Afterwards it i
 const SHUTDOWN: &str = "\
 Groups that are online now come online again when the cluster service is started on the nodes
 ('systemctl start wolfpackd'): on their last or their preferred owners. To stop one node only, and keep
-its groups running elsewhere, stop its cluster service.";
+its groups running elsewhere, stop its cluster service.
+
+Example, for the script of a UPS on every node:
+  wolfpack cluster shutdown --yes --wait=300; systemctl poweroff";
 
 #[derive(Subcommand, Debug)]
 pub(crate) enum Group {

@@ -98,7 +98,7 @@ fn of_group(judge: &Judge<'_>, group: &GroupLine) -> Option<(State, String)> {
 }
 
 fn judge(s: &ClusterStatus, only: Option<&str>) -> (State, String) {
-    let seen = Overview::of(s, &Default::default());
+    let seen = Overview::of(s, &Default::default(), crate::clock::now_us());
     let is_meant = |name: &String| only.is_none_or(|only| name.eq_ignore_ascii_case(only));
     let named = Vec::from_iter(seen.groups.iter().filter(|g| is_meant(&g.name)));
     if let Some(name) = only.filter(|_| named.is_empty() && s.quorum.has_quorum) {

@@ -47,10 +47,7 @@ const ENVIRONMENT: &str = "environment";
 
 /// What is asked of tools, and the file that keeps the answer.
 const TOOLS: [(&str, &str); 16] = [
-    (
-        "journal.txt",
-        "journalctl -u wolfpackd -u wolfpack-guard -u wolfpack-join -u wolfpack-mirror -o short-iso-precise -n",
-    ),
+    ("journal.txt", "journalctl -u wolfpack* -o short-iso-precise -n"),
     ("kernel.txt", "journalctl -k -b -o short-monotonic -n"),
     ("units.txt", "systemctl --no-pager show wolfpackd wolfpack-guard"),
     ("versions.txt", "uname -a"),

@@ -9,6 +9,8 @@ pub(crate) mod create;
 mod mirror;
 mod waiting;
 
+pub(crate) use change::renew_copy;
+
 use std::collections::BTreeSet;
 use std::time::Duration;
 

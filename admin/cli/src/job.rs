@@ -45,7 +45,7 @@ pub(crate) fn run(session: &Session, output: &mut Output, command: &Job) -> Resu
             let found = known.rfind(|known| number.is_none_or(|wanted| wanted == *known));
             let unknown =
                 || Failure::new(Exit::Unknown, "there is no such job", "see 'wolfpack job list'");
-            follow(session, output, found.ok_or_else(unknown)?)
+            follow(session, output, found.ok_or_else(unknown)?, false)
         }
         Job::Cancel => session.change(
             output,
@@ -63,18 +63,18 @@ pub(crate) fn start(
     plan_only: bool,
 ) -> Result<(), Failure> {
     let node = session.service().summary()?.node;
-    let lasts = !plan_only
-        && !matches!(order, Order::RoleCheck { .. } | Order::RoleRemove(Removal { to: None, .. }));
+    let lasts =
+        !matches!(order, Order::RoleCheck { .. } | Order::RoleRemove(Removal { to: None, .. }));
     let Reply::Done { seq } = session.ask(&Request::JobStart(NewJob { node, plan_only, order }))?
     else {
         return Err(Failure::new(Exit::Internal, "the service has not named the job", ""));
     };
-    if lasts {
-        output.progress(&format!(
-            "Job {seq} goes on without this terminal: see 'wolfpack job show' and 'job cancel'."
-        ));
-    }
-    follow(session, output, seq)
+    follow(session, output, seq, lasts)
+}
+
+/// Carries a job out, or only its checks, and prints nothing.
+pub(crate) fn silently(session: &Session, order: Order, plan_only: bool) -> Result<(), Failure> {
+    Output::new(true).as_part(|silent| start(session, silent, order, plan_only))
 }
 
 fn list(session: &Session, output: &mut Output, numbers: &[u64]) -> Result<(), Failure> {
@@ -93,12 +93,23 @@ fn list(session: &Session, output: &mut Output, numbers: &[u64]) -> Result<(), F
     output.local(&json!({ "reply": "jobs", "jobs": all }), &text)
 }
 
-fn follow(session: &Session, output: &mut Output, number: u64) -> Result<(), Failure> {
+/// `lasts`: once the job changes something, the user is reminded that Ctrl-C does not stop it.
+fn follow(
+    session: &Session,
+    output: &mut Output,
+    number: u64,
+    mut lasts: bool,
+) -> Result<(), Failure> {
     let (began, mut seen, mut printed, mut progress) =
         (Instant::now(), Instant::now(), 0, String::new());
     loop {
         match Record::read(&session.service(), number).map_err(Failure::from) {
             Ok(Some(record)) => {
+                if record.job.is_under_way() && std::mem::take(&mut lasts) {
+                    output.progress(&format!(
+                        "Job {number} goes on without this terminal: see 'wolfpack job show' and 'job cancel'."
+                    ));
+                }
                 if !output.is_json() {
                     record.job.lines.iter().skip(printed).try_for_each(|line| output.text(line))?;
                 }

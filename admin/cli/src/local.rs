@@ -82,6 +82,20 @@ pub(crate) fn check_config(path: &Path, output: &mut Output) -> Result<(), Failu
     };
     let config = Config::parse_with(&text_file::read_config(path)?, &joined)
         .map_err(|e| Failure::new(Exit::Invalid, format!("{}: {e}", path.display()), ""))?;
+    for (node, is_edited) in config.overridden() {
+        let addresses = Vec::from_iter(node.addresses.values().map(ToString::to_string)).join(", ");
+        let what =
+            format!("{}: the cluster has node '{}' at {addresses}", path.display(), node.name);
+        if is_edited {
+            let what = what + ", and with another key, so its edited addresses are ignored";
+            return Err(Failure::new(
+                Exit::Invalid,
+                what,
+                "delete that section, and use 'wolfpack cluster readdress'",
+            ));
+        }
+        output.progress(&format!("note: {what}; the file has its former addresses"));
+    }
     let budget = config.times.budget();
     let remote = config.witness.as_ref().is_some_and(|witness| is_remote_witness(&witness.place));
     let answer = remote.then(|| millis(config.times.witness_answer()));

@@ -82,8 +82,13 @@ pub(crate) enum Node {
     Set(NodeSet),
     /// End a pause, or the avoidance of a node that was lost repeatedly
     Resume { name: String },
-    /// Remove a node from the cluster; its groups move first
+    /// Take a running node out of the cluster, and make it a plain machine again
+    #[command(after_help = "Example:\n  wolfpack node leave b")]
+    Leave(crate::life::Leave),
+    /// Remove a node from the cluster, also a dead one; its machine stays as it is
     Evict { name: String },
+    /// Prepare this machine for the mirrors and roles of its node, as 'node join' does
+    Prepare,
     /// Create a token for one machine ('wolfpack node join' there)
     Token(crate::join::TokenOptions),
     /// Add this machine to the cluster of the token
@@ -264,6 +269,8 @@ pub(crate) fn node(session: &Session, output: &mut Output, command: &Node) -> Re
             );
             session.change(output, &request, &done)
         }
+        Node::Leave(asked) => asked.run(session, output),
+        Node::Prepare => crate::life::prepare(session, output),
         Node::Token(options) => crate::join::token(session, output, options),
         Node::Join(options) => crate::join::join(session, output, options),
         Node::Admit => crate::join::admit(session),

@@ -21,13 +21,23 @@ pub(crate) const SETUP_LOG: &str = "/var/log/wolfpack-setup.log";
 #[derive(Debug)]
 pub(crate) struct Output {
     json: bool,
+    /// A part of the command is under way, whose JSON is not the command's result.
+    is_part: bool,
     /// Has all that is said too.
     transcript: Option<File>,
 }
 
 impl Output {
     pub(crate) const fn new(json: bool) -> Self {
-        Self { json, transcript: None }
+        Self { json, is_part: false, transcript: None }
+    }
+
+    /// Runs another command as a part of this one.
+    pub(crate) fn as_part<T>(&mut self, part: impl FnOnce(&mut Self) -> T) -> T {
+        let before = std::mem::replace(&mut self.is_part, true);
+        let outcome = part(self);
+        self.is_part = before;
+        outcome
     }
 
     /// From now on all is also appended to a file, with times. The command goes on without if it must.
@@ -125,6 +135,9 @@ impl Output {
 
     fn line(&mut self, text: &str) -> Result<(), Failure> {
         self.transcribe(text);
+        if self.json && self.is_part {
+            return Ok(());
+        }
         let mut out = io::stdout().lock();
         match writeln!(out, "{text}").and_then(|()| out.flush()) {
             Ok(()) => Ok(()),

@@ -91,6 +91,7 @@ fn headline(seen: &Overview, now_us: u64, screen: Screen) -> String {
         (0, _) => (state.join(", "), Tint::Warn),
         _ => (state.join(", "), Tint::Bad),
     };
+    let state = seen.waiting.iter().fold(state, |state, waiting| format!("{state}: {waiting}"));
     let by = format!("(as node {} sees it, {})", clean(&seen.seen_by), clock::at(now_us, now_us));
     format!(
         "{}: {} {}\n",

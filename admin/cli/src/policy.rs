@@ -186,7 +186,17 @@ fn set(
     what: &str,
     set: &Pairs,
 ) -> Result<(), Failure> {
-    session.change(output, request, &said(what, set)?)
+    session.change(output, request, &said(what, set)?)?;
+    if set
+        .get("maintenance")
+        .is_some_and(|value| value == "true" || value == "yes" || value == "on")
+    {
+        output.progress(
+            "note: a stop or restart of wolfpackd still stops the applications of its node, because no \
+             lease would protect them; in maintenance they then stay stopped until 'wolfpack group online'",
+        );
+    }
+    Ok(())
 }
 
 fn said(what: &str, set: &Pairs) -> Result<String, Failure> {

@@ -22,7 +22,8 @@ const fn of(command: &Command) -> Reach {
         | Command::Validate
         | Command::IfOwner(_)
         | Command::Diagnose { .. } => Reach::Machine,
-        Command::Node(Node::Token(_) | Node::Admit)
+        Command::Node(Node::Token(_) | Node::Admit | Node::Prepare)
+        | Command::Cluster(Cluster::Readdress(_) | Cluster::Dissolve(_))
         | Command::LogLevel { .. }
         | Command::Database(Database::Backup { .. } | Database::Restore(_)) => Reach::Node,
         _ => Reach::Anywhere,

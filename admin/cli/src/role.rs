@@ -15,6 +15,7 @@ use crate::disk::create::{bytes, place};
 use crate::exit::{Exit, Failure};
 use crate::output::Output;
 use crate::session::Session;
+use crate::setup::{is_attended, wanted};
 use crate::table::{Table, clean};
 use crate::{flags, job, text_file};
 
@@ -92,6 +93,9 @@ pub(crate) struct Create {
     nodes: Vec<String>,
     #[command(flatten)]
     moving: Moving,
+    /// Ask no question before the outage (the default without a terminal)
+    #[arg(long, short)]
+    yes: bool,
 }
 
 #[derive(Args, Debug)]
@@ -173,6 +177,16 @@ pub(crate) fn run(session: &Session, output: &mut Output, command: &Role) -> Res
     let (order, dry_run) = match command {
         Role::List => return list(session, output),
         Role::Show { role } => return show(output, role),
+        Role::Create(create)
+            if is_attended() && !create.yes && !create.moving.dry_run && !output.is_json() =>
+        {
+            let order = Order::RoleCreate(create.order()?);
+            job::start(session, output, order.clone(), true)?;
+            if !wanted("Carry this plan out? The application is stopped for a moment.") {
+                return Err(Failure::new(Exit::Usage, "nothing was done", ""));
+            }
+            (order, false)
+        }
         Role::Create(create) => (Order::RoleCreate(create.order()?), create.moving.dry_run),
         Role::Add(add) => (add.order()?, add.moving.dry_run),
         Role::Set(set) if !set.yes && !set.moving.dry_run => {

@@ -108,14 +108,15 @@ fn carry_out(session: &Session, output: &mut Output, command: &Command) -> Resul
         Command::Check { .. } => unreachable!("main runs it, because its exit codes differ"),
         Command::Cluster(Cluster::Set(flags)) => policy::cluster(session, output, flags),
         Command::Cluster(Cluster::Upgrade { if_needed }) => upgrade(session, output, *if_needed),
-        Command::Cluster(Cluster::Shutdown { yes: false }) => {
+        Command::Cluster(Cluster::Shutdown { yes: false, .. }) => {
             let what = "this stops all groups on all nodes";
             Err(Failure::new(Exit::Usage, what, "to continue, repeat it with --yes"))
         }
-        Command::Cluster(Cluster::Shutdown { yes: true }) => {
-            let done = "the cluster is shutting down";
-            session.change(output, &Request::ClusterShutdown, done)
+        Command::Cluster(Cluster::Shutdown { yes: true, wait }) => {
+            crate::life::shutdown(session, output, wait.limit())
         }
+        Command::Cluster(Cluster::Readdress(asked)) => asked.run(session, output),
+        Command::Cluster(Cluster::Dissolve(asked)) => asked.run(session, output),
         Command::Node(command) => membership::node(session, output, command),
         Command::Quorum(command) => membership::quorum(session, output, command),
         Command::Network(Network::Status { name, paths }) => {

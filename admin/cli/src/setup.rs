@@ -32,6 +32,8 @@ On a machine without a configuration, this is the first of three commands:
   wolfpack node join TOKEN                        on the second machine
 Two nodes need a witness. For three or more without one, run 'wolfpack quorum set --type majority' before the token.";
 
+pub(crate) const START_OVER: &str = "wolfpack node leave --force --yes";
+
 /// For the witness to be prepared, the first view, and a slow machine.
 const PATIENCE: Duration = Duration::from_secs(120);
 
@@ -106,6 +108,9 @@ pub(crate) fn create(
     if !options.yes && !confirmed("Create it?") {
         return Err(Failure::new(Exit::Usage, "nothing was done", ""));
     }
+    crate::interrupt::advise(format!(
+        "to undo the set-up, run '{START_OVER}'; then repeat the command"
+    ));
     let start = |output: &mut Output| start(session, output, name, overwrite);
     let status = set_up(output, &places, &plan, start, units::stop)?;
     // The cluster runs: whatever fails from here on, it stays.
@@ -186,6 +191,11 @@ fn confirmed(question: &str) -> bool {
     said.is_none_or(|said| !said.to_lowercase().starts_with('n'))
 }
 
+/// Whether a person could answer a question.
+pub(crate) fn is_attended() -> bool {
+    std::io::stdin().is_terminal() && std::io::stderr().is_terminal()
+}
+
 /// Asks a person for something that cannot be taken back; where there is none, the answer is no.
 pub(crate) fn wanted(question: &str) -> bool {
     answer(&format!("{question} [y/N] ")).is_some_and(|said| said.to_lowercase().starts_with('y'))
@@ -207,7 +217,7 @@ fn piped() -> Option<String> {
 
 fn answer(question: &str) -> Option<String> {
     let (input, mut error) = (std::io::stdin(), std::io::stderr());
-    if !input.is_terminal() || !error.is_terminal() {
+    if !is_attended() {
         return None;
     }
     write!(error, "{question}").and_then(|()| error.flush()).ok()?;

@@ -31,7 +31,7 @@ fn with_problems(status: &ClusterStatus) -> Result<Value, Failure> {
     let mut value = serde_json::to_value(Reply::Cluster(Box::new(status.clone())))
         .map_err(|e| Failure::new(Exit::Internal, e.to_string(), ""))?;
     value["problems"] = json!(problems(status));
-    value["verdicts"] = json!(verdict::all(status));
+    value["verdicts"] = json!(verdict::all(status, clock::now_us()));
     Ok(value)
 }
 

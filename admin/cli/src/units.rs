@@ -1,17 +1,25 @@
-//! Starts a node's systemd units at set-up, and waits until the node is a member.
+//! Starts and stops a node's systemd units, and waits until the node is a member.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
 
 use wolfpack_host::Program;
 use wolfpack_types::api::{ClusterStatus, Reply, Request, ServiceState};
+use wolfpack_types::config::CLUSTER_PORT;
 
 use crate::exit::{Exit, Failure};
 use crate::output::Output;
-use crate::session::Session;
+use crate::session::{CONFIG, Session};
 
 /// Both have to run.
 const UNITS: [&str; 2] = ["wolfpack-guard.service", "wolfpackd.service"];
+/// These do not stop with the guard.
+const HELPERS: [&str; 3] =
+    ["wolfpack-join.service", "wolfpack-login.socket", "wolfpack-validate.socket"];
+const START_GUARDS: &str = "/etc/systemd/system/*.d/zz-wolfpack.conf /run/systemd/system/*.d/zz-wolfpack.conf \
+    /etc/libvirt/hooks/qemu.d/wolfpack";
+/// The members have answered a new node by then.
+const FIRST_CONTACT: Duration = Duration::from_secs(4);
 /// The service is asked again so often.
 const PAUSE: Duration = Duration::from_millis(300);
 /// A service that does not run after this time is asked why.
@@ -63,6 +71,29 @@ pub(crate) fn stop() {
     }
 }
 
+/// Stops all programs of the node for good, and removes the drop-ins that keep units from starting.
+pub(crate) fn retire() -> Result<(), Failure> {
+    systemctl(&["disable", "--quiet", "--now", UNITS[0], UNITS[1], "wolfpack-backup.timer"])?;
+    systemctl(&[&["stop"], &HELPERS[..]].concat())?;
+    // An evicted service has failed, unless systemd has forgotten it already.
+    let _ = systemctl(&["reset-failed", UNITS[0], UNITS[1]]);
+    let remove = Program::new("sh").args(["-c", &format!("rm -f {START_GUARDS}")]).run();
+    remove.map_err(|e| Failure::new(Exit::Internal, e.to_string(), ""))?;
+    systemctl(&["daemon-reload"])
+}
+
+/// Restarts all programs of the node. Its groups move away first.
+pub(crate) fn restart() -> Result<(), Failure> {
+    systemctl(&["restart", UNITS[0], UNITS[1]])
+}
+
+/// How the service has last ended; empty if that is not known.
+pub(crate) fn exit_status() -> String {
+    let said =
+        Program::new("systemctl").args(["show", "--value", "-p", "ExecMainStatus", UNITS[1]]).run();
+    said.unwrap_or_default().trim().to_owned()
+}
+
 /// Has machines let in that have a token.
 pub(crate) fn open_door() -> Result<(), Failure> {
     systemctl(&["start", "wolfpack-join.service"])
@@ -86,7 +117,7 @@ pub(crate) fn wait_member(
     output: &mut Output,
     limit: Duration,
 ) -> Result<Box<ClusterStatus>, Failure> {
-    let end = Instant::now() + limit;
+    let began = Instant::now();
     let mut told = String::new();
     loop {
         let now = match session.ask(&Request::ClusterStatus) {
@@ -96,8 +127,19 @@ pub(crate) fn wait_member(
                 }
                 // Its own words are for who has not made or joined a cluster yet.
                 let empty = status.state == ServiceState::Empty;
-                let waits = status.waiting_for.filter(|_| !empty);
-                waits.unwrap_or_else(|| "the cluster to admit this node".into())
+                let mut peers = status.nodes.iter().filter(|n| n.name != status.node).peekable();
+                let is_deaf =
+                    peers.peek().is_some() && peers.all(|n| n.paths.iter().all(|path| !path.up));
+                match status.waiting_for.filter(|_| !empty) {
+                    _ if is_deaf && began.elapsed() > FIRST_CONTACT => {
+                        let port = wolfpack_host::load_config(CONFIG.as_ref())
+                            .map_or(CLUSTER_PORT, |config| config.port);
+                        format!(
+                            "any answer of the other nodes: open UDP port {port} in the firewalls, in both directions"
+                        )
+                    }
+                    waits => waits.unwrap_or_else(|| "the cluster to admit this node".into()),
+                }
             }
             Ok(_) => "a valid answer".into(),
             Err(e) => format!("the service ({})", e.what),
@@ -106,7 +148,7 @@ pub(crate) fn wait_member(
             output.progress(&format!("  waiting for {now}"));
             told = now;
         }
-        if Instant::now() >= end {
+        if began.elapsed() >= limit {
             let what = format!(
                 "this node is not a member after {} s: it is waiting for {told}",
                 limit.as_secs()

@@ -34,6 +34,7 @@ pub mod source;
 pub mod story;
 pub mod tokens;
 pub mod verdict;
+mod waiting;
 pub mod why;
 
 pub use wolfpack_types::text;

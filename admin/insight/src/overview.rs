@@ -17,7 +17,6 @@ use wolfpack_types::objects::{GroupState, ResourceState, Wanted};
 use wolfpack_types::verdict::Verdict;
 use wolfpack_types::{kinds, legacy};
 
-use crate::clock;
 use crate::instances::failing_check;
 use crate::problems::{Code, Problem, folded, is_silent};
 use crate::readiness::problems;
@@ -42,6 +41,9 @@ pub struct Overview {
     /// A group is too new to have been rehearsed.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub awaits_rehearsal: bool,
+    /// The absent node for which the cluster waits, and the command that ends the wait.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub waiting: Option<String>,
 }
 
 /// A node.
@@ -117,7 +119,7 @@ pub struct QuorumLine {
 impl Overview {
     /// `since`: when each node became what it is, as far as that is known ([`crate::source::status_since`]).
     #[must_use]
-    pub fn of(s: &ClusterStatus, since: &BTreeMap<String, u64>) -> Self {
+    pub fn of(s: &ClusterStatus, since: &BTreeMap<String, u64>, now_us: u64) -> Self {
         let problems = folded(problems(s)).into_iter().map(|p| {
             let lost = p.node().filter(|_| p.code == Code::NodeDown);
             let since_us = lost.and_then(|node| since.get(node)).copied().or(p.since_us);
@@ -139,7 +141,7 @@ impl Overview {
             runs: runs.remove(n.name.as_str()).unwrap_or_default(),
             ..NodeLine::of(n)
         };
-        let judge = Judge::new(s, clock::now_us());
+        let judge = Judge::new(s, now_us);
         let group = |g: &GroupStatus| {
             let members = members.get(g.name.as_str()).map_or(&[][..], Vec::as_slice);
             let is_owner = |node: &String| g.owner.as_ref() == Some(node);
@@ -153,6 +155,7 @@ impl Overview {
             seen_by: s.node.clone(),
             problems: problems.collect(),
             awaits_rehearsal: s.rehearsals.iter().any(|r| r.report.is_none()),
+            waiting: crate::waiting::in_words(s),
             nodes: s.nodes.iter().map(node).collect(),
             groups: s.groups.iter().map(group).collect(),
             // A node without quorum knows of them only what once was.
@@ -260,7 +263,7 @@ mod tests {
         let mut s = status();
         s.nodes[1] = node(2, "b", NodeState::Down);
         s.resources.push(resource(ResourceState::Failed, "exit code 1"));
-        let seen = Overview::of(&s, &BTreeMap::from([("b".to_owned(), 7)]));
+        let seen = Overview::of(&s, &BTreeMap::from([("b".to_owned(), 7)]), 0);
         let lost = seen.problems.iter().find(|p| p.what == "node 'b' is down");
         assert_eq!(lost.and_then(|p| p.since_us), Some(7));
         assert_eq!(

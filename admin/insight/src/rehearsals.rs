@@ -180,6 +180,7 @@ mod tests {
                 && !is_lasting(&s, "group-down/web")
         );
         s.silences = vec![Silence {
+            from_s: None,
             problem,
             by: "root".into(),
             comment: String::new(),

@@ -50,7 +50,7 @@ pub fn status_since(
 /// As [`Service::ask`].
 pub fn overview(service: &Service) -> Result<Overview, ClientError> {
     let (status, since) = status_since(service)?;
-    Ok(Overview::of(&status, &since))
+    Ok(Overview::of(&status, &since, crate::clock::now_us()))
 }
 
 /// What the service would refuse, found out before it is asked.

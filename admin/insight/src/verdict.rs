@@ -37,8 +37,8 @@ pub struct Judge<'a> {
 
 /// The worst verdict of each group that has one.
 #[must_use]
-pub fn all(s: &ClusterStatus) -> Vec<Verdict> {
-    let judge = Judge::new(s, clock::now_us());
+pub fn all(s: &ClusterStatus, now_us: u64) -> Vec<Verdict> {
+    let judge = Judge::new(s, now_us);
     s.groups.iter().filter_map(|group| judge.worst(group)).collect()
 }
 

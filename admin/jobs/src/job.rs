@@ -226,6 +226,12 @@ impl Job {
         self.steps.is_empty()
     }
 
+    /// It has passed its checks, and takes the steps of its plan.
+    #[must_use]
+    pub const fn is_under_way(&self) -> bool {
+        self.summary.is_some()
+    }
+
     #[must_use]
     pub fn state(&self) -> &'static str {
         match (self.is_over(), self.failure.is_some()) {

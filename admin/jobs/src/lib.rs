@@ -6,17 +6,19 @@
 //!
 //! `job`, `goal`, `update`, `drill`, `replicas` and the plans of `role` are pure. `worker` is the loop of `wolfpack-jobs`,
 //! an ordinary client of the service. `inspection` and `survey` judge a machine, and `machine`, `passes`,
-//! `own_copy` and `scripts/` change it.
+//! `own_copy`, `departure`, `housekeeping` and `scripts/` change it.
 
 #![cfg_attr(test, allow(clippy::disallowed_methods, reason = "tests start programs as they like"))]
 #![forbid(unsafe_code)]
 
+pub mod departure;
 pub mod drill;
 #[cfg(test)]
 #[path = "../../insight/src/fixtures.rs"]
 #[expect(dead_code, reason = "these tests need only the status")]
 mod fixtures;
 mod goal;
+mod housekeeping;
 pub mod inspection;
 pub mod job;
 pub mod keeper;

@@ -44,6 +44,8 @@ pub(crate) enum Script {
     /// From functional level 4.
     Role(Chore),
     Guest(GuestTask),
+    /// From functional level 5.
+    Leave,
 }
 
 /// The tasks of `wolfpack-guests job`.
@@ -120,6 +122,9 @@ impl Script {
             Self::Download => include_str!("scripts/download.sh"),
             Self::Update => include_str!("scripts/update.sh"),
             Self::Install => "put_in_force",
+            Self::Leave => {
+                "systemd-run --quiet --collect --unit wolfpack-leave wolfpack node leave --yes"
+            }
             Self::Database(task) => &task.text(),
             Self::Guest(task) => &format!("guest_task {}", serde_json::json!(task)),
             Self::Role(chore) => &[include_str!("scripts/role.sh"), chore.function()].concat(),

@@ -13,7 +13,7 @@ use std::{env, thread};
 use clap::{Parser, Subcommand};
 use wolfpack_host::Host;
 use wolfpack_jobs::survey::Survey;
-use wolfpack_jobs::{inspection, own_copy, ownership, passes};
+use wolfpack_jobs::{departure, inspection, own_copy, ownership, passes};
 
 /// Carries out this node's part of 'wolfpack role' and 'wolfpack node update'.
 #[derive(Parser, Debug)]
@@ -38,6 +38,8 @@ enum Helper {
     OwnCopy(own_copy::Verb),
     #[command(hide = true, subcommand)]
     Data(passes::Verb),
+    #[command(hide = true, subcommand)]
+    Departure(departure::Verb),
     #[command(hide = true)]
     Inspect { question: inspection::Question },
     /// Fails if a process uses one of the places. Without any, it prints the facts for a worker of 0.3.0,
@@ -52,6 +54,7 @@ fn main() -> ExitCode {
         None => serve(&socket),
         Some(Helper::OwnCopy(verb)) => own_copy::run(&verb),
         Some(Helper::Data(verb)) => passes::run(verb),
+        Some(Helper::Departure(verb)) => departure::run(&verb, &socket),
         Some(Helper::Inspect { question }) => inspection::print(question),
         Some(Helper::Survey { places }) => survey(&places),
         Some(Helper::Docker { words }) => {

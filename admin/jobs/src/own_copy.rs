@@ -22,7 +22,7 @@ use self::place::Place;
 pub(crate) use self::place::aside;
 
 /// Not in the cluster's state directory, which an eviction or restore replaces.
-const HOME: &str = "/var/lib/wolfpack-roles";
+pub(crate) const HOME: &str = "/var/lib/wolfpack-roles";
 const HOOK: &str = "/etc/dpkg/dpkg.cfg.d/wolfpack-roles";
 const HOOK_TEXT: &str = "\
 # Shows the scripts of packages this node's own copy of the directories that belong to Wolfpack's roles.
@@ -80,8 +80,10 @@ fn list_file() -> PathBuf {
 fn entries() -> io::Result<Entries> {
     match fs::read(list_file()) {
         Err(e) if e.kind() == ErrorKind::NotFound => Ok(Entries::new()),
-        read => serde_json::from_slice(&read?)
-            .map_err(|e| io::Error::other(format!("{}: {e}", list_file().display()))),
+        read => serde_json::from_slice(&read?).map_err(|e| {
+            let advice = "delete it, then run 'wolfpack node prepare'";
+            io::Error::other(format!("{} is damaged ({e}): {advice}", list_file().display()))
+        }),
     }
 }
 
@@ -246,6 +248,14 @@ pub fn run(verb: &Verb) -> io::Result<()> {
                 List::lock()?.of_role(verb, path.as_ref(), new).map_err(at(path.as_ref()))?;
             }
         }
+    }
+    Ok(())
+}
+
+/// Removes the list, unless it still names a directory.
+pub(crate) fn remove_empty_list() -> io::Result<()> {
+    if Path::new(HOME).exists() && entries()?.is_empty() {
+        fs::remove_dir_all(HOME)?;
     }
     Ok(())
 }

@@ -125,7 +125,8 @@ impl Instance {
     }
 
     /// The names of all its groups that exist.
-    pub(crate) fn groups<'a>(&self, s: &'a ClusterStatus) -> Vec<&'a String> {
+    #[must_use]
+    pub fn groups<'a>(&self, s: &'a ClusterStatus) -> Vec<&'a String> {
         let more = s.groups.iter().filter(|g| self.more_groups.contains(&g.name));
         self.group(s).into_iter().chain(more).map(|g| &g.name).collect()
     }
@@ -157,7 +158,8 @@ impl Instance {
     }
 
     /// The possible owners as they are now, the owner first. `s` must have the policies.
-    fn owners(&self, s: &ClusterStatus) -> Vec<String> {
+    #[must_use]
+    pub fn owners(&self, s: &ClusterStatus) -> Vec<String> {
         let Some(group) = self.group(s) else { return Vec::new() };
         let may_own = |node: &String| {
             let mut lists = resources(s, &group.name).filter_map(|r| r.policy.get(OWNERS));
@@ -225,7 +227,7 @@ fn is_member(s: &ClusterStatus, node: &str) -> bool {
     s.nodes.iter().any(|n| n.name == node && matches!(n.state, NodeState::Up | NodeState::Paused))
 }
 
-fn check_members(s: &ClusterStatus, nodes: &[String]) -> Result<(), String> {
+pub(crate) fn check_members(s: &ClusterStatus, nodes: &[String]) -> Result<(), String> {
     match nodes.iter().find(|node| !is_member(s, node)) {
         Some(node) if s.nodes.iter().any(|n| n.name == *node) => {
             Err(format!("node '{node}' is down; start it, or evict it"))

@@ -15,7 +15,7 @@ use wolfpack_types::replica::Instruction;
 
 use crate::drill::trial::{self, Trial};
 use crate::goal::{self, Delay, Goal, PATIENCE};
-use crate::job::{Action, Job};
+use crate::job::{Action, Job, Step};
 use crate::keeper::Keeper;
 use crate::machine::{self, Script};
 use crate::process::{IDLE, Process};
@@ -337,6 +337,10 @@ fn open(service: &Service, s: &ClusterStatus, job: &mut Job) -> Result<(), Troub
         }
         Order::GroupUpgrade { group, upgrade } => {
             replicas::upgrade::open(service, s, (&group, upgrade), job)?
+        }
+        Order::NodeLeave { node } => {
+            role::check_members(s, std::slice::from_ref(&node))?;
+            job.steps.push_back(Step::run(&node, "", Script::Leave));
         }
         Order::Drill(order) => trial::open(service, &order, job)?,
         Order::RoleCreate(new) => {

@@ -31,7 +31,7 @@ pub struct Jobs {
     pub numbers: Vec<u64>,
     pub(crate) cancelled: Option<u64>,
     failed: Vec<Summary>,
-    changed: u64,
+    pub(crate) changed: u64,
 }
 
 /// A job as it was read.

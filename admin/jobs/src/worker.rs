@@ -13,6 +13,7 @@ use wolfpack_types::jobs::KEY;
 use wolfpack_types::programs::JOBS;
 
 use crate::drill::schedule;
+use crate::housekeeping::Housekeeping;
 use crate::job::{Action, Duty, Job, Step};
 use crate::machine;
 use crate::process::Process;
@@ -41,6 +42,7 @@ struct Worker {
     attempt: Option<((u64, u32), Attempt)>,
     /// The record's last change, whether its step's node was a member, and since when both hold.
     quiet: Option<((u64, bool), Instant)>,
+    housekeeping: Housekeeping,
 }
 
 /// Runs until the process is killed.
@@ -50,7 +52,9 @@ pub fn run(socket: &Path) -> ! {
     // A full channel wakes the worker already.
     service.follow(watch, LOOK, move || wake.try_send(()).unwrap_or(()));
     let directory = socket.with_file_name("jobs");
-    let (mut worker, mut said) = (Worker { service, directory, attempt: None, quiet: None }, None);
+    let housekeeping = Housekeeping::default();
+    let mut worker = Worker { service, directory, attempt: None, quiet: None, housekeeping };
+    let mut said = None;
     loop {
         let round = worker.round();
         if !matches!(round, Err(ClientError::Unreadable(_))) {
@@ -85,6 +89,7 @@ impl Worker {
         let Some((number, asked)) = jobs.current.clone() else {
             self.attempt = None;
             jobs.forget_settled(&self.service)?;
+            self.housekeeping.round(&self.service, &jobs, &self.directory)?;
             return schedule::order_due(&self.service).map(|()| LOOK);
         };
         // The status is read last, so that it has the effects of all former steps.

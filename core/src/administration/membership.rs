@@ -31,6 +31,10 @@ pub(super) fn translate(
             let contact = Some(contact.clone());
             Ok(Update::AdmitNode(Node { contact, ..Node::new(*id, node.clone()) }))
         }
+        Request::NodeReaddress { contacts } => {
+            let all = contacts.iter().map(|(name, contact)| Ok((id(name)?, contact.clone())));
+            all.collect::<Result<_, _>>().map(Update::Readdress)
+        }
         _ => return None,
     })
 }

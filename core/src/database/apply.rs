@@ -5,7 +5,7 @@
 use std::collections::BTreeSet;
 
 use wolfpack_types::event::Cause;
-use wolfpack_types::objects::{Group, Move, ResourceState, Wanted};
+use wolfpack_types::objects::{Contact, Group, Move, ResourceState, Wanted};
 use wolfpack_types::policy::Decision;
 use wolfpack_types::tree::{TreeChange, TreeChangeKind};
 use wolfpack_types::update::{LogEntry, Object, Refusal, Update};
@@ -304,6 +304,15 @@ impl Database {
                 touched.changes.push(Change::NodeChanged(node.id));
                 self.nodes.insert(node.id, node);
             }
+            Update::Readdress(contacts) => {
+                for (id, new) in contacts {
+                    let Some(node) = self.nodes.get_mut(id) else { continue };
+                    let machine = node.contact.as_ref().map_or(Contact::FOUNDER, |old| old.machine);
+                    node.contact = Some(Contact { machine, since: entry.seq, ..new.clone() });
+                    touched.key(Key::Node(*id));
+                    touched.changes.push(Change::Readdressed(*id));
+                }
+            }
             Update::SetQuorum(_)
             | Update::SetNodePaused { .. }
             | Update::EvictNode { .. }
@@ -380,6 +389,7 @@ impl Database {
             Update::SetQuorum(_) => keys.push(Key::Cluster),
             Update::SetNodePaused { node, .. } => keys.push(Key::Node(*node)),
             Update::AdmitNode(node) => keys.push(Key::Node(node.id)),
+            Update::Readdress(contacts) => keys.extend(contacts.keys().copied().map(Key::Node)),
             Update::EvictNode { node } | Update::AddNode { node } => {
                 keys.extend([Key::Cluster, Key::Node(*node)]);
             }

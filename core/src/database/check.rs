@@ -329,6 +329,7 @@ impl Database {
             | Update::SetNodePaused { .. }
             | Update::EvictNode { .. }
             | Update::AdmitNode(_)
+            | Update::Readdress(_)
             | Update::AddNode { .. } => self.possible_quorum(update),
             Update::ResourceState { .. }
             | Update::StateInWords { .. }

@@ -106,8 +106,28 @@ impl Database {
                 None => Err(invalid(format!("there is no node {node}"))),
             },
             Update::AdmitNode(node) => self.possible_admission(node),
+            Update::Readdress(contacts) => {
+                contacts.iter().try_for_each(|(node, new)| self.possible_readdress(*node, new))
+            }
             _ => Ok(()),
         }
+    }
+
+    fn possible_readdress(&self, node: NodeId, new: &Contact) -> Result<(), Refusal> {
+        if self.functional_level() < VersionRange::FIFTH {
+            return Err(invalid(format!("a change of addresses {UPGRADE_FIRST}")));
+        }
+        // An evicted node keeps its addresses too.
+        let Some(Node { name, contact, .. }) = self.nodes.get(&node) else {
+            return Err(invalid(format!("there is no node {node}")));
+        };
+        if contact.as_ref().is_some_and(|old| old.public_key != new.public_key) {
+            return Err(invalid(format!("node '{name}' has another key; a new machine must join")));
+        }
+        if !few_addresses(new) {
+            return Err(invalid(format!("node '{name}' cannot have this many addresses")));
+        }
+        Ok(())
     }
 
     /// Whether a machine may become this node: its name, number and keys are free, or were those of a

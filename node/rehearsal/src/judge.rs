@@ -134,6 +134,11 @@ impl Pair<'_> {
         if need.thing.1.starts_with("/etc/letsencrypt") {
             return format!("have /etc/letsencrypt travel: 'wolfpack role add {group} certbot'");
         }
+        if need.proposal.is_empty() && need.thing.1.contains("wolfpack") {
+            return format!(
+                "run 'wolfpack node prepare' on {node}, and undo any edit of a role's file"
+            );
+        }
         if need.proposal.is_empty() {
             return format!("make it the same on {owner} and {node}");
         }
@@ -335,6 +340,7 @@ mod tests {
             report.findings.remove(0)
         };
         let silences = [wolfpack_types::silence::Silence {
+            from_s: None,
             problem: "node-differs/web/b/file:/etc/a".into(),
             by: "root".into(),
             comment: String::new(),

@@ -67,6 +67,7 @@ struct Handed {
     instance: NodeInc,
     number: u32,
     cgroups: Option<Base>,
+    joined: String,
 }
 
 impl Node {
@@ -84,11 +85,11 @@ impl Node {
         Ok(Self { text, path: path.into(), config, key })
     }
 
-    /// Reads again which nodes there are, of those that joined later. What cannot be used changes
+    /// Reads again which nodes have joined or were readdressed. What cannot be used changes
     /// nothing.
     pub(crate) fn reload_peers(&mut self) {
         match with_joined(&self.path, &self.text) {
-            Ok(config) => self.config.nodes = config.nodes,
+            Ok(config) => self.config = config,
             Err(e) => tracing::error!("{e}: the nodes known so far remain in use"),
         }
     }
@@ -122,6 +123,7 @@ impl Node {
             instance,
             number,
             cgroups: cgroups.cloned(),
+            joined: self.config.joined_text(),
         };
         let fd = memfd_create(c"wolfpack-setup", MFdFlags::MFD_CLOEXEC)
             .map_err(|e| NodeError::Hand(e.into()))?;
@@ -152,9 +154,9 @@ impl Setup {
         let mut bytes = Vec::new();
         let limit = CONFIG_BYTES_MAX + 64 * 1024;
         File::from(fd).take(limit).read_to_end(&mut bytes).map_err(NodeError::Hand)?;
-        let Handed { text, cluster, instance, number, cgroups } =
+        let Handed { text, cluster, instance, number, cgroups, joined } =
             codec::decode("monitor's set-up", &bytes).map_err(NodeError::Handed)?;
-        let config = Config::parse(&text).map_err(NodeError::HandedConfig)?;
+        let config = Config::parse_with(&text, &joined).map_err(NodeError::HandedConfig)?;
         wolfpack_diskarb::device::log_in_as(&config.iscsi);
         Ok(Self { config, cluster, instance, number, cgroups })
     }

@@ -1,8 +1,8 @@
-//! Nodes that joined the running cluster. The core reports them, the network driver is told to
+//! Nodes that joined or were readdressed. The core reports them, the network driver is told to
 //! accept their traffic, and a file beside the configuration records them for the next start and
 //! for the guard.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::Path;
 use std::thread;
@@ -12,19 +12,22 @@ use wolfpack_host::update_file;
 use wolfpack_netdrv::NewPeer;
 use wolfpack_types::NodeId;
 use wolfpack_types::config::{NodeConfig, joined_path};
+use wolfpack_types::heartbeat::Reach;
 use wolfpack_types::objects::Node;
 
 use crate::effects::Effects;
 use crate::jobs::Done;
 use crate::post::Post;
 
-/// Those that are known, and the thread that writes them down: nobody knows how long a disk takes.
+/// The state of the contacts, and the thread that writes them down, because a disk may block.
 #[derive(Debug)]
 pub(crate) struct Contacts {
-    known: BTreeMap<NodeId, Node>,
     texts: Sender<String>,
     /// Nodes that are heard as others said, and how they were heard before.
     greeted: BTreeMap<NodeId, Option<NodeConfig>>,
+    reachable: BTreeSet<NodeId>,
+    /// The new addresses of nodes that still answer at their old ones.
+    moving: BTreeMap<NodeId, NodeConfig>,
 }
 
 impl Contacts {
@@ -52,7 +55,12 @@ impl Contacts {
             }
         };
         thread::Builder::new().name("wolfpack-joined".into()).spawn(work)?;
-        Ok(Self { known: BTreeMap::new(), texts, greeted: BTreeMap::new() })
+        Ok(Self {
+            texts,
+            greeted: BTreeMap::new(),
+            reachable: BTreeSet::new(),
+            moving: BTreeMap::new(),
+        })
     }
 }
 
@@ -74,7 +82,16 @@ impl Effects {
     fn hear(&mut self, new: NodeConfig) -> bool {
         let Some(key) = new.public_key else { return false };
         let peer = NewPeer { node: new.id, addresses: new.addresses.clone(), key };
-        if let Err(e) = self.driver.meet(peer) {
+        let is_same_machine = |old: &NodeConfig| {
+            old.public_key == new.public_key && old.addresses.keys().eq(new.addresses.keys())
+        };
+        if self.config.nodes.get(&new.id).is_some_and(is_same_machine) {
+            if self.contacts.reachable.contains(&new.id) {
+                self.contacts.moving.insert(new.id, new);
+                return true;
+            }
+            self.driver.relocate(peer);
+        } else if let Err(e) = self.driver.meet(peer) {
             tracing::error!("node '{}' cannot be contacted: {e}", new.name);
             return false;
         }
@@ -82,37 +99,47 @@ impl Effects {
         true
     }
 
+    /// A node takes its new addresses at a start, so they apply here when its old instance is gone.
+    pub(crate) fn note_reach(&mut self, node: NodeId, reach: Reach) {
+        if matches!(reach, Reach::Up | Reach::Suspected) {
+            self.contacts.reachable.insert(node);
+            return;
+        }
+        self.contacts.reachable.remove(&node);
+        if let Some(new) = self.contacts.moving.remove(&node) {
+            self.hear(new);
+        }
+    }
+
     /// The core knows of a node that joined later; or that one is where the configuration has it.
     pub(crate) fn meet(&mut self, node: Node) {
         let id = node.id;
         let before = self.contacts.greeted.remove(&id).flatten();
+        self.contacts.moving.remove(&id);
         let Some(contact) = &node.contact else {
             if let Some(configured) = before.filter(|b| self.config.nodes.get(&id) != Some(b)) {
                 self.hear(configured);
             }
             return;
         };
-        // A peer that is heard already must not be met again for its addresses alone: it would go on with
-        // the streams that this side begins anew.
         if let Some(new) = self.config.news_of(&node) {
-            tracing::info!("node '{}' has joined", node.name);
-            if !self.hear(new) {
+            tracing::info!("node '{}' has joined, or has new addresses", node.name);
+            // The own sockets are bound at the next start.
+            if id != self.config.me && !self.hear(new) {
                 return;
             }
-        }
-        if let Some(held) = self.config.nodes.get(&id)
+        } else if let Some(held) = self.config.nodes.get(&id)
             && self.config.networks.iter().any(|n| {
                 let joined = contact.addresses.get(&n.name);
                 joined.is_some() && joined != held.addresses.get(&n.id)
             })
         {
             tracing::info!(
-                "node '{}' is contacted at the addresses in the configuration file",
+                "node '{}' is contacted at the addresses in this node's files",
                 node.name
             );
         }
-        self.contacts.known.insert(id, node);
         // It lives as long as this.
-        let _ = self.contacts.texts.send(self.config.joined_text(self.contacts.known.values()));
+        let _ = self.contacts.texts.send(self.config.joined_text());
     }
 }

@@ -321,6 +321,9 @@ impl Service {
                         || standing.accepted.is_some_and(|b| b != Ballot::ZERO);
                     self.effects.note_peer(from.node, in_cluster);
                 }
+                if let HeartbeatNotice::Reach { node, reach, .. } = notice {
+                    self.effects.note_reach(node, reach);
+                }
                 Some(Input::Heartbeat(notice))
             }
             DriverEvent::Message { from, bytes } => self.effects.decode(from, &bytes),

@@ -85,8 +85,10 @@ pub(crate) fn name_missing_address(config: &Config, status: &mut ClusterStatus) 
         if let Some(&ip) = config.nodes.get(&config.me).and_then(|me| me.addresses.get(&network.id))
             && is_missing(ip)
         {
-            *awaited =
-                format!("its own address {ip} on '{}', and for {awaited}", network.interface);
+            *awaited = format!(
+                "its own address {ip} on '{}' (if that has changed: 'wolfpack cluster readdress {ip}=NEW'), and for {awaited}",
+                network.interface
+            );
         }
     }
 }

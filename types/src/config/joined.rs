@@ -1,15 +1,18 @@
-//! The file of nodes that joined the running cluster, stored next to the configuration. The service
-//! maintains it from the database, so that a node that starts without a database still finds them.
+//! This node's copy of the addresses in the cluster database, stored next to the configuration. With
+//! it, a node finds the others before it has a database.
 //!
-//! Like the configuration, it has `[[peer]]` sections, here with the addresses that each machine
-//! joined with. These take precedence even if the configuration lists other addresses for the node:
-//! it may have been evicted and have rejoined elsewhere, or another machine may have replaced it.
-//! However, an administrator may have edited the configuration since the join. So the file also
-//! records what the configuration contained at that time; if that has changed, the configuration
-//! wins. Fencing agents are set only in the configuration.
+//! Like the configuration, it has `[[peer]]` sections: one for each node that has joined or was
+//! readdressed. These take precedence even if the configuration lists other addresses for the node.
+//! However, an administrator may have edited the configuration since. So the file also records what
+//! the configuration contained at that time; if that has changed, the configuration wins. Fencing
+//! agents are set only in the configuration.
+//!
+//! Nodes that cannot reach each other cannot change the database. So `wolfpack cluster readdress` may
+//! write a section itself, which holds until the database has a later update for that node.
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
+use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
 use super::{Config, ConfigError, File, FilePeer, NodeConfig, valid_name};
@@ -54,17 +57,20 @@ impl Named {
         Self { addresses, public_key, since: peer.since.map(Seq) }
     }
 
-    /// Whether it was written after this join of the machine with this key.
-    fn is_newer_than(&self, join: &Join, key: PublicKey) -> bool {
-        self.public_key.is_none_or(|named| named == key)
+    /// Whether it was written after this section, and for the same machine.
+    fn is_newer_than(&self, join: &Join) -> bool {
+        self.public_key.is_none_or(|named| named == join.public_key)
             && join.over.as_ref() != Some(&self.addresses)
     }
 }
 
-/// When a node joined.
+/// A node's section in the file.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) struct Join {
-    /// The update that let it in.
+    name: String,
+    addresses: Addresses,
+    public_key: PublicKey,
+    /// The update that has admitted or readdressed the node.
     since: Seq,
     /// The addresses that the configuration had for it then, if it named it.
     over: Option<Addresses>,
@@ -89,9 +95,11 @@ impl Config {
                 why.trim()
             ))
         })?;
-        let join = |p: &JoinedPeer| (p.id, Join { since: Seq(p.since), over: p.over.clone() });
-        let joins = joined.peer.iter().map(join).collect();
-        let mut config = Self::parse_all(text, |file| merge(file, joined.peer, &joins))?;
+        let join = |JoinedPeer { id, name, addresses, public_key, since, over }| {
+            (id, Join { name, addresses, public_key, since: Seq(since), over })
+        };
+        let joins = joined.peer.into_iter().map(join).collect();
+        let mut config = Self::parse_all(text, |file| merge(file, &joins))?;
         config.joins = joins;
         Ok(config)
     }
@@ -120,52 +128,71 @@ impl Config {
         self.nodes.values().map(node).collect()
     }
 
-    /// The file for these nodes, of which [`Self::news_of`] was asked.
+    /// The text of the file.
     #[must_use]
-    pub fn joined_text<'a>(&self, nodes: impl IntoIterator<Item = &'a Node>) -> String {
+    pub fn joined_text(&self) -> String {
         let mut text = String::from(
-            "# The nodes that joined after this node was configured. Kept by wolfpackd: do not edit.\n",
+            "# Kept by wolfpackd: do not edit. 'wolfpack cluster readdress' changes addresses.\n",
         );
-        // One that can be no node would make the next start fail.
-        for node in nodes.into_iter().filter(|node| valid_name(&node.name)) {
-            let Some(contact) = &node.contact else { continue };
-            let addresses = table(&contact.addresses);
-            let (id, name, key, since) = (node.id, &node.name, contact.public_key, contact.since);
-            let over = self.joins.get(&id).and_then(|join| join.over.as_ref());
-            let over = over.map(|over| format!("over = {}\n", table(over))).unwrap_or_default();
+        // An invalid name would make the next start fail.
+        for (id, join) in self.joins.iter().filter(|(_, join)| valid_name(&join.name)) {
+            let Join { name, addresses, public_key, since, over } = join;
+            let addresses = table(addresses);
+            let over = over.as_ref().map(|over| format!("over = {}\n", table(over)));
+            let over = over.unwrap_or_default();
             // Writing to a string cannot fail.
             let _ = write!(
                 text,
                 "\n[[peer]]\nid = {id}\nname = \"{name}\"\naddresses = {addresses}\n\
-                 public_key = \"{key}\"\nsince = {since}\n{over}"
+                 public_key = \"{public_key}\"\nsince = {since}\n{over}"
             );
         }
         text
     }
 
-    /// How a node that joined is to be heard from now on, by what the database says of it; None: as it
-    /// is. To be put among the nodes once it is heard so. The same rule as for the file of those that
-    /// joined, so that the next start changes nothing.
+    /// Gives a node of [`Self::known_nodes`] other addresses in [`Self::joined_text`].
+    pub fn readdress(&mut self, node: &Node) {
+        let Some(contact) = &node.contact else { return };
+        let over = self.named.get(&node.id).map(|named| named.addresses.clone());
+        self.joins.insert(node.id, Join::of(node, contact, over));
+    }
+
+    /// The nodes whose addresses in the configuration do not count, each with whether they were edited
+    /// in vain: for another machine than the cluster knows by that number.
+    pub fn overridden(&self) -> impl Iterator<Item = (&NodeConfig, bool)> {
+        self.joins.iter().filter_map(|(id, join)| {
+            let named = self.named.get(id)?;
+            let is_edited = join.over.as_ref() != Some(&named.addresses);
+            let is_overridden = named.addresses != join.addresses && !named.is_newer_than(join);
+            Some((self.nodes.get(id).filter(|_| is_overridden)?, is_edited))
+        })
+    }
+
+    /// Notes what the database says of a node. Returns how the node is to be contacted, if that is news;
+    /// the caller then puts it among the nodes. The rule is that of a start, so the next one changes nothing.
     #[must_use]
     pub fn news_of(&mut self, node: &Node) -> Option<NodeConfig> {
         let contact = node.contact.as_ref()?;
         let named = self.named.get(&node.id);
-        let join = self.joins.get(&node.id).filter(|join| join.since >= contact.since).cloned();
-        // One that is news holds, whatever the configuration has said so far; not if that was made for a
-        // machine that joined later, with what the others had then.
-        let unaware = named.filter(|named| named.since.is_none_or(|known| known < contact.since));
-        let over = || unaware.map(|named| named.addresses.clone());
-        let join = join.unwrap_or_else(|| Join { since: contact.since, over: over() });
-        let configured = named.is_some_and(|n| n.is_newer_than(&join, contact.public_key));
-        self.joins.insert(node.id, join);
+        let join = match self.joins.remove(&node.id).filter(|join| join.since >= contact.since) {
+            Some(join) if join.public_key == contact.public_key => join,
+            // A restore has brought back the former machine.
+            Some(join) => Join::of(node, contact, join.over),
+            None => {
+                // A configuration that was made after this update has the same addresses, or later ones.
+                let is_older = |named: &&Named| named.since.is_none_or(|own| own < contact.since);
+                Join::of(node, contact, named.filter(is_older).map(|named| named.addresses.clone()))
+            }
+        };
         let known = self.nodes.get(&node.id);
-        let addresses = known.filter(|_| configured).map_or_else(
-            || {
-                let at = |name: &String| contact.addresses.get(name).copied();
+        let addresses = match known.filter(|_| named.is_some_and(|n| n.is_newer_than(&join))) {
+            Some(known) => known.addresses.clone(),
+            None => {
+                let at = |name: &String| join.addresses.get(name)?.parse::<IpAddr>().ok();
                 self.networks.iter().filter_map(|n| Some((n.id, at(&n.name)?))).collect()
-            },
-            |known| known.addresses.clone(),
-        );
+            }
+        };
+        self.joins.insert(node.id, join);
         let public_key = Some(contact.public_key);
         if known.is_some_and(|k| k.addresses == addresses && k.public_key == public_key) {
             return None;
@@ -175,11 +202,22 @@ impl Config {
     }
 }
 
+impl Join {
+    fn of(node: &Node, contact: &Contact, over: Option<Addresses>) -> Self {
+        let addresses = contact.addresses.iter().map(|(name, ip)| (name.clone(), ip.to_string()));
+        Self {
+            name: node.name.clone(),
+            addresses: addresses.collect(),
+            public_key: contact.public_key,
+            since: contact.since,
+            over,
+        }
+    }
+}
+
 /// Addresses as TOML has them.
-fn table(addresses: &BTreeMap<String, impl ToString>) -> String {
-    let all = addresses
-        .iter()
-        .map(|(network, at)| format!("{} = {}", quoted(network), quoted(&at.to_string())));
+fn table(addresses: &Addresses) -> String {
+    let all = addresses.iter().map(|(network, at)| format!("{} = {}", quoted(network), quoted(at)));
     format!("{{ {} }}", all.collect::<Vec<_>>().join(", "))
 }
 
@@ -193,24 +231,20 @@ fn quoted(text: &str) -> String {
     format!("\"{}\"", escaped.collect::<String>())
 }
 
-fn merge(file: &mut File, joined: Vec<JoinedPeer>, joins: &BTreeMap<NodeId, Join>) {
-    for peer in joined {
-        let mut addresses = peer.addresses;
+fn merge(file: &mut File, joins: &BTreeMap<NodeId, Join>) {
+    for (&id, join) in joins {
+        let mut addresses = join.addresses.clone();
         addresses.retain(|network, _| file.network.iter().any(|n| n.name == *network));
-        let public_key = Some(peer.public_key);
-        let known = file.peer.iter_mut().find(|known| known.id == peer.id);
-        let newer = |known: &FilePeer| {
-            joins.get(&peer.id).is_some_and(|j| Named::of(known).is_newer_than(j, peer.public_key))
-        };
-        match known {
-            Some(known) if newer(known) => known.public_key = public_key,
+        let public_key = Some(join.public_key);
+        match file.peer.iter_mut().find(|known| known.id == id) {
+            Some(known) if Named::of(known).is_newer_than(join) => known.public_key = public_key,
             Some(known) => {
-                (known.name, known.addresses) = (peer.name, addresses);
+                (known.name, known.addresses) = (join.name.clone(), addresses);
                 (known.public_key, known.joined) = (public_key, true);
             }
             None => file.peer.push(FilePeer {
-                id: peer.id,
-                name: peer.name,
+                id,
+                name: join.name.clone(),
                 addresses,
                 public_key,
                 since: None,
@@ -259,7 +293,38 @@ mod tests {
             config.nodes.insert(new.id, new);
         }
         assert_eq!(config.news_of(node), None);
-        config.joined_text([node])
+        config.joined_text()
+    }
+
+    fn of(nodes: &[Node]) -> String {
+        let mut config = Config::parse(ALONE).unwrap();
+        nodes.iter().for_each(|node| config.readdress(node));
+        config.joined_text()
+    }
+
+    #[test]
+    fn a_local_change_of_addresses_holds_until_the_database_has_a_later_one() {
+        let mut b = node(2, "b", "10.0.0.2");
+        let mut config = Config::parse_with(ALONE, &told(ALONE, "", &b)).unwrap();
+        config.readdress(&node(2, "b", "10.0.0.12"));
+        let joined = told(ALONE, &config.joined_text(), &b);
+        assert_eq!(place(ALONE, &joined, &b), "10.0.0.12");
+        b.contact.as_mut().unwrap().since = Seq(5);
+        assert_eq!(place(ALONE, &told(ALONE, &joined, &b), &b), "10.0.0.2");
+    }
+
+    #[test]
+    fn an_edit_without_effect_is_known() {
+        let b = node(2, "b", "10.0.0.8");
+        let joined = told(&with_b("10.0.0.2", ""), "", &b);
+        let overridden = |address: &str, more: &str| {
+            let config = Config::parse_with(&with_b(address, more), &joined).unwrap();
+            config.overridden().map(|(_, is_edited)| is_edited).next()
+        };
+        assert_eq!(overridden("10.0.0.2", ""), Some(false));
+        assert_eq!(overridden("10.0.0.9", ""), None);
+        let other_machine = format!("public_key = \"{}\"", PublicKey([7; 32]));
+        assert_eq!(overridden("10.0.0.9", &other_machine), Some(true));
     }
 
     /// Where node 2 is, at a start and after the database has told of it again.
@@ -274,7 +339,6 @@ mod tests {
 
     #[test]
     fn who_joined_is_known() {
-        let of = |nodes: &[Node]| Config::parse(ALONE).unwrap().joined_text(nodes);
         let text = of(&[node(2, "b", "10.0.0.2"), node(3, "c", "fe80::3")]);
         let mixed = Config::parse_with(ALONE, &text).unwrap_err();
         assert!(mixed.to_string().contains("IPv6"), "{mixed}");
@@ -339,7 +403,6 @@ mod tests {
 
     #[test]
     fn whatever_a_node_is_said_to_be_called_the_file_can_be_read() {
-        let of = |nodes: &[Node]| Config::parse(ALONE).unwrap().joined_text(nodes);
         let text = of(&[node(2, "b\"\nx = \"", "10.0.0.2"), node(3, "c", "10.0.0.3")]);
         let config = Config::parse_with(ALONE, &text).unwrap();
         assert!(!config.nodes.contains_key(&id(2)) && config.nodes.contains_key(&id(3)));

@@ -174,7 +174,7 @@ struct Seen {
 
 impl Screen {
     fn new(s: &ClusterStatus, networks: Vec<NetworkStatus>, seen: &Seen, right: Right) -> Self {
-        let overview = Overview::of(s, &seen.nodes);
+        let overview = Overview::of(s, &seen.nodes, clock::now_us());
         let verdict = Headline::of(s, &overview, seen);
         let Overview { cluster, seen_by, mut problems, nodes, groups, mirrors, quorum, .. } =
             overview;

@@ -1,12 +1,14 @@
 //! Commands that change a mirrored disk: each sends one request, and waits until `wolfpack-mirror` on the nodes has
 //! carried it out.
 
+use std::path::Path;
+
 use clap::{Args, Subcommand};
 use wolfpack_insight::mirrors::{copy_in_words, for_differences, loss_in_words};
 use wolfpack_types::api::Request;
 use wolfpack_types::copies::{CopyStatus, MirrorStatus, size};
-use wolfpack_types::mirror::Mirror;
 use wolfpack_types::mirror::asked::{NewCopy, WAIT_S_MAX};
+use wolfpack_types::mirror::{Mirror, Volume};
 use wolfpack_types::valid_name;
 
 use super::create::{Line, bytes, place, rate};
@@ -53,16 +55,18 @@ pub(crate) enum Change {
         #[arg(long, alias = "force")]
         yes: bool,
     },
-    /// Change how fast a mirrored disk is resynchronised, or how long a copy waits after a crash
+    /// Change a mirrored disk's network, its speed of resynchronisation, or the wait after a crash
     Set {
         name: String,
         /// Bytes a second, such as 100M
-        #[arg(long, value_parser = rate, required_unless_present = "wait_after_crash")]
+        #[arg(long, value_parser = rate, required_unless_present_any = ["wait_after_crash", "network", "addresses"])]
         rate: Option<u64>,
         /// How long a copy waits for the other after a crash of both nodes, such as 10m. It then goes on, and may
         /// lack the last writes. Default: forever
         #[arg(long, value_name = "TIME", value_parser = wait_s)]
         wait_after_crash: Option<u64>,
+        #[command(flatten)]
+        line: Line,
     },
 }
 
@@ -138,9 +142,11 @@ pub(super) fn run(session: &Session, output: &mut Output, wanted: &Change) -> Re
             let shown = carry_out(name, request, Some(Goal::Chosen))?;
             (shown, format!("disk '{name}' goes on with the copy on '{keep}'"))
         }
-        Change::Set { name, rate, wait_after_crash } => {
+        Change::Set { name, rate, wait_after_crash, line } => {
             let (disk, rate_bytes, wait_s) = (name.clone(), *rate, *wait_after_crash);
-            let shown = carry_out(name, Request::MirrorSet { disk, rate_bytes, wait_s }, None)?;
+            let line = Some(line.asked()?).filter(|line| *line != Default::default());
+            let shown =
+                carry_out(name, Request::MirrorSet { disk, rate_bytes, wait_s, line }, None)?;
             let text = format!(
                 "disk '{name}' is resynchronised at {}/s at most; after a crash of both nodes, a \
                  copy waits {} for the other",
@@ -151,6 +157,30 @@ pub(super) fn run(session: &Session, output: &mut Output, wanted: &Change) -> Re
         }
     };
     mirror::reply(output, shown, &text)
+}
+
+/// Gives this node a new copy of a mirror whose volume it lacks, in a volume of the same name.
+pub(crate) fn renew_copy(
+    session: &Session,
+    output: &mut Output,
+    name: &str,
+    node: &str,
+) -> Result<(), Failure> {
+    let (mirror, shown) = mirror::read(session, name)?;
+    let mut copies = mirror.plan.copies.iter().zip(&shown.copies);
+    let lost = copies.find(|(_, copy)| copy.node == node && !Path::new(&copy.volume).exists());
+    let Some((planned, copy)) = lost else { return Ok(()) };
+    if let Volume::Device(_) = planned.volume {
+        let what = format!("this machine has no {}", copy.volume);
+        let advice = format!(
+            "choose another: wolfpack disk replace {name} --node {node} --on {node}:VOLUME"
+        );
+        return Err(Failure::new(Exit::Invalid, what, advice));
+    }
+    let on = NewCopy { node: node.into(), volume: planned.volume.to_string() };
+    let replace =
+        Replace { name: name.into(), node: node.into(), on, line: Line::default(), no_wait: false };
+    run(session, output, &Change::Replace(replace))
 }
 
 fn grown(mirror: &Mirror, no_wait: bool) -> String {

@@ -57,7 +57,7 @@ pub(crate) struct Create {
 }
 
 /// Between which addresses the data is copied.
-#[derive(Args, Debug)]
+#[derive(Args, Debug, Default)]
 pub(crate) struct Line {
     /// The network of the cluster that carries the data; default: an internal one
     #[arg(long, value_name = "NETWORK", conflicts_with = "addresses")]

@@ -21,13 +21,13 @@ use super::wire::{Answer, Application, PATIENCE, TokenVerdict, hear, opening, sa
 use crate::exit::{Exit, Failure};
 use crate::output::{Output, SETUP_LOG};
 use crate::session::Session;
-use crate::setup::{Places, as_root, own_key, wanted, write_secret};
+use crate::setup::{Places, START_OVER, as_root, own_key, wanted, write_secret};
 use crate::{machine, units};
 
 /// For one address; there may be others.
-const CONNECT: Duration = Duration::from_secs(3);
+const CONNECT: Duration = Duration::from_secs(2);
 /// The door may just be opening.
-const KNOCK: Duration = Duration::from_secs(15);
+const KNOCK: Duration = Duration::from_secs(4);
 const MEMBER: Duration = Duration::from_secs(180);
 /// A token with the command before it is shorter.
 const LINE_BYTES_MAX: u64 = 4096;
@@ -89,6 +89,10 @@ pub(crate) fn join(
              another token ('wolfpack node token')";
         return Err(Failure { advice: advice.into(), ..e });
     }
+    crate::interrupt::advise(format!(
+        "this machine goes on joining after 'systemctl enable --now wolfpack-guard wolfpackd'; then run \
+         'wolfpack node prepare'. To undo the join, run '{START_OVER}', and evict the node"
+    ));
     output.progress("starting the guard and the cluster service");
     units::start()?;
     let status = units::wait_member(session, output, MEMBER)?;
@@ -99,8 +103,13 @@ pub(crate) fn join(
         members.join(", ")
     );
     let node = &status.node;
-    let shown = json!({ "reply": "joined", "cluster": cluster, "node": node, "members": members });
-    output.local(&shown, &text)
+    let mut shown =
+        json!({ "reply": "joined", "cluster": cluster, "node": node, "members": members });
+    // The machine is a node, whatever it still lacks.
+    let lack = crate::life::prepare_roles(session, output).err();
+    let unprepared = lack.map(|e| format!("{}\n  {}", e.what, e.advice));
+    shown["unprepared"] = json!(unprepared);
+    output.local(&shown, &format!("{text}\n{}", unprepared.unwrap_or_default()))
 }
 
 /// The values of `--network`.

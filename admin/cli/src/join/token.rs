@@ -4,6 +4,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use wolfpack_netdrv::digits::{decode, encode};
 use wolfpack_netdrv::join::{TokenSecret, checksum};
+use wolfpack_types::membership::is_remote_witness;
 use zeroize::Zeroizing;
 
 /// First in every token: another version of it begins otherwise.
@@ -54,6 +55,11 @@ impl Token {
         }
         let text = Zeroizing::new(text.to_ascii_lowercase());
         let Some(digits) = text.strip_prefix(PREFIX) else {
+            if is_remote_witness(&text) {
+                return Err(
+                    "is the invitation of a witness, which 'cluster create --witness' takes",
+                );
+            }
             let other = text.starts_with("wolfpack") && text.contains('-');
             return Err(if other {
                 "belongs to another release of Wolfpack: install the same one on both machines"

@@ -13,7 +13,7 @@ const NOW: u64 = 1_795_199_000_000_000;
 
 fn plain(s: &ClusterStatus) -> String {
     let since = BTreeMap::from([("b".to_owned(), NOW - 185_000_000)]);
-    overview(&Overview::of(s, &since), NOW, Screen::PLAIN)
+    overview(&Overview::of(s, &since, NOW), NOW, Screen::PLAIN)
 }
 
 #[test]
@@ -67,7 +67,7 @@ fn a_small_screen_is_not_overrun_and_shows_what_is_not_well() {
         s.nodes[i].state = NodeState::Down;
     }
     for rows in [24, 50] {
-        let seen = Overview::of(&s, &BTreeMap::new());
+        let seen = Overview::of(&s, &BTreeMap::new(), NOW);
         let text = overview(&seen, NOW, Screen::of(false, Some((rows, 80))));
         assert!(text.lines().count() < rows, "{rows} rows:\n{text}");
         assert!(text.contains("g0777") && text.contains("more groups"), "{text}");

@@ -43,10 +43,9 @@ impl Places {
         for path in [&self.config, &self.key] {
             if path.exists() {
                 let what = format!("this machine is already a node: {} exists", path.display());
-                let advice = "to start over, evict it from its cluster and run 'apt purge wolfpack'. If it \
-                     is the only node of a cluster without groups, start its service and run \
-                     'wolfpack node join TOKEN --leave' instead. If it is a copy of a node, \
-                     disconnect it and only purge it: an eviction would affect the original";
+                let advice = "to start over, run 'wolfpack node leave', or 'wolfpack cluster dissolve' \
+                     on the last node. If this is a copy of a node, disconnect it first, and add \
+                     --force: an eviction would affect the original";
                 return Err(Failure::new(Exit::Invalid, what, advice));
             }
         }
@@ -72,18 +71,18 @@ impl Places {
         fs::remove_file(&trial).map_err(|e| failed(&trial, &e))
     }
 
-    /// Removes configuration, cluster key and database of a node that did not come about.
+    /// Removes database, cluster key and configuration, in this order.
     pub(crate) fn remove(&self) {
-        let beside = |name: &str| self.config.with_file_name(name);
-        for path in [&self.config, &self.key, &beside("joined.toml"), &beside("disks")] {
-            // What was not written cannot be removed.
-            let _ = fs::remove_file(path);
-        }
         for entry in fs::read_dir(&self.state).into_iter().flatten().flatten() {
             if !OF_THE_MACHINE.iter().any(|own| entry.file_name() == *own) {
                 let path = entry.path();
                 let _ = fs::remove_file(&path).or_else(|_| fs::remove_dir_all(&path));
             }
+        }
+        let beside = |name: &str| self.config.with_file_name(name);
+        for path in [&beside("joined.toml"), &beside("disks"), &self.key, &self.config] {
+            // What was not written cannot be removed.
+            let _ = fs::remove_file(path);
         }
     }
 }

@@ -384,7 +384,7 @@ fn disks(session: &Session, status: &ClusterStatus, found: &mut Vec<Finding>) {
             "'wolfpack quorum explain' shows how to seal it",
         ));
     }
-    for verdict in wolfpack_insight::verdict::all(status) {
+    for verdict in wolfpack_insight::verdict::all(status, crate::clock::now_us()) {
         let Verdict { group, grade, scenario, .. } = &verdict;
         for evidence in verdict.evidence.iter().filter(|evidence| evidence.grade == *grade) {
             let what = format!("group '{group}' {scenario}: {grade}: {}", evidence.what);

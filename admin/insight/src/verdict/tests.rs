@@ -39,7 +39,7 @@ fn grade(change: impl FnOnce(&mut ClusterStatus)) -> Grade {
     let mut s = rehearsed();
     s.resources[0].since_ms = Some(3_600_000);
     change(&mut s);
-    let verdict = all(&s).remove(0);
+    let verdict = all(&s, clock::now_us()).remove(0);
     assert_eq!(verdict.grade, verdict.evidence[0].grade);
     assert!(
         verdict.grade.is_good() || !readiness::problems(&s).is_empty(),
@@ -105,7 +105,7 @@ fn a_third_node_helps_only_where_the_core_would_choose_it() {
 fn a_group_of_priority_zero_is_judged_only_for_a_move() {
     let mut s = rehearsed();
     s.groups[0].policy.insert("priority".into(), "0".into());
-    assert_eq!(all(&s), []);
+    assert_eq!(all(&s, clock::now_us()), []);
     let moved = Judge::new(&s, clock::now_us()).judge(&s.groups[0], Scenario::Move, None);
     assert_eq!(moved.unwrap().grade, Grade::Expected);
 }
@@ -116,7 +116,7 @@ fn the_loss_of_an_idle_node_stops_a_group_if_it_takes_the_witness_along() {
     s.quorum.witness_on = Some("b".into());
     s.quorum.critical = vec!["b".into()];
     let scenario = Scenario::NodeFails { node: "b".into() };
-    let verdict = all(&s).remove(0);
+    let verdict = all(&s, clock::now_us()).remove(0);
     assert_eq!((verdict.grade, &verdict.scenario), (Grade::WouldFail, &scenario));
     let mut forecast = Forecast { quorum_holds: true, ..Forecast::default() };
     Judge::new(&s, clock::now_us()).complete(&mut forecast, &scenario);

@@ -396,7 +396,7 @@ impl RoleFile {
 impl Instance {
     /// Takes today's `prepare` and `leave` where those edit as the owner: 0.3.0 has stored some that
     /// write as root through the application's links.
-    pub(super) fn renew_scripts(&mut self) {
+    pub(crate) fn renew_scripts(&mut self) {
         self.parts.iter_mut().for_each(Self::renew_scripts);
         let Ok(file) = super::file::find(&self.role) else { return };
         let stored = self.later.as_mut().map(|later| (&mut later.leave, file.script.later().leave));

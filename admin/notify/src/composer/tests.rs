@@ -216,6 +216,7 @@ fn a_maintenance_is_news_only_after_an_hour() {
 #[test]
 fn a_mute_delays_a_problem_and_an_acknowledgement_ends_with_it() {
     let silence = |problem: &str, until_s| Silence {
+        from_s: None,
         sides: Vec::new(),
         problem: problem.into(),
         by: "me".into(),

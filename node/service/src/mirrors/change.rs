@@ -11,6 +11,7 @@ use wolfpack_types::mirror::{
 };
 use wolfpack_types::objects::ResourceState;
 use wolfpack_types::tree::{Precondition, Transaction, TreeOp, TreeValue};
+use wolfpack_types::version::UPGRADE_FIRST;
 use wolfpack_types::{NodeId, VersionRange};
 
 use super::create::{between, check_copy, checked_rate, checked_size, volume};
@@ -79,13 +80,22 @@ pub(super) fn settings(
     name: &str,
     rate_bytes: Option<u64>,
     wait_s: Option<u64>,
+    line: Option<&Line>,
 ) -> Result<Transaction, ErrorReply> {
     let stored = seen.one(name)?;
     let mut plan = stored.mirror.plan.clone();
     plan.rate_bytes = rate_bytes.map_or(Ok(plan.rate_bytes), checked_rate)?;
+    if let Some(line) = line {
+        if seen.status.protocol < VersionRange::FIFTH {
+            return Err(invalid(format!("a change of addresses {UPGRADE_FIRST}"), ""));
+        }
+        let [a, b] = plan.copies.each_ref().map(|copy| seen.name(copy.node));
+        let addresses = between(line, &seen.networks, [&a, &b], None)?;
+        plan.copies.iter_mut().zip(addresses).for_each(|(copy, ip)| copy.address.set_ip(ip));
+    }
     match wait_s {
-        None if rate_bytes.is_none() => {
-            return Err(invalid("nothing is set", "name a rate or a wait"));
+        None if rate_bytes.is_none() && line.is_none() => {
+            return Err(invalid("nothing is set", "name a rate, a wait or addresses"));
         }
         None => {}
         Some(_) if seen.status.protocol < VersionRange::THIRD => {

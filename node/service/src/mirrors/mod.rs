@@ -71,8 +71,8 @@ fn transaction(seen: &Seen, request: &Request, fresh: Fresh) -> Result<Transacti
         }
         Request::MirrorVerify { disk } => change::verify(seen, disk),
         Request::MirrorChoose { disk, keep } => change::choose(seen, disk, keep, fresh.wall_s),
-        Request::MirrorSet { disk, rate_bytes, wait_s } => {
-            change::settings(seen, disk, *rate_bytes, *wait_s)
+        Request::MirrorSet { disk, rate_bytes, wait_s, line } => {
+            change::settings(seen, disk, *rate_bytes, *wait_s, line.as_ref())
         }
         Request::MirrorRemove { disk } => change::remove(seen, disk),
         other => {

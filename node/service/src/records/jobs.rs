@@ -16,8 +16,10 @@ const SHOW_OR_CANCEL: &str = "'wolfpack job show' follows it, and 'wolfpack job 
 
 impl Records<'_> {
     pub(super) fn start_job(&self, job: &NewJob) -> Change {
-        if let Order::Drill(_) = job.order {
-            self.needs_level(VersionRange::FIFTH, "a drill")?;
+        match job.order {
+            Order::Drill(_) => self.needs_level(VersionRange::FIFTH, "a drill")?,
+            Order::NodeLeave { .. } => self.needs_level(VersionRange::FIFTH, "this command")?,
+            _ => {}
         }
         let is_of_third = match &job.order {
             Order::RoleCreate(new) => new.with.is_empty() && new.ignore.is_empty(),

@@ -60,7 +60,12 @@ impl Records<'_> {
             }
             Some(severity) => {
                 let sides = if until_s.is_none() { self.sides_of(&problem) } else { Vec::new() };
-                set(KEY.into(), &name, &Silence { problem, by, comment, until_s, severity, sides })
+                let from_s = until_s.map(|_| self.wall_s);
+                set(
+                    KEY.into(),
+                    &name,
+                    &Silence { problem, by, comment, until_s, from_s, severity, sides },
+                )
             }
             None if self.database.content(KEY, &name).is_some() => delete(&name),
             None => {

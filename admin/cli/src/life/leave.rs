@@ -1,0 +1,351 @@
+//! `wolfpack node leave` and `wolfpack cluster dissolve`: nodes become plain machines again.
+
+use std::time::{Duration, Instant};
+
+use clap::Args;
+use serde_json::json;
+use wolfpack_host::Program;
+use wolfpack_jobs::departure::OwnRoles;
+use wolfpack_jobs::role::Instance;
+use wolfpack_jobs::stored::{self, Jobs};
+use wolfpack_types::VersionRange;
+use wolfpack_types::api::{ClusterStatus, NodeState, Request};
+use wolfpack_types::jobs::{Order, Removal};
+use wolfpack_types::membership::is_remote_witness;
+use wolfpack_types::objects::Wanted;
+
+use super::Consent;
+use crate::exit::{Exit, Failure};
+use crate::output::Output;
+use crate::session::Session;
+use crate::setup::{Places, as_root};
+use crate::wait::{Goal, Target, change_and_wait};
+use crate::{job, units};
+
+/// A guest may have to migrate.
+const MOVE: Duration = Duration::from_hours(1);
+/// For a node without groups.
+const EXIT: Duration = Duration::from_mins(2);
+const PAUSE: Duration = Duration::from_millis(200);
+/// Of `wolfpackd`.
+const EVICTED_STATUS: &str = "77";
+
+#[derive(Args, Debug)]
+pub(crate) struct Leave {
+    /// Default: this node
+    name: Option<String>,
+    /// Also if the cluster cannot take over: this node's applications stop, and get their outdated directories back
+    #[arg(long, conflicts_with = "name")]
+    force: bool,
+    #[command(flatten)]
+    consent: Consent,
+}
+
+#[derive(Args, Debug)]
+pub(crate) struct Dissolve {
+    /// The node that gets all applications; default: each stays where it runs
+    #[arg(long, value_name = "NODE")]
+    to: Option<String>,
+    #[command(flatten)]
+    consent: Consent,
+}
+
+fn refusal(what: String, advice: &str) -> Failure {
+    Failure::new(Exit::Invalid, what, advice)
+}
+
+fn present(s: &ClusterStatus) -> impl Iterator<Item = &String> {
+    s.nodes.iter().filter(|n| n.state != NodeState::Evicted).map(|n| &n.name)
+}
+
+fn is_member(s: &ClusterStatus, node: &String) -> bool {
+    s.view.as_ref().is_some_and(|view| view.members.contains(node))
+}
+
+/// Why the cluster cannot do without the node. `s` must have the policies.
+fn need_of(s: &ClusterStatus, roles: &[Instance], node: &String) -> Option<String> {
+    if !present(s).any(|other| other != node && is_member(s, other)) {
+        return Some("no other node is up".into());
+    }
+    // A mirror that no group uses is needed by none; its volume stays.
+    let mirrors = s.mirrors.iter().filter(|m| m.group.is_some()).map(|m| {
+        let good = m.copies.iter().filter(|copy| copy.good).map(|copy| &copy.node);
+        (format!("it has the only good copy of disk '{}'", m.name), good.collect())
+    });
+    let replicas = s.groups.iter().map(|g| {
+        let good =
+            g.instances.iter().filter(|i| i.replica.is_some_and(|r| r.good)).map(|i| &i.node);
+        (format!("it has the only good copy of group '{}'", g.name), good.collect())
+    });
+    let only = mirrors.chain(replicas).find(|(_, good): &(_, Vec<_>)| *good == [node]);
+    let role = roles.iter().find(|role| role.owners(s) == [node.clone()]);
+    only.map(|(why, _)| why).or_else(|| {
+        Some(format!("it is the only possible owner of group '{}'", role?.group_name(s)))
+    })
+}
+
+fn await_that(what: &str, advice: &str, mut is_done: impl FnMut() -> bool) -> Result<(), Failure> {
+    let began = Instant::now();
+    while !is_done() {
+        if began.elapsed() > EXIT {
+            return Err(Failure::new(
+                Exit::Failed,
+                format!("after {} s, {what}", EXIT.as_secs()),
+                advice,
+            ));
+        }
+        std::thread::sleep(PAUSE);
+    }
+    Ok(())
+}
+
+fn check_level(s: &ClusterStatus) -> Result<(), Failure> {
+    if s.protocol >= VersionRange::FIFTH {
+        return Ok(());
+    }
+    let advice =
+        "run 'wolfpack cluster upgrade' first, or 'wolfpack node leave' on each node itself";
+    Err(refusal("the nodes cannot take each other out at this functional level".into(), advice))
+}
+
+impl Leave {
+    pub(crate) fn run(&self, session: &Session, output: &mut Output) -> Result<(), Failure> {
+        let status = session.service().status();
+        let is_own =
+            |name: &String| !session.is_afar() && status.as_ref().is_ok_and(|s| s.node == *name);
+        match self.name.as_ref().filter(|name| !is_own(name)) {
+            Some(node) => self.other(session, output, &status?, node),
+            None => self.own(session, output, status.ok().as_ref()),
+        }
+    }
+
+    /// The first steps of the plan.
+    fn check(session: &Session, s: &ClusterStatus, node: &String) -> Result<Vec<String>, Failure> {
+        if let Some(why) = need_of(s, &stored::roles(&session.service())?, node) {
+            let advice = "start or repair the other nodes; or end the whole cluster: 'wolfpack cluster dissolve'";
+            return Err(refusal(format!("node '{node}' cannot leave: {why}"), advice));
+        }
+        Ok(vec![
+            format!("move the groups of node {node} to other nodes"),
+            format!("evict node {node}"),
+        ])
+    }
+
+    fn other(
+        &self,
+        session: &Session,
+        output: &mut Output,
+        s: &ClusterStatus,
+        node: &String,
+    ) -> Result<(), Failure> {
+        if !is_member(s, node) {
+            let advice = "evict it if 'wolfpack status' lists it, and run 'wolfpack node leave' on the machine if it returns";
+            return Err(refusal(format!("node '{}' is not a member", node.escape_debug()), advice));
+        }
+        check_level(s)?;
+        let mut plan = Self::check(session, s, node)?;
+        plan.push(clearing(node));
+        if !self.consent.to(output, &plan)? {
+            return Ok(());
+        }
+        drain(session, output, node)?;
+        send_away(session, output, node)?;
+        let text = format!(
+            "node '{node}' has left; 'journalctl -u wolfpack-leave' there says where its data is"
+        );
+        output.local(&json!({ "reply": "left", "node": node }), &text)
+    }
+
+    fn own(
+        &self,
+        session: &Session,
+        output: &mut Output,
+        status: Option<&ClusterStatus>,
+    ) -> Result<(), Failure> {
+        if session.is_afar() {
+            return Err(Failure::new(
+                Exit::Usage,
+                "no node is named",
+                "run 'wolfpack node leave NODE'",
+            ));
+        }
+        as_root("take this machine out of its cluster")?;
+        let is_evicted = status.map_or_else(
+            || units::exit_status() == EVICTED_STATUS,
+            |s| s.name.is_some() && present(s).all(|node| *node != s.node),
+        );
+        let member = status.filter(|s| s.quorum.has_quorum && !is_evicted);
+        let member = member.filter(|s| !self.force || present(s).count() > 1);
+        let mut plan = match member {
+            Some(s) if self.force => vec![format!("evict node {}", s.node)],
+            Some(s) => Self::check(session, s, &s.node)?,
+            None if self.force || is_evicted || !Places::default().config.exists() => Vec::new(),
+            None => {
+                let what =
+                    "this node has no quorum, so it may have the only copy of the newest data";
+                let advice = "start its service and the other nodes; or add --force, and evict it on another node";
+                return Err(Failure::new(Exit::NoQuorum, what, advice));
+            }
+        };
+        plan.push(clearing("this machine"));
+        if !self.consent.to(output, &plan)? {
+            return Ok(());
+        }
+        // The copy of the roles is all that is left after the eviction.
+        OwnRoles::find(&session.service())
+            .and_then(|own| own.keep())
+            .map_err(|e| refusal(e.to_string(), ""))?;
+        if let Some(s) = member {
+            if !self.force {
+                let is_idle =
+                    || Jobs::read(&session.service()).is_ok_and(|jobs| jobs.current.is_none());
+                await_that("a job is still under way", "see 'wolfpack job show'", is_idle)?;
+                drain(session, output, &s.node)?;
+            }
+            session.ask(&Request::NodeEvict { node: s.node.clone() })?;
+        }
+        if !self.force && (member.is_some() || is_evicted) {
+            // It stays while the others need its vote or its database.
+            let has_ended =
+                || session.ask(&Request::ClusterSummary).is_err_and(|e| e.exit == Exit::NotRunning);
+            await_that(
+                "the other nodes still need this one",
+                "see 'wolfpack status', and repeat the command",
+                has_ended,
+            )?;
+        }
+        clear(output, self.force)?;
+        output.local(
+            &json!({ "reply": "left" }),
+            "this machine is no node any more; the package can be removed",
+        )
+    }
+}
+
+fn clearing(machine: &str) -> String {
+    format!(
+        "on {machine}: stop Wolfpack, release the units of its roles, and delete the cluster's configuration, key and database"
+    )
+}
+
+fn drain(session: &Session, output: &mut Output, node: &str) -> Result<(), Failure> {
+    let request = Request::NodePause { node: node.into(), drain: true };
+    let goal = Goal::Drained(node.into());
+    output.as_part(|output| change_and_wait(session, output, &request, Some(MOVE), &goal)).map_err(
+        |failure| {
+            let advice = format!(
+                "the node stays paused: repeat the command, or run 'wolfpack node resume {node}'"
+            );
+            Failure { advice, ..failure }
+        },
+    )
+}
+
+/// Has another node run `node leave`, and waits until the cluster does without it.
+fn send_away(session: &Session, output: &mut Output, node: &String) -> Result<(), Failure> {
+    output.progress(&format!("node {node} leaves"));
+    job::silently(session, Order::NodeLeave { node: node.clone() }, false)?;
+    await_that(
+        &format!("node '{node}' has not left"),
+        "see 'journalctl -u wolfpack-leave' there",
+        || {
+            let is_out =
+                |s: &ClusterStatus| !is_member(s, node) && present(s).all(|other| other != node);
+            session.service().summary().is_ok_and(|s| s.quorum.has_quorum && is_out(&s))
+        },
+    )
+}
+
+/// The configuration goes last, so an interrupted command still finds a node.
+fn clear(output: &mut Output, is_forced: bool) -> Result<(), Failure> {
+    units::retire()?;
+    let release = Program::new("wolfpack-jobs")
+        .args(["departure", "release"])
+        .args(is_forced.then_some("--force"));
+    let said = release.timeout(MOVE).run();
+    let said = said.map_err(|e| {
+        Failure::new(Exit::Failed, e.to_string(), "correct that, and repeat the command")
+    })?;
+    said.lines().for_each(|line| output.progress(line));
+    Places::default().remove();
+    Ok(())
+}
+
+impl Dissolve {
+    fn removals(&self, s: &ClusterStatus, roles: &[Instance]) -> Vec<Removal> {
+        let removal = |role: &Instance| Removal {
+            group: role.group_name(s).clone(),
+            to: role.owners(s).into_iter().next().map(|owner| self.to.clone().unwrap_or(owner)),
+            ..Removal::default()
+        };
+        roles.iter().map(removal).collect()
+    }
+
+    pub(crate) fn run(&self, session: &Session, output: &mut Output) -> Result<(), Failure> {
+        as_root("dissolve the cluster")?;
+        let s = session.service().status()?;
+        if !s.quorum.has_quorum {
+            let advice =
+                "start the other nodes; 'wolfpack node leave --force' clears only this machine";
+            return Err(Failure::new(Exit::NoQuorum, "this node has no quorum", advice));
+        }
+        let others = Vec::from_iter(present(&s).filter(|node| **node != s.node));
+        if let Some(node) = others.iter().find(|node| !is_member(&s, node)) {
+            return Err(refusal(format!("node '{node}' is down"), "start it, or evict it"));
+        }
+        if !others.is_empty() {
+            check_level(&s)?;
+        }
+        let roles = stored::roles(&session.service())?;
+        let removals = self.removals(&s, &roles);
+        // No application stops before all of them are known to have a way out.
+        for removal in &removals {
+            job::silently(session, Order::RoleRemove(removal.clone()), true)?;
+        }
+        let is_plain = |name: &String| roles.iter().all(|role| !role.groups(&s).contains(&name));
+        let plain = Vec::from_iter(
+            s.groups.iter().filter(|g| g.wanted == Wanted::Online && is_plain(&g.name)),
+        );
+        let mut plan = Vec::from_iter(removals.iter().map(|Removal { group, to, .. }| match to {
+            Some(node) => format!("make node {node} a plain server for '{group}', with the newest data; the group's address ends"),
+            None => format!("clean up after the deleted group '{group}'"),
+        }));
+        plan.extend(plain.iter().map(|g| {
+            format!("stop group '{}', which is no role; its data stays where it is", g.name)
+        }));
+        plan.extend(others.iter().chain([&&s.node]).map(|node| clearing(node)));
+        if !self.consent.to(output, &plan)? {
+            return Ok(());
+        }
+        for removal in removals {
+            output
+                .as_part(|output| job::start(session, output, Order::RoleRemove(removal), false))?;
+        }
+        for group in plain {
+            let request = Request::GroupOffline { group: group.name.clone() };
+            let goal = Goal::Group(group.name.clone(), Target::Offline);
+            output
+                .as_part(|output| change_and_wait(session, output, &request, Some(MOVE), &goal))?;
+        }
+        others.into_iter().try_for_each(|node| send_away(session, output, node))?;
+        clear(output, false)?;
+        output.local(&json!({ "reply": "dissolved" }), &remains(&s))
+    }
+}
+
+fn remains(s: &ClusterStatus) -> String {
+    let mut text =
+        "The cluster is dissolved; the package can be removed from all machines.".to_owned();
+    for mirror in &s.mirrors {
+        let volumes =
+            Vec::from_iter(mirror.copies.iter().map(|c| format!("{} on {}", c.volume, c.node)));
+        text += &format!("\nThe volumes of disk '{}' stay: {}.", mirror.name, volumes.join(", "));
+    }
+    text + match &s.quorum.witness {
+        Some(place) if is_remote_witness(place) => {
+            "\nOn the witness machine, run 'wolfpack-witness remove NAME'."
+        }
+        Some(_) => "\nA new cluster can use the same witness with 'cluster create --overwrite'.",
+        None => "",
+    }
+}

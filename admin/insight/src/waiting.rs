@@ -1,0 +1,88 @@
+//! For which absent node the cluster waits, and the one command that ends the wait.
+
+use wolfpack_types::api::{ClusterStatus, NodeState, ServiceState};
+use wolfpack_types::copies::Health;
+use wolfpack_types::heartbeat::Reach;
+use wolfpack_types::legacy;
+use wolfpack_types::objects::{GroupState, Wanted};
+
+use crate::clean;
+use crate::instances::awaited_copy;
+
+/// None: nothing waits for a node.
+pub(crate) fn in_words(s: &ClusterStatus) -> Option<String> {
+    let (nodes, command) = if s.quorum.has_quorum { for_copy(s) } else { for_quorum(s) }?;
+    let subject = if nodes.contains(',') { "nodes" } else { "node" };
+    Some(clean(&format!("waiting for {subject} {nodes}; if certainly off for good, run {command}")))
+}
+
+fn for_quorum(s: &ClusterStatus) -> Option<(String, String)> {
+    let others = s.nodes.iter().filter(|n| n.name != s.node && n.state != NodeState::Evicted);
+    let absent = others.filter(|n| !matches!(n.reach, Some(Reach::Up | Reach::Suspected)));
+    let nodes = Vec::from_iter(absent.map(|n| n.name.as_str())).join(",");
+    if nodes.is_empty() || s.state == ServiceState::Empty {
+        return None;
+    }
+    // A witness machine that refuses names its own remedy, which is safer than a forced quorum.
+    let remedy = s.waiting_for.as_deref().and_then(legacy::witness_remedy);
+    let trust = remedy.and_then(|(_, why)| {
+        why.split('\'').find(|part| part.starts_with("wolfpack-witness trust"))
+    });
+    let command = match trust {
+        Some(trust) => format!("'{trust}' on the witness"),
+        None => format!("'wolfpack quorum force --dead {nodes}'"),
+    };
+    Some((nodes, command))
+}
+
+fn for_copy(s: &ClusterStatus) -> Option<(String, String)> {
+    let is_down =
+        |node: &&String| s.nodes.iter().any(|n| n.name == **node && n.state == NodeState::Down);
+    let mut mirrors =
+        s.mirrors.iter().filter(|m| m.health == Health::Unavailable && m.group.is_some());
+    let mirror = mirrors.find_map(|m| {
+        let absent = m.copies.iter().find(|copy| !copy.up)?;
+        let here = m.copies.iter().find(|copy| copy.up && copy.whole)?;
+        Some((
+            absent.node.clone(),
+            format!("'wolfpack disk choose {} --keep {}'", m.name, here.node),
+        ))
+    });
+    mirror.or_else(|| {
+        s.groups.iter().filter(|g| g.wanted == Wanted::Online).find_map(|g| {
+            let absent = awaited_copy(g).filter(is_down)?;
+            let here = g.instances.iter().find(|i| i.state == GroupState::Online)?;
+            Some((
+                absent.clone(),
+                format!("'wolfpack group choose {} --keep {}'", g.name, here.node),
+            ))
+        })
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::fixtures::status;
+
+    #[test]
+    fn the_absent_node_and_the_safest_command_are_named() {
+        let mut s = status();
+        assert_eq!(in_words(&s), None);
+        s.quorum.has_quorum = false;
+        s.nodes[1].reach = Some(Reach::Unreachable);
+        let said = in_words(&s).unwrap();
+        assert!(
+            said.starts_with("waiting for node b;") && said.ends_with("force --dead b'"),
+            "{said}"
+        );
+        let refusal =
+            "ballot 7.1: it waits (see 'x'), run 'wolfpack-witness trust demo --yes' there";
+        s.waiting_for = Some(format!("the witness; the last attempt failed: {refusal}"));
+        assert!(
+            in_words(&s)
+                .unwrap()
+                .ends_with("run 'wolfpack-witness trust demo --yes' on the witness")
+        );
+    }
+}

@@ -1,0 +1,155 @@
+//! Takes this machine out of all its roles without the cluster: for `wolfpack node leave`, and for the
+//! removal of the package.
+//!
+//! The machine may have been evicted while it was off, so it keeps a copy of its roles.
+
+use std::fs;
+use std::io::{self, ErrorKind};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+use wolfpack_client::ClientError;
+use wolfpack_host::{Program, update_file};
+use wolfpack_insight::{Service, clock};
+use wolfpack_types::api::ClusterStatus;
+use wolfpack_types::jobs::{NewJob, Order, Removal};
+
+use crate::job::Job;
+use crate::machine::{self, Chore, Script};
+use crate::own_copy::{self, HOLDER};
+use crate::role::Instance;
+use crate::stored;
+
+/// For a script, which renames directories and reloads systemd.
+const PATIENCE: Duration = Duration::from_mins(10);
+
+/// The roles for which this machine is prepared.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub struct OwnRoles {
+    node: String,
+    roles: Vec<Instance>,
+}
+
+fn file() -> PathBuf {
+    Path::new(own_copy::HOME).join("roles.json")
+}
+
+impl OwnRoles {
+    /// None: without a quorum, the node's database may be old or empty.
+    pub(crate) fn ask(service: &Service) -> Result<Option<Self>, ClientError> {
+        let status = service.summary()?;
+        if !status.quorum.has_quorum {
+            return Ok(None);
+        }
+        let mut roles = stored::roles(service)?;
+        roles.retain(|role| role.nodes.contains(&status.node));
+        Ok(Some(Self { node: status.node, roles }))
+    }
+
+    /// As the cluster has them, or else as they were last kept.
+    ///
+    /// # Errors
+    /// The copy cannot be read.
+    pub fn find(service: &Service) -> io::Result<Self> {
+        if let Ok(Some(own)) = Self::ask(service) {
+            return Ok(own);
+        }
+        let damaged = |e| io::Error::other(format!("{}: {e}", file().display()));
+        match fs::read(file()) {
+            Err(e) if e.kind() == ErrorKind::NotFound => Ok(Self::default()),
+            read => serde_json::from_slice(&read?).map_err(damaged),
+        }
+    }
+
+    /// # Errors
+    /// The copy cannot be written.
+    pub fn keep(&self) -> io::Result<()> {
+        if self.roles.is_empty() && !file().exists() {
+            return Ok(());
+        }
+        fs::create_dir_all(own_copy::HOME)?;
+        // Parameters may be passwords.
+        update_file(&file(), &serde_json::to_vec(self)?, 0o600).map(drop)
+    }
+
+    #[must_use]
+    pub fn names(&self) -> Vec<&str> {
+        self.roles.iter().map(|role| role.name.as_str()).collect()
+    }
+
+    /// Gives units and files back, and prints where the data is. The cluster service must have stopped.
+    /// `is_forced`: no other node may be left, so the machine gets its outdated directories back.
+    pub(crate) fn release(&self, is_forced: bool) -> Result<(), String> {
+        let status = ClusterStatus { node: self.node.clone(), ..ClusterStatus::default() };
+        let directories = if is_forced { Chore::PutBack } else { Chore::Abandon };
+        for role in &self.roles {
+            let order =
+                Order::RoleRemove(Removal { group: role.name.clone(), ..Removal::default() });
+            let asked = NewJob { node: self.node.clone(), plan_only: false, order };
+            let mut job = Job::new(asked, clock::now_us(), String::new());
+            let mut renewed = role.clone();
+            renewed.renew_scripts();
+            job.role = Some(renewed);
+            // The units are disabled first, so that none starts on the outdated directories.
+            for script in [Script::Release, Script::Role(directories)] {
+                let environment = machine::set_up(script, &job, &status, &[])?;
+                let shell = Program::new("/bin/sh").args(["-ec", &script.text(&job)]);
+                let run = shell.with(|shell| shell.envs(environment)).timeout(PATIENCE).run();
+                run.map_err(|e| format!("role '{}': {e}", role.name))?;
+            }
+            println!("{}", whereabouts(&role.whole(), is_forced));
+        }
+        let removed = if file().exists() { fs::remove_file(file()) } else { Ok(()) };
+        removed.and_then(|()| own_copy::remove_empty_list()).map_err(|e| e.to_string())
+    }
+}
+
+fn whereabouts(role: &Instance, is_forced: bool) -> String {
+    let mut text = format!("Role '{}' is released here, and its units are disabled.", role.name);
+    if !role.data.is_empty() {
+        let place = if is_forced { String::new() } else { format!(", and set aside in {HOLDER}") };
+        text += &format!(
+            " This machine's {} is outdated{place}. The newest data is on the group's disk, in the directory '{}'.",
+            role.data.join(", "),
+            role.role
+        );
+    }
+    if !role.replicated.is_empty() {
+        text += &format!(
+            " Its newest data is in {} on the last primary, which is one of {}.",
+            role.replicated.join(", "),
+            role.nodes.join(", ")
+        );
+    }
+    text
+}
+
+/// Serves the package's script and `wolfpack node leave`.
+#[derive(clap::Subcommand, Debug)]
+pub enum Verb {
+    /// Fails, with advice, if this machine has roles.
+    Check,
+    Release {
+        #[arg(long)]
+        force: bool,
+    },
+}
+
+/// # Errors
+/// The machine has roles, or cannot be released from one.
+pub fn run(verb: &Verb, socket: &Path) -> io::Result<()> {
+    let own = OwnRoles::find(&Service::new(socket, Duration::from_secs(15)))?;
+    match verb {
+        Verb::Release { force } => own.release(*force).map_err(io::Error::other),
+        Verb::Check if own.roles.is_empty() => Ok(()),
+        // A forced removal comes next, when the service no longer answers.
+        Verb::Check => own.keep().and(Err(io::Error::other(format!(
+            "wolfpack: the package stays, because this node has roles: {}. First run one of these:\n  \
+             wolfpack cluster dissolve     all applications return to plain servers ('role remove' for each)\n  \
+             wolfpack node leave           only this node leaves, and the others go on\n\
+             To remove it anyway, which stops its applications: WOLFPACK_FORCE=1 apt remove wolfpack",
+            own.names().join(", ")
+        )))),
+    }
+}
