@@ -36,7 +36,7 @@ impl Silence {
     #[must_use]
     pub fn is_over(&self, now_s: u64) -> bool {
         self.until_s.is_some_and(|end| {
-            let from_s = self.from_s.unwrap_or(end.saturating_sub(MUTE_DAYS_MAX * 86_400));
+            let from_s = self.from_s.unwrap_or_else(|| end.saturating_sub(MUTE_DAYS_MAX * 86_400));
             end <= now_s || from_s > now_s + CLOCK_SKEW_S
         })
     }

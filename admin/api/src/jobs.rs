@@ -153,6 +153,10 @@ pub(crate) fn update_nodes(context: &Context, call: &Call) -> Answered {
     start(context, call, Order::NodeUpdate(call.body()?))
 }
 
+pub(crate) fn leave_node(context: &Context, call: &Call) -> Answered {
+    start(context, call, Order::NodeLeave { node: call.name(0) })
+}
+
 pub(crate) fn drill(context: &Context, call: &Call) -> Answered {
     start(context, call, Order::Drill(call.body()?))
 }

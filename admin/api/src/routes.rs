@@ -252,6 +252,7 @@ pub(crate) static ROUTES: &[Route] = &[
         ..delete("/v1/roles/{group}/parts/{part}", jobs::remove_role)
     },
     post("/v1/updates", jobs::update_nodes),
+    post("/v1/nodes/{node}/leave", jobs::leave_node),
     post("/v1/drills", jobs::drill),
     private("/v1/jobs", jobs::list),
     private("/v1/jobs/{job}", jobs::one),

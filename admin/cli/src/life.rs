@@ -7,6 +7,7 @@ mod prepare;
 mod readdress;
 mod shutdown;
 
+use std::path::Path;
 use std::time::{Duration, Instant};
 
 use wolfpack_types::api::ClusterStatus;
@@ -22,6 +23,15 @@ use crate::session::Session;
 
 /// For a node that has just started to meet those that wait for it, and to get its lease.
 const MEETING: Duration = Duration::from_secs(20);
+
+/// For a command that changes the files and units which the package has set up.
+fn as_this_node(session: &Session, act: &str) -> Result<(), Failure> {
+    if session.socket != Path::new(wolfpack_client::DEFAULT_SOCKET) {
+        let what = format!("only the node with the usual socket can {act}");
+        return Err(Failure::new(Exit::Usage, what, "omit --socket, and unset WOLFPACK_SOCKET"));
+    }
+    crate::setup::as_root(act)
+}
 
 fn quorate(session: &Session) -> Option<ClusterStatus> {
     session.service().status().ok().filter(|status| status.quorum.has_quorum)

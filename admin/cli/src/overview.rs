@@ -80,12 +80,18 @@ fn headline(seen: &Overview, now_us: u64, screen: Screen) -> String {
     };
     let state: Vec<String> =
         [many(errors, "error"), many(warnings, "warning")].into_iter().flatten().collect();
+    let is_doubted =
+        |g: &&GroupLine| g.verdict.as_ref().is_some_and(|v| v.grade >= Grade::Doubtful);
+    let doubted = Vec::from_iter(seen.groups.iter().filter(is_doubted).map(|g| clean(&g.name)));
     let (state, tint) = match (errors, warnings) {
         (0, 0) if seen.problems.iter().any(|p| p.code == Code::JobRunning) => {
             ("planned work is under way".to_owned(), Tint::Plain)
         }
         (0, 0) if seen.awaits_rehearsal => {
             ("a first rehearsal is under way".to_owned(), Tint::Plain)
+        }
+        (0, 0) if !doubted.is_empty() => {
+            (format!("all is well, except for the failover of {}", doubted.join(", ")), Tint::Plain)
         }
         (0, 0) => ("all is well".to_owned(), Tint::Good),
         (0, _) => (state.join(", "), Tint::Warn),

@@ -20,6 +20,7 @@ const START_GUARDS: &str = "/etc/systemd/system/*.d/zz-wolfpack.conf /run/system
     /etc/libvirt/hooks/qemu.d/wolfpack";
 /// The members have answered a new node by then.
 const FIRST_CONTACT: Duration = Duration::from_secs(4);
+const ENDING: Duration = Duration::from_secs(10);
 /// The service is asked again so often.
 const PAUSE: Duration = Duration::from_millis(300);
 /// A service that does not run after this time is asked why.
@@ -87,11 +88,19 @@ pub(crate) fn restart() -> Result<(), Failure> {
     systemctl(&["restart", UNITS[0], UNITS[1]])
 }
 
-/// How the service has last ended; empty if that is not known.
+/// The exit status of a service that does not answer; empty if that is not known.
 pub(crate) fn exit_status() -> String {
-    let said =
-        Program::new("systemctl").args(["show", "--value", "-p", "ExecMainStatus", UNITS[1]]).run();
-    said.unwrap_or_default().trim().to_owned()
+    let show = |property: &str| {
+        let said =
+            Program::new("systemctl").args(["show", "--value", "-p", property, UNITS[1]]).run();
+        said.unwrap_or_default().trim().to_owned()
+    };
+    // Its socket closes before its process ends.
+    let began = Instant::now();
+    while !["0", ""].contains(&show("MainPID").as_str()) && began.elapsed() < ENDING {
+        std::thread::sleep(PAUSE);
+    }
+    show("ExecMainStatus")
 }
 
 /// Has machines let in that have a token.

@@ -13,16 +13,62 @@ use wolfpack_client::ClientError;
 use wolfpack_host::{Program, update_file};
 use wolfpack_insight::{Service, clock};
 use wolfpack_types::api::ClusterStatus;
+use wolfpack_types::copies::MirrorStatus;
 use wolfpack_types::jobs::{NewJob, Order, Removal};
 
-use crate::job::Job;
+use crate::job::{Job, Step};
 use crate::machine::{self, Chore, Script};
 use crate::own_copy::{self, HOLDER};
-use crate::role::Instance;
-use crate::stored;
+use crate::role::{self, Instance};
+use crate::{goal, stored};
 
 /// For a script, which renames directories and reloads systemd.
 const PATIENCE: Duration = Duration::from_mins(10);
+
+/// Checks that the cluster can do without a node. `s` must have the policies.
+///
+/// # Errors
+/// Why it cannot, and what to do.
+pub fn check(s: &ClusterStatus, roles: &[Instance], node: &String) -> Result<(), String> {
+    let refuse = |why: String| {
+        Err(format!(
+            "node '{node}' cannot leave: {why}; start or repair the other nodes, or end the whole \
+             cluster with 'wolfpack cluster dissolve'"
+        ))
+    };
+    if s.nodes.iter().all(|n| n.name == *node || !role::is_member(s, &n.name)) {
+        return refuse("no other node is up".into());
+    }
+    // The data of a group that is offline only stays where it is.
+    for group in goal::wanted(s) {
+        let mut mirrors = s.mirrors.iter().filter(|m| m.group.as_ref() == Some(&group.name));
+        let of_mirror =
+            |m: &MirrorStatus| m.copies.iter().filter(|c| c.good).map(|c| &c.node).eq([node]);
+        let replicas = group.instances.iter().filter(|i| i.replica.is_some_and(|r| r.good));
+        if mirrors.any(of_mirror) || replicas.map(|i| &i.node).eq([node]) {
+            return refuse(format!("it has the only good copy of group '{}'", group.name));
+        }
+    }
+    match roles.iter().find(|role| role.owners(s).iter().eq([node])) {
+        Some(role) => {
+            refuse(format!("it is the only possible owner of group '{}'", role.group_name(s)))
+        }
+        None => Ok(()),
+    }
+}
+
+/// The node takes the other steps by itself, because a job would need it as a member to the end.
+pub(crate) fn open(
+    s: &ClusterStatus,
+    roles: &[Instance],
+    node: &String,
+    job: &mut Job,
+) -> Result<(), String> {
+    role::check_members(s, std::slice::from_ref(node))?;
+    check(s, roles, node)?;
+    job.plan(vec![Step::run(node, "start 'wolfpack node leave'", Script::Leave)]);
+    Ok(())
+}
 
 /// The roles for which this machine is prepared.
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -151,5 +197,28 @@ pub fn run(verb: &Verb, socket: &Path) -> io::Result<()> {
              To remove it anyway, which stops its applications: WOLFPACK_FORCE=1 apt remove wolfpack",
             own.names().join(", ")
         )))),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use wolfpack_types::api::NodeState;
+
+    use super::*;
+    use crate::fixtures::status;
+
+    #[test]
+    fn the_last_member_or_owner_cannot_leave() {
+        let mut s = status();
+        let a = s.nodes[0].name.clone();
+        s.nodes[1].state = NodeState::Down;
+        assert!(check(&s, &[], &a).unwrap_err().contains("no other node is up"));
+        s.nodes[1].state = NodeState::Up;
+        let mut role = Instance::default();
+        role.name.clone_from(&s.groups[0].name);
+        let roles = [role];
+        check(&s, &roles, &a).unwrap();
+        s.resources[0].policy.insert("possible_owners".into(), a.clone());
+        assert!(check(&s, &roles, &a).unwrap_err().contains("only possible owner"));
     }
 }

@@ -21,6 +21,7 @@ use crate::role::Instance;
 const EDITED: &str = "/var/backups/wolfpack";
 /// Files in these may have passwords, and only root needs them.
 const PRIVATE: [&str; 2] = ["/etc/cron.d", "/etc/wolfpack"];
+const UNITS: &str = "/etc/systemd/system";
 const REMARKS_MAX: usize = 12;
 
 /// The files of `scripts/`, which say what they do.
@@ -257,7 +258,12 @@ fn change_file(script: Script, job: &Job, name: &str, content: &str) -> io::Resu
         replace_file(&kept, edited, 0o600)?;
     }
     if !writes {
-        return found.map_or(Ok(()), |_| fs::remove_file(path));
+        found.map_or(Ok(()), |_| fs::remove_file(path))?;
+        // A directory that still has other drop-ins stays.
+        if let Some(drop_ins) = path.parent().filter(|dir| dir.parent() == Some(UNITS.as_ref())) {
+            let _ = fs::remove_dir(drop_ins);
+        }
+        return Ok(());
     }
     fs::create_dir_all(path.with_file_name(""))?;
     replace_file(path, content.as_bytes(), if is_private { 0o600 } else { 0o644 })

@@ -223,7 +223,7 @@ fn find<'a>(s: &ClusterStatus, roles: &'a [Instance], group: &str) -> Result<&'a
     roles.iter().find(|role| role.group_name(s) == group).ok_or_else(unknown)
 }
 
-fn is_member(s: &ClusterStatus, node: &str) -> bool {
+pub(crate) fn is_member(s: &ClusterStatus, node: &str) -> bool {
     s.nodes.iter().any(|n| n.name == node && matches!(n.state, NodeState::Up | NodeState::Paused))
 }
 

@@ -15,14 +15,14 @@ use wolfpack_types::replica::Instruction;
 
 use crate::drill::trial::{self, Trial};
 use crate::goal::{self, Delay, Goal, PATIENCE};
-use crate::job::{Action, Job, Step};
+use crate::job::{Action, Job};
 use crate::keeper::Keeper;
 use crate::machine::{self, Script};
 use crate::process::{IDLE, Process};
 use crate::rehearsal::Occasion;
 use crate::replicas;
 use crate::role::{self, Instance};
-use crate::{stored, update, versions};
+use crate::{departure, stored, update, versions};
 
 /// Why a step has not ended well.
 #[derive(Debug)]
@@ -339,8 +339,7 @@ fn open(service: &Service, s: &ClusterStatus, job: &mut Job) -> Result<(), Troub
             replicas::upgrade::open(service, s, (&group, upgrade), job)?
         }
         Order::NodeLeave { node } => {
-            role::check_members(s, std::slice::from_ref(&node))?;
-            job.steps.push_back(Step::run(&node, "", Script::Leave));
+            departure::open(&service.status()?, &stored::roles(service)?, &node, job)?;
         }
         Order::Drill(order) => trial::open(service, &order, job)?,
         Order::RoleCreate(new) => {

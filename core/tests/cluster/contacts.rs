@@ -67,6 +67,26 @@ fn a_second_node_joins_and_the_first_runs_on() {
 }
 
 #[test]
+fn a_node_gets_other_addresses_but_no_other_key() {
+    let mut rig = cluster(1, QuorumType::NodeAndDisk);
+    admit(&mut rig, 2);
+    rig.ask(1, Request::ClusterUpgrade);
+    let mut readdress = |name: &str, key: u8| {
+        let Request::NodeAdmit { contact, .. } = admission(9, name, key) else { unreachable!() };
+        rig.ask(1, Request::NodeReaddress { contacts: [(name.into(), contact)].into() })
+    };
+    for (name, key) in [("node2", 7), ("node3", 3)] {
+        assert!(matches!(readdress(name, key), Reply::Error(_)), "{name}");
+    }
+    for (name, key) in [("node1", 1), ("node2", 2)] {
+        assert!(matches!(readdress(name, key), Reply::Done { .. }), "{name}");
+    }
+    // A founder still counts as no machine that has joined.
+    let Reply::Cluster(status) = rig.ask(1, Request::ClusterStatus) else { panic!("no status") };
+    assert_eq!(Vec::from_iter(status.nodes.iter().map(|n| n.machine)), [None, Some(Guid(2))]);
+}
+
+#[test]
 fn three_nodes_without_a_witness_are_built_one_by_one() {
     let mut rig = cluster(1, QuorumType::Majority);
     for id in [2, 3] {

@@ -381,6 +381,12 @@ pub(super) static ENDPOINTS: &[(&str, &str, Shape, Shape)] = &[
     ),
     ("POST /v1/updates", "Update one node after the other", One(of::<NodeUpdate>), Job),
     (
+        "POST /v1/nodes/{node}/leave",
+        "Have a running node leave, and become a plain machine",
+        Nothing,
+        Job,
+    ),
+    (
         "POST /v1/drills",
         "Prove a failover by making one, or schedule that",
         One(of::<NewDrill>),

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use clap::Args;
 use serde_json::json;
 use wolfpack_host::Program;
-use wolfpack_jobs::departure::OwnRoles;
+use wolfpack_jobs::departure::{self, OwnRoles};
 use wolfpack_jobs::role::Instance;
 use wolfpack_jobs::stored::{self, Jobs};
 use wolfpack_types::VersionRange;
@@ -14,11 +14,11 @@ use wolfpack_types::jobs::{Order, Removal};
 use wolfpack_types::membership::is_remote_witness;
 use wolfpack_types::objects::Wanted;
 
-use super::Consent;
+use super::{Consent, as_this_node};
 use crate::exit::{Exit, Failure};
 use crate::output::Output;
 use crate::session::Session;
-use crate::setup::{Places, as_root};
+use crate::setup::Places;
 use crate::wait::{Goal, Target, change_and_wait};
 use crate::{job, units};
 
@@ -62,28 +62,6 @@ fn is_member(s: &ClusterStatus, node: &String) -> bool {
     s.view.as_ref().is_some_and(|view| view.members.contains(node))
 }
 
-/// Why the cluster cannot do without the node. `s` must have the policies.
-fn need_of(s: &ClusterStatus, roles: &[Instance], node: &String) -> Option<String> {
-    if !present(s).any(|other| other != node && is_member(s, other)) {
-        return Some("no other node is up".into());
-    }
-    // A mirror that no group uses is needed by none; its volume stays.
-    let mirrors = s.mirrors.iter().filter(|m| m.group.is_some()).map(|m| {
-        let good = m.copies.iter().filter(|copy| copy.good).map(|copy| &copy.node);
-        (format!("it has the only good copy of disk '{}'", m.name), good.collect())
-    });
-    let replicas = s.groups.iter().map(|g| {
-        let good =
-            g.instances.iter().filter(|i| i.replica.is_some_and(|r| r.good)).map(|i| &i.node);
-        (format!("it has the only good copy of group '{}'", g.name), good.collect())
-    });
-    let only = mirrors.chain(replicas).find(|(_, good): &(_, Vec<_>)| *good == [node]);
-    let role = roles.iter().find(|role| role.owners(s) == [node.clone()]);
-    only.map(|(why, _)| why).or_else(|| {
-        Some(format!("it is the only possible owner of group '{}'", role?.group_name(s)))
-    })
-}
-
 fn await_that(what: &str, advice: &str, mut is_done: impl FnMut() -> bool) -> Result<(), Failure> {
     let began = Instant::now();
     while !is_done() {
@@ -121,10 +99,8 @@ impl Leave {
 
     /// The first steps of the plan.
     fn check(session: &Session, s: &ClusterStatus, node: &String) -> Result<Vec<String>, Failure> {
-        if let Some(why) = need_of(s, &stored::roles(&session.service())?, node) {
-            let advice = "start or repair the other nodes; or end the whole cluster: 'wolfpack cluster dissolve'";
-            return Err(refusal(format!("node '{node}' cannot leave: {why}"), advice));
-        }
+        let roles = stored::roles(&session.service())?;
+        departure::check(s, &roles, node).map_err(|why| refusal(why, ""))?;
         Ok(vec![
             format!("move the groups of node {node} to other nodes"),
             format!("evict node {node}"),
@@ -169,7 +145,7 @@ impl Leave {
                 "run 'wolfpack node leave NODE'",
             ));
         }
-        as_root("take this machine out of its cluster")?;
+        as_this_node(session, "take this machine out of its cluster")?;
         let is_evicted = status.map_or_else(
             || units::exit_status() == EVICTED_STATUS,
             |s| s.name.is_some() && present(s).all(|node| *node != s.node),
@@ -191,10 +167,7 @@ impl Leave {
         if !self.consent.to(output, &plan)? {
             return Ok(());
         }
-        // The copy of the roles is all that is left after the eviction.
-        OwnRoles::find(&session.service())
-            .and_then(|own| own.keep())
-            .map_err(|e| refusal(e.to_string(), ""))?;
+        keep_roles(session)?;
         if let Some(s) = member {
             if !self.force {
                 let is_idle =
@@ -256,6 +229,12 @@ fn send_away(session: &Session, output: &mut Output, node: &String) -> Result<()
     )
 }
 
+/// The machine's copy of its roles is all that is left once its service has stopped.
+fn keep_roles(session: &Session) -> Result<(), Failure> {
+    let kept = OwnRoles::find(&session.service()).and_then(|own| own.keep());
+    kept.map_err(|e| refusal(e.to_string(), ""))
+}
+
 /// The configuration goes last, so an interrupted command still finds a node.
 fn clear(output: &mut Output, is_forced: bool) -> Result<(), Failure> {
     units::retire()?;
@@ -282,7 +261,7 @@ impl Dissolve {
     }
 
     pub(crate) fn run(&self, session: &Session, output: &mut Output) -> Result<(), Failure> {
-        as_root("dissolve the cluster")?;
+        as_this_node(session, "dissolve the cluster")?;
         let s = session.service().status()?;
         if !s.quorum.has_quorum {
             let advice =
@@ -328,6 +307,7 @@ impl Dissolve {
                 .as_part(|output| change_and_wait(session, output, &request, Some(MOVE), &goal))?;
         }
         others.into_iter().try_for_each(|node| send_away(session, output, node))?;
+        keep_roles(session)?;
         clear(output, false)?;
         output.local(&json!({ "reply": "dissolved" }), &remains(&s))
     }

@@ -17,11 +17,11 @@ use wolfpack_types::config::{Config, joined_path};
 use wolfpack_types::mirror::asked::Line;
 use wolfpack_types::objects::Node;
 
-use super::{Consent, await_quorum, quorate};
+use super::{Consent, as_this_node, await_quorum, quorate};
 use crate::exit::{Exit, Failure};
 use crate::output::Output;
 use crate::session::Session;
-use crate::setup::{Places, as_root};
+use crate::setup::Places;
 use crate::{machine, units};
 
 const WRITING: Duration = Duration::from_secs(5);
@@ -153,7 +153,7 @@ impl Readdress {
     }
 
     pub(crate) fn run(&self, session: &Session, output: &mut Output) -> Result<(), Failure> {
-        as_root("change the addresses of nodes")?;
+        as_this_node(session, "change the addresses of nodes")?;
         let path = Places::default().config;
         let mut config = load_config(&path).map_err(|e| invalid(e, ""))?;
         let (nodes, mut plan) = self.nodes(&config)?;

@@ -2,8 +2,23 @@
 data=$(realpath -m "$WOLFPACK_DATA")
 ending=before-$WOLFPACK_BEGAN
 
+# Each of these servers works in its data directory. A person's shell there has a terminal.
+check_no_other_server() {
+    for link in $(find /proc -mindepth 2 -maxdepth 2 -name cwd -user "$WOLFPACK_ACCOUNT" 2> /dev/null); do
+        [ "$(readlink "$link")" = "$data" ] || continue
+        process=${link%/cwd}
+        terminal=$(sed 's/.*) //' "$process/stat" | cut -d ' ' -f 5)
+        group=$(sed -n 's/^0:://p' "$process/cgroup") || continue
+        case $terminal:$group in
+            0:*/wolfpack*) ;;
+            0:*) fail "another server runs on $data (process ${process#/proc/} of ${group##*/}): 'wolfpack node prepare' stops it" ;;
+        esac
+    done
+}
+
 # Finds what would fail the restore, while the database still serves.
 check_backup() {
+    check_no_other_server
     [ -z "$WOLFPACK_COMMAND" ] || exec sh -nc "$WOLFPACK_COMMAND"
     command -v pgbackrest > /dev/null || fail "pgBackRest is not installed: run 'apt install pgbackrest'"
     about=$(as_server pgbackrest --stanza="$WOLFPACK_STANZA" --output=json info)
@@ -53,6 +68,7 @@ save_copy() {
 }
 
 put_copy_back() {
+    check_no_other_server
     for saved in $(places "$data.$ending"); do
         [ -d "${saved%."$ending"}" ] || make_beside "$saved" "${saved%."$ending"}"
         as_server rsync -aHS --info=progress2 --exclude=/lost+found --ignore-times --delete-before "$saved/" "${saved%."$ending"}/"
@@ -126,6 +142,7 @@ restore_postgresql() {
 }
 
 restore_backup() {
+    check_no_other_server
     case $WOLFPACK_ENGINE in
         redis) restore_redis ;;
         mariadb) restore_files mysql ;;

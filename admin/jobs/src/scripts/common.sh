@@ -63,6 +63,7 @@ release_units() {
     for unit in $WOLFPACK_UNITS; do
         for part in "$unit" $(systemctl show -P ConsistsOf,BoundBy,Triggers,TriggeredBy -- "$unit" | tr ' ' '\n'); do
             rm -f "/etc/systemd/system/$part.d/zz-wolfpack.conf" "/run/systemd/system/$part.d/zz-wolfpack.conf"
+            rmdir "/etc/systemd/system/$part.d" 2> /dev/null || true
         done
     done
 }

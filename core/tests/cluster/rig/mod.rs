@@ -503,6 +503,7 @@ impl Rig {
                 }
             }
             // There are no sessions here, and nobody moves: who is heard already is left alone.
+            Output::Meet(node) if node.id == id => {}
             Output::Meet(node) | Output::Greet(node) => {
                 let heard = self.nodes.get_mut(&id).is_some_and(|n| n.met.insert(node.id));
                 if heard {

@@ -7,6 +7,11 @@ short_description: Create a cluster with this machine as its first node
 description:
   - On a member it checks the name, and changes neither witness, networks nor settings.
 options:
+  state:
+    description: With C(absent), each role becomes a plain server where it runs, and the cluster is dissolved.
+    type: str
+    choices: [present, absent]
+    default: present
   name:
     description: Name of the cluster.
     type: str
@@ -42,6 +47,7 @@ EXAMPLES = r"""
 from ansible_collections.wolfpack.cluster.plugins.module_utils.node import Node, flags, is_member
 
 OPTIONS = {
+    "state": {"type": "str", "choices": ["present", "absent"], "default": "present"},
     "name": {"type": "str", "required": True},
     "node": {"type": "str"},
     "witness": {"type": "str", "no_log": True},
@@ -55,7 +61,7 @@ def main() -> None:
     """Runs the module."""
     node = Node(OPTIONS)
     p = node.params
-    if not is_member():
+    if p["state"] == "present" and not is_member():
         options = flags(
             node=p["node"],
             network=p["networks"],
@@ -67,7 +73,9 @@ def main() -> None:
         status = node.ask("status")
         if status["name"] != p["name"]:
             node.fail(f"this machine belongs to cluster '{status['name']}', not to '{p['name']}'")
-        if p["majority"] and status["quorum"]["kind"] == "local":
+        if p["state"] == "absent":
+            node.change(f"dissolve cluster {p['name']}", "cluster", "dissolve", "--yes")
+        elif p["majority"] and status["quorum"]["kind"] == "local":
             node.change("use a majority of nodes as quorum", "quorum", "set", "--type=majority")
     node.exit()
 

@@ -1,16 +1,20 @@
 #!/usr/bin/python
-"""Adds this machine to a cluster."""
+"""Adds this machine to a cluster, or takes it out."""
 
 DOCUMENTATION = r"""
 module: join
-short_description: Add this machine to a cluster
+short_description: Add this machine to a cluster, or take it out
 description:
   - A machine that belongs to a cluster stays as it is.
 options:
-  token:
-    description: What C(wolfpack node token) printed on a member.
+  state:
+    description: With C(absent), the node's groups move away, and it becomes a plain machine.
     type: str
-    required: true
+    choices: [present, absent]
+    default: present
+  token:
+    description: What C(wolfpack node token) printed on a member; needed to join.
+    type: str
   node:
     description: Name of this node; by default its host name.
     type: str
@@ -31,7 +35,8 @@ EXAMPLES = r"""
 from ansible_collections.wolfpack.cluster.plugins.module_utils.node import Node, flags, is_member
 
 OPTIONS = {
-    "token": {"type": "str", "required": True, "no_log": True},
+    "state": {"type": "str", "choices": ["present", "absent"], "default": "present"},
+    "token": {"type": "str", "no_log": True},
     "node": {"type": "str"},
     "networks": {"type": "list", "elements": "str"},
 }
@@ -39,8 +44,11 @@ OPTIONS = {
 
 def main() -> None:
     """Runs the module."""
-    node = Node(OPTIONS)
-    if not is_member():
+    node = Node(OPTIONS, required_if=[("state", "present", ["token"])])
+    if node.params["state"] == "absent":
+        if is_member():
+            node.change("leave the cluster", "node", "leave", "--yes")
+    elif not is_member():
         options = flags(name=node.params["node"], network=node.params["networks"])
         node.change("join the cluster", "node", "join", "-", *options, secret=node.params["token"])
     node.exit()

@@ -55,8 +55,24 @@ fn the_playbooks_build_a_database_and_update_its_nodes() -> Result<()> {
         let machine = cluster.lab.machine_mut("a");
         machine.wait_up()?;
         ensure!(machine.sh(BOOT)? != boot, "the node has not rebooted");
-        Ok(())
+        the_cluster_ends(cluster)
     })
+}
+
+fn the_cluster_ends(cluster: &Cluster) -> Result<()> {
+    cluster.wait_well("b")?;
+    cluster.shown("a", "systemctl start ssh")?;
+    let name = cluster.status("b")?.name;
+    let book = json!([
+        { "hosts": "a", "gather_facts": false, "tasks": [{ "wolfpack.cluster.join": { "state": "absent" } }] },
+        { "hosts": "b", "gather_facts": false, "tasks": [{ "wolfpack.cluster.cluster": { "name": name, "state": "absent" } }] },
+    ]);
+    ensure!(changed(&play(cluster, &book.to_string(), &[])?) == ["a", "b"]);
+    ensure!(changed(&play(cluster, &book.to_string(), &[])?).is_empty());
+    ensure!(
+        cluster.shown("b", "su - postgres -c \"psql -c 'SELECT n FROM orders'\"")?.contains("42")
+    );
+    Ok(())
 }
 
 fn drift_is_mended_or_named(cluster: &Cluster) -> Result<()> {

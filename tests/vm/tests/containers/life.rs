@@ -120,7 +120,10 @@ fn a_node_leaves_in_each_way_and_returns() -> Result<()> {
             &[
                 ("a", "eventually is_plain; wrong_tokens_are_named; a_closed_port_is_named"),
                 ("a", "becomes_well; wolfpack node evict b"),
-                ("b", "eventually fails wolfpack status; wolfpack node leave --yes; is_plain"),
+                (
+                    "b",
+                    "eventually fails wolfpack status > /dev/null; wolfpack node leave --yes; is_plain",
+                ),
                 ("a", "fails wolfpack node leave --yes | says 'no other node is up'"),
             ],
         )?;
