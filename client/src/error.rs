@@ -127,7 +127,8 @@ impl ClientError {
     }
 }
 
-const START: &str = "start it with 'systemctl start wolfpackd', or give its socket with --socket";
+const START: &str = "start it with 'systemctl start wolfpackd'; if it has started, 'systemctl status wolfpackd' \
+                     says what it waits for. Or give its socket with --socket";
 const CHECK: &str = "its configuration is invalid: 'wolfpack config check \
                      /etc/wolfpack/wolfpack.toml' shows the error";
 

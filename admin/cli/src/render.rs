@@ -38,7 +38,7 @@ pub(crate) fn reply(reply: &Reply) -> String {
         Reply::Done { seq: 0 } => "done".into(),
         Reply::Done { seq } => format!("done (update {seq})"),
         Reply::Cluster(status) => {
-            let seen = Overview::of(status, &BTreeMap::new(), crate::clock::now_us());
+            let seen = Overview::of(status, &BTreeMap::new(), clock::now_us());
             overview::overview(&seen, clock::now_us(), Screen::PLAIN)
         }
         Reply::Nodes { nodes } => node_table(nodes, 0),

@@ -14,6 +14,7 @@ use wolfpack_types::event::Severity;
 use wolfpack_types::forecast::FailoverTime;
 use wolfpack_types::membership::QuorumType;
 use wolfpack_types::objects::{GroupState, ResourceState, Wanted};
+use wolfpack_types::replica::Role;
 use wolfpack_types::verdict::Verdict;
 use wolfpack_types::{kinds, legacy};
 
@@ -194,10 +195,10 @@ fn serves(s: &ClusterStatus, g: &GroupStatus, members: &[&ResourceStatus]) -> bo
                 || g.state == GroupState::PartialOnline && g.as_wanted;
             is_up && answers(owner) && !members.iter().any(is_stopped)
         }
-        None => g
-            .instances
-            .iter()
-            .any(|i| i.state == GroupState::Online && !i.is_stopped() && answers(&i.node)),
+        None => g.instances.iter().any(|i| {
+            let has_server = i.replica.is_none_or(|r| r.role != Role::Stopped);
+            i.state == GroupState::Online && has_server && !i.is_stopped() && answers(&i.node)
+        }),
     };
     runs && g.unknown.is_none() && !members.iter().any(|r| serves_none(r))
 }

@@ -99,7 +99,7 @@ fn maintenance(s: &ClusterStatus) -> Vec<Problem> {
         Code::ClusterMaintenance.warning(
             &[],
             what,
-            "'wolfpack cluster set --maintenance no' ends it",
+            "'wolfpack cluster set --maintenance no' ends it; until then only 'wolfpack group online' starts a group",
         )
     });
     let one = |code: Code, kind: &str, names: &[&str]| {

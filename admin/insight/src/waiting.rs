@@ -9,8 +9,13 @@ use wolfpack_types::objects::{GroupState, Wanted};
 use crate::clean;
 use crate::instances::awaited_copy;
 
-/// None: nothing waits for a node.
+/// None: nothing waits for a node or an address.
 pub(crate) fn in_words(s: &ClusterStatus) -> Option<String> {
+    if let Some(ip) = s.missing_address {
+        return Some(format!(
+            "waiting for its own address {ip}; if that has changed, run 'wolfpack cluster readdress {ip}=NEW'"
+        ));
+    }
     let (nodes, command) = if s.quorum.has_quorum { for_copy(s) } else { for_quorum(s) }?;
     let subject = if nodes.contains(',') { "nodes" } else { "node" };
     Some(clean(&format!("waiting for {subject} {nodes}; if certainly off for good, run {command}")))

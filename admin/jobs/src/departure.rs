@@ -3,6 +3,7 @@
 //!
 //! The machine may have been evicted while it was off, so it keeps a copy of its roles.
 
+use std::collections::BTreeMap;
 use std::fs;
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
@@ -11,7 +12,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use wolfpack_client::ClientError;
 use wolfpack_host::{Program, update_file};
-use wolfpack_insight::{Service, clock};
+use wolfpack_insight::{Service, clock, instances};
 use wolfpack_types::api::ClusterStatus;
 use wolfpack_types::copies::MirrorStatus;
 use wolfpack_types::jobs::{NewJob, Order, Removal};
@@ -22,6 +23,7 @@ use crate::own_copy::{self, HOLDER};
 use crate::role::{self, Instance};
 use crate::{goal, stored};
 
+const MAINTENANCE: &str = "maintenance";
 /// For a script, which renames directories and reloads systemd.
 const PATIENCE: Duration = Duration::from_mins(10);
 
@@ -39,8 +41,21 @@ pub fn check(s: &ClusterStatus, roles: &[Instance], node: &String) -> Result<(),
     if s.nodes.iter().all(|n| n.name == *node || !role::is_member(s, &n.name)) {
         return refuse("no other node is up".into());
     }
+    let is_set =
+        |policy: &BTreeMap<String, String>| policy.get(MAINTENANCE).is_some_and(|on| on == "yes");
+    let is_held = is_set(&s.policy) || s.nodes.iter().any(|n| n.name == *node && is_set(&n.policy));
     // The data of a group that is offline only stays where it is.
     for group in goal::wanted(s) {
+        let mut resources = goal::resources(s, &group.name);
+        if instances::nodes(group).into_iter().any(|place| place == node)
+            && (is_held || is_set(&group.policy) || resources.any(|r| is_set(&r.policy)))
+        {
+            return Err(format!(
+                "node '{node}' cannot leave: group '{}' does not move during maintenance; 'wolfpack status' \
+                 shows how to end that",
+                group.name
+            ));
+        }
         let mut mirrors = s.mirrors.iter().filter(|m| m.group.as_ref() == Some(&group.name));
         let of_mirror =
             |m: &MirrorStatus| m.copies.iter().filter(|c| c.good).map(|c| &c.node).eq([node]);
@@ -119,8 +134,7 @@ impl OwnRoles {
         update_file(&file(), &serde_json::to_vec(self)?, 0o600).map(drop)
     }
 
-    #[must_use]
-    pub fn names(&self) -> Vec<&str> {
+    fn names(&self) -> Vec<&str> {
         self.roles.iter().map(|role| role.name.as_str()).collect()
     }
 
@@ -189,14 +203,17 @@ pub fn run(verb: &Verb, socket: &Path) -> io::Result<()> {
     match verb {
         Verb::Release { force } => own.release(*force).map_err(io::Error::other),
         Verb::Check if own.roles.is_empty() => Ok(()),
-        // A forced removal comes next, when the service no longer answers.
-        Verb::Check => own.keep().and(Err(io::Error::other(format!(
-            "wolfpack: the package stays, because this node has roles: {}. First run one of these:\n  \
-             wolfpack cluster dissolve     all applications return to plain servers ('role remove' for each)\n  \
-             wolfpack node leave           only this node leaves, and the others go on\n\
-             To remove it anyway, which stops its applications: WOLFPACK_FORCE=1 apt remove wolfpack",
-            own.names().join(", ")
-        )))),
+        Verb::Check => {
+            // A forced removal may come next, when the service no longer answers.
+            own.keep()?;
+            Err(io::Error::other(format!(
+                "wolfpack: the package stays, because this node has roles: {}. First run one of these:\n  \
+                 wolfpack cluster dissolve     all applications return to plain servers ('role remove' for each)\n  \
+                 wolfpack node leave           only this node leaves, and the others go on\n\
+                 To remove it anyway, which stops its applications: WOLFPACK_FORCE=1 apt remove wolfpack",
+                own.names().join(", ")
+            )))
+        }
     }
 }
 
@@ -218,6 +235,9 @@ mod tests {
         role.name.clone_from(&s.groups[0].name);
         let roles = [role];
         check(&s, &roles, &a).unwrap();
+        s.policy.insert(MAINTENANCE.into(), "yes".into());
+        assert!(check(&s, &roles, &a).unwrap_err().contains("maintenance"));
+        s.policy.clear();
         s.resources[0].policy.insert("possible_owners".into(), a.clone());
         assert!(check(&s, &roles, &a).unwrap_err().contains("only possible owner"));
     }

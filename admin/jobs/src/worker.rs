@@ -121,7 +121,9 @@ impl Worker {
         let may_stop = !matches!(step.action, Action::Run(script) if !script.may_be_killed());
         if job.forced != forced(view) {
             job.abandon("a quorum was forced or a backup restored meanwhile; nothing was undone");
-        } else if cancelled && !is_member && (step.duty != Some(Duty::Vital) || is_evicted) {
+        } else if is_evicted && !is_member {
+            job.end_step(Err(format!("node '{node}' was evicted")));
+        } else if cancelled && !is_member && step.duty != Some(Duty::Vital) {
             job.end_step(Err(format!("the job was cancelled while node '{node}' was down")));
         } else if !is_own {
             let is_lost = !is_member && step.action != Action::Restart;

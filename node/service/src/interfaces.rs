@@ -85,6 +85,7 @@ pub(crate) fn name_missing_address(config: &Config, status: &mut ClusterStatus) 
         if let Some(&ip) = config.nodes.get(&config.me).and_then(|me| me.addresses.get(&network.id))
             && is_missing(ip)
         {
+            status.missing_address = Some(ip);
             *awaited = format!(
                 "its own address {ip} on '{}' (if that has changed: 'wolfpack cluster readdress {ip}=NEW'), and for {awaited}",
                 network.interface

@@ -50,7 +50,7 @@ create_roles() {
 
 token() { grep -om1 'wolfpack1-[^ ]*' /share/token; }
 join() { wolfpack node join "$(token)" 2>&1 | tee /run/joined; fails grep 'not prepared' /run/joined; }
-is_told_to_evict() { fails wolfpack node join "$(token)" | says 'wolfpack node evict a'; }
+is_told_to_evict() { fails wolfpack node join "$(token)" | says 'wolfpack node evict b'; }
 
 names_whom_it_awaits() {
     eventually eval "wolfpack status | head -n 1 | grep 'Cluster demo: .*waiting for node b.*quorum force --dead b'"
@@ -87,7 +87,7 @@ all_addresses_change() {
 }
 
 readdress_all() {
-    eventually eval "wolfpack status | grep -q 'cluster readdress'"
+    eventually eval "wolfpack status | head -n 1 | grep -q 'cluster readdress'"
     wolfpack cluster readdress 10.88.0.0/24=10.89.0.0/24 10.77.0.1=10.77.0.11 10.77.0.12=10.77.0.22 --yes
 }
 

@@ -29,6 +29,9 @@ pub struct ClusterStatus {
     pub state: ServiceState,
     /// What it waits for, in words, when it is not `member`.
     pub waiting_for: Option<String>,
+    /// Without a quorum: an address of this node that its machine does not have.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub missing_address: Option<std::net::IpAddr>,
     pub view: Option<ViewStatus>,
     /// A regroup under way.
     pub stage: Option<Stage>,

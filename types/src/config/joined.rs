@@ -174,10 +174,9 @@ impl Config {
     pub fn news_of(&mut self, node: &Node) -> Option<NodeConfig> {
         let contact = node.contact.as_ref()?;
         let named = self.named.get(&node.id);
+        // After a power cut, the database is older than the file until the log is applied.
         let join = match self.joins.remove(&node.id).filter(|join| join.since >= contact.since) {
-            Some(join) if join.public_key == contact.public_key => join,
-            // A restore has brought back the former machine.
-            Some(join) => Join::of(node, contact, join.over),
+            Some(join) => join,
             None => {
                 // A configuration that was made after this update has the same addresses, or later ones.
                 let is_older = |named: &&Named| named.since.is_none_or(|own| own < contact.since);
@@ -192,8 +191,8 @@ impl Config {
                 self.networks.iter().filter_map(|n| Some((n.id, at(&n.name)?))).collect()
             }
         };
+        let public_key = Some(join.public_key);
         self.joins.insert(node.id, join);
-        let public_key = Some(contact.public_key);
         if known.is_some_and(|k| k.addresses == addresses && k.public_key == public_key) {
             return None;
         }
@@ -311,6 +310,17 @@ mod tests {
         assert_eq!(place(ALONE, &joined, &b), "10.0.0.12");
         b.contact.as_mut().unwrap().since = Seq(5);
         assert_eq!(place(ALONE, &told(ALONE, &joined, &b), &b), "10.0.0.2");
+    }
+
+    #[test]
+    fn an_old_database_does_not_bring_a_replaced_machine_back() {
+        let old = node(2, "b", "10.0.0.2");
+        let mut new = node(2, "b", "10.0.0.12");
+        let contact = new.contact.as_mut().unwrap();
+        (contact.public_key, contact.since) = (PublicKey([7; 32]), Seq(9));
+        let joined = told(ALONE, &told(ALONE, "", &old), &new);
+        assert_eq!(told(ALONE, &joined, &old), joined);
+        assert_eq!(place(ALONE, &joined, &new), "10.0.0.12");
     }
 
     #[test]

@@ -114,6 +114,12 @@ impl Leave {
         s: &ClusterStatus,
         node: &String,
     ) -> Result<(), Failure> {
+        if s.nodes.iter().any(|n| n.name == *node && n.state == NodeState::Evicted) {
+            let text = format!(
+                "node '{node}' is evicted already; 'wolfpack node leave' on its machine clears what is left"
+            );
+            return output.local(&json!({ "reply": "left", "node": node }), &text);
+        }
         if !is_member(s, node) {
             let advice = "evict it if 'wolfpack status' lists it, and run 'wolfpack node leave' on the machine if it returns";
             return Err(refusal(format!("node '{}' is not a member", node.escape_debug()), advice));
@@ -159,7 +165,8 @@ impl Leave {
             None => {
                 let what =
                     "this node has no quorum, so it may have the only copy of the newest data";
-                let advice = "start its service and the other nodes; or add --force, and evict it on another node";
+                let advice = "start its service and the other nodes, or add --force. The others then keep this node \
+                              until you evict it; do not, if a new machine has taken its name";
                 return Err(Failure::new(Exit::NoQuorum, what, advice));
             }
         };

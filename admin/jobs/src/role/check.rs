@@ -95,8 +95,9 @@ pub(super) fn decide(
         && role.group(s).is_some_and(|g| g.state == GroupState::Online);
     for (node, facts) in &job.facts {
         let is_owner = role.group(s).is_some_and(|g| g.owner.as_ref() == Some(node));
-        // A keeper runs the server of a replicated database, so its unit may run on no node.
-        let may_run = is_owner && whole.replicated.is_empty() || role.is_everywhere();
+        // A keeper runs the server of a replicated database, so that unit is a stray on the owner too.
+        let has_stray = !role.replicated.is_empty() && !role.units_in(facts, "active").is_empty();
+        let may_run = (is_owner || role.is_everywhere()) && !has_stray;
         let lacks = unprepared(&whole, facts, may_run);
         let is_exposed =
             facts.contains_key("exposed") && has_moved_in && s.protocol >= VersionRange::FOURTH;

@@ -31,11 +31,15 @@ fn new_machine(cluster: &mut Cluster, node: &str) -> Result<()> {
 }
 
 fn replace(cluster: &mut Cluster) -> Result<()> {
-    cluster.lab.machine_mut("a").wipe()?;
-    new_machine(cluster, "a")?;
-    invite(cluster, "b")?;
-    play(cluster, &[("a", "is_told_to_evict"), ("b", "wolfpack node evict a")])?;
-    play(cluster, &[("a", "join")])?;
+    // A clean stop stores the database, which then has the machine that will be replaced.
+    play(cluster, &[("a", "systemctl restart wolfpack-guard; becomes_well")])?;
+    cluster.lab.machine_mut("b").wipe()?;
+    new_machine(cluster, "b")?;
+    invite(cluster, "a")?;
+    play(cluster, &[("b", "is_told_to_evict"), ("a", "wolfpack node evict b"), ("b", "join")])?;
+    play(cluster, &WELL)?;
+    cluster.lab.machine_mut("a").power_cut()?;
+    power_on(cluster, &["a"])?;
     play(cluster, &WELL)
 }
 
@@ -78,6 +82,8 @@ fn readdress(cluster: &Cluster) -> Result<()> {
             ("a", "readdress_all | says 'no quorum: run the same command'"),
             ("b", "readdress_all"),
             (WITNESS, "systemctl start wolfpack-witness"),
+            // So many losses within an hour have a node avoided.
+            ("a b", "eventually wolfpack node resume $(hostname)"),
             ("a b", "becomes_well; systemctl restart wolfpack-guard; becomes_well"),
         ],
     )?;
