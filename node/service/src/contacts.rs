@@ -10,10 +10,9 @@ use std::thread;
 use crossbeam_channel::{Sender, unbounded};
 use wolfpack_host::update_file;
 use wolfpack_netdrv::NewPeer;
-use wolfpack_types::NodeId;
 use wolfpack_types::config::{NodeConfig, joined_path};
-use wolfpack_types::heartbeat::Reach;
 use wolfpack_types::objects::Node;
+use wolfpack_types::{NetworkId, NodeId};
 
 use crate::effects::Effects;
 use crate::jobs::Done;
@@ -25,7 +24,8 @@ pub(crate) struct Contacts {
     texts: Sender<String>,
     /// Nodes that are heard as others said, and how they were heard before.
     greeted: BTreeMap<NodeId, Option<NodeConfig>>,
-    reachable: BTreeSet<NodeId>,
+    /// Those that are up.
+    paths: BTreeSet<(NodeId, NetworkId)>,
     /// The new addresses of nodes that still answer at their old ones.
     moving: BTreeMap<NodeId, NodeConfig>,
 }
@@ -58,7 +58,7 @@ impl Contacts {
         Ok(Self {
             texts,
             greeted: BTreeMap::new(),
-            reachable: BTreeSet::new(),
+            paths: BTreeSet::new(),
             moving: BTreeMap::new(),
         })
     }
@@ -82,11 +82,12 @@ impl Effects {
     fn hear(&mut self, new: NodeConfig) -> bool {
         let Some(key) = new.public_key else { return false };
         let peer = NewPeer { node: new.id, addresses: new.addresses.clone(), key };
-        let is_same_machine = |old: &NodeConfig| {
+        let is_same_machine = |old: &&NodeConfig| {
             old.public_key == new.public_key && old.addresses.keys().eq(new.addresses.keys())
         };
-        if self.config.nodes.get(&new.id).is_some_and(is_same_machine) {
-            if self.contacts.reachable.contains(&new.id) {
+        if let Some(old) = self.config.nodes.get(&new.id).filter(is_same_machine) {
+            let mut changed = old.addresses.keys().filter(|n| old.addresses[n] != new.addresses[n]);
+            if changed.any(|&network| self.contacts.paths.contains(&(new.id, network))) {
                 self.contacts.moving.insert(new.id, new);
                 return true;
             }
@@ -99,13 +100,13 @@ impl Effects {
         true
     }
 
-    /// A node takes its new addresses at a start, so they apply here when its old instance is gone.
-    pub(crate) fn note_reach(&mut self, node: NodeId, reach: Reach) {
-        if matches!(reach, Reach::Up | Reach::Suspected) {
-            self.contacts.reachable.insert(node);
+    /// A node takes its new addresses at a start, so they apply here when its old ones have fallen silent.
+    pub(crate) fn note_path(&mut self, node: NodeId, network: NetworkId, is_up: bool) {
+        if is_up {
+            self.contacts.paths.insert((node, network));
             return;
         }
-        self.contacts.reachable.remove(&node);
+        self.contacts.paths.remove(&(node, network));
         if let Some(new) = self.contacts.moving.remove(&node) {
             self.hear(new);
         }

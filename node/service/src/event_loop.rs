@@ -321,8 +321,8 @@ impl Service {
                         || standing.accepted.is_some_and(|b| b != Ballot::ZERO);
                     self.effects.note_peer(from.node, in_cluster);
                 }
-                if let HeartbeatNotice::Reach { node, reach, .. } = notice {
-                    self.effects.note_reach(node, reach);
+                if let HeartbeatNotice::Path { node, network, up, .. } = notice {
+                    self.effects.note_path(node, network, up);
                 }
                 Some(Input::Heartbeat(notice))
             }

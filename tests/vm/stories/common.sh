@@ -19,7 +19,7 @@ fails() {
 
 eventually() {
     local began=$SECONDS
-    until "$@"; do [ $SECONDS -lt $((began + ${PATIENCE:-600})) ] || return; sleep "$(((SECONDS - began) / 10)).3"; done
+    until "$@"; do [ $SECONDS -lt $((began + 600)) ] || return; sleep "$(((SECONDS - began) / 10)).3"; done
 }
 
 # Calls the story's function 'put' with rising numbers, and notes those that it acknowledges.

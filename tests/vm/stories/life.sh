@@ -1,7 +1,6 @@
 #!/bin/bash
 # The stories of life.rs.
 
-PATIENCE=60
 SITE=10.77.0.50
 DATABASE=10.77.0.60
 CACHE=10.77.0.70
