@@ -4,7 +4,9 @@ ending=before-$WOLFPACK_BEGAN
 
 # Each of these servers works in its data directory. A person's shell there has a terminal.
 check_no_other_server() {
-    for link in $(find /proc -mindepth 2 -maxdepth 2 -name cwd -user "$WOLFPACK_ACCOUNT" 2> /dev/null); do
+    # Processes end while find reads them.
+    candidates=$(find /proc -mindepth 2 -maxdepth 2 -name cwd -user "$WOLFPACK_ACCOUNT" 2> /dev/null) || true
+    for link in $candidates; do
         [ "$(readlink "$link")" = "$data" ] || continue
         process=${link%/cwd}
         terminal=$(sed 's/.*) //' "$process/stat" | cut -d ' ' -f 5)
