@@ -152,6 +152,10 @@ impl Worker {
             }
             let began = Instant::now();
             let result = self.round(&assignment);
+            if result.is_err() {
+                // The round may have read an edit, which the next one would take for compared.
+                self.outcome.has = None;
+            }
             failures = match &result {
                 Ok(_) => 0,
                 Err(e) if e.is::<Refused>() => failures.max(ATTEMPTS) + 1,
@@ -174,10 +178,7 @@ impl Worker {
     }
 
     fn conclude(&mut self, assignment: &Assignment, result: Result<Vec<Drift>>) {
-        let findings = result.unwrap_or_else(|e| {
-            self.outcome.has = None;
-            vec![assignment.stale(&format!("{e:#}"))]
-        });
+        let findings = result.unwrap_or_else(|e| vec![assignment.stale(&format!("{e:#}"))]);
         for finding in findings.iter().filter(|new| !self.outcome.report.findings.contains(new)) {
             eprintln!("group '{}': {}", assignment.group, finding.what);
         }

@@ -207,6 +207,11 @@ impl Manifest {
         names.iter().filter(|name| self.disputed.contains(*name)).cloned().collect()
     }
 
+    fn has_alike(&self, theirs: &Self, name: &Name) -> bool {
+        let both = self.entries.get(name).zip(theirs.entries.get(name));
+        both.is_some_and(|(own, other)| own.is_like(other))
+    }
+
     /// Whether the other node has changed one of these paths since this node has last followed.
     fn misses_a_change(&self, theirs: &Self, names: &[Name]) -> bool {
         let mut dots = names.iter().filter_map(|name| theirs.entries.get(name)?.dot);
@@ -249,7 +254,9 @@ impl Manifest {
     /// `is_overruled`: a person has chosen the owner's files.
     pub(crate) fn meet(&mut self, owner: &Self, is_overruled: bool) -> Course {
         let Differences { conflicts, behind } = self.compare(owner);
-        let undecided = owner.disputed_among(&behind);
+        let mut undecided = owner.disputed_among(&behind);
+        // An edit that was taken back has left only its time.
+        undecided.retain(|name| !self.has_alike(owner, name));
         if is_overruled || conflicts.is_empty() && undecided.is_empty() {
             let mut names = [behind, conflicts].concat();
             names.sort();
@@ -320,6 +327,20 @@ mod tests {
             self.known.push(edit);
             self.last.insert(name, edit);
         }
+    }
+
+    #[test]
+    fn an_edit_that_was_taken_back_before_a_failover_is_no_dispute() {
+        let name = Name("/config".into());
+        let [mut first, mut second]: [Node; 2] = Default::default();
+        first.edit(1, name.clone(), 10, false);
+        second.manifest.meet(&first.manifest, false);
+        second.edit(2, name.clone(), 20, false);
+        assert!(matches!(second.manifest.meet(&first.manifest, false), Course::Stay { .. }));
+
+        second.edit(2, name.clone(), 10, false);
+        second.manifest.entries.get_mut(&name).unwrap().modified = (1, 0);
+        assert!(matches!(first.manifest.meet(&second.manifest, false), Course::Follow(_)));
     }
 
     proptest! {

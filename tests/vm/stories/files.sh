@@ -83,6 +83,16 @@ a_deletion_is_tested() {
     eventually is_well
 }
 
+edits_while_the_owner_cannot_be_asked() {
+    nft 'table inet cut { chain c { type filter hook output priority 0; tcp dport 3347 reject with tcp reset; }; }'
+    echo unseen > /srv/shop/current/code
+    eventually warns 'files-stale/web/b.*port 3347'
+    nft delete table inet cut
+    eventually warns files-conflict/web/b
+    wolfpack files sync web --from a
+    has 3 /srv/shop/current/code
+}
+
 edits_on_the_idle_node() {
     echo 4 > /srv/shop/current/code
     eventually warns 'files-conflict/web/b.*/srv/shop/releases/2/code'

@@ -38,7 +38,7 @@ fn only_a_tested_state_travels_and_no_edit_is_lost() -> Result<()> {
                 ("a", "a_typo_stays_on_the_owner"),
                 ("b", "has_the_last_good_state"),
                 ("a", "a_deletion_is_tested"),
-                ("b", "edits_on_the_idle_node"),
+                ("b", "edits_while_the_owner_cannot_be_asked; edits_on_the_idle_node"),
                 ("a", "both_changes_are_kept; a_move_takes_the_last_edit_along"),
                 ("b", "a_drain_takes_the_last_edit_along"),
                 ("a", "an_edit_does_not_arrive"),
