@@ -51,6 +51,8 @@ fn a_restart_on_a_held_node_starts_a_second_worker() -> Result<()> {
 fn a_closed_port_on_the_standby_counts_as_well() -> Result<()> {
     convicts(Violation::WasNotWell, |site| {
         site.chore("b", "close_the_proxys_port")?;
-        site.prove_failover("proxy")
+        // That release has no verdicts.
+        let (owner, forecast) = site.forecast("proxy")?;
+        site.try_forecast(&owner, &forecast)
     })
 }

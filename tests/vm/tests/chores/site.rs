@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, bail, ensure};
 use wolfpack_lab::network::Wire;
 use wolfpack_types::api::Reply;
+use wolfpack_types::forecast::Forecast;
 use wolfpack_types::objects::GroupState;
 use wolfpack_vmlab::cluster::{WITNESS, wait_for};
 use wolfpack_vmlab::mirror::power_on;
@@ -244,30 +245,44 @@ impl<'a> Site<'a> {
         Ok(())
     }
 
-    /// Takes "all is well" at its word: cuts the power of a group's owner, and hears the third judge.
-    pub(crate) fn prove_failover(&mut self, group: &str) -> Result<()> {
-        let (owner, answers) = (self.cluster.wait_online("a", group)?, self.answers()?);
+    /// Waits until all is well. Returns a group's owner, and the forecast for that node's failure.
+    pub(crate) fn forecast(&self, group: &str) -> Result<(String, Forecast)> {
+        let owner = self.cluster.wait_online("a", group)?;
+        self.answers()?;
         self.cluster.wait_well(&owner)?;
         let said = self.cluster.wolfpack(&owner, &format!("what-if node-fails {owner} --json"))?;
         let Reply::Forecast(forecast) = serde_json::from_str(&said)? else {
             bail!("no forecast: {said}")
         };
-        let is_good = forecast.verdicts.iter().all(|verdict| verdict.grade.is_good());
-        ensure!(is_good && !forecast.verdicts.is_empty(), "all is well, but the verdict is {said}");
+        Ok((owner, forecast))
+    }
+
+    /// Takes "all is well" at its word: every verdict is good, and the group's failover works.
+    pub(crate) fn prove_failover(&mut self, group: &str) -> Result<()> {
+        let (owner, forecast) = self.forecast(group)?;
+        let verdicts = &forecast.verdicts;
+        let is_good = verdicts.iter().all(|verdict| verdict.grade.is_good());
+        ensure!(is_good && !verdicts.is_empty(), "all is well, but the verdicts are {verdicts:?}");
+        self.try_forecast(&owner, &forecast)
+    }
+
+    /// Cuts the owner's power, and hears the third judge.
+    pub(crate) fn try_forecast(&mut self, owner: &str, forecast: &Forecast) -> Result<()> {
+        let answers = self.answers()?;
         let longest = forecast.failover.values().map(|time| time.ms).max();
         let forecast =
-            Duration::from_millis(longest.with_context(|| format!("no time in {said}"))?);
+            Duration::from_millis(longest.with_context(|| format!("no time in {forecast:?}"))?);
         self.tell(&format!("the power of {owner} is cut; the forecast is {forecast:.1?}"));
         let cut = Instant::now();
-        self.cluster.lab.machine_mut(&owner).power_cut()?;
+        self.cluster.lab.machine_mut(owner).power_cut()?;
         self.judges.answers_return(&answers, cut, forecast)?;
         self.tell(&format!("the same answers after {:.1?}", cut.elapsed()));
         self.judges.nothing_is_lost()?;
         if self.is_full {
             let name = format!("{owner}{}", self.story.len());
-            self.copy = Some(self.cluster.lab.copy_of(&owner, &name, COPY_HOST)?);
+            self.copy = Some(self.cluster.lab.copy_of(owner, &name, COPY_HOST)?);
         }
-        power_on(self.cluster, &[&owner])?;
+        power_on(self.cluster, &[owner])?;
         self.settle()
     }
 }
