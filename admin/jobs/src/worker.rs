@@ -92,12 +92,12 @@ impl Worker {
             self.housekeeping.round(&self.service, &jobs, &self.directory)?;
             return schedule::order_due(&self.service).map(|()| LOOK);
         };
-        // The status is read last, so that it has the effects of all former steps.
-        let (record, status) = (Record::read(&self.service, number)?, self.service.summary()?);
+        let status = self.service.summary()?;
         let Some(view) = status.view.as_ref().filter(|_| status.quorum.has_quorum) else {
             return Ok(PACE.1);
         };
-        let Some(mut record) = record else {
+        // Only now: until a node has joined, its database may show a step that is long over.
+        let Some(mut record) = Record::read(&self.service, number)? else {
             // This job may pause the node that was resumed a moment ago.
             if asked.node == status.node && !jobs.forget_settled(&self.service)? {
                 let job = Job::new(asked, clock::now_us(), forced(view).into());
@@ -105,6 +105,10 @@ impl Worker {
             }
             return Ok(PACE.1);
         };
+        if record.changed > status.commit_seq {
+            // The status may lack the effects of the last step.
+            return Ok(PACE.0);
+        }
         let Some(step) = record.job.steps.front().cloned() else { return Ok(LOOK) };
         let (node, at) = (node_of(&step, &record.job, view).clone(), (number, record.job.ended));
         let (is_member, is_own) = (view.members.contains(&node), node == status.node);
@@ -187,3 +191,6 @@ fn silence(
     (time >= reboot_timeout(job))
         .then(|| format!("node '{node}' has not returned within {seconds} s"))
 }
+
+#[cfg(test)]
+mod tests;
