@@ -130,7 +130,12 @@ impl Agent {
         if self.stored.is_idle() {
             return read;
         }
-        let read = read.and_then(|()| self.service.summary()).map(|status| self.status = status);
+        let mut read =
+            read.and_then(|()| self.service.summary()).map(|status| self.status = status);
+        if self.place.able.is_empty() && self.status.quorum.has_quorum {
+            // The records may be from before this node joined, with messages that were sent since.
+            read = read.and_then(|()| Stored::read(&self.service)).map(|new| self.stored = new);
+        }
         match read {
             Ok(()) => self.place = Place::of(&self.status),
             Err(_) => self.place.able.clear(),
