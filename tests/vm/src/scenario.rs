@@ -24,7 +24,7 @@ const QUESTIONS: [(&str, &str); 6] = [
     ("addresses.txt", "ip -s addr; nft list ruleset"),
     (
         "disks.txt",
-        "lsscsi -g; cat /proc/mounts; dmsetup table; cat /proc/drbd; iscsiadm -m session -P 3",
+        "lsscsi -g; df -h /; cat /proc/mounts; dmsetup table; cat /proc/drbd; iscsiadm -m session -P 3",
     ),
 ];
 const QUESTION_PATIENCE: Duration = Duration::from_secs(20);

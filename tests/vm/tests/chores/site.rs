@@ -27,6 +27,8 @@ const FUNCTIONS: &str = concat!(include_str!("chores.sh"), include_str!("dba.sh"
 pub(crate) fn options(debian: Debian, is_full: bool) -> ClusterOptions {
     let mut options = ClusterOptions::containers().on(&[debian]);
     options.lab.packages = vec!["cron", "haproxy", "logrotate", "postgresql"];
+    // Each promotion leaves a segment of WAL, and an hour has about 150 promotions.
+    options.lab.container_disk = "6G";
     if is_full {
         options.lab.packages.extend(roles::with_docker(debian).lab.packages);
         roles::add_libvirt(&mut options);
