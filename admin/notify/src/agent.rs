@@ -125,16 +125,17 @@ pub(crate) fn run(socket: &Path, state: Option<&Path>) -> ! {
 
 impl Agent {
     fn round(&mut self) -> Result<(), ClientError> {
-        let read = Stored::read(&self.service).map(|stored| self.stored = stored);
+        let was_idle = self.stored.is_idle();
+        // The status comes first. Until its node has joined, a database may be behind, and list
+        // messages that were sent since.
+        let read = if was_idle { Ok(()) } else { self.read_status() };
+        let read = read.and_then(|()| Stored::read(&self.service)).map(|new| self.stored = new);
         self.lines.retain(|name, _| self.stored.receivers.iter().any(|r| r.name == *name));
         if self.stored.is_idle() {
             return read;
         }
-        let mut read =
-            read.and_then(|()| self.service.summary()).map(|status| self.status = status);
-        if self.place.able.is_empty() && self.status.quorum.has_quorum {
-            // The records may be from before this node joined, with messages that were sent since.
-            read = read.and_then(|()| Stored::read(&self.service)).map(|new| self.stored = new);
+        if was_idle {
+            return self.round();
         }
         match read {
             Ok(()) => self.place = Place::of(&self.status),
@@ -154,6 +155,10 @@ impl Agent {
         }
         self.compose_own(read.is_ok());
         read.and_then(|()| self.compose()).and(outcome)
+    }
+
+    fn read_status(&mut self) -> Result<(), ClientError> {
+        self.service.summary().map(|status| self.status = status)
     }
 
     fn compose_own(&mut self, answers: bool) {
