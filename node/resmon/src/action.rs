@@ -243,6 +243,11 @@ impl Action {
     }
 }
 
+/// The text as one word of a shell script.
+pub(crate) fn shell_quoted(text: &str) -> String {
+    format!("'{}'", text.replace('\'', r"'\''"))
+}
+
 /// SIGKILL to what is still in the session of a program that was started in one of its own.
 /// Returns whether any of it was at work.
 fn end_session(pid: i32) -> bool {

@@ -53,6 +53,7 @@ pub use ledger::LedgerError;
 pub use node::NodeError;
 pub use processes::running;
 pub use share::take_back;
+pub use systemd::sessions::end_sessions;
 pub use systemd::stop_unit;
 
 /// Bytes of stack for a lasting thread of the guard, which locks all its memory.

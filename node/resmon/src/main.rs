@@ -40,6 +40,9 @@ Usage: wolfpack-resmon --guard --config FILE
   --clear DIR     Internal: the guard has agents and scripts clean up what
                   they left running, according to the records in DIR.
   --stop-unit UNIT  Internal: has systemd stop a unit.
+  --end-sessions SLACK
+                  Internal: before a unit restarts, ends what its former run
+                  has left in login sessions.
   --take-back nfs|smb|hosts WHAT WHAT
                   Internal: stops a share, or removes a
                   name from a hosts file.
@@ -68,6 +71,7 @@ enum Mode {
     Identify { device: String },
     Clear { ledger: PathBuf, only: Vec<String> },
     StopUnit { unit: String },
+    EndSessions { slack: u64 },
     TakeBack { what: Vec<String> },
     Help,
     Version,
@@ -105,6 +109,12 @@ fn parse(args: impl Iterator<Item = String>) -> Result<Mode, String> {
             }
             "--stop-unit" => {
                 return Ok(Mode::StopUnit { unit: args.next().ok_or("--stop-unit needs a unit")? });
+            }
+            "--end-sessions" => {
+                let slack = args.next().and_then(|slack| slack.parse().ok());
+                return Ok(Mode::EndSessions {
+                    slack: slack.ok_or("--end-sessions needs a timer slack in nanoseconds")?,
+                });
             }
             "--take-back" => return Ok(Mode::TakeBack { what: args.collect() }),
             "--config" => {
@@ -173,6 +183,10 @@ fn main() -> ExitCode {
             if cleared.is_ok() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
         }
         Mode::StopUnit { unit } => ended(wolfpack_resmon::stop_unit(&unit)),
+        Mode::EndSessions { slack } => {
+            wolfpack_resmon::end_sessions(slack);
+            ExitCode::SUCCESS
+        }
         Mode::TakeBack { what } => ended(wolfpack_resmon::take_back(&what)),
         Mode::Guard { config } => guarded(|| guard::run(&config)),
         Mode::End { config } => guarded(|| guard::end(&config)),

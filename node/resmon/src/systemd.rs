@@ -6,6 +6,7 @@ pub(crate) mod interruption;
 mod pending;
 pub(crate) mod permits;
 pub(crate) mod pin;
+pub(crate) mod sessions;
 mod state;
 
 use std::collections::HashMap;

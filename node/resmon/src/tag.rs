@@ -10,6 +10,7 @@ use std::fs;
 use std::ops::Range;
 use std::os::unix::fs::symlink;
 use std::path::Path;
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
@@ -21,6 +22,9 @@ pub(crate) const DEFAULT_SLACK: u64 = 50_000;
 /// Only odd numbers are used, because people choose round ones.
 const OF_UNITS: Range<u64> = 50_001..60_000;
 const OF_PROGRAMS: Range<u64> = 60_001..100_000;
+
+/// How long processes that have left a unit get to end after SIGTERM. systemd does not stop them.
+pub(crate) const ESCAPEE_PATIENCE: Duration = Duration::from_secs(30);
 
 /// podman starts these for its first container, and they serve all later ones.
 const SHARED_PROGRAM: &str = "aardvark-dns";

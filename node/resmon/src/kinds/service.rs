@@ -36,14 +36,13 @@ use crate::processes::Processes;
 use crate::systemd::interruption::{CRASHES_MAX, Crashes, Interruption, Stage};
 use crate::systemd::permits::{self, Permits};
 use crate::systemd::pin::Pin;
-use crate::systemd::{self, BUS, State, Unit, drop_in, patiently};
-use crate::{delegation, sys, tag, tree};
+use crate::systemd::{self, BUS, State, Unit, drop_in, patiently, sessions};
+use crate::tag::{self, ESCAPEE_PATIENCE};
+use crate::{delegation, sys, tree};
 
 /// How long the journal may hold up the report of a failure.
 const JOURNAL_PATIENCE: Duration = Duration::from_secs(2);
 
-/// How long processes that have left the unit get to end after SIGTERM. systemd does not stop them.
-const ESCAPEE_PATIENCE: Duration = Duration::from_secs(30);
 /// How long a start waits for the unit's own restarts.
 const RETRIES_MAX: Duration = Duration::from_secs(30);
 const LOOK: Duration = Duration::from_millis(20);
@@ -256,6 +255,14 @@ impl GenericService {
         if needs_stop_command { Ok(()) } else { self.context.record_processes(&self.spec) }
     }
 
+    /// `service`: the unit that does the work, and whose processes have the tag.
+    fn permit(&self, service: &State) -> std::io::Result<()> {
+        let end_sessions = sessions::command(service)?;
+        self.permitted.iter().try_for_each(|unit| {
+            self.permits.grant(unit, end_sessions.as_deref().filter(|_| *unit == service.id))
+        })
+    }
+
     fn health(&self, state: &State) -> Result<(), Fault> {
         if state.is_active() {
             return Ok(());
@@ -413,8 +420,7 @@ impl ResourceType for GenericService {
         self.end.touch();
         // Without its permit, a former monitor has not come as far as the start.
         let was_started = self.permits.path(&state.id).exists();
-        let permitted = self.permitted.iter().try_for_each(|unit| self.permits.grant(unit));
-        permitted.map_err(|e| Fault::of(&e).while_doing("permitting its start"))?;
+        self.permit(&service).map_err(|e| Fault::of(&e).while_doing("permitting its start"))?;
         let runs = state.is_active();
         let works = started.iter().chain(&activators).any(|unit| !unit.is_stopped());
         if (runs || works) && mode != OnlineMode::Restore {

@@ -12,24 +12,26 @@ use wolfpack_types::properties::outside;
 use wolfpack_types::sightings::SightingKind;
 
 use super::Look;
+use crate::action::shell_quoted;
 use crate::systemd::{self, Unit};
 
 const LIBVIRT: &str = "/etc/libvirt";
 const HOOK: &str = "/etc/libvirt/hooks/qemu.d/wolfpack";
 const DAEMONS: [&str; 2] = ["libvirtd.service", "virtqemud.service"];
 
-fn quoted(text: &str) -> String {
-    format!("'{}'", text.replace('\'', r"'\''"))
-}
-
 /// The cluster writes a receipt before it has libvirt make a QEMU, for a start as for a migration.
 fn hook(run_dir: &Path, guests: &[(String, &ResourceStatus)]) -> String {
     let mut cases = String::new();
     for (domain, resource) in guests {
-        let _ = writeln!(cases, "    {}) group={} ;;", quoted(domain), quoted(&resource.group));
+        let _ = writeln!(
+            cases,
+            "    {}) group={} ;;",
+            shell_quoted(domain),
+            shell_quoted(&resource.group)
+        );
     }
     let directory =
-        quoted(&Files::new(run_dir, "any").path("").with_file_name("").to_string_lossy());
+        shell_quoted(&Files::new(run_dir, "any").path("").with_file_name("").to_string_lossy());
     format!(
         r#"#!/bin/sh
 # Written by wolfpack-sentry: only the cluster may start these guests.
@@ -71,7 +73,7 @@ pub(super) fn look(look: &mut Look<'_>, all: &[ResourceStatus]) {
             virtual_machine::read(&outside::without(&resource.properties)).ok()?.domain.name;
         // Until its first start, another cluster manager may still run the guest.
         let is_ours = resource.state != ResourceState::Offline
-            || present.contains(&format!(" {})", quoted(&domain)));
+            || present.contains(&format!(" {})", shell_quoted(&domain)));
         is_ours.then_some((domain, resource))
     });
     let guests: Vec<_> = guests.collect();

@@ -62,7 +62,7 @@ fn text(state: &State, permits: &Permits, tag: Option<Tag>) -> String {
         text += "[Service]\nRestart=no\nRestartForceExitStatus=\n";
     } else if !is_trigger(&state.id) {
         // systemd skips conditions when it restarts a service by itself, but not this command.
-        text += &format!("[Service]\nExecCondition=+/usr/bin/test -e \"{permit}\"\n");
+        text += &format!("[Service]\nExecCondition=+/bin/sh \"{permit}\"\n");
     }
     text.extend(tag.map(|Tag(slack)| format!("{SLACK}{slack}\n")));
     text

@@ -1,10 +1,20 @@
 //! A *permit* is the file without which systemd does not start a unit of the cluster (see
 //! [`super::drop_in`]). It exists only while the unit's resource runs here under a lease.
+//!
+//! systemd runs the permit as a shell script before each start of a service. Most permits are empty.
 
+use std::fs::{self, DirBuilder};
+use std::io;
+use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
-use std::{fs, io};
 
+use wolfpack_host::replace_file;
 use wolfpack_types::kinds::generic_service::PERMITS;
+
+use crate::action::shell_quoted;
+
+/// Ends the name of the file by which a permit knows that its unit has started before.
+const STARTED: &str = ".started";
 
 /// Gives [`super::stop_unit`] the permits to withdraw, one on each line.
 pub(crate) const VARIABLE: &str = "WOLFPACK_UNIT_PERMIT";
@@ -21,6 +31,13 @@ fn unless_missing(result: io::Result<()>) -> io::Result<()> {
     result.or_else(|e| if e.kind() == io::ErrorKind::NotFound { Ok(()) } else { Err(e) })
 }
 
+/// With `set -C`, only the first start can create the file. The last line notices a permit that was
+/// withdrawn or suspended while the command ran.
+fn script(command: &[String]) -> String {
+    let command = Vec::from_iter(command.iter().map(|word| shell_quoted(word))).join(" ");
+    format!("set -C\ntrue 2> /dev/null > \"$0{STARTED}\" || {command}\ntest -e \"$0\"\n")
+}
+
 impl Permits {
     pub(crate) fn new(run_dir: &Path) -> Self {
         let valid = run_dir.join(PERMITS);
@@ -31,13 +48,18 @@ impl Permits {
         self.valid.join(unit)
     }
 
-    pub(crate) fn grant(&self, unit: &str) -> io::Result<()> {
-        fs::create_dir_all(&self.valid)?;
-        fs::write(self.path(unit), "")
+    /// `before_restarts`: a command that runs before each start but the first, which a failover waits for.
+    pub(crate) fn grant(&self, unit: &str, before_restarts: Option<&[String]>) -> io::Result<()> {
+        // Root runs the permit, so no umask may let others write here.
+        DirBuilder::new().recursive(true).mode(0o755).create(&self.valid)?;
+        let script = before_restarts.map(script).unwrap_or_default();
+        replace_file(&self.path(unit), script.as_bytes(), 0o644)
     }
 
     pub(crate) fn withdraw(&self, unit: &str) -> io::Result<()> {
-        self.places().try_for_each(|place| unless_missing(fs::remove_file(place.join(unit))))
+        let files =
+            self.places().flat_map(|at| [at.join(unit), at.join(format!("{unit}{STARTED}"))]);
+        files.map(fs::remove_file).try_for_each(unless_missing)
     }
 
     pub(crate) fn withdraw_all(&self) -> io::Result<()> {
@@ -55,5 +77,38 @@ impl Permits {
 
     fn places(&self) -> impl Iterator<Item = &PathBuf> {
         [&self.valid, &self.suspended].into_iter()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::process::Command;
+
+    use super::*;
+
+    const UNIT: &str = "app.service";
+
+    #[test]
+    fn a_restart_runs_the_command_and_needs_the_permit_afterwards() {
+        let run_dir = tempfile::Builder::new().prefix("it's a $dir").tempdir().unwrap();
+        let permits = Permits::new(run_dir.path());
+        let permit = permits.path(UNIT).display().to_string();
+        let starts = || Command::new("/bin/sh").arg(&permit).output().unwrap().status.success();
+        assert!(!starts());
+        permits.grant(UNIT, None).unwrap();
+        assert!(starts());
+
+        let withdrawal = ["rm".to_owned(), permit.clone()];
+        for _ in 0..2 {
+            permits.withdraw(UNIT).unwrap();
+            permits.grant(UNIT, Some(&withdrawal)).unwrap();
+            assert!(starts(), "the first start runs no command");
+            // As a new monitor does for a unit that runs.
+            permits.grant(UNIT, Some(&withdrawal)).unwrap();
+            assert!(!starts());
+        }
+
+        permits.grant(UNIT, Some(&["false".to_owned()])).unwrap();
+        assert!(starts(), "a command that fails keeps no unit down");
     }
 }

@@ -62,6 +62,8 @@ pub(crate) struct State {
     pub(crate) commands: String,
     pub(crate) directory: PathBuf,
     pub(crate) is_oneshot: bool,
+    /// Its `KillMode=` ends all processes of a run, and not only the main one.
+    pub(crate) kills_its_cgroup: bool,
     /// It stays active without a process.
     pub(crate) remains: bool,
     pub(crate) has_stop_command: bool,
@@ -154,6 +156,7 @@ impl State {
             directory: PathBuf::from("/")
                 .join(all.take::<String>("WorkingDirectory").trim_start_matches('!')),
             is_oneshot: kind == "oneshot",
+            kills_its_cgroup: matches!(&*all.take::<String>("KillMode"), "control-group" | "mixed"),
             remains,
             has_stop_command: ["ExecStop", "ExecStopPost"]
                 .iter()

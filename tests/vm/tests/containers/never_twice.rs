@@ -2,6 +2,7 @@
 
 mod frozen_units;
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::thread::sleep;
 use std::time::Duration;
@@ -64,6 +65,11 @@ fn the_sessions_of_sudo_cron_and_sshd_go_with_their_units() -> Result<()> {
             wolfpack group online work --wait")?;
         cluster.shown("a", LOG_IN)?;
         println!("{}", workers(cluster, "a", 3)?);
+        // As on a plain server, the sessions of these two outlast their restart.
+        let sessions = "pgrep -f '^/bin/bash [^ ]*worker (cron|sshd)'";
+        let before = cluster.shown("a", sessions)?;
+        cluster.shown("a", "systemctl restart cron ssh")?;
+        ensure!(cluster.shown("a", sessions)? == before);
         cluster.wait_witness()?;
         cluster.lab.switch.unplug_all("a")?;
         workers(cluster, "b", 2)?;
@@ -80,6 +86,7 @@ fn play(debian: Debian) -> Result<()> {
     let name = format!("never-twice-{}", debian.codename());
     with_cluster(&name, ClusterOptions::containers().on(&[debian]), |cluster| {
         create(cluster)?;
+        a_restart_ends_the_sessions_of_the_former_run(cluster)?;
         a_blackout_is_outlasted(cluster)?;
         a_held_node_stays_silent(cluster)?;
         an_idle_node_starts_nothing(cluster)?;
@@ -166,6 +173,28 @@ fn ran_once(cluster: &Cluster) -> Result<()> {
 
 fn plug(cluster: &Cluster, node: &str) -> Result<()> {
     Wire::ALL.into_iter().try_for_each(|wire| cluster.lab.switch.cable(node, wire, true))
+}
+
+/// The workers of these units are in login sessions, where systemd does not end them.
+fn a_restart_ends_the_sessions_of_the_former_run(cluster: &Cluster) -> Result<()> {
+    let runs = |unit: &str| {
+        let log = fs::read_to_string(cluster.lab.memory().join("outside").join(unit));
+        BTreeSet::from_iter(log.unwrap_or_default().lines().map(String::from)).len()
+    };
+    workers(cluster, "a", WORKERS)?;
+    for (unit, command) in [("su", "kill -s KILL"), ("pam", "kill -s KILL"), ("daemon", "restart")]
+    {
+        let before = wait_for("the first run", || match runs(unit) {
+            0 => Err("it has written nothing".into()),
+            count => Ok(count),
+        })?;
+        cluster.shown("a", &format!("systemctl {command} {unit}"))?;
+        wait_for("the next run", || if runs(unit) > before { Ok(()) } else { Err("none".into()) })?;
+        let running = cluster.shown("a", &format!("pgrep -cf '^/bin/bash [^ ]*worker {unit}'"))?;
+        ensure!(running.trim() == "1", "VIOLATION: '{unit}' runs twice");
+    }
+    // A unit that systemd is still starting would end the next hold.
+    cluster.wait_well("a")
 }
 
 fn a_blackout_is_outlasted(cluster: &Cluster) -> Result<()> {
