@@ -232,8 +232,10 @@ impl Container {
 
 impl Drop for Container {
     fn drop(&mut self) {
-        // The reaper ends what is left.
+        // The reaper ends and removes what is left.
         let _ = self.end();
+        // The disk is in memory, and the chores make a copy of a machine in every round.
+        let _ = fs::remove_file(&self.disk);
     }
 }
 

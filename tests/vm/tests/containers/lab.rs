@@ -41,3 +41,16 @@ fn a_power_cut_loses_what_was_not_flushed_and_a_reboot_does_not() -> Result<()> 
         a.sh("ping -c1 -w60 b").map(drop)
     })
 }
+
+#[test]
+fn a_copy_of_a_machine_gives_its_memory_back() -> Result<()> {
+    with_cluster("copy", crate::mixed(), |cluster| {
+        let files = || std::fs::read_dir(cluster.lab.memory()).map(Iterator::count);
+        let before = files()?;
+        let copy = cluster.lab.copy_of("a", "restored", 4)?;
+        ensure!(files()? == before + 1);
+        drop(copy);
+        ensure!(files()? == before);
+        Ok(())
+    })
+}
