@@ -40,11 +40,7 @@ pub fn create_and_move(
     browser.click("dialog button.main:enabled");
     wait_for("the end of the move", || {
         let shown = browser.run("document.body.innerText").to_string();
-        // An emulated node can be silent for seconds. The console then continues on the other node,
-        // without the dialog.
-        let is_shown_on_b = !cluster.options.lab.containers
-            && ["Live from b", r"online\ncache\non b"].iter().all(|text| shown.contains(text));
-        if shown.contains("Done") || is_shown_on_b { Ok(()) } else { Err(shown) }
+        if shown.contains("Done") { Ok(()) } else { Err(shown) }
     })?;
     ensure!(redis("b", "get answer")?.trim() == "42");
     if cluster.options.lab.containers {
