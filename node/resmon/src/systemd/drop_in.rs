@@ -15,7 +15,7 @@ use std::path::{Path, PathBuf};
 
 use wolfpack_host::{replace_file, update_file};
 
-use super::permits::Permits;
+use super::permits::{CONDITION, Permits};
 use super::{BUS, CLUSTER, State, is_trigger};
 use crate::tag::{DEFAULT_SLACK, Tag};
 
@@ -62,7 +62,8 @@ fn text(state: &State, permits: &Permits, tag: Option<Tag>) -> String {
         text += "[Service]\nRestart=no\nRestartForceExitStatus=\n";
     } else if !is_trigger(&state.id) {
         // systemd skips conditions when it restarts a service by itself, but not this command.
-        text += &format!("[Service]\nExecCondition=+/bin/sh \"{permit}\"\n");
+        let command = CONDITION.replace('$', "$$");
+        text += &format!("[Service]\nExecCondition=+/bin/sh -c '{command}' \"{permit}\"\n");
     }
     text.extend(tag.map(|Tag(slack)| format!("{SLACK}{slack}\n")));
     text

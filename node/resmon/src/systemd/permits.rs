@@ -1,7 +1,7 @@
 //! A *permit* is the file without which systemd does not start a unit of the cluster (see
 //! [`super::drop_in`]). It exists only while the unit's resource runs here under a lease.
 //!
-//! systemd runs the permit as a shell script before each start of a service. Most permits are empty.
+//! systemd runs the permit as a shell script before each start of a service. An empty one will do.
 
 use std::fs::{self, DirBuilder};
 use std::io;
@@ -12,6 +12,11 @@ use wolfpack_host::replace_file;
 use wolfpack_types::kinds::generic_service::PERMITS;
 
 use crate::action::shell_quoted;
+
+/// The shell command of the unit's `ExecCondition=`, with the permit as `$0`. The test comes last, because
+/// the permit may be withdrawn or suspended while it runs. systemd would go on after a status that is in
+/// the unit's `SuccessExitStatus=`, as 1 and 2 often are.
+pub(crate) const CONDITION: &str = r#"command . "$0" 2> /dev/null; test -e "$0" || exit 253"#;
 
 /// Ends the name of the file by which a permit knows that its unit has started before.
 const STARTED: &str = ".started";
@@ -31,11 +36,10 @@ fn unless_missing(result: io::Result<()>) -> io::Result<()> {
     result.or_else(|e| if e.kind() == io::ErrorKind::NotFound { Ok(()) } else { Err(e) })
 }
 
-/// With `set -C`, only the first start can create the file. The last line notices a permit that was
-/// withdrawn or suspended while the command ran.
+/// With `set -C`, only the first start can create the file.
 fn script(command: &[String]) -> String {
     let command = Vec::from_iter(command.iter().map(|word| shell_quoted(word))).join(" ");
-    format!("set -C\ntrue 2> /dev/null > \"$0{STARTED}\" || {command}\ntest -e \"$0\"\n")
+    format!("set -C\ntrue > \"$0{STARTED}\" || {command}\n")
 }
 
 impl Permits {
@@ -93,8 +97,9 @@ mod tests {
         let run_dir = tempfile::Builder::new().prefix("it's a $dir").tempdir().unwrap();
         let permits = Permits::new(run_dir.path());
         let permit = permits.path(UNIT).display().to_string();
-        let starts = || Command::new("/bin/sh").arg(&permit).output().unwrap().status.success();
-        assert!(!starts());
+        let status = || Command::new("/bin/sh").args(["-c", CONDITION, &permit]).status().unwrap();
+        let starts = || status().success();
+        assert_eq!(status().code(), Some(253));
         permits.grant(UNIT, None).unwrap();
         assert!(starts());
 
