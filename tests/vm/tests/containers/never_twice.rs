@@ -14,11 +14,13 @@ use wolfpack_vmlab::mirror::{power_on, says};
 use wolfpack_vmlab::scenario::with_cluster;
 use wolfpack_vmlab::{Cluster, ClusterOptions, Debian};
 
-/// Appends its node and process to a file on another server. It writes once more when it is asked to stop.
+/// Appends its node, process and start time to a file on another server; process numbers repeat after a
+/// boot. It writes once more when it is asked to stop.
 const WORKER: &str = r#"#!/bin/bash
 exec 3<> <(:) >> "/outside/$1"
-trap 'echo "$HOSTNAME $$"; exit' TERM
-while echo "$HOSTNAME $$"; do read -rt 0.02 -u 3; done
+run="$HOSTNAME $$ $EPOCHREALTIME"
+trap 'echo "$run"; exit' TERM
+while echo "$run"; do read -rt 0.02 -u 3; done
 "#;
 
 /// Units, by the way in which their worker leaves them.
