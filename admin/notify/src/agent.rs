@@ -4,6 +4,8 @@
 //! A job stays with its node while that can do it. Otherwise the first member with a notifier takes it.
 
 mod line;
+#[cfg(test)]
+mod tests;
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -84,18 +86,8 @@ struct Agent {
 }
 
 pub(crate) fn run(socket: &Path, state: Option<&Path>) -> ! {
-    let mut agent = Agent {
-        service: Service::new(socket, PATIENCE),
-        stored: Stored::default(),
-        place: Place::default(),
-        status: ClusterStatus::default(),
-        problems: Composer::default(),
-        looked: None,
-        waiting: None,
-        own: state.map(own_file::read).unwrap_or_default(),
-        own_problems: Composer::default(),
-        lines: BTreeMap::new(),
-    };
+    let own = state.map(own_file::read).unwrap_or_default();
+    let mut agent = Agent::new(Service::new(socket, PATIENCE), own);
     let (mut said, mut kept) = (None, agent.own.last);
     loop {
         let began = boottime();
@@ -124,6 +116,21 @@ pub(crate) fn run(socket: &Path, state: Option<&Path>) -> ! {
 }
 
 impl Agent {
+    fn new(service: Service, own: Ledger) -> Self {
+        Self {
+            service,
+            stored: Stored::default(),
+            place: Place::default(),
+            status: ClusterStatus::default(),
+            problems: Composer::default(),
+            looked: None,
+            waiting: None,
+            own,
+            own_problems: Composer::default(),
+            lines: BTreeMap::new(),
+        }
+    }
+
     fn round(&mut self) -> Result<(), ClientError> {
         let was_idle = self.stored.is_idle();
         // The status comes first. Until its node has joined, a database may be behind, and list
