@@ -74,7 +74,7 @@ impl Machine {
 
     /// Whether it has power.
     #[must_use]
-    pub const fn is_on(&self) -> bool {
+    pub fn is_on(&self) -> bool {
         match &self.kind {
             Kind::Virtual(qemu) => qemu.is_on(),
             Kind::Container(container) => container.is_on(),

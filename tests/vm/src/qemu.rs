@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
 use nix::sys::signal::{Signal, kill};
+use nix::sys::wait::{Id, WaitPidFlag, WaitStatus, waitid};
 use nix::unistd::Pid;
 use serde_json::{Value, json};
 use wolfpack_lab::clock::now_us;
@@ -140,8 +141,18 @@ impl Qemu {
     }
 
     /// Whether it has power.
-    pub(crate) const fn is_on(&self) -> bool {
-        self.child.is_some()
+    pub(crate) fn is_on(&self) -> bool {
+        self.child.is_some() && self.killed_by().is_none()
+    }
+
+    /// The signal that has ended QEMU although the lab did not cut its power.
+    fn killed_by(&self) -> Option<Signal> {
+        let pid = Pid::from_raw(i32::try_from(self.child.as_ref()?.id()).ok()?);
+        let peek = WaitPidFlag::WEXITED | WaitPidFlag::WNOHANG | WaitPidFlag::WNOWAIT;
+        match waitid(Id::Pid(pid), peek) {
+            Ok(WaitStatus::Signaled(_, signal, _)) => Some(signal),
+            _ => None,
+        }
     }
 
     /// Gives it power. It starts as any machine does; [`Self::wait_up`] waits for it.
@@ -237,8 +248,9 @@ impl Qemu {
             self.name,
             self.options.kernel
         );
-        let acceleration =
-            std::env::var("WOLFPACK_VM_ACCEL").unwrap_or_else(|_| "tcg,tb-size=128".into());
+        // QEMU's default `tb-size` stays: a node runs several hundred megabytes of translated code,
+        // and a smaller cache is discarded and filled again every few seconds.
+        let acceleration = std::env::var("WOLFPACK_VM_ACCEL").unwrap_or_else(|_| "tcg".into());
         let mut all: Vec<String> = Vec::new();
         let mut add = |words: &[&str]| all.extend(words.iter().map(|w| (*w).to_owned()));
         add(&["-name", &self.name, "-machine", "q35,usb=off", "-accel", &acceleration]);
@@ -374,7 +386,12 @@ impl Qemu {
         qmp::order(&self.dir.join("qmp"), command, arguments).with_context(|| self.name.clone())
     }
 
+    /// # Panics
+    /// QEMU was killed. A wait would take an error for "not yet", and ask again until its deadline.
     fn powered(&self) -> Result<&Child> {
+        if let Some(signal) = self.killed_by() {
+            panic!("{signal} has ended QEMU of machine {}; is the host out of memory?", self.name);
+        }
         self.child.as_ref().with_context(|| format!("machine {} has no power", self.name))
     }
 

@@ -1,12 +1,14 @@
 //! The laboratory itself: what the scenarios build on works.
 
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use wolfpack_lab::clock::wait_for;
+use wolfpack_lab::netns::run;
 use wolfpack_lab::network::Wire;
 use wolfpack_vmlab::scenario::on_machines;
-use wolfpack_vmlab::{Lab, LabOptions, Lio, Output, lio};
+use wolfpack_vmlab::{Lab, LabOptions, Lio, Machine, Output, lio};
 
 #[test]
 fn two_machines_share_a_disk_and_one_loses_its_power() -> Result<()> {
@@ -43,6 +45,17 @@ fn two_machines(lab: &mut Lab) -> Result<()> {
     a.wait_up()?;
     ensure!(a.read("/var/lib/wolfpack/kept")? == "kept");
     ensure!(!a.run("cat /root/lost")?.success());
+    a_killed_emulator_ends_every_wait(a)
+}
+
+/// The kernel kills QEMU when the host is out of memory.
+fn a_killed_emulator_ends_every_wait(machine: &Machine) -> Result<()> {
+    let socket = machine.dir().join("qmp").display().to_string();
+    run("pkill", &["-KILL", "--parent", &std::process::id().to_string(), "--full", &socket], None)?;
+    wait_for("the end of QEMU", Duration::from_secs(60), || {
+        if machine.is_on() { Err("the machine is on".into()) } else { Ok(()) }
+    })?;
+    ensure!(catch_unwind(AssertUnwindSafe(|| machine.run("true"))).is_err());
     Ok(())
 }
 
