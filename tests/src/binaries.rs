@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Once;
 
 use anyhow::{Result, bail};
-use xtask::programs::AS_FOR_TESTS;
+use xtask::programs::{AS_FOR_TESTS, DIRECTORY_VARIABLE};
 
 /// The programs.
 #[derive(Clone, Debug)]
@@ -14,9 +14,6 @@ pub struct Binaries {
     pub cli: PathBuf,
     pub app: PathBuf,
 }
-
-/// Names the directory with the programs, where they are not beside the running one.
-pub const DIRECTORY_VARIABLE: &str = "WOLFPACK_BIN_DIR";
 
 /// `cargo test` builds only the programs of packages with integration tests, so others would be missing
 /// or outdated. `cargo xtask test` builds all, and sets no such variable.

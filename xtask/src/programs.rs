@@ -8,13 +8,16 @@ use std::process::Command;
 use anyhow::{Context, Result};
 
 use crate::as_from_a_shell;
-use crate::step::Steps;
+use crate::step::{self, Steps};
 
 /// Cargo's arguments to build all programs that are shipped: the workspace's default members.
 pub const BUILD: [&str; 2] = ["build", "--bins"];
 
 /// The packages whose programs run a cluster in network namespaces.
 const CLUSTER: [&str; 4] = ["wolfpack-service", "wolfpack-resmon", "wolfpack-cli", "wolfpack-lab"];
+
+/// Names the directory with the programs that the labs test, where they are not beside the running one.
+pub const DIRECTORY_VARIABLE: &str = "WOLFPACK_BIN_DIR";
 
 /// The directory of a profile's programs (`debug`, `release`), wherever cargo builds.
 ///
@@ -57,6 +60,21 @@ pub fn to_measure(steps: &mut Steps, given: Option<&Path>, more: &[&str]) -> Res
     args.extend(CLUSTER.iter().chain(more).flat_map(|package| ["-p", package]));
     steps.run("build", "cargo", &args)?;
     directory("release")
+}
+
+/// The directory of the programs for emulated machines: the one that the environment names, or that of a
+/// build with the profile `checked`.
+///
+/// # Errors
+/// The build fails.
+pub fn optimised() -> Result<PathBuf> {
+    if let Some(directory) = std::env::var_os(DIRECTORY_VARIABLE) {
+        // Tests run in other directories.
+        return Ok(std::path::absolute(directory)?);
+    }
+    let all = ["--workspace", "--exclude=wolfpack-sim", "--exclude=wolfpack-bench"];
+    step::run("cargo", &[&BUILD[..], &["--profile=checked"], &all].concat())?;
+    directory("checked")
 }
 
 /// Replaces this process by another program, which then gets its signals and gives the exit code.

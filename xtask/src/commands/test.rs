@@ -11,10 +11,13 @@ mod run;
 mod skips;
 
 use std::ops::Range;
+use std::path::Path;
 use std::thread;
+use std::time::Instant;
 
 use anyhow::Result;
 use clap::{Args, Subcommand};
+use xtask::programs::DIRECTORY_VARIABLE;
 use xtask::step::{self, commit_number};
 use xtask::{host, programs, setup, site};
 
@@ -135,7 +138,7 @@ fn extended(run: &Run) -> Result<()> {
     let short = catalogue::short_one(&tests, commit_number()?)?;
     play_extended(run, &tests, &computing()?, || {
         run.play_all("containers", &parts(&in_containers), CONTAINERS_AT_ONCE)?;
-        on_machines(run, &[short], 1)
+        on_machines(run, vec![short.part()], 1)
     })
 }
 
@@ -164,9 +167,12 @@ fn all(run: &Run) -> Result<()> {
     // A scenario that CI would miss is an error here too.
     catalogue::always(&tests)?;
     setup::checkers()?;
+    let began = Instant::now();
+    let optimised = programs::optimised()?;
+    run.note("optimised build", true, began.elapsed())?;
     play_basic(run, &tests)?;
     let in_containers = catalogue::matching(&tests, Lab::Containers, "")?;
-    let machines = catalogue::matching(&tests, Lab::Machines, "")?;
+    let machines = with_programs(&optimised, &catalogue::matching(&tests, Lab::Machines, "")?);
     let fuzz = ["check", "--manifest-path=tests/fuzz/Cargo.toml", "--target-dir=target/fuzz"];
     let mut idle = computing()?;
     idle.push(Part::new("fuzz targets compile", "cargo", &fuzz).idle());
@@ -175,7 +181,7 @@ fn all(run: &Run) -> Result<()> {
         run.play(&Part::xtask(&["verify", "dependencies"])?)?;
         run.play(&Part::xtask(&["verify", "api"])?)?;
         run.play(&Part::xtask(&["verify", "console", "--keep-pictures"])?)?;
-        on_machines(run, &machines, (cores()? / CORES_OF_A_LAB).clamp(1, 2))
+        on_machines(run, machines, (cores()? / CORES_OF_A_LAB).clamp(1, 2))
     })
 }
 
@@ -187,7 +193,11 @@ fn one_lab(run: &Run, lab: Lab, name: Option<&str>) -> Result<()> {
     };
     let tests = catalogue::build(&[targets])?;
     let chosen = catalogue::matching(&tests, lab, name.unwrap_or_default())?;
-    chosen.iter().try_for_each(|scenario| run.play(&scenario.part().live()))
+    let scenarios = match lab {
+        Lab::Machines => with_programs(&programs::optimised()?, &chosen),
+        _ => parts(&chosen),
+    };
+    scenarios.into_iter().try_for_each(|scenario| run.play(&scenario.live()))
 }
 
 fn chores(run: &Run, seed: Option<u64>, minutes: Option<u32>, is_dba: bool) -> Result<()> {
@@ -254,8 +264,14 @@ fn parts(tests: &[&Test]) -> Vec<Part> {
     tests.iter().map(|test| test.part()).collect()
 }
 
-fn on_machines(run: &Run, scenarios: &[&Test], at_once: usize) -> Result<()> {
+/// The scenarios, played with the programs of this directory.
+fn with_programs(directory: &Path, scenarios: &[&Test]) -> Vec<Part> {
+    let part = |test: &&Test| test.part().variable(DIRECTORY_VARIABLE, directory.display());
+    scenarios.iter().map(part).collect()
+}
+
+fn on_machines(run: &Run, scenarios: Vec<Part>, at_once: usize) -> Result<()> {
     let slow = std::env::var(SLOW_VARIABLE).unwrap_or_else(|_| SLOW.into());
-    let parts = scenarios.iter().map(|scenario| scenario.part().variable(SLOW_VARIABLE, &slow));
+    let parts = scenarios.into_iter().map(|scenario| scenario.variable(SLOW_VARIABLE, &slow));
     run.play_all("virtual machines", &Vec::from_iter(parts), at_once)
 }
