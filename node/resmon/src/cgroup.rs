@@ -197,6 +197,11 @@ impl Cgroup {
         self.name().ends_with(".service")
     }
 
+    /// By the name that logind gives a session's scope, as `sd_pid_get_session` decides it.
+    pub(crate) fn is_login_session(&self) -> bool {
+        self.name().starts_with("session-") && self.name().ends_with(".scope")
+    }
+
     pub(crate) fn is_slice(&self) -> bool {
         self.name().ends_with(".slice")
     }

@@ -183,10 +183,7 @@ fn main() -> ExitCode {
             if cleared.is_ok() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
         }
         Mode::StopUnit { unit } => ended(wolfpack_resmon::stop_unit(&unit)),
-        Mode::EndSessions { slack } => {
-            wolfpack_resmon::end_sessions(slack);
-            ExitCode::SUCCESS
-        }
+        Mode::EndSessions { slack } => ended(wolfpack_resmon::end_sessions(slack)),
         Mode::TakeBack { what } => ended(wolfpack_resmon::take_back(&what)),
         Mode::Guard { config } => guarded(|| guard::run(&config)),
         Mode::End { config } => guarded(|| guard::end(&config)),

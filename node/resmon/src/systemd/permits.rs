@@ -13,10 +13,10 @@ use wolfpack_types::kinds::generic_service::PERMITS;
 
 use crate::action::shell_quoted;
 
-/// The shell command of the unit's `ExecCondition=`, with the permit as `$0`. The test comes last, because
+/// The shell command of the unit's `ExecCondition=`, with the permit as `$0`. The test is repeated, because
 /// the permit may be withdrawn or suspended while it runs. systemd would go on after a status that is in
 /// the unit's `SuccessExitStatus=`, as 1 and 2 often are.
-pub(crate) const CONDITION: &str = r#"command . "$0" 2> /dev/null; test -e "$0" || exit 253"#;
+pub(crate) const CONDITION: &str = r#"test -e "$0" && command . "$0"; test -e "$0" || exit 253"#;
 
 /// Ends the name of the file by which a permit knows that its unit has started before.
 const STARTED: &str = ".started";
@@ -36,10 +36,11 @@ fn unless_missing(result: io::Result<()>) -> io::Result<()> {
     result.or_else(|e| if e.kind() == io::ErrorKind::NotFound { Ok(()) } else { Err(e) })
 }
 
-/// With `set -C`, only the first start can create the file.
+/// With `set -C`, only the first start can create the file. If the command fails, systemd skips the start
+/// as without a permit, and the cluster's restart policy takes over.
 fn script(command: &[String]) -> String {
     let command = Vec::from_iter(command.iter().map(|word| shell_quoted(word))).join(" ");
-    format!("set -C\ntrue > \"$0{STARTED}\" || {command}\n")
+    format!("set -C\ntrue 2> /dev/null > \"$0{STARTED}\" || {command} || exit 253\n")
 }
 
 impl Permits {
@@ -113,7 +114,9 @@ mod tests {
             assert!(!starts());
         }
 
-        permits.grant(UNIT, Some(&["false".to_owned()])).unwrap();
-        assert!(starts(), "a command that fails keeps no unit down");
+        for (command, code) in [("true", 0), ("false", 253), ("/missing/program", 253)] {
+            permits.grant(UNIT, Some(&[command.to_owned()])).unwrap();
+            assert_eq!(status().code(), Some(code), "{command}");
+        }
     }
 }
