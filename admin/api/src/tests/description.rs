@@ -24,11 +24,12 @@ hooks = "hooks.py"
 expected-statuses = ["2xx", "401", "403", "404", "409", "412", "422", "429"]
 
 # These have rules that the description gives only in words: parameters that exclude each other, a cursor, the name of
-# a disk, an IP address, a request of the socket, bytes as hexadecimal digits, a size within 64 bits.
+# a disk, an IP address, a request of the socket, bytes as hexadecimal digits, a number within 64 bits.
 [[operations]]
 include-name = [
   "GET /v1/events", "GET /v1/what-if", "GET /v1/why", "POST /v1/disks", "POST /v1/login", "POST /v1/socket",
   "POST /v1/tree", "POST /v1/mirrors", "POST /v1/mirrors/{disk}/replace", "POST /v1/mirrors/{disk}/grow",
+  "PATCH /v1/mirrors/{disk}", "POST /v1/resource-types",
 ]
 checks.positive_data_acceptance.expected-statuses = ["2xx", "400", "401", "403", "404", "412", "429"]
 
