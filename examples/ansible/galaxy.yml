@@ -1,6 +1,6 @@
 namespace: wolfpack
 name: cluster
-version: 0.4.0
+version: 0.5.0
 readme: README.md
 authors: [Wolfpack developers]
 description: Sets up a Wolfpack cluster, and keeps it as declared

@@ -38,8 +38,11 @@ impl VersionRange {
     /// The files of groups, new addresses of nodes, and two nodes without a witness.
     pub const FIFTH: u16 = 5;
 
+    /// What 0.4.0 cannot read, or would decide differently.
+    pub const SIXTH: u16 = 6;
+
     /// What this release speaks.
-    pub const OWN: Self = Self { min: Self::FIRST, max: Self::FIFTH };
+    pub const OWN: Self = Self { min: Self::FIRST, max: Self::SIXTH };
 
     /// The newest version that both speak; none if they have no version in common, or if one of
     /// the ranges is no range.
