@@ -24,7 +24,7 @@ pub enum ClientError {
         #[source]
         source: io::Error,
     },
-    #[error("wolfpackd at {} did not answer in time; a change may still be carried out", path.display())]
+    #[error("wolfpackd at {} did not answer in time", path.display())]
     Timeout { path: PathBuf },
     #[error("wolfpackd closed the connection at {} before it answered", path.display())]
     Closed { path: PathBuf },
@@ -53,7 +53,7 @@ impl ClientError {
     pub const fn is_transient(&self) -> bool {
         match self {
             Self::Refused(refusal) => {
-                matches!(refusal.reason, Some(Reason::Later | Reason::Changed))
+                matches!(refusal.reason, Some(Reason::Later | Reason::Changed | Reason::InDoubt))
             }
             Self::Unreadable(_) => false,
             _ => true,
@@ -72,9 +72,7 @@ impl ClientError {
                 "run the command as root, or have root add this user to a group: wolfpack-viewer, \
                  wolfpack-operator or wolfpack-admin"
             }
-            Self::Timeout { .. } => {
-                "check 'wolfpack status' and 'journalctl -u wolfpackd' before you repeat it"
-            }
+            Self::Timeout { .. } => "see 'journalctl -u wolfpackd'",
             Self::Closed { .. } => "see 'journalctl -u wolfpackd': the service may be restarting",
             Self::Io { .. } => "try again; 'journalctl -u wolfpackd' may have details",
             Self::Garbled { .. } | Self::Unexpected { .. } => {

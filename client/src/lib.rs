@@ -17,7 +17,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use wolfpack_host::json_line;
-use wolfpack_types::api::{Reply, Request};
+use wolfpack_types::api::{ErrorReply, Reply, Request};
 use wolfpack_types::call::Call;
 use wolfpack_types::caller::Caller;
 use wolfpack_types::event::{EventQuery, StampedEvent};
@@ -78,12 +78,14 @@ impl Client {
     ///
     /// # Errors
     /// A refusal of the service ([`ClientError::Refused`]), or a connection that broke or stayed
-    /// silent for the timeout: a change may then have been carried out or not.
+    /// silent for the timeout. For a change, that is a refusal with the reason `InDoubt`.
     pub fn request(&mut self, request: &Request) -> Result<Reply, ClientError> {
         self.send(request)?;
-        match self.receive()? {
-            Reply::Error(refusal) => Err(ClientError::refused(refusal)),
-            reply => Ok(reply),
+        let is_trial = self.trial || matches!(request, Request::ConfigApply { dry_run: true, .. });
+        match self.receive() {
+            Ok(Reply::Error(refusal)) => Err(ClientError::refused(refusal)),
+            Err(lost) if request.changes() && !is_trial => Err(ErrorReply::in_doubt(lost).into()),
+            received => received,
         }
     }
 

@@ -19,6 +19,15 @@ impl Service {
         }
     }
 
+    /// Returns when the node has every update that was answered before now. A read of the cluster's own
+    /// keys is only as new as that.
+    ///
+    /// # Errors
+    /// As [`Self::ask`]; above all, the node has no quorum.
+    pub fn barrier(&self) -> Result<(), ClientError> {
+        self.find(&Request::TreeGet { key: String::new(), name: Some(String::new()) }).map(drop)
+    }
+
     /// # Errors
     /// As [`Self::ask`].
     pub fn key(&self, key: &str) -> Result<Option<TreeKey>, ClientError> {

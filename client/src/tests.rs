@@ -141,6 +141,16 @@ fn silence_and_garbage_are_errors() {
     assert!(matches!(answered_with(&endless), ClientError::Garbled { .. }));
 }
 
+#[test]
+fn a_change_without_an_answer_is_in_doubt() {
+    let (_dir, path, server) = served(|stream| drop(read_request(&stream)));
+    let mut client = Client::connect(&path, Duration::from_secs(60)).unwrap();
+    let error = client.request(&Request::GroupOnline { group: "web".into() }).unwrap_err();
+    let ClientError::Refused(refusal) = error else { panic!("{error:?}") };
+    assert_eq!(refusal.reason, Some(wolfpack_types::api::Reason::InDoubt));
+    server.join().unwrap();
+}
+
 fn answered_with(bytes: &[u8]) -> ClientError {
     let bytes = bytes.to_vec();
     let (_dir, path, server) = served(move |mut stream| {

@@ -1,6 +1,6 @@
 //! Answers read-only requests: collects this node's state for `status`.
 
-mod tree;
+pub(crate) mod tree;
 
 use wolfpack_types::api::{NodeState, QuorumExplanation, Reply, Request, ServiceState, refused};
 use wolfpack_types::backup::{Backup, BackupHeader};
@@ -224,11 +224,7 @@ impl Core {
                 let holds = |f| status::holds::add(f, database, what, &facts);
                 status::forecast(&facts, database, what).map(holds).map(Reply::Forecast)
             }
-            Request::TreeGet { key, name: None } => tree::key(database, key),
-            Request::TreeGet { key, name: Some(name) } => tree::value(database, key, name),
-            Request::TreeList { key, recursive, after } => {
-                tree::list(database, key, *recursive, after.as_deref())
-            }
+            Request::TreeGet { .. } | Request::TreeList { .. } => Ok(tree::read(database, request)),
             Request::ObjectLog => Ok(Reply::Objects { objects: database.object_log() }),
             Request::ClusterStatus | Request::ClusterSummary => {
                 let mut status = status::cluster(&facts, logged.as_ref().unwrap_or(database));

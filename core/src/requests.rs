@@ -9,8 +9,9 @@ use wolfpack_types::call::Call;
 use wolfpack_types::codec::encoded_bytes;
 use wolfpack_types::config::valid_name;
 use wolfpack_types::monitor::CONTROL_OUTPUT;
+use wolfpack_types::tree::is_clusters_own;
 use wolfpack_types::update::{Refusal, UPDATE_BYTES_MAX, Update};
-use wolfpack_types::{Instant, NodeId};
+use wolfpack_types::{Instant, NodeId, Rule};
 
 use crate::administration::{together, translate, with_notes};
 use crate::{Core, Output, control};
@@ -44,8 +45,24 @@ impl Core {
             Request::ResourceOutput { resource, .. } => {
                 self.control(id, resource, CONTROL_OUTPUT, "").err().map(|why| refuse(&why))
             }
+            Request::TreeGet { key, .. } | Request::TreeList { key, .. }
+                if !is_clusters_own(key) && self.config.rules.holds(Rule::ReadBarrier) =>
+            {
+                self.on_read(now, id, request)
+            }
             _ => Some(self.status_reply(now, request).unwrap_or_else(|| not_here(request))),
         }
+    }
+
+    /// A read that sees every update which was answered before it, or is refused (P8).
+    fn on_read(&mut self, now: Instant, id: u64, request: &Request) -> Answer {
+        let is_stranded = self.membership.no_quorum.is_noted() && !self.has_lease(now);
+        if self.membership.installed.is_none() || is_stranded {
+            let why = self.waiting_for(now).unwrap_or_default();
+            return Some(refuse(&Refusal::NoQuorum(format!("waiting for {why}"))));
+        }
+        self.read_after_barrier(now, id, request);
+        None
     }
 
     fn on_change(&mut self, now: Instant, id: u64, entropy: u128, call: &Call) -> Answer {

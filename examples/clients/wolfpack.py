@@ -14,7 +14,7 @@ Reply = dict[str, Any]
 
 
 class Refused(Exception):
-    """The cluster did not carry out a request. `reply` says why."""
+    """A request has failed, as `reply` says. With the reason "in-doubt" it may have been carried out."""
 
     def __init__(self, reply: Reply) -> None:
         super().__init__("; ".join(one["what"] for one in reply.get("mistakes", [reply])))

@@ -56,6 +56,7 @@ pub use driver::{Driver, DriverPulse, NewPeer, start, start_with_bell};
 pub use key::{ClusterKey, KeyError, claim};
 pub use node_key::NodeKey;
 pub use socket::address_on;
+pub use sys::realtime::round_robin;
 
 /// The longest message that [`Driver::send`] takes.
 pub const MESSAGE_BYTES_MAX: usize = 16 << 20;

@@ -20,6 +20,8 @@ pub const SECOND: &str = "04ec63d";
 pub const THIRD: &str = "2ac9d62";
 /// The release of functional level 4, with rehearsals, silences and the options of receivers and replicas.
 pub const FOURTH: &str = "91af520";
+/// The release of functional level 5, with groups' files, drills and two nodes without a witness.
+pub const FIFTH: &str = "45ee184";
 
 /// What the release wrote, in the repository: unpacked into this directory.
 ///

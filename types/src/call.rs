@@ -5,7 +5,7 @@ mod words;
 use serde::de::Error as _;
 use serde::{Deserialize, Serialize};
 
-use crate::api::{ErrorKind, LINE_BYTES_MAX, Reply, Request};
+use crate::api::{ErrorKind, LINE_BYTES_MAX, Reason, Reply, Request};
 use crate::caller::{Caller, Right};
 use crate::event::{Event, EventKind, Severity};
 use crate::secrets::Secret;
@@ -146,13 +146,19 @@ impl Call {
         self.dry_run || matches!(self.request, Request::ConfigApply { dry_run: true, .. })
     }
 
+    /// Whether it can change something, so that a lost answer leaves its outcome open.
+    #[must_use]
+    pub fn has_effect(&self) -> bool {
+        self.request.changes() && !self.is_trial()
+    }
+
     /// Whether the event log has it: not questions and trials, and not data that programs keep in the cluster, where
     /// there may be thousands of changes a second.
     #[must_use]
     pub fn is_logged(&self) -> bool {
         let data = matches!(&self.request, Request::TreeApply { transaction }
             if self.caller.is_none() || !transaction.ops.iter().any(words::administers));
-        self.request.changes() && !self.is_trial() && !data
+        self.has_effect() && !data
     }
 
     /// What the event log says when it comes.
@@ -228,6 +234,7 @@ impl Entry {
     #[must_use]
     pub fn failed(&self, reply: &Reply) -> Option<Event> {
         let why = match reply {
+            Reply::Error(e) if e.reason == Some(Reason::InDoubt) => e.what.clone(),
             Reply::Error(e) if self.values && e.kind == ErrorKind::Invalid => {
                 "a value was not accepted".into()
             }

@@ -18,6 +18,7 @@ pub mod condition;
 pub mod config;
 pub mod connections;
 pub mod copies;
+pub mod deputy;
 pub mod disk;
 pub mod disks;
 pub mod domain;

@@ -266,11 +266,17 @@ pub enum Rule {
     PairYields,
     /// Updates that may be committed count for the choice of two nodes (T6).
     PairTail,
+    /// The service silences the node in the place of a guard that hangs (H17).
+    Deputy,
+    /// A read is answered after a barrier has been committed (P8).
+    ReadBarrier,
+    /// An update that may have been applied is not refused (P8).
+    InDoubt,
 }
 
 impl Rule {
     /// All of them, for the simulator's table of mutants.
-    pub const EVERY: [Self; 127] = [
+    pub const EVERY: [Self; 130] = [
         Self::Mask,
         Self::MaskBeforePromise,
         Self::Drift,
@@ -398,6 +404,9 @@ impl Rule {
         Self::PairChallenge,
         Self::PairYields,
         Self::PairTail,
+        Self::Deputy,
+        Self::ReadBarrier,
+        Self::InDoubt,
     ];
 }
 

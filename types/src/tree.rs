@@ -366,6 +366,15 @@ impl TreeKey {
     }
 }
 
+/// Whether a key is the cluster's own. Its programs must read those without a quorum too, so a node
+/// answers from its copy. Any other read waits for a barrier (P8).
+#[must_use]
+pub fn is_clusters_own(key: &str) -> bool {
+    let mut parts = key.split('/');
+    let is_state = parts.next() == Some("Resources") && parts.nth(1) == Some("State");
+    key.starts_with(|c: char| c.is_ascii_uppercase()) && !is_state
+}
+
 /// A value as readers see it.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct TreeEntry {

@@ -147,6 +147,8 @@ impl Request {
             Self::WhatIf(_) => row(Viewer, Core, Question),
             Self::ConfigApply { .. } => row(Administrator, Core, Change),
 
+            // The root has no values: this is only a barrier.
+            Self::TreeGet { key, name: Some(_) } if key.is_empty() => row(Viewer, Core, Question),
             Self::TreeGet { key, .. } => row(to_read(key), Core, Question),
             Self::TreeList { key, .. } => row(to_read(key), Core, Question),
             Self::TreeWatch { key, .. } => row(to_read(key), Watch, Question),

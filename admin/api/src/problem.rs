@@ -52,6 +52,8 @@ pub(crate) enum Kind {
     Busy,
     /// It was begun, and what it was for is not reached.
     Failed,
+    /// The change may or may not have been made.
+    InDoubt,
     /// The cluster service of this node does not answer.
     NotRunning,
     Internal,
@@ -59,7 +61,7 @@ pub(crate) enum Kind {
 
 impl Kind {
     #[cfg(test)]
-    pub(crate) const ALL: [Self; 15] = [
+    pub(crate) const ALL: [Self; 16] = [
         Self::Malformed,
         Self::NotLoggedIn,
         Self::Forbidden,
@@ -73,6 +75,7 @@ impl Kind {
         Self::NoQuorum,
         Self::Busy,
         Self::Failed,
+        Self::InDoubt,
         Self::NotRunning,
         Self::Internal,
     ];
@@ -94,6 +97,7 @@ impl Kind {
             Self::NoQuorum => ("no-quorum", S::SERVICE_UNAVAILABLE, 5, "The cluster has no quorum"),
             Self::Busy => ("busy", S::SERVICE_UNAVAILABLE, 6, "The cluster is busy"),
             Self::Failed => ("failed", S::CONFLICT, 8, "It was begun, but failed"),
+            Self::InDoubt => ("in-doubt", S::GATEWAY_TIMEOUT, 9, "The change may have been made"),
             Self::NotRunning => {
                 ("not-running", S::SERVICE_UNAVAILABLE, 7, "The cluster service does not answer")
             }
@@ -141,6 +145,7 @@ impl Problem {
 impl From<ErrorReply> for Problem {
     fn from(refusal: ErrorReply) -> Self {
         let kind = match refusal.kind {
+            _ if refusal.reason == Some(Reason::InDoubt) => Kind::InDoubt,
             ErrorKind::Invalid => Kind::Invalid,
             ErrorKind::Unknown => Kind::Unknown,
             ErrorKind::Exists => Kind::Exists,

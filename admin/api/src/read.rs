@@ -296,8 +296,17 @@ pub(crate) fn failovers(context: &Context, call: &Call) -> Answered {
     Answer::json(&json!({ "incidents": newest }))
 }
 
-pub(crate) fn tree(context: &Context, call: &Call) -> Answered {
+/// The key that is asked for, once a read of it will see every update that was answered.
+fn confirmed_key(context: &Context, call: &Call) -> Result<String, Problem> {
     let key = call.text("key").unwrap_or_default();
+    if wolfpack_types::tree::is_clusters_own(&key) {
+        context.service.barrier()?;
+    }
+    Ok(key)
+}
+
+pub(crate) fn tree(context: &Context, call: &Call) -> Answered {
+    let key = confirmed_key(context, call)?;
     match context.ask(&Request::TreeGet { key, name: None })? {
         Reply::TreeKey(key) => {
             let tag = tag(&key.values);
@@ -308,7 +317,7 @@ pub(crate) fn tree(context: &Context, call: &Call) -> Answered {
 }
 
 pub(crate) fn tree_keys(context: &Context, call: &Call) -> Answered {
-    let key = call.text("key").unwrap_or_default();
+    let key = confirmed_key(context, call)?;
     let (recursive, after) = (call.flag("recursive"), call.text("after"));
     match context.ask(&Request::TreeList { key, recursive, after })? {
         Reply::TreeKeys { keys, more } => {

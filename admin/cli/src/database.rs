@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use clap::{Args as ClapArgs, Subcommand};
 use wolfpack_types::Seq;
 use wolfpack_types::api::{Reply, Request};
-use wolfpack_types::tree::{Precondition, Transaction, TreeOp, TreeValue};
+use wolfpack_types::tree::{Precondition, Transaction, TreeOp, TreeValue, is_clusters_own};
 
 use crate::exit::{Exit, Failure};
 use crate::output::Output;
@@ -20,7 +20,7 @@ pub(crate) enum Database {
     /// Show a key with its values, or one value
     #[command(visible_alias = "show")]
     Get {
-        /// Such as Programs/mail; default: the root
+        /// Such as app/jobs; default: the root
         #[arg(default_value = "")]
         key: String,
         /// One value of the key; an empty name is the key's default value
@@ -110,10 +110,12 @@ pub(crate) fn run(
     command: &Database,
 ) -> Result<(), Failure> {
     match command {
-        Database::Get { key, name } => {
+        Database::Get { key, name } => confirmed(session, key, || {
             show(session, output, &Request::TreeGet { key: key.clone(), name: name.clone() })
+        }),
+        Database::List { key, recursive } => {
+            confirmed(session, key, || list(session, output, key, *recursive))
         }
-        Database::List { key, recursive } => list(session, output, key, *recursive),
         Database::Watch { key, recursive } => watch(session, output, key, *recursive),
         Database::Objects => show(session, output, &Request::ObjectLog),
         Database::Backup { file } => {
@@ -126,6 +128,26 @@ pub(crate) fn run(
             let reply = session.ask(&Request::TreeApply { transaction })?;
             output.reply(&reply, || done)
         }
+    }
+}
+
+/// The service confirms no read of the cluster's own keys. They help to find out why there is no quorum,
+/// so they are shown without one too, but the command fails.
+fn confirmed(
+    session: &Session,
+    key: &str,
+    read: impl FnOnce() -> Result<(), Failure>,
+) -> Result<(), Failure> {
+    if !is_clusters_own(key) {
+        return read();
+    }
+    let barrier = session.service().barrier().map_err(Failure::from);
+    match (barrier, read()) {
+        (Err(failure), Ok(())) => {
+            let what = format!("this node's copy of the key may be outdated: {}", failure.what);
+            Err(Failure { what, ..failure })
+        }
+        (barrier, shown) => barrier.and(shown),
     }
 }
 

@@ -23,6 +23,8 @@ pub(crate) enum Exit {
     NotRunning = 7,
     /// Begun, and it failed or was not there in time. Also: `validate` has found something bad.
     Failed = 8,
+    /// A change was passed on, and no answer says whether it was made.
+    InDoubt = 9,
 }
 
 /// The list for `--help`.
@@ -36,7 +38,8 @@ Exit codes:
   5  no quorum
   6  busy, or not possible in the present state: see the message
   7  wolfpackd is not running on this node, or does not answer
-  8  started, but failed or not finished in time; validate: errors found";
+  8  started, but failed or not finished in time; validate: errors found
+  9  the change may or may not have been made: look before you repeat it";
 
 impl From<Exit> for ExitCode {
     fn from(exit: Exit) -> Self {
@@ -92,6 +95,7 @@ impl From<ClientError> for Failure {
             | ClientError::Unexpected { .. }
             | ClientError::Unreadable(_) => Exit::Internal,
             ClientError::Refused(refusal) => match refusal.kind {
+                _ if refusal.reason == Some(Reason::InDoubt) => Exit::InDoubt,
                 ErrorKind::Invalid | ErrorKind::Exists => Exit::Invalid,
                 ErrorKind::Unknown => Exit::Unknown,
                 ErrorKind::NoQuorum => Exit::NoQuorum,

@@ -2,7 +2,7 @@
 
 use std::ops::ControlFlow;
 
-use wolfpack_types::api::{LINE_BYTES_MAX, Reply};
+use wolfpack_types::api::{LINE_BYTES_MAX, Reply, Request, refused};
 use wolfpack_types::tree::{TreeKey, check_key};
 use wolfpack_types::update::Refusal;
 
@@ -13,11 +13,24 @@ const REPLY_BYTES: usize = LINE_BYTES_MAX - 4096;
 /// Keys of one reply at most.
 const KEYS_MAX: usize = 1000;
 
+/// The answer of this copy of the database.
+pub(crate) fn read(database: &Database, request: &Request) -> Reply {
+    let found = match request {
+        Request::TreeGet { key: path, name: None } => key(database, path),
+        Request::TreeGet { key, name: Some(name) } => value(database, key, name),
+        Request::TreeList { key, recursive, after } => {
+            list(database, key, *recursive, after.as_deref())
+        }
+        other => Err(Refusal::Invalid(format!("'{}' reads no key", other.in_words()))),
+    };
+    found.unwrap_or_else(|refusal| Reply::Error(refused(&refusal)))
+}
+
 fn checked(key: &str) -> Result<(), Refusal> {
     if key.is_empty() { Ok(()) } else { check_key(key).map_err(Refusal::Invalid) }
 }
 
-pub(super) fn key(database: &Database, key: &str) -> Result<Reply, Refusal> {
+fn key(database: &Database, key: &str) -> Result<Reply, Refusal> {
     checked(key)?;
     let found = database.tree_key(key)?;
     if found.json_bytes() > REPLY_BYTES {
@@ -31,7 +44,7 @@ pub(super) fn key(database: &Database, key: &str) -> Result<Reply, Refusal> {
     Ok(Reply::TreeKey(found))
 }
 
-pub(super) fn value(database: &Database, key: &str, name: &str) -> Result<Reply, Refusal> {
+fn value(database: &Database, key: &str, name: &str) -> Result<Reply, Refusal> {
     checked(key)?;
     let found = database.tree_value(key, name)?;
     if found.json_bytes() > REPLY_BYTES {
@@ -44,7 +57,7 @@ pub(super) fn value(database: &Database, key: &str, name: &str) -> Result<Reply,
 
 /// As many keys as fit. A key that is alone too large for a line comes without its values, which
 /// can be asked for one by one.
-pub(super) fn list(
+fn list(
     database: &Database,
     key: &str,
     recursive: bool,

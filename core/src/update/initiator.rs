@@ -4,29 +4,43 @@
 //! The database remembers the last [`REQUESTS_KEPT`] requests of each instance, so a request is
 //! never sent further than that ahead of the oldest unanswered one. Every request that the database
 //! has forgotten was therefore answered, and a duplicate is always recognised (P8).
+//!
+//! A read takes the same way, as an update that changes nothing: a *barrier*. A lease would not do,
+//! because a new view commits updates before the lease of a node that it has left out ends.
 
 use std::collections::BTreeMap;
 
-use wolfpack_types::api::Reply;
+use wolfpack_types::api::{ErrorReply, Reply, Request, refused};
 use wolfpack_types::event::EventId;
 use wolfpack_types::peer::PeerMessage;
 use wolfpack_types::update::{Refusal, Update};
-use wolfpack_types::{Instant, NodeInc, RequestId, Seq, View};
+use wolfpack_types::{Instant, NodeInc, RequestId, Rule, Seq, View};
 
 use super::QUEUE_MAX;
+use crate::answer::tree;
 use crate::context::{Context, context};
 use crate::database::REQUESTS_KEPT;
 use crate::io::REQUEST_PATIENCE;
 use crate::{Core, Output};
+
+/// An administrator's request that waits for an update.
+#[derive(Debug)]
+struct Waiter {
+    id: u64,
+    /// What is read after the update, if that is a barrier.
+    read: Option<Box<Request>>,
+}
 
 /// A request of this node that waits for the locker's answer.
 #[derive(Debug)]
 struct Outstanding {
     update: Update,
     cause: Option<EventId>,
-    /// The administrator's request, if one waits.
-    api: Option<u64>,
+    api: Option<Waiter>,
     since: Instant,
+    /// It was sent between the accept and the installation of a view. The locker of that view may get it
+    /// twice, and carry out the second after it has refused the first.
+    may_be_doubled: bool,
 }
 
 /// The requests of this node.
@@ -40,13 +54,13 @@ pub(super) struct Asker {
 }
 
 impl Asker {
-    fn submit(&mut self, cx: &mut Context<'_>, update: Update, api: Option<u64>) {
+    fn submit(&mut self, cx: &mut Context<'_>, update: Update, api: Option<Waiter>) {
         if update.is_volatile() && cx.view().is_none() {
             // The owner says its states again when a view is there.
             return;
         }
         if self.outstanding.len() >= QUEUE_MAX {
-            if let Some(id) = api {
+            if let Some(Waiter { id, .. }) = api {
                 let why = "too many requests are waiting";
                 cx.out.refuse(id, &Refusal::Busy(why.into()));
             }
@@ -58,7 +72,7 @@ impl Asker {
             // Not repeated at the next locker.
             return ask(cx, self.last, update, cause);
         }
-        let outstanding = Outstanding { update, cause, api, since: cx.now };
+        let outstanding = Outstanding { update, cause, api, since: cx.now, may_be_doubled: false };
         self.outstanding.insert(self.last, outstanding);
         self.ask_those_allowed(cx);
     }
@@ -67,8 +81,11 @@ impl Asker {
     fn ask_those_allowed(&mut self, cx: &mut Context<'_>) {
         let Some((&oldest, _)) = self.outstanding.first_key_value() else { return };
         let end = oldest + REQUESTS_KEPT as u64;
-        for (&number, o) in self.outstanding.range(self.asked + 1..end) {
+        let accepted = cx.membership.accepted_ballot();
+        let is_between_views = cx.view().is_some_and(|view| view.ballot != accepted);
+        for (&number, o) in self.outstanding.range_mut(self.asked + 1..end) {
             self.asked = number;
+            o.may_be_doubled |= is_between_views;
             ask(cx, number, o.update.clone(), o.cause);
         }
     }
@@ -87,17 +104,23 @@ impl Asker {
             return;
         }
         let Some(outstanding) = self.outstanding.remove(&id.number) else { return };
-        if let Some(id) = outstanding.api {
-            match result {
-                Ok(seq) => cx.out.output(Output::Reply { id, reply: Reply::Done { seq: seq.0 } }),
-                Err(refusal) => cx.out.refuse(id, &refusal),
-            }
+        if let Some(Waiter { id, read }) = outstanding.api {
+            let reply = match (result, read) {
+                (Ok(seq), None) => Reply::Done { seq: seq.0 },
+                (Ok(seq), Some(read)) if cx.database.seq() >= seq => tree::read(cx.database, &read),
+                (Ok(_), Some(_)) => Reply::Error(refused(&Refusal::Regrouping)),
+                (Err(_), None) if outstanding.may_be_doubled => {
+                    Reply::Error(ErrorReply::in_doubt("it was sent again after a regroup"))
+                }
+                (Err(refusal), _) => Reply::Error(refused(&refusal)),
+            };
+            cx.out.output(Output::Reply { id, reply });
         }
         self.ask_those_allowed(cx);
     }
 
     /// Gives up what nobody answers; returns the administrators' requests among it.
-    fn give_up_late(&mut self, now: Instant) -> Vec<u64> {
+    fn give_up_late(&mut self, now: Instant) -> Vec<Waiter> {
         let late = |_: &u64, o: &mut Outstanding| now - o.since > REQUEST_PATIENCE;
         self.outstanding.extract_if(.., late).filter_map(|(_, o)| o.api).collect()
     }
@@ -114,7 +137,15 @@ fn ask(cx: &mut Context<'_>, number: u64, update: Update, cause: Option<EventId>
 impl Core {
     /// Asks the locker for an update. `api`: an administrator waits for the answer.
     pub(crate) fn submit(&mut self, now: Instant, update: Update, api: Option<u64>) {
-        self.updates.asker.submit(&mut context!(self, now), update, api);
+        let waiter = api.map(|id| Waiter { id, read: None });
+        self.updates.asker.submit(&mut context!(self, now), update, waiter);
+    }
+
+    /// Answers a read of the tree when this node has every update that was answered before now.
+    pub(crate) fn read_after_barrier(&mut self, now: Instant, id: u64, read: &Request) {
+        let waiter = Waiter { id, read: Some(Box::new(read.clone())) };
+        let barrier = Update::Batch(Vec::new());
+        self.updates.asker.submit(&mut context!(self, now), barrier, Some(waiter));
     }
 
     /// Whether this node has asked for just that, and has no answer yet.
@@ -147,12 +178,18 @@ impl Core {
         self.persist_applied();
         self.copy_tick(now);
         self.watch_progress(now);
-        for id in self.updates.asker.give_up_late(now) {
-            let refusal = match self.waiting_for(now) {
-                Some(why) if self.membership.installed.is_none() => Refusal::NoQuorum(why),
-                _ => Refusal::Regrouping,
+        for Waiter { id, read } in self.updates.asker.give_up_late(now) {
+            let waiting = self.waiting_for(now).map(|why| format!("waiting for {why}"));
+            let error = if read.is_some() || !self.config.rules.holds(Rule::InDoubt) {
+                refused(&waiting.map_or(Refusal::Regrouping, Refusal::NoQuorum))
+            } else if let Some(waiting) = waiting {
+                ErrorReply::in_doubt(format_args!(
+                    "this node has lost its quorum, and is {waiting}"
+                ))
+            } else {
+                ErrorReply::in_doubt("the leader has not confirmed it in time")
             };
-            self.out.refuse(id, &refusal);
+            self.output(Output::Reply { id, reply: Reply::Error(error) });
         }
     }
 }

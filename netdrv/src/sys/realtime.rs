@@ -12,7 +12,7 @@ const PRIORITY: libc::c_int = 50;
 ///
 /// # Errors
 /// EPERM without CAP_SYS_NICE, or in a control group without real-time share.
-pub(crate) fn round_robin() -> io::Result<()> {
+pub fn round_robin() -> io::Result<()> {
     let param = libc::sched_param { sched_priority: PRIORITY };
     // SAFETY: `param` is a valid sched_param that outlives the call; 0 is the calling thread.
     let result = unsafe { libc::sched_setscheduler(0, libc::SCHED_RR, &raw const param) };

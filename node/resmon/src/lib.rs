@@ -23,6 +23,7 @@ mod checkpoint;
 mod daemons;
 mod delegation;
 mod footprint;
+mod freeze;
 pub mod guard;
 pub mod identify;
 mod kinds;
@@ -48,6 +49,7 @@ mod watchdog;
 mod watchdog_timer;
 
 pub use delegation::examine_unit;
+pub use freeze::freeze;
 pub use kinds::steering;
 pub use ledger::LedgerError;
 pub use node::NodeError;

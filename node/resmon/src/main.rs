@@ -39,6 +39,8 @@ Usage: wolfpack-resmon --guard --config FILE
   --monitor N     Internal: the guard starts resource monitor N.
   --clear DIR     Internal: the guard has agents and scripts clean up what
                   they left running, according to the records in DIR.
+  --freeze DIR    Internal: wolfpackd has all resources frozen in the place of
+                  the guard with this run directory, which hangs.
   --stop-unit UNIT  Internal: has systemd stop a unit.
   --end-sessions SLACK
                   Internal: before a unit restarts, ends what its former run
@@ -70,6 +72,7 @@ enum Mode {
     Validate { agent: String },
     Identify { device: String },
     Clear { ledger: PathBuf, only: Vec<String> },
+    Freeze { run_dir: PathBuf },
     StopUnit { unit: String },
     EndSessions { slack: u64 },
     TakeBack { what: Vec<String> },
@@ -106,6 +109,10 @@ fn parse(args: impl Iterator<Item = String>) -> Result<Mode, String> {
             "--clear" => {
                 let ledger = args.next().ok_or("--clear needs a directory")?.into();
                 return Ok(Mode::Clear { ledger, only: args.collect() });
+            }
+            "--freeze" => {
+                let run_dir = args.next().ok_or("--freeze needs a directory")?.into();
+                return Ok(Mode::Freeze { run_dir });
             }
             "--stop-unit" => {
                 return Ok(Mode::StopUnit { unit: args.next().ok_or("--stop-unit needs a unit")? });
@@ -182,6 +189,7 @@ fn main() -> ExitCode {
             }
             if cleared.is_ok() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
         }
+        Mode::Freeze { run_dir } => ended(wolfpack_resmon::freeze(&run_dir)),
         Mode::StopUnit { unit } => ended(wolfpack_resmon::stop_unit(&unit)),
         Mode::EndSessions { slack } => ended(wolfpack_resmon::end_sessions(slack)),
         Mode::TakeBack { what } => ended(wolfpack_resmon::take_back(&what)),

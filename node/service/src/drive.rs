@@ -38,7 +38,7 @@ use crate::supervise::Supervision;
 use crate::twin::Boot;
 use crate::witness::OpenWitness;
 use crate::{
-    known_disks, missing_disks, missing_equipment, pace, post, setup, surroundings, systemd,
+    deputy, known_disks, missing_disks, missing_equipment, pace, post, setup, surroundings, systemd,
 };
 
 /// Notices of the driver that may wait. It makes a few hundred a second at most.
@@ -165,12 +165,18 @@ fn start(
     let (calls_tx, calls) = post::queue(CALLS);
     let first = boot.first;
     boot.answer(me.node, lease.clone(), calls_tx.clone()).map_err(thread)?;
+    let deputy =
+        deputy::start(Arc::clone(&guard.link), lease.clone(), config.times, supervised_tx.clone())
+            .map_err(thread)?;
     let (driver_tx, driver_events) = bounded(DRIVER_QUEUE);
     let driver = wolfpack_netdrv::start_with_bell(
         setup::driver(&config, key, node_key, me),
         Box::new(move |end| {
             section.publish(end);
-            lease.publish(end);
+            let former = lease.publish(end);
+            if end < former || former <= boottime() {
+                deputy.unpark();
+            }
         }),
         driver_tx,
         Box::new(post::bell()),

@@ -478,6 +478,11 @@ impl Service {
             let now = boottime();
             if now >= until {
                 tracing::error!("the guard does not report that everything has stopped");
+                // The lease ends after this process, and so after its deputy.
+                let guard = &self.effects.guard.link;
+                if !guard.lease.ended() {
+                    crate::deputy::enforce(guard, self.effects.config.times.margin);
+                }
                 return;
             }
             self.effects.driver.core_alive();

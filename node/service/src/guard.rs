@@ -38,6 +38,8 @@ const SEND: Duration = Duration::from_millis(100);
 pub(crate) enum Supervised {
     Guard(GuardEvent, Vec<OwnedFd>),
     GuardLost(String),
+    /// The deputy has frozen the resources in its place.
+    GuardHangs,
     /// `generation` tells the monitors of one number apart.
     Monitor {
         generation: u64,
@@ -49,12 +51,19 @@ pub(crate) enum Supervised {
     },
 }
 
+/// What several threads have of the guard.
+#[derive(Debug)]
+pub(crate) struct Link {
+    pub(crate) channel: Channel<GuardCommand, GuardEvent>,
+    pub(crate) lease: LeaseWriter,
+    pub(crate) run_dir: PathBuf,
+}
+
 /// The attached guard.
 #[derive(Debug)]
 pub(crate) struct Guard {
-    channel: Arc<Channel<GuardCommand, GuardEvent>>,
+    pub(crate) link: Arc<Link>,
     section: OwnedFd,
-    lease: LeaseWriter,
     /// What the former instance left frozen, until the core has been told.
     pub(crate) inheritance: Vec<HeldResource>,
 }
@@ -69,10 +78,9 @@ pub(crate) fn attach(
     margin: Duration,
     leave: &Receiver<Leave>,
 ) -> Result<Option<Attached>, StartError> {
-    let path = run_dir.join("guard.sock");
     let mut said = String::new();
     loop {
-        let why = match try_attach(&path, me, margin)? {
+        let why = match try_attach(run_dir, me, margin)? {
             Ok(attached) => return Ok(Some(attached)),
             Err(why) => why,
         };
@@ -92,10 +100,11 @@ pub(crate) fn attach(
 
 /// One attempt; the inner error says what to wait for.
 fn try_attach(
-    path: &Path,
+    run_dir: &Path,
     me: NodeInc,
     margin: Duration,
 ) -> Result<Result<Attached, String>, StartError> {
+    let path = &socket(run_dir);
     let failed = |source| StartError::Guard { path: path.to_owned(), source };
     let speech = |why: String| StartError::GuardSpeech { path: path.to_owned(), why };
     let channel = match Channel::<GuardCommand, GuardEvent>::connect(path) {
@@ -141,19 +150,20 @@ fn try_attach(
     let monitor = started.fds.into_iter().next();
     let monitor =
         monitor.ok_or_else(|| speech("the answer has no socket for the monitor".into()))?;
-    Ok(Ok((Guard { channel: Arc::new(channel), section, lease, inheritance }, (monitor, pid))))
+    let link = Arc::new(Link { channel, lease, run_dir: run_dir.to_owned() });
+    Ok(Ok((Guard { link, section, inheritance }, (monitor, pid))))
 }
 
 impl Guard {
     /// Starts to hear what the guard says.
     pub(crate) fn listen(&self, notify: Post<Supervised>) -> Result<(), StartError> {
-        let channel = Arc::clone(&self.channel);
+        let link = Arc::clone(&self.link);
         thread::Builder::new()
             .name("wolfpack-guard".into())
             .stack_size(256 * 1024)
             .spawn(move || {
                 loop {
-                    let said = match channel.recv(None) {
+                    let said = match link.channel.recv(None) {
                         Ok(Some(r)) => Supervised::Guard(r.message, r.fds),
                         Ok(None) => continue,
                         Err(e) => Supervised::GuardLost(e.to_string()),
@@ -175,41 +185,41 @@ impl Guard {
 
     /// When the guard last said in the section that it lives.
     pub(crate) fn last_beat(&self) -> Instant {
-        self.lease.guard_beat()
+        self.link.lease.guard_beat()
     }
 
     pub(crate) fn can_hold(&self) -> bool {
-        self.lease.can_hold()
+        self.link.lease.can_hold()
     }
 
     /// Asks for a monitor; its socket comes with an event.
     pub(crate) fn start_monitor(&self, number: u32) -> Result<(), RpcError> {
-        self.channel.send(&GuardCommand::StartMonitor { number }, SEND)
+        self.link.channel.send(&GuardCommand::StartMonitor { number }, SEND)
     }
 
     /// Asks for the end of a monitor that hangs as a whole.
     pub(crate) fn end_monitor(&self, number: u32) -> Result<(), RpcError> {
-        self.channel.send(&GuardCommand::EndMonitor { number }, SEND)
+        self.link.channel.send(&GuardCommand::EndMonitor { number }, SEND)
     }
 
     /// Everything of this instance is to be ended now.
     pub(crate) fn terminate_all(&self, why: &str) -> Result<(), RpcError> {
-        self.channel.send(&GuardCommand::TerminateAll { why: why.to_owned() }, SEND)
+        self.link.channel.send(&GuardCommand::TerminateAll { why: why.to_owned() }, SEND)
     }
 
     /// This instance is excluded: its resources are to be held for the next one, or ended.
     pub(crate) fn bequeath(&self, why: &str) -> Result<(), RpcError> {
-        self.channel.send(&GuardCommand::Bequeath { why: why.to_owned() }, SEND)
+        self.link.channel.send(&GuardCommand::Bequeath { why: why.to_owned() }, SEND)
     }
 
     /// Passes on a command of the core.
     pub(crate) fn hold(&self, command: HoldCommand) -> Result<(), RpcError> {
-        self.channel.send(&GuardCommand::Hold(command), SEND)
+        self.link.channel.send(&GuardCommand::Hold(command), SEND)
     }
 
     /// The cluster key file has changed.
     pub(crate) fn reload_key(&self) -> Result<(), RpcError> {
-        self.channel.send(&GuardCommand::ReloadKey, SEND)
+        self.link.channel.send(&GuardCommand::ReloadKey, SEND)
     }
 
     /// What a monitor that died was doing. To be read before it is started again.

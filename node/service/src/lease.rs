@@ -16,12 +16,17 @@ use wolfpack_types::heartbeat::HeartbeatNotice;
 pub(crate) struct Lease(Arc<AtomicU64>);
 
 impl Lease {
-    pub(crate) fn publish(&self, end: Instant) {
-        self.0.store(end.0, Ordering::Release);
+    /// Returns the former end.
+    pub(crate) fn publish(&self, end: Instant) -> Instant {
+        Instant(self.0.swap(end.0, Ordering::Release))
+    }
+
+    pub(crate) fn end(&self) -> Instant {
+        Instant(self.0.load(Ordering::Acquire))
     }
 
     pub(crate) fn holds(&self, now: Instant) -> bool {
-        now.0 < self.0.load(Ordering::Acquire)
+        now < self.end()
     }
 
     /// What the core is to know before it handles anything else.
@@ -40,14 +45,14 @@ pub(crate) struct KnownLease {
 impl KnownLease {
     /// The driver has told of a lease: the core hears how it is now, not how it was then.
     pub(crate) fn tell(&mut self) -> Input {
-        self.told = Instant(self.newest.0.load(Ordering::Acquire));
+        self.told = self.newest.end();
         Input::Heartbeat(HeartbeatNotice::Lease { end: self.told })
     }
 
     /// The lease that the core knows has ended and there is a longer one, or the guard has a shorter one.
     pub(crate) fn renewed(&mut self, now: Instant) -> Option<Input> {
         let over = now >= self.told && self.newest.holds(now);
-        let is_shorter = self.newest.0.load(Ordering::Acquire) < self.told.0;
+        let is_shorter = self.newest.end() < self.told;
         (over || is_shorter).then(|| self.tell())
     }
 }

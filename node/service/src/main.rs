@@ -26,6 +26,7 @@ mod args;
 mod challenge;
 mod connections;
 mod contacts;
+mod deputy;
 mod disk_use;
 mod drive;
 mod driver_status;

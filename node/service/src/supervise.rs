@@ -177,6 +177,9 @@ impl Supervision {
             Supervised::GuardLost(why) => {
                 Err(ExitReason::Fenced(format!("lost the connection to the guard: {why}")))
             }
+            Supervised::GuardHangs => {
+                Err(ExitReason::Fenced("the lease has expired, and the guard hangs".into()))
+            }
             Supervised::Guard(event, fds) => self.on_guard(effects, event, fds),
             Supervised::Monitor { generation, event } => Ok(number_of(effects, generation)
                 .and_then(|number| on_monitor(effects, number, event))),

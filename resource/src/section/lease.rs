@@ -8,7 +8,7 @@ use std::time::Duration;
 use wolfpack_types::{Instant, NodeInc};
 
 use super::{
-    AT_CAN_HOLD, AT_ENDED, AT_GUARD_BEAT, AT_HELD_AT, AT_LEASE_END, AT_THAWED_AT, HEAD,
+    AT_CAN_HOLD, AT_ENDED, AT_GUARD_BEAT, AT_HELD_AT, AT_HOLDING, AT_LEASE_END, AT_THAWED_AT, HEAD,
     SectionError, check, instance_of,
 };
 use crate::sys::{ReadMap, WriteMap};
@@ -44,6 +44,12 @@ impl LeaseWriter {
     #[must_use]
     pub fn ended(&self) -> bool {
         self.map.load(AT_ENDED) != 0
+    }
+
+    /// Whether the guard holds the resources of this instance.
+    #[must_use]
+    pub fn is_holding(&self) -> bool {
+        self.map.load(AT_HOLDING) != 0
     }
 
     /// Whether the guard could hold everything that runs.

@@ -14,6 +14,7 @@
 //!      48  guard_beat    CLOCK_BOOTTIME ns                 written by the guard
 //!      56  held_at       64  thawed_at: the last hold      written by the guard, before it thaws
 //!      72  can_hold      1: everything could be held       written by the guard
+//!      80  holding       1: a hold has begun               written by the guard
 //!    4096  area of monitor 1    16384 bytes: head and 255 call slots (see `calls`)
 //!   20480  area of monitor 2 ...
 //! ```
@@ -66,6 +67,7 @@ const AT_GUARD_BEAT: usize = 48;
 const AT_HELD_AT: usize = 56;
 const AT_THAWED_AT: usize = 64;
 const AT_CAN_HOLD: usize = 72;
+const AT_HOLDING: usize = 80;
 
 const _: () = assert!(calls::SLOTS_AT + CALL_SLOTS * calls::SLOT_BYTES <= AREA_BYTES);
 
@@ -143,6 +145,11 @@ impl Section {
     /// Says whether the guard could hold everything that runs (H9).
     pub fn set_can_hold(&self, can: bool) {
         self.map.store(AT_CAN_HOLD, can.into());
+    }
+
+    /// Says whether the resources are held (H17).
+    pub fn set_holding(&self, is_holding: bool) {
+        self.map.store(AT_HOLDING, is_holding.into());
     }
 
     /// The guard lives.

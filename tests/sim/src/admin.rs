@@ -273,6 +273,11 @@ impl Cluster {
 
     fn whim(&mut self) {
         let Some(whom) = self.somebody() else { return };
+        if self.params.has_clients()
+            && let Some(at) = self.somebody()
+        {
+            self.client_writes(at);
+        }
         if let Some(request) = self.change_choice() {
             let id = self.admin.next_id();
             return self.ask(whom, id, request);
@@ -319,6 +324,7 @@ impl Cluster {
             let verdict = invariants::answered_visible::answered(&self.oracle, who, Seq(*seq));
             self.judge(verdict);
         }
+        self.client_answered(who, id, reply);
         match reply {
             Reply::Forecast(forecast) => self.admin.forecast = Some(forecast.clone()),
             Reply::Cluster(status) => self.admin.status = Some(status.clone()),

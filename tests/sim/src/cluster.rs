@@ -14,6 +14,7 @@ use wolfpack_types::{NodeId, NodeInc, Rule, Rules, nanos};
 
 use crate::admin::Admin;
 use crate::chaos::Weather;
+use crate::clients::History;
 use crate::clock::{Clock, Time};
 use crate::data_disk::DataDisks;
 use crate::device::Device;
@@ -169,6 +170,7 @@ pub struct Cluster {
     pub story: Story,
     pub tally: Tally,
     pub admin: Admin,
+    pub history: History,
     /// Faults happen.
     pub chaotic: bool,
     pub recordings: Recordings,
@@ -207,6 +209,7 @@ impl Cluster {
         let mut cluster = Self {
             network: Network::new(params.wire, params.networks),
             admin: Admin::new(&params),
+            history: History::default(),
             witnesses: vec![device],
             data_disks: DataDisks::new(),
             surroundings: Surroundings::default(),

@@ -128,6 +128,9 @@ pub const UNPLUGGED_FROM: u64 = 1 << 55;
 /// From this seed on, all clusters are two nodes without a witness.
 pub const PAIRS_FROM: u64 = 1 << 56;
 
+/// Of the seeds that have this bit beside one of the last two, half have clients of the tree.
+pub const CLIENTS_BIT: u64 = 1 << 54;
+
 const DAEMONS: [Option<Outside>; 4] =
     [None, Some(Outside::Stopped), Some(Outside::Stopped), Some(Outside::Unseen)];
 
@@ -296,6 +299,11 @@ impl Params {
             params.level = VersionRange::THIRD;
         }
         params
+    }
+
+    /// Whether programs write to the tree and read it, whose answers are judged.
+    pub(crate) const fn has_clients(&self) -> bool {
+        self.seed >= UNPLUGGED_FROM && self.seed & CLIENTS_BIT != 0 && self.seed % 4 < 2
     }
 
     /// In every fifth seed, every other node is of release 0.3.0, which lacks the rules for splits.

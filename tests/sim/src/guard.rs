@@ -6,12 +6,14 @@
 use std::time::Duration;
 
 use wolfpack_core::Input as CoreInput;
+use wolfpack_types::deputy::{Deputy, Duty, Sight};
 use wolfpack_types::monitor::MonitorEvent;
-use wolfpack_types::{NetworkId, NodeId, NodeInc};
+use wolfpack_types::{Instant, NetworkId, NodeId, NodeInc, Rule};
 
 use crate::clock::Time;
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, End};
 use crate::event::Event;
+use crate::hold::Step;
 use crate::node::Queue;
 
 impl Cluster {
@@ -57,7 +59,7 @@ impl Cluster {
         let now = self.now;
         let node = &mut self.nodes[who.node.index()];
         let guard = &mut node.machine.guard;
-        if guard.instance != Some(who) || guard.ended {
+        if guard.instance != Some(who) || guard.ended || guard.hangs.is_some() {
             return;
         }
         guard.watching = None;
@@ -72,6 +74,33 @@ impl Cluster {
         if !self.begin_hold(who.node, at) {
             self.say(who, || "lease over: the guard ends everything".into());
             self.end_everything(who, at);
+        }
+    }
+
+    /// Only for scenes: a service that ends too is beyond A6.
+    pub(crate) fn hang_guard(&mut self, id: NodeId) {
+        self.say(id, || "its guard hangs".into());
+        self.node_mut(id).machine.guard.hangs = Some(Deputy::default());
+        self.soon(Event::Hold(id, Step::Deputy));
+    }
+
+    pub(crate) fn deputy_looks(&mut self, id: NodeId) {
+        let margin = self.margin(id);
+        let node = &mut self.nodes[id.index()];
+        let guard = &mut node.machine.guard;
+        let Some(deputy) = &mut guard.hangs else { return };
+        let lease_end = guard.lease_end;
+        let sight = Sight { lease_end, guard_beat: Instant::ZERO, is_silencing: false, margin };
+        match deputy.look(node.clock.local(self.now), sight) {
+            Duty::Wait(until) | Duty::Ask(until) => {
+                let at = node.clock.when(until).max(self.now + 1);
+                self.agenda.plan(at, Event::Hold(id, Step::Deputy));
+            }
+            Duty::Enforce if self.rules.holds(Rule::Deputy) => {
+                self.end(id, End::GuardDied);
+                self.restart_after(id, margin);
+            }
+            Duty::Enforce | Duty::Rest => {}
         }
     }
 

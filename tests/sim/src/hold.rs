@@ -57,6 +57,8 @@ pub enum Step {
         since: Time,
     },
     Command(NodeInc, HoldCommand),
+    /// The service looks at a guard that hangs.
+    Deputy,
 }
 
 impl Cluster {
@@ -99,6 +101,7 @@ impl Cluster {
                 self.end_everything(who, self.now);
             }
             Step::Drop { since: of } if since == Some(of) => self.drop_runs(who),
+            Step::Deputy => self.deputy_looks(id),
             Step::Thaw if self.may_thaw(id) => self.thaw_runs(who),
             Step::Command(from, HoldCommand::End) if from == who => self.end_hold(who),
             Step::Command(from, HoldCommand::Inherit { keep }) if from == who => {

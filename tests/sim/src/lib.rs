@@ -12,6 +12,7 @@ pub mod admin;
 mod away;
 pub mod bench;
 pub mod chaos;
+pub mod clients;
 pub mod clock;
 pub mod cluster;
 mod cluster_requests;

@@ -8,6 +8,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use wolfpack_types::deputy::Deputy;
 use wolfpack_types::hold::HeldResource;
 use wolfpack_types::monitor::{MonitorCommand, MonitorEvent};
 use wolfpack_types::{Instant, NodeInc, ResourceId};
@@ -72,6 +73,8 @@ pub struct Guard {
     pub watching: Option<Instant>,
     /// Everything of the instance is being ended; a new instance cannot attach yet.
     pub ending: bool,
+    /// It does nothing any more, and this is the service's watch over it (H17).
+    pub hangs: Option<Deputy>,
 }
 
 /// What runs on one machine.

@@ -28,6 +28,7 @@ use crate::run::{Outcome, finish};
 
 mod away;
 mod blips;
+mod clients;
 mod copies;
 mod disks;
 mod evicted;
@@ -91,7 +92,7 @@ pub(crate) fn pass_through(cluster: &mut Cluster) {
 
 /// All scenes.
 pub fn all() -> impl Iterator<Item = &'static Scene> {
-    [ALL, blips::ALL, lengths::ALL, copies::ALL, owners::ALL, splits::ALL, pair::ALL]
+    [ALL, blips::ALL, lengths::ALL, clients::ALL, copies::ALL, owners::ALL, splits::ALL, pair::ALL]
         .into_iter()
         .flatten()
 }

@@ -8,6 +8,7 @@ use wolfpack_lab::clock::{now_us, wait_for};
 use wolfpack_lab::lab::{Lab, LabOptions, PATIENCE};
 use wolfpack_lab::netns;
 use wolfpack_lab::network::Wire;
+use wolfpack_lab::node::Daemon;
 use wolfpack_lab::scenarios::Stage;
 
 fn run(lab: &Lab, node: &str, line: &str) -> Result<String> {
@@ -69,6 +70,23 @@ fn a_switch_that_is_away_restarts_nothing() -> Result<()> {
         ensure!(forecast.contains("resource 'site' cannot be held"), "{forecast}");
         fail_all(lab, true)?;
         wait_for("the application to be killed", PATIENCE, || match application(lab) {
+            Ok(left) if left.is_empty() => Ok(()),
+            other => Err(format!("{other:?}")),
+        })
+    })
+}
+
+#[test]
+fn the_service_silences_an_owner_whose_guard_hangs() -> Result<()> {
+    with_group("hung-guard", |lab, pid| {
+        lab.node("a").signal(Daemon::Guard, Signal::SIGSTOP)?;
+        lab.switch.unplug_all("a")?;
+        lab.wait_status("b", "the failover", |s| {
+            (s.groups[0].owner.as_deref() == Some("b")).then_some(())
+        })?;
+        let is_silent = lab.node("a").holds(pid) || application(lab)?.is_empty();
+        ensure!(is_silent, "the application runs on both nodes");
+        wait_for("the next guard to end it", PATIENCE, || match application(lab) {
             Ok(left) if left.is_empty() => Ok(()),
             other => Err(format!("{other:?}")),
         })

@@ -15,7 +15,7 @@ use serde_json::Value;
 use wolfpack_lab::binaries::Binaries;
 use wolfpack_lab::lab::{Lab, LabOptions};
 use wolfpack_lab::netns;
-use wolfpack_lab::released::{self, FIRST, FOURTH, SECOND, THIRD};
+use wolfpack_lab::released::{self, FIFTH, FIRST, FOURTH, SECOND, THIRD};
 use wolfpack_lab::san::Lun;
 
 use self::compare::compare;
@@ -24,12 +24,13 @@ use self::compare::compare;
 const NODES: [&str; 2] = ["a", "b"];
 
 /// The questions whose answers a release's archive lacks.
-const NOT_ASKED: [(&str, &str); 5] = [
+const NOT_ASKED: [(&str, &str); 6] = [
     (FIRST, "api-status"),
     (FIRST, "access-list"),
     (SECOND, "events"),
     (THIRD, "events"),
     (FOURTH, "events"),
+    (FIFTH, "events"),
 ];
 
 /// What a program asked for, and the file with the answer that it got.
@@ -167,6 +168,11 @@ macro_rules! for_each_release {
             fn fourth() {
                 super::$check(super::FOURTH);
             }
+
+            #[test]
+            fn fifth() {
+                super::$check(super::FIFTH);
+            }
         }
     )*};
 }
@@ -178,7 +184,7 @@ fn stores_open_whole_and_programs_are_answered(release: &str) {
     let Some(mut lab) = stored_cluster(release, dir.path()) else { return };
     same_configuration(&lab, dir.path());
     // Its recorded status has the nodes' APIs, whose stored reports lapse unless they run.
-    let _apis = [THIRD, FOURTH].contains(&release).then(|| {
+    let _apis = [THIRD, FOURTH, FIFTH].contains(&release).then(|| {
         let apis = NODES.map(|node| wolfpack_lab::api::Api::start(&lab, node).unwrap());
         let listen = || {
             let nodes = ask(&lab, &["status"])[0]["api"]["nodes"].clone();

@@ -11,7 +11,7 @@ use wolfpack_lab::clock::wait_for;
 use wolfpack_lab::lab::{Lab, PATIENCE};
 use wolfpack_lab::netns::output;
 use wolfpack_lab::network::Wire;
-use wolfpack_lab::released::{FOURTH, SECOND, THIRD};
+use wolfpack_lab::released::{FIFTH, FOURTH, SECOND, THIRD};
 use xtask::step::root;
 
 use crate::compare::compare;
@@ -105,6 +105,11 @@ fn clients_of_the_fourth_release_are_answered() {
     clients_are_answered(FOURTH);
 }
 
+#[test]
+fn clients_of_the_fifth_release_are_answered() {
+    clients_are_answered(FIFTH);
+}
+
 fn clients_are_answered(release: &str) {
     let dir = tempfile::tempdir().unwrap();
     let Some(lab) = stored_cluster(release, dir.path()) else { return };
@@ -133,7 +138,7 @@ fn clients_are_answered(release: &str) {
 #[test]
 fn released_descriptions_still_hold() {
     let now = read(&root().join("admin/api/openapi.json"));
-    for release in [THIRD, FOURTH] {
+    for release in [THIRD, FOURTH, FIFTH] {
         let packed = root().join("tests/released").join(release).join("openapi.json.xz");
         let then = output("xz", &["-dc", packed.to_str().unwrap()], None).unwrap();
         let missing = not_described(release, &serde_json::from_str(&then).unwrap(), &now);

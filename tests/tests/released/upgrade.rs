@@ -10,7 +10,7 @@ use wolfpack_lab::far::FarWitness;
 use wolfpack_lab::lab::{Lab, LabOptions, PATIENCE};
 use wolfpack_lab::libvirt::Hosts;
 use wolfpack_lab::netns;
-use wolfpack_lab::released::{FIRST, FOURTH, SECOND, THIRD};
+use wolfpack_lab::released::{FIFTH, FIRST, FOURTH, SECOND, THIRD};
 use wolfpack_lab::replicated::run;
 use wolfpack_lab::san::{Lun, San};
 use wolfpack_lab::scenarios::{GROUP, Stage};
@@ -111,7 +111,7 @@ fn from_the_first_release() {
     replace(&mut stage, "a", &today);
     stage.lab.wolfpack("a", &["cluster", "upgrade"]).unwrap();
     stage.lab.wait_members(&NODES).unwrap();
-    assert_eq!(versions(&stage.lab, "a"), (5, None));
+    assert_eq!(versions(&stage.lab, "a"), (6, None));
     assert_eq!(move_witness(&stage.lab, Lun::Quorum), Some(true));
     stage.lab.wolfpack("a", &["group", "move", GROUP, "--to", "a", "--wait"]).unwrap();
     let at = stage.lab.power_cut("a").unwrap();
@@ -149,6 +149,11 @@ fn from_the_fourth_release_with_its_witness_machine() {
     with_witness_machine(FOURTH, 4);
 }
 
+#[test]
+fn from_the_fifth_release_with_its_witness_machine() {
+    with_witness_machine(FIFTH, 5);
+}
+
 fn with_witness_machine(release: &str, level: u16) {
     let (dir, mut say) = (tempfile::tempdir().unwrap(), |line: &str| eprintln!("{line}"));
     let Some((mut stage, former)) = cluster_of(release, dir.path(), &mut say) else { return };
@@ -175,7 +180,7 @@ fn with_witness_machine(release: &str, level: u16) {
     fail_over_from(&mut stage, "b");
     replace(&mut stage, "a", &today);
     stage.lab.wolfpack("a", &["cluster", "upgrade", "--if-needed"]).unwrap();
-    assert_eq!(versions(&stage.lab, "a"), (5, None));
+    assert_eq!(versions(&stage.lab, "a"), (6, None));
     fail_over_from(&mut stage, "a");
     stage.lab.check_watchers().unwrap();
 }
@@ -188,6 +193,11 @@ fn a_guest_migrates_between_the_third_release_and_today() -> Result<()> {
 #[test]
 fn a_guest_migrates_between_the_fourth_release_and_today() -> Result<()> {
     a_guest_migrates(FOURTH)
+}
+
+#[test]
+fn a_guest_migrates_between_the_fifth_release_and_today() -> Result<()> {
+    a_guest_migrates(FIFTH)
 }
 
 fn a_guest_migrates(release: &str) -> Result<()> {

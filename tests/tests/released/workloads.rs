@@ -12,7 +12,7 @@ use wolfpack_lab::binaries::Binaries;
 use wolfpack_lab::clock::wait_for;
 use wolfpack_lab::lab::{Lab, PATIENCE, cluster_address};
 use wolfpack_lab::netns::output;
-use wolfpack_lab::released::{FOURTH, THIRD};
+use wolfpack_lab::released::{FIFTH, FOURTH, THIRD};
 use wolfpack_lab::replicated::{client, run, whole};
 use xtask::step::root;
 
@@ -97,6 +97,11 @@ fn stored_workloads_of_the_fourth_release_run_again() -> Result<()> {
     stored_workloads_run_again(FOURTH)
 }
 
+#[test]
+fn stored_workloads_of_the_fifth_release_run_again() -> Result<()> {
+    stored_workloads_run_again(FIFTH)
+}
+
 fn stored_workloads_run_again(release: &str) -> Result<()> {
     if !Path::new("/usr/bin/redis-cli").exists() {
         wolfpack_skip::skip("redis-cli is missing (package redis-tools)");
@@ -136,7 +141,7 @@ fn stored_workloads_run_again(release: &str) -> Result<()> {
 
 #[test]
 fn a_backup_restores_them() -> Result<()> {
-    for release in [THIRD, FOURTH] {
+    for release in [THIRD, FOURTH, FIFTH] {
         let Some(mut lab) = lab() else { return Ok(()) };
         restore(&mut lab, unpacked(release)?.path());
         has_role_jobs_and_receiver(&lab)?;
@@ -148,7 +153,7 @@ fn a_backup_restores_them() -> Result<()> {
 #[test]
 fn released_role_files_are_accepted() -> Result<()> {
     let cli = Binaries::find()?.cli;
-    for (release, count) in [(THIRD, 20), (FOURTH, 27)] {
+    for (release, count) in [(THIRD, 20), (FOURTH, 27), (FIFTH, 27)] {
         let dir = unpacked(release)?;
         let files = dir.path().join("roles").read_dir()?.collect::<Result<Vec<_>, _>>()?;
         assert_eq!(files.len(), count);

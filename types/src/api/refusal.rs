@@ -1,4 +1,4 @@
-//! Why the service has not carried out a request.
+//! Why the service has not carried out a request, or cannot say whether it has.
 
 use serde::{Deserialize, Serialize};
 
@@ -21,6 +21,14 @@ impl ErrorReply {
         Self { kind, what: what.into(), advice: advice.into(), reason }
     }
 
+    /// The answer to a change that was passed on, and has not been confirmed. `why` is a clause.
+    #[must_use]
+    pub fn in_doubt(why: impl std::fmt::Display) -> Self {
+        let what = format!("the change may or may not have been made: {why}");
+        let advice = "look at the result on a node that has a quorum before you repeat it";
+        Self::new(ErrorKind::Busy, what, advice).because(Reason::InDoubt)
+    }
+
     #[must_use]
     pub fn because(self, reason: Reason) -> Self {
         Self { reason: Some(reason), ..self }
@@ -39,6 +47,8 @@ pub enum Reason {
     Changed,
     /// The caller lacks the right.
     Forbidden,
+    /// The change may have been made, or may still be. With any other reason, or none, it is not.
+    InDoubt,
 }
 
 /// Kinds of failure; the command line gives each its exit code.

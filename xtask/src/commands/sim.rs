@@ -47,11 +47,12 @@ pub(crate) fn seeds(first: u64, count: u64) -> String {
     format!("{first}..{}", first.saturating_add(count))
 }
 
-/// From here on the simulator plays all that it can (`UNPLUGGED_FROM` in tests/sim/src/draw.rs).
-const LATE: u64 = 1 << 55;
+/// From here on the simulator plays all that it can (`UNPLUGGED_FROM` and `CLIENTS_BIT` in
+/// tests/sim/src/draw.rs).
+const LATE: u64 = 1 << 55 | 1 << 54;
 
 /// So far above those, all seeds are two nodes without a witness (`PAIRS_FROM`).
-pub(crate) const TO_PAIRS: u64 = LATE;
+pub(crate) const TO_PAIRS: u64 = 1 << 55;
 
 pub(crate) fn first_seed() -> Result<u64> {
     Ok(LATE + commit_number()?)

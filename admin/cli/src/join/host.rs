@@ -302,7 +302,9 @@ fn insist(mut ask: impl FnMut() -> Result<Reply, Failure>) -> Result<Reply, Fail
     let mut again = false;
     loop {
         match ask() {
-            Err(e) if e.exit == Exit::Busy && Instant::now() < end => thread::sleep(LOOK),
+            Err(e) if matches!(e.exit, Exit::Busy | Exit::InDoubt) && Instant::now() < end => {
+                thread::sleep(LOOK);
+            }
             // No refusal for sure: an earlier try may have been carried out without an answer.
             Err(e) if again => return Err(Failure { exit: Exit::Failed, ..e }),
             said => return said,
@@ -490,7 +492,7 @@ mod tests {
     fn a_refusal_after_a_try_without_an_answer_is_none_for_sure() {
         let fail = |exit| Err(Failure::new(exit, "", ""));
         assert_eq!(insist(|| fail(Exit::Invalid)).unwrap_err().exit, Exit::Invalid);
-        let mut tries = [Exit::Busy, Exit::Invalid].into_iter();
+        let mut tries = [Exit::InDoubt, Exit::Invalid].into_iter();
         let e = insist(|| fail(tries.next().unwrap())).unwrap_err();
         assert_eq!(e.exit, Exit::Failed);
     }

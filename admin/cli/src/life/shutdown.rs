@@ -36,7 +36,7 @@ pub(crate) fn shutdown(
             Err(e) if e.exit == Exit::NoQuorum && !is_asked => {
                 break "this node has no quorum and serves nothing; other nodes may still run";
             }
-            Err(e) if is_asked || e.exit == Exit::Busy => {}
+            Err(e) if is_asked || matches!(e.exit, Exit::Busy | Exit::InDoubt) => {}
             Err(e) => return Err(e),
         }
         if began.elapsed() > limit {

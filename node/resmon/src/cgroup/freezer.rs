@@ -3,13 +3,23 @@
 use std::fs::{self, OpenOptions};
 use std::io::{self, ErrorKind, Write};
 use std::os::unix::fs::MetadataExt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use wolfpack_ipowner::CgroupId;
 
 use super::Cgroup;
 
 impl Cgroup {
+    /// That of the guard which has this run directory.
+    ///
+    /// # Errors
+    /// The guard has none.
+    pub(crate) fn of_node(run_dir: &Path) -> io::Result<Self> {
+        // This process may have another mount namespace than the guard.
+        super::mounted().or_else(super::mount);
+        Ok(Self::at(fs::read_to_string(run_dir.join(super::RECORD))?.into()))
+    }
+
     /// No user code runs in it after this returns. A process in an uninterruptible call finishes
     /// that call first, as it would after SIGKILL, so there is no need to wait for `frozen 1`.
     ///

@@ -16,6 +16,8 @@ impl Guard {
         if self.node.config.hold.is_zero() {
             return self.end(why, now);
         }
+        // Not afterwards: the search for what has left the frozen control groups may take long.
+        self.set_holding(true);
         match Hold::begin(self, now) {
             Ok(hold) => {
                 self.network.shut(hold.addresses(true).iter().map(wolfpack_ipowner::Address::ip));
@@ -24,6 +26,12 @@ impl Guard {
                 self.tell(&GuardEvent::Hold(HoldEvent::Held));
             }
             Err(obstacle) => self.end(&format!("{why}, and {obstacle}"), now),
+        }
+    }
+
+    fn set_holding(&self, is_holding: bool) {
+        if let State::Attached(section) = &self.state {
+            section.set_holding(is_holding);
         }
     }
 
@@ -65,6 +73,7 @@ impl Guard {
         // Read once more, as the last thing before the act.
         let Some(hold) = self.hold.take_if(|_| boottime() < section.lease_end()) else { return };
         let since = hold.since;
+        section.set_holding(false);
         section.mark_thawed(since, now);
         if let Err(why) = hold.thaw(&self.ledger) {
             return self.end(&why, now);
@@ -91,6 +100,7 @@ impl Guard {
 
     fn end_for_the_same_instance(&mut self, now: Instant) {
         let (why, margin) = ("a quorum is being forced", self.margin());
+        self.set_holding(false);
         self.state = match std::mem::replace(&mut self.state, State::Idle) {
             State::Attached(section) => {
                 tracing::warn!("all resources are being stopped: {why}");

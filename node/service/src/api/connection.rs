@@ -34,6 +34,7 @@ const HANG_UP_CHECK: Duration = Duration::from_secs(1);
 const WATCH_QUEUE: usize = 1024;
 /// The core takes a request at once, unless it is overloaded.
 const HAND_OVER: Duration = Duration::from_secs(2);
+const STOPPING: &str = "the cluster service is stopping";
 
 /// Says no and hangs up.
 pub(super) fn refuse(stream: UnixStream, what: &str) {
@@ -160,18 +161,16 @@ impl Read for Patient<'_> {
 /// Asks the core.
 pub(super) fn ask(context: &Context, call: Call) -> Reply {
     let (reply, answer) = post::queue(1);
+    let has_effect = call.has_effect();
     if let Err(refusal) = hand_over(context, ApiCall { call, reply, watch: None }) {
         return *refusal;
     }
-    match post::recv_timeout(&answer, context.limits.answer) {
-        Ok(reply) => reply,
-        Err(RecvTimeoutError::Timeout) => error(
-            ErrorKind::Busy,
-            "the service did not answer in time; the change may still be carried out",
-            "see 'wolfpack status' before you repeat it",
-        ),
-        Err(RecvTimeoutError::Disconnected) => ending(),
-    }
+    let why = match post::recv_timeout(&answer, context.limits.answer) {
+        Ok(reply) => return reply,
+        Err(RecvTimeoutError::Timeout) => "the service did not answer in time",
+        Err(RecvTimeoutError::Disconnected) => STOPPING,
+    };
+    if has_effect { Reply::Error(ErrorReply::in_doubt(why)) } else { busy(why) }
 }
 
 fn hand_over(context: &Context, call: ApiCall) -> Result<(), Box<Reply>> {
@@ -180,7 +179,7 @@ fn hand_over(context: &Context, call: ApiCall) -> Result<(), Box<Reply>> {
         Err(SendTimeoutError::Timeout(_)) => {
             error(ErrorKind::Busy, "the service is overloaded", "try again in a moment")
         }
-        Err(SendTimeoutError::Disconnected(_)) => ending(),
+        Err(SendTimeoutError::Disconnected(_)) => busy(STOPPING),
     };
     Err(Box::new(refusal))
 }
@@ -218,8 +217,8 @@ fn watch(
     }
 }
 
-fn ending() -> Reply {
-    error(ErrorKind::Busy, "the cluster service is stopping", "see 'wolfpack status' in a moment")
+fn busy(what: &str) -> Reply {
+    error(ErrorKind::Busy, what, "see 'wolfpack status' in a moment")
 }
 
 fn error(kind: ErrorKind, what: &str, advice: &str) -> Reply {

@@ -178,6 +178,21 @@ fn a_silent_core_is_said() {
 }
 
 #[test]
+fn a_change_that_the_core_has_taken_is_never_refused() {
+    let f = fixture(Limits { answer: Duration::from_millis(50), ..LIMITS });
+    let mut client = f.connect();
+    for is_dropped in [true, false] {
+        ask(&client, &Request::GroupOnline { group: "web".into() });
+        let mut taken = Some(f.calls.recv_timeout(PATIENCE).unwrap());
+        if is_dropped {
+            drop(taken.take());
+        }
+        let Some(Reply::Error(error)) = read(&mut client) else { panic!("no error") };
+        assert_eq!(error.reason, Some(wolfpack_types::api::Reason::InDoubt));
+    }
+}
+
+#[test]
 fn events_are_listed_and_followed() {
     let f = fixture(LIMITS);
     for n in 1..=600 {

@@ -133,9 +133,12 @@ fn no_answer() -> ErrorReply {
 }
 
 pub(super) fn ask(calls: &Post<ApiCall>, call: Call) -> Result<Reply, ErrorReply> {
-    match known_disks::ask(calls, call).flatten().ok_or_else(no_answer)? {
-        Reply::Error(error) => Err(error),
-        reply => Ok(reply),
+    let has_effect = call.has_effect();
+    match known_disks::ask(calls, call).flatten() {
+        Some(Reply::Error(error)) => Err(error),
+        Some(reply) => Ok(reply),
+        None if has_effect => Err(ErrorReply::in_doubt(no_answer().what)),
+        None => Err(no_answer()),
     }
 }
 

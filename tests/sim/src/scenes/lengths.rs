@@ -14,6 +14,7 @@ use super::blips::{
 };
 use super::{Scene, Start, ms, must};
 use crate::cluster::{Cluster, End};
+use crate::invariants::silent_in_time;
 use crate::node::name_of;
 
 pub(super) const fn scene(name: &'static str, about: Rule, play: fn(&mut Cluster)) -> Scene {
@@ -43,6 +44,8 @@ pub(super) const ALL: &[Scene] = &[
     scene("cannot-be-held", Rule::AwaitsLong, cannot_be_held),
     scene("mixed-blip", Rule::GroupHold, mixed_blip),
     scene("mixed-cut-off", Rule::LongWait, mixed_cut_off),
+    scene("hung-guard", Rule::Deputy, hung_guard),
+    Scene { start: Start::Settled, ..scene("hung-guard-long-lease", Rule::Deputy, hung_guard) },
     scene("short-blips", Rule::ShortGrant, |cluster| random_blips(cluster, 30)),
     of_two("short-blips-of-two", Exclusion::Reserve, |cluster| random_blips(cluster, 30)),
 ];
@@ -64,6 +67,22 @@ fn one_second(cluster: &mut Cluster) {
 fn cut_off(cluster: &mut Cluster) {
     let id = begin(cluster);
     isolate(cluster, id);
+    moves_from(cluster, id);
+    heal(cluster);
+    calm(cluster);
+}
+
+fn hung_guard(cluster: &mut Cluster) {
+    cluster.only_asked();
+    let Some(id) = owner(cluster) else { return };
+    cluster.hang_guard(id);
+    cluster.run_for(ms(1_000));
+    isolate(cluster, id);
+    // What was under way has arrived by then.
+    cluster.run_for(ms(10));
+    let node = cluster.node(id);
+    cluster.run_until(node.clock.when(node.machine.guard.lease_end + cluster.margin(id)));
+    cluster.judge(silent_in_time::check(cluster.node(id)));
     moves_from(cluster, id);
     heal(cluster);
     calm(cluster);

@@ -2,7 +2,7 @@
 
 use anyhow::{Result, ensure};
 use wolfpack_lab::clock::now_us;
-use wolfpack_lab::released::{FIRST, FOURTH, THIRD};
+use wolfpack_lab::released::{FIFTH, FIRST, FOURTH, THIRD};
 use wolfpack_vmlab::cluster::{Path, QUORUM_LUN, WITNESS, wait_for};
 use wolfpack_vmlab::role_disk::RoleDisk;
 use wolfpack_vmlab::roles::{self, Trial};
@@ -78,6 +78,11 @@ fn node_update_carries_the_roles_balancers_and_receivers_of_the_fourth_release()
     update_roles(FOURTH, "0.3.0")
 }
 
+#[test]
+fn node_update_carries_the_roles_balancers_and_receivers_of_the_fifth_release() -> Result<()> {
+    update_roles(FIFTH, "0.4.0")
+}
+
 fn update_roles(release: &str, version: &str) -> Result<()> {
     with_release("upgrade-roles", release, roles::containers(Debian::Twelve), |cluster| {
         let _disk = RoleDisk::attach(&mut cluster.lab)?;
@@ -115,7 +120,7 @@ fn update_roles(release: &str, version: &str) -> Result<()> {
             cluster.shown(node, "systemctl start haproxy")?;
             ensure!(cluster.shown(node, "systemctl show -P Restart haproxy")?.trim() == "always");
             // The third release has not recorded which units were enabled.
-            if release == FOURTH {
+            if release != THIRD {
                 cluster.shown(node, "systemctl is-enabled haproxy")?;
             }
         }
