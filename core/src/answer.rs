@@ -123,6 +123,7 @@ impl Core {
         let decider = self.config.nodes.keys().copied().find(decides);
         let chosen = database.owner_loss();
         let obstacle = database.owner_loss_obstacle(&self.config);
+        let obstacle = obstacle.or_else(|| database.survivor_obstacle(decider?));
         let applies = if obstacle.is_some() { OwnerLoss::Wait } else { chosen };
         Some(PairStatus {
             decider: decider.map(|n| self.name(n).into()),

@@ -15,7 +15,7 @@ impl Core {
         let authority = self.has_lease(now) && !self.exiting;
         let runs = !self.manager.idle() && !self.exiting;
         if !authority && runs && self.told_authority {
-            self.lease_has_ended();
+            self.lease_has_ended(now);
         } else if !authority && runs && self.is_told_to_stop() {
             // Frozen resources cannot stop in order, and are never thawed for that (H4).
             self.exit(ExitReason::Left);
@@ -27,8 +27,9 @@ impl Core {
     }
 
     /// The guard holds what runs, or ends it and this instance if it cannot. Where the database
-    /// shows that it cannot, the instance does not wait for the guard.
-    fn lease_has_ended(&mut self) {
+    /// shows that it cannot, the instance does not wait for the guard. One that may have to fence
+    /// continues (T7).
+    fn lease_has_ended(&mut self, now: Instant) {
         let (peers, me) = (self.membership.peers.iter(), self.config.me.node);
         let silent = peers.filter(|(_, p)| p.reach != Reach::Up || !p.is_linked_to(me));
         let silent: Vec<&str> = silent.map(|(&node, _)| self.name(node)).collect();
@@ -51,7 +52,11 @@ impl Core {
              because {obstacle}"
         );
         self.event(Severity::Error, EventKind::LeaseEnded, text);
-        self.exit(ExitReason::Fenced("the lease has expired".into()));
+        if self.membership.pair.outlives_lease() && !stops {
+            self.manage(now, ResourceInput::EndHold);
+        } else {
+            self.exit(ExitReason::Fenced("the lease has expired".into()));
+        }
     }
 
     /// Ends a hold before this node takes part in a forced quorum (H5): the dead nodes may have run

@@ -95,6 +95,7 @@ impl Core {
             self.next_tick = now + self.tick_period();
             self.restart_excluded(now);
             self.yield_if_replaced(now);
+            self.prepare_to_survive();
             self.update_tick(now);
             self.leave_tick(now);
             self.tell_evicted(now);

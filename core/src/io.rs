@@ -192,6 +192,8 @@ pub enum Output {
     Hold(HoldCommand),
     /// Ask whether another machine has one of these addresses; answered by [`Input::Challenged`].
     Challenge(Vec<Challenged>),
+    /// To the guard: whether this instance continues when the end of its lease ends its resources (T7).
+    OutlivesLease(bool),
 }
 
 /// Why an instance ends. The service ends its resources through the guard, then itself.

@@ -41,7 +41,6 @@ mod waits;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
-use wolfpack_types::disks::DISK_IS_SILENT;
 use wolfpack_types::event::{Cause, Event, EventKind, Severity};
 use wolfpack_types::hold::{HoldCommand, HoldEvent};
 use wolfpack_types::instances::definition;
@@ -282,6 +281,7 @@ impl ResourceManager {
             return;
         }
         self.check_ignored(now, here);
+        self.leave_silent_disks(now, here);
         self.expire(now, here);
         self.reconcile(now, here);
         self.check_invariants();
@@ -374,16 +374,13 @@ impl ResourceManager {
             }
             Change::Retry(id) | Change::NextAttempt(id) => self.on_retry(now, here, *id),
             Change::FailRequested(id) => {
-                let mut concerns = self.locals.get(id).into_iter().flat_map(|l| &l.concerns);
-                let is_silent = concerns.any(|concern| concern.what == DISK_IS_SILENT);
-                let why = match is_silent {
-                    true => "its disk does not answer on this node",
-                    false => "an administrator requested it",
-                };
+                let why = "an administrator requested it";
                 match self.locals.get(id).filter(|l| l.phase == Phase::Online) {
                     Some(l) if l.maintenance => self.ignore(now, *id, why),
                     // A restart here would wait for the same disk.
-                    Some(_) if is_silent => self.give_up(now, here, *id, why.into()),
+                    Some(l) if l.has_silent_disk(here.database, *id) => {
+                        self.give_up(now, here, *id, why.into());
+                    }
                     Some(_) => self.fail(now, here, *id, why.into()),
                     None => {}
                 }

@@ -192,7 +192,7 @@ impl Detector {
             self.notice(HeartbeatNotice::Lease { end: self.lease.end() });
         }
         if !self.length.is_short() {
-            self.lease.drop_short(self.now);
+            self.lease.drop_short(self.now, &self.config.rules);
         }
         if let Some(id) = self.awaited.take_if(|_| !self.lease.counts_short()) {
             self.notice(HeartbeatNotice::LongInForce { id });

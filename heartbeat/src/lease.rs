@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use wolfpack_types::heartbeat::LeaseTerms;
-use wolfpack_types::{Instant, NodeId, Times, VoteTable};
+use wolfpack_types::{Instant, NodeId, Rule, Rules, Times, VoteTable};
 
 /// The grants received, and the end of the lease that follows from them.
 #[derive(Clone, Debug)]
@@ -32,6 +32,8 @@ pub(crate) struct Lease {
     /// When the last pause was detected. Grants for earlier send times do not count.
     floor: Instant,
     end: Instant,
+    /// How far short grants that were dropped had reached under the present terms. Never in the future.
+    reached: Instant,
     /// `end` must be recomputed.
     stale: bool,
     /// Scratch space for sorting grants, kept to reuse its allocation.
@@ -53,6 +55,7 @@ impl Lease {
             register: None,
             floor: Instant::ZERO,
             end: Instant::ZERO,
+            reached: Instant::ZERO,
             stale: false,
             grants: Vec::new(),
         }
@@ -78,6 +81,7 @@ impl Lease {
             self.register = None;
         }
         self.terms = terms;
+        self.reached = Instant::ZERO;
         self.stale = true;
     }
 
@@ -92,10 +96,14 @@ impl Lease {
     }
 
     /// Stops counting short grants if the lease no longer needs them, so that it has the long margin.
-    pub(crate) fn drop_short(&mut self, now: Instant) {
+    /// The last long grant may be days old, and a survivor counts its race from the end (T4), so an end
+    /// that has passed stays.
+    pub(crate) fn drop_short(&mut self, now: Instant, rules: &Rules) {
         let Some(short) = self.granted_short.take() else { return };
         if now.max(self.compute()) < self.end {
             self.granted_short = Some(short);
+        } else if rules.holds(Rule::EndStays) {
+            self.reached = self.end.min(now);
         }
     }
 
@@ -126,6 +134,7 @@ impl Lease {
     /// ignored as well.
     pub(crate) fn forget(&mut self, now: Instant) {
         self.floor = now;
+        self.reached = Instant::ZERO;
         self.granted.clear();
         self.granted_short.iter_mut().for_each(BTreeMap::clear);
         self.register = None;
@@ -137,7 +146,7 @@ impl Lease {
         if !std::mem::take(&mut self.stale) {
             return false;
         }
-        let end = self.compute();
+        let end = self.compute().max(self.reached);
         std::mem::replace(&mut self.end, end) != end
     }
 

@@ -25,6 +25,8 @@ pub const WITNESS_TRIAL_VALUE: &str = "WitnessTrial";
 pub const DISK_TRIALS_VALUE: &str = "DiskTrials";
 /// The concern of a resource whose array says "not now", or nothing.
 pub const DISK_IS_SILENT: &str = "its disk does not answer, and its applications wait";
+/// Under a node's [`readiness_key`]: the resources whose disks answer there, and not on their owner.
+pub const ANSWERING_VALUE: &str = "AnsweringDisks";
 /// The value that names disks which a node does not have, under its [`readiness_key`].
 pub const MISSING_VALUE: &str = "MissingDisks";
 

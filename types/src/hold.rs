@@ -59,6 +59,9 @@ pub enum HoldEvent {
     Inherited(Vec<HeldResource>),
     /// These resources are killed, because their groups cannot be held (H14). The hold goes on.
     Dropped(Vec<ResourceId>),
+    /// All resources and monitors are being killed, and [`Self::Ended`] follows. Only an instance that
+    /// outlives its lease hears this (T7).
+    Ending,
 }
 
 /// A resource that a former instance left frozen.

@@ -81,8 +81,10 @@ pub enum Challenge {
     /// The gateways answer, and no other machine has one of the addresses.
     Undefended,
     Defended,
-    /// This node reaches no gateway, or could not ask.
+    /// A network has no carrier, or none of its gateways answers.
     CutOff,
+    /// This node could not ask.
+    Failed,
 }
 
 /// The state of two nodes without a witness.

@@ -272,11 +272,15 @@ pub enum Rule {
     ReadBarrier,
     /// An update that may have been applied is not refused (P8).
     InDoubt,
+    /// The survivor's instance outlives its lease, whatever runs there (T7).
+    PairStays,
+    /// Dropping short grants does not move the end of a lease that is over (H9).
+    EndStays,
 }
 
 impl Rule {
     /// All of them, for the simulator's table of mutants.
-    pub const EVERY: [Self; 130] = [
+    pub const EVERY: [Self; 132] = [
         Self::Mask,
         Self::MaskBeforePromise,
         Self::Drift,
@@ -407,6 +411,8 @@ impl Rule {
         Self::Deputy,
         Self::ReadBarrier,
         Self::InDoubt,
+        Self::PairStays,
+        Self::EndStays,
     ];
 }
 

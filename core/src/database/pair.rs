@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use wolfpack_types::disks::readiness_key;
 use wolfpack_types::kinds;
 use wolfpack_types::membership::QuorumType;
-use wolfpack_types::objects::{Resource, Wanted};
+use wolfpack_types::objects::{Group, Resource, Wanted};
 use wolfpack_types::pair::{AGENTS_VALUE, CHOICE_VALUE, Challenged, OwnerLoss};
 use wolfpack_types::tree::TreeValue;
 use wolfpack_types::version::LEVEL_KEY;
@@ -98,6 +98,26 @@ impl Database {
             && self.defended_addresses(config).is_empty();
         let blind = "no group has an announced address on a network that carries heartbeats";
         self.forbids(choice).or_else(|| is_blind.then(|| blind.into()))
+    }
+
+    /// Why the node without the deciding vote would not fence: its instance ends with its lease if the
+    /// guard cannot tell that everything has stopped (T7).
+    pub(crate) fn survivor_obstacle(&self, decider: NodeId) -> Option<String> {
+        if self.owner_loss() != OwnerLoss::Fence {
+            return None;
+        }
+        let survivor = self.partner(decider)?;
+        let is_there = |group: &&Group| {
+            group.wanted == Wanted::Online && group.owner.is_some_and(|o| o.node == survivor)
+        };
+        let group = self.groups.values().filter(is_there).find(|g| self.leaves_strays(g.id))?;
+        Some(format!(
+            "node '{}' cannot stop all work of group '{}' by itself, so its service would restart \
+             before it has fenced; move that group to node '{}'",
+            self.node_name(survivor),
+            group.name,
+            self.node_name(decider)
+        ))
     }
 
     fn never_twice(&self, resource: &Resource) -> Option<String> {

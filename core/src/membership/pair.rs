@@ -61,9 +61,16 @@ pub(crate) struct Pair {
     race: Option<Instant>,
     /// Since when this node has been alone in its view, and what administrators have changed.
     alone: Option<(Instant, Vec<String>)>,
+    /// As the guard was told.
+    outlives_lease: bool,
 }
 
 impl Pair {
+    /// Whether this instance continues when the end of its lease ends its resources (T7).
+    pub(crate) const fn outlives_lease(&self) -> bool {
+        self.outlives_lease
+    }
+
     pub(super) fn installed(&mut self, now: Instant, is_alone: bool) {
         (self.race, self.result, self.fence_failed) = (None, None, None);
         self.alone = is_alone.then(|| self.alone.take().unwrap_or((now, Vec::new())));
@@ -89,7 +96,7 @@ impl Pair {
     pub(crate) fn challenged(&mut self, now: Instant, result: Challenge) {
         // A result is as old as its first probe, which matters after a stall.
         self.result = self.asked.take().map(|asked| (asked, result));
-        if result == Challenge::CutOff {
+        if matches!(result, Challenge::CutOff | Challenge::Failed) {
             self.cut_off_until = now + AFTER_CUT_OFF;
         }
     }
@@ -149,6 +156,18 @@ impl Core {
 
     fn decides_alone(&self) -> bool {
         self.has_deciding_vote() && !self.has_promised_later_force()
+    }
+
+    /// Tells the guard whether this instance may have to fence after its lease (T7). The next one could
+    /// not: the end of this one lets the owner commit alone.
+    pub(crate) fn prepare_to_survive(&mut self) {
+        let outlives = self.pair_terms().is_some_and(|terms| terms.choice == OwnerLoss::Fence)
+            && self.membership.installed.is_some()
+            && !self.decides_alone()
+            && self.config.rules.holds(Rule::PairStays);
+        if std::mem::replace(&mut self.membership.pair.outlives_lease, outlives) != outlives {
+            self.output(Output::OutlivesLease(outlives));
+        }
     }
 
     /// Whether a recent challenge has found no other owner. Starts the next one when it is due.
@@ -383,6 +402,9 @@ impl Core {
         let why = match pair.recent_result(now) {
             Some(Challenge::Defended) => "sends no heartbeat, but still defends an address",
             Some(Challenge::CutOff) => "is silent, as is the gateway of this node",
+            Some(Challenge::Failed) => {
+                "is silent, but this node cannot ask for the addresses ('journalctl -u wolfpackd' says why)"
+            }
             _ if pair.fence_failed.is_some() => "could not be fenced ('wolfpack events' says why)",
             _ if pair.fencing.is_some() => "is being fenced",
             _ if terms.choice == OwnerLoss::TakeOver && terms.would_serve => {

@@ -32,7 +32,7 @@ pub(super) struct Hold {
 enum Stage {
     /// This instance's own resources are frozen.
     Own,
-    /// They are being killed (H5).
+    /// They are being killed (H5, T7).
     Ending,
     /// The former instance left these; the decision is due by `until`.
     Undecided { held: Vec<HeldResource>, until: Option<Instant> },
@@ -111,8 +111,12 @@ impl ResourceManager {
         if self.ends_hold() {
             return;
         }
-        self.hold = Some(Hold { since: self.held_since().unwrap_or(now), stage: Stage::Ending });
+        self.await_end(now);
         self.output.push_back(ResourceOutput::Hold(HoldCommand::End));
+    }
+
+    fn await_end(&mut self, now: Instant) {
+        self.hold = Some(Hold { since: self.held_since().unwrap_or(now), stage: Stage::Ending });
     }
 
     /// Whether the guard is killing the monitors on purpose.
@@ -145,11 +149,12 @@ impl ResourceManager {
                 Some(Hold { since, .. }) => self.thawed(now.since(since), here),
                 None => {}
             },
+            HoldEvent::Ending => self.await_end(now),
             HoldEvent::Ended => {
                 self.hold = None;
                 let running = self.locals.iter().filter(|(_, local)| !local.phase.is_down());
                 for id in running.map(|(&id, _)| id).collect::<Vec<_>>() {
-                    self.set(id, Phase::Offline, "a forced quorum has ended its hold".into());
+                    self.set(id, Phase::Offline, "it was stopped without a quorum".into());
                 }
             }
         }

@@ -224,6 +224,7 @@ impl Effects {
             Output::Greet(node) => self.greet(&node),
             Output::Fence { who, until } => self.fence(who, until),
             Output::Challenge(addresses) => self.challenge(&addresses),
+            Output::OutlivesLease(outlives) => self.guard.set_outlives_lease(outlives),
             Output::LeaveWitness { former, view } => self.witness.leave(&former, view),
             Output::Hold(command) => {
                 if let Err(e) = self.guard.hold(command) {

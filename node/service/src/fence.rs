@@ -15,27 +15,33 @@ use std::time::{Duration, Instant as StdInstant};
 use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, bounded};
 use wolfpack_core::Input;
 use wolfpack_host::{boottime, lock};
+use wolfpack_types::api::{Reply, Request};
 use wolfpack_types::config::Config;
 use wolfpack_types::event::{Event, EventKind, Severity};
 use wolfpack_types::fence::{FenceAgent, FenceReport, FenceTry};
+use wolfpack_types::heartbeat::Reach;
 use wolfpack_types::pair::AGENTS_VALUE;
 use wolfpack_types::{Instant, NodeId, NodeInc, millis};
 
 pub(crate) use self::agent::{AgentError, examine};
-use self::agent::{Task, ends_machines, run};
+use self::agent::{Power, Task, ends_machines, power, run};
 use crate::api::ApiCall;
 use crate::effects::Effects;
 use crate::jobs::Done;
+use crate::known_disks::ask;
 use crate::missing_disks::keep;
 use crate::post::Post;
 
 /// Agents are looked at so often, one after another.
 const LOOK: Duration = Duration::from_secs(3600);
-/// After a look that found something wrong, the next one comes sooner.
+/// After a look that found something wrong, or the machine off, the next one comes sooner.
 const LOOK_AGAIN: Duration = Duration::from_secs(60);
 /// The record is compared this often, since a node without quorum cannot write it. The first look
 /// waits as long: a machine that has just booted may have no network yet.
 const RECORD: Duration = Duration::from_secs(10);
+
+/// Agents that have called a running node off. They would report success without ending it.
+static MISTAKEN: Mutex<Vec<FenceAgent>> = Mutex::new(Vec::new());
 
 /// The nodes that can be ended from outside, and by which agents, as the core is told.
 pub(crate) fn able(config: &Config) -> BTreeMap<NodeId, Vec<String>> {
@@ -72,6 +78,9 @@ pub(crate) fn ended(node: NodeId, report: FenceReport) -> Input {
 /// remembered by its name: when it is needed nobody has time to ask.
 fn proves(agent: &FenceAgent, name: &str, anew: bool) -> Result<(), AgentError> {
     static CUT_ONLY: Mutex<BTreeMap<String, bool>> = Mutex::new(BTreeMap::new());
+    if lock(&MISTAKEN).contains(agent) {
+        return Err(AgentError::OtherMachine);
+    }
     let known = || lock(&CUT_ONLY);
     let before = known().get(&agent.agent).copied().filter(|_| !anew);
     let cuts = before.unwrap_or_else(|| ends_machines(agent, name).is_err());
@@ -108,60 +117,107 @@ pub(crate) struct Looker {
 }
 
 impl Looker {
-    /// Starts the thread. An agent that fails its `monitor` action is reported when that begins and when
-    /// it ends. The nodes that have a working agent are recorded in the tree (P16).
+    /// Starts the thread. An agent that fails its trial is reported when that begins and when it ends.
+    /// The nodes that have a working agent are recorded in the tree (P16).
     pub(crate) fn start(
         config: &Config,
         done: Post<Done>,
         calls: Post<ApiCall>,
     ) -> std::io::Result<Self> {
-        let agents: Vec<(NodeId, String, FenceAgent)> = config
-            .peers()
-            .flat_map(|n| n.fence.iter().map(|f| (n.id, n.name.clone(), f.clone())))
-            .collect();
+        let trials =
+            config.peers().flat_map(|n| n.fence.iter().map(|f| Trial::new(n.id, &n.name, f)));
+        let trials = Vec::from_iter(trials);
         let me = config.me;
-        let record = move |names| keep(&calls, me, AGENTS_VALUE, names);
         let (alive, ended) = bounded(0);
         thread::Builder::new()
             .name("wolfpack-agents".into())
-            .spawn(move || look(&agents, &done, record, &ended))?;
+            .spawn(move || look(trials, me, &done, &calls, &ended))?;
         Ok(Self { _alive: alive })
     }
 }
 
-fn look(
-    agents: &[(NodeId, String, FenceAgent)],
-    done: &Post<Done>,
-    record: impl Fn(Vec<String>) -> Option<()>,
-    ended: &Receiver<()>,
-) {
-    let mut wrong: BTreeMap<usize, String> = BTreeMap::new();
-    let mut due = StdInstant::now();
-    while matches!(ended.recv_timeout(RECORD), Err(RecvTimeoutError::Timeout)) {
-        let is_due = StdInstant::now() >= due;
-        for (i, (node, name, agent)) in agents.iter().enumerate().filter(|_| is_due) {
-            let looked = proves(agent, name, true).and_then(|()| run(agent, Task::Monitor, name));
-            let why = looked.err().map(|e| e.to_string());
-            let before = match &why {
-                Some(why) => wrong.insert(i, why.clone()),
-                None => wrong.remove(&i),
-            };
-            // The words of a failure may differ each time; that it fails is what counts.
-            if before.is_some() == why.is_some() {
-                continue;
-            }
-            if done.send(Done::Happened(unready(*node, name, agent, why))).is_err() {
-                return;
-            }
-        }
-        if is_due {
-            due = StdInstant::now() + if wrong.is_empty() { LOOK } else { LOOK_AGAIN };
-        }
-        let working = agents.iter().enumerate().filter(|(i, _)| !wrong.contains_key(i));
-        if record(working.map(|(_, (_, name, _))| name.clone()).collect()).is_none() {
-            return;
+/// What is known of one agent for one node.
+struct Trial {
+    node: NodeId,
+    name: String,
+    agent: FenceAgent,
+    due: StdInstant,
+    is_wrong: bool,
+    /// Its last answer was "off", just after the node was heard.
+    is_doubted: bool,
+}
+
+impl Trial {
+    fn new(node: NodeId, name: &str, agent: &FenceAgent) -> Self {
+        let due = StdInstant::now();
+        Self {
+            node,
+            name: name.into(),
+            agent: agent.clone(),
+            due,
+            is_wrong: false,
+            is_doubted: false,
         }
     }
+
+    const fn has_passed(&self) -> bool {
+        !self.is_wrong && !self.is_doubted
+    }
+
+    /// Asks the agent. Returns an event if it has begun or ceased to fail; the words may differ each time.
+    fn repeat(&mut self, is_heard: bool) -> Option<Event> {
+        let was_doubted = std::mem::take(&mut self.is_doubted);
+        let answer = power(&self.agent, &self.name);
+        let pause = match answer {
+            Ok(Power::On | Power::Untold) => {
+                lock(&MISTAKEN).retain(|agent| *agent != self.agent);
+                LOOK
+            }
+            Ok(Power::Off) if is_heard && was_doubted => {
+                let mut mistaken = lock(&MISTAKEN);
+                if !mistaken.contains(&self.agent) {
+                    mistaken.push(self.agent.clone());
+                }
+                LOOK_AGAIN
+            }
+            // The machine may have lost its power at this very moment, when its agent is needed most.
+            Ok(Power::Off) if is_heard => {
+                self.is_doubted = true;
+                return None;
+            }
+            Ok(Power::Off) | Err(_) => LOOK_AGAIN,
+        };
+        let why = proves(&self.agent, &self.name, true).and(answer).err().map(|e| e.to_string());
+        self.due = StdInstant::now() + if why.is_some() { LOOK_AGAIN } else { pause };
+        let was_wrong = std::mem::replace(&mut self.is_wrong, why.is_some());
+        (was_wrong != self.is_wrong).then(|| unready(self.node, &self.name, &self.agent, why))
+    }
+}
+
+/// Returns when the service ends.
+fn look(
+    mut trials: Vec<Trial>,
+    me: NodeId,
+    done: &Post<Done>,
+    calls: &Post<ApiCall>,
+    ended: &Receiver<()>,
+) -> Option<()> {
+    while matches!(ended.recv_timeout(RECORD), Err(RecvTimeoutError::Timeout)) {
+        for trial in trials.iter_mut().filter(|trial| StdInstant::now() >= trial.due) {
+            let is_heard = match ask(calls, Request::NodeStatus)? {
+                Some(Reply::Nodes { nodes }) => {
+                    nodes.iter().any(|n| n.name == trial.name && n.reach == Some(Reach::Up))
+                }
+                _ => false,
+            };
+            if let Some(event) = trial.repeat(is_heard) {
+                done.send(Done::Happened(event)).ok()?;
+            }
+        }
+        let passed = trials.iter().filter(|trial| trial.has_passed());
+        keep(calls, me, AGENTS_VALUE, passed.map(|trial| trial.name.clone()).collect())?;
+    }
+    None
 }
 
 fn unready(node: NodeId, name: &str, agent: &FenceAgent, why: Option<String>) -> Event {
@@ -171,7 +227,7 @@ fn unready(node: NodeId, name: &str, agent: &FenceAgent, why: Option<String>) ->
             Severity::Warning,
             format!(
                 "fencing agent {program} would not be able to fence node {name}: {why}. Correct \
-                 [[peer.fence]] of '{name}'. Until then, failover waits for the lease"
+                 [[peer.fence]] of '{name}'. Until then, a failover that needs this agent waits"
             ),
         ),
         None => (Severity::Info, format!("fencing agent {program} of node {name} works again")),
@@ -227,6 +283,28 @@ mod tests {
         assert!(!report.succeeded());
         assert!(report.tried[0].failure.as_ref().unwrap().contains("continue to run"), "{report}");
         assert!(!dir.path().join("scsi.ran").exists());
+    }
+
+    #[test]
+    fn an_agent_that_calls_a_running_node_off_is_not_believed_until_it_says_on() {
+        let dir = tempfile::tempdir().unwrap();
+        let text = "read action; case $action in *metadata) echo '<action name=\"status\"/>' ;; \
+                    *status) [ -e \"$0.on\" ] || exit 2 ;; esac";
+        let agents = [script(dir.path(), "pdu", text)];
+        let fences = || try_in_order("b", &agents, Instant::FAR).succeeded();
+        let mut trial = Trial::new(NodeId::new(2).unwrap(), "b", &agents[0]);
+        assert!(trial.repeat(true).is_none() && !trial.has_passed());
+        assert!(fences(), "the power may just have failed");
+        assert!(trial.repeat(false).is_none() && trial.has_passed(), "the machine is really off");
+
+        trial.repeat(true);
+        assert!(trial.repeat(true).unwrap().text.contains("another machine"));
+        assert!(!trial.has_passed() && !fences());
+        assert!(trial.repeat(false).is_none() && !fences(), "a silent node does not clear it");
+
+        std::fs::write(dir.path().join("pdu.on"), "").unwrap();
+        assert_eq!(trial.repeat(true).unwrap().severity, Severity::Info);
+        assert!(trial.has_passed() && fences());
     }
 
     #[test]

@@ -192,6 +192,11 @@ impl Guard {
         self.link.lease.can_hold()
     }
 
+    /// Says in the section, which a guard of any release tolerates, whether this instance outlives its lease.
+    pub(crate) fn set_outlives_lease(&self, outlives: bool) {
+        self.link.lease.set_outlives_lease(outlives);
+    }
+
     /// Asks for a monitor; its socket comes with an event.
     pub(crate) fn start_monitor(&self, number: u32) -> Result<(), RpcError> {
         self.link.channel.send(&GuardCommand::StartMonitor { number }, SEND)

@@ -2,7 +2,7 @@
 //!
 //! An owner waits for its array, because a failover cannot help while the controllers change over. It
 //! helps if only the owner's path is broken, and only another node can know that. This node reports
-//! the resource as failed, and its group moves without a restart on the owner.
+//! it in the tree. If the disk is still silent on the owner, that gives it up without a restart.
 //!
 //! This is an ordinary client of the core on its own thread.
 
@@ -15,12 +15,13 @@ use wolfpack_types::ClusterId;
 use wolfpack_types::api::{Reply, Request, ResourceStatus};
 use wolfpack_types::condition::ConcernKind;
 use wolfpack_types::config::Config;
-use wolfpack_types::disks::DiskSpec;
+use wolfpack_types::disks::{ANSWERING_VALUE, DiskSpec};
 use wolfpack_types::forecast::Supposition;
 use wolfpack_types::kinds::held_disk;
 
 use crate::api::ApiCall;
 use crate::known_disks::{ask, read};
+use crate::missing_disks::keep;
 use crate::post::Post;
 
 /// Between two looks, and more for each resource: a large cluster is asked less often.
@@ -37,8 +38,8 @@ pub(crate) fn start(cluster: ClusterId, config: &Config, calls: Post<ApiCall>) -
     let me = Some(config.name.clone());
     let naming = Naming { cluster, node: config.me, purpose: Purpose::Trial };
     let work = move || -> Option<()> {
-        // By resource: since when its disk has answered here, and not on its owner.
-        let mut answering = BTreeMap::<String, Instant>::new();
+        // By resource and owner: since when the disk has answered here, and not there.
+        let mut answering = BTreeMap::<(String, Option<String>), Instant>::new();
         loop {
             let all = match ask(&calls, Request::ResourceStatus { resource: None })? {
                 Some(Reply::Resources { resources }) => resources,
@@ -48,6 +49,7 @@ pub(crate) fn start(cluster: ClusterId, config: &Config, calls: Post<ApiCall>) -
             let with_disks = Vec::from_iter(
                 all.iter().filter_map(|r| Some((r, held_disk(&r.kind, &r.properties)?))),
             );
+            let mut steady = Vec::new();
             for &(resource, (disk, limit)) in &with_disks {
                 if !ConcernKind::CutOff.is_among(&resource.concerns)
                     || resource.node == me
@@ -56,17 +58,14 @@ pub(crate) fn start(cluster: ClusterId, config: &Config, calls: Post<ApiCall>) -
                 {
                     continue;
                 }
-                let since = before.get(&resource.id).copied().unwrap_or_else(Instant::now);
-                if since.elapsed() < limit {
-                    answering.insert(resource.id.clone(), since);
-                } else {
-                    let name = resource.name.clone();
-                    tracing::warn!(
-                        "the disk of resource '{name}' answers here, and not on its owner"
-                    );
-                    ask(&calls, Request::ResourceFail { resource: name })?;
+                let key = (resource.id.clone(), resource.node.clone());
+                let since = before.get(&key).copied().unwrap_or_else(Instant::now);
+                answering.insert(key, since);
+                if since.elapsed() >= limit {
+                    steady.push(resource.name.clone());
                 }
             }
+            keep(&calls, naming.node, ANSWERING_VALUE, steady)?;
             let pause = if with_disks.is_empty() && !all.is_empty() { IDLE } else { LOOK };
             thread::sleep(pause + EACH * u32::try_from(all.len()).unwrap_or_default());
         }

@@ -8,8 +8,8 @@ use std::time::Duration;
 use wolfpack_types::{Instant, NodeInc};
 
 use super::{
-    AT_CAN_HOLD, AT_ENDED, AT_GUARD_BEAT, AT_HELD_AT, AT_HOLDING, AT_LEASE_END, AT_THAWED_AT, HEAD,
-    SectionError, check, instance_of,
+    AT_CAN_HOLD, AT_ENDED, AT_GUARD_BEAT, AT_HELD_AT, AT_HOLDING, AT_LEASE_END, AT_OUTLIVES, AT_THAWED_AT,
+    HEAD, SectionError, check, instance_of,
 };
 use crate::sys::{ReadMap, WriteMap};
 
@@ -56,6 +56,11 @@ impl LeaseWriter {
     #[must_use]
     pub fn can_hold(&self) -> bool {
         self.map.load(AT_CAN_HOLD) != 0
+    }
+
+    /// See [`Section::outlives_lease`](super::Section::outlives_lease).
+    pub fn set_outlives_lease(&self, outlives: bool) {
+        self.map.store(AT_OUTLIVES, outlives.into());
     }
 
     /// When the guard last said that it lives. It does so at least every eighth of a lease.

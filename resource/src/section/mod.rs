@@ -15,6 +15,7 @@
 //!      56  held_at       64  thawed_at: the last hold      written by the guard, before it thaws
 //!      72  can_hold      1: everything could be held       written by the guard
 //!      80  holding       1: a hold has begun               written by the guard
+//!     128  outlives      1: lease end spares the instance  written by the service
 //!    4096  area of monitor 1    16384 bytes: head and 255 call slots (see `calls`)
 //!   20480  area of monitor 2 ...
 //! ```
@@ -68,6 +69,7 @@ const AT_HELD_AT: usize = 56;
 const AT_THAWED_AT: usize = 64;
 const AT_CAN_HOLD: usize = 72;
 const AT_HOLDING: usize = 80;
+const AT_OUTLIVES: usize = 128;
 
 const _: () = assert!(calls::SLOTS_AT + CALL_SLOTS * calls::SLOT_BYTES <= AREA_BYTES);
 
@@ -150,6 +152,12 @@ impl Section {
     /// Says whether the resources are held (H17).
     pub fn set_holding(&self, is_holding: bool) {
         self.map.store(AT_HOLDING, is_holding.into());
+    }
+
+    /// Whether the instance is to continue when the end of its lease ends its resources (T7).
+    #[must_use]
+    pub fn outlives_lease(&self) -> bool {
+        self.map.load(AT_OUTLIVES) != 0
     }
 
     /// The guard lives.

@@ -73,7 +73,7 @@ impl Cluster {
         self.tally.lease_ends += 1;
         if !self.begin_hold(who.node, at) {
             self.say(who, || "lease over: the guard ends everything".into());
-            self.end_everything(who, at);
+            self.end_unheld(who, at);
         }
     }
 

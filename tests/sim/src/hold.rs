@@ -98,7 +98,7 @@ impl Cluster {
             Step::Limit { since: of } if since == Some(of) => {
                 self.say(who, || "the hold has reached its limit".into());
                 self.oracle.tenures.excuse(id);
-                self.end_everything(who, self.now);
+                self.end_unheld(who, self.now);
             }
             Step::Drop { since: of } if since == Some(of) => self.drop_runs(who),
             Step::Deputy => self.deputy_looks(id),
@@ -142,7 +142,7 @@ impl Cluster {
         };
         let (keep, dropped) = (of(true), of(false));
         if keep.is_empty() {
-            return self.end_everything(who, self.now);
+            return self.end_unheld(who, self.now);
         }
         self.say(who, || "what cannot be held has ended".into());
         self.kill_held(who.node, &keep);

@@ -183,7 +183,7 @@ const OF_SPLITS: [(&str, Rule, Found); 5] = [
     ("DefendsWithoutLease", Rule::DefendsForLease, Found::Scene("unacknowledged")),
 ];
 
-const OF_PAIRS: [(&str, Rule, Found); 8] = [
+const OF_PAIRS: [(&str, Rule, Found); 10] = [
     ("VoteStays", Rule::VoteFollows, Found::Scene("pair-idle-node")),
     ("BootsAlone", Rule::PairStart, Found::Scene("pair-confirmed")),
     ("CommitsDuringRace", Rule::PairRace, Found::Scene("pair-one-agent")),
@@ -192,6 +192,8 @@ const OF_PAIRS: [(&str, Rule, Found); 8] = [
     ("NoChallenge", Rule::PairChallenge, Found::Scene("pair-firewall")),
     ("NeverYields", Rule::PairYields, Found::Scene("pair-split")),
     ("TailIgnored", Rule::PairTail, Found::Scene("pair-changed-choice")),
+    ("SurvivorExits", Rule::PairStays, Found::Scene("pair-busy-survivor")),
+    ("EndJumpsBack", Rule::EndStays, Found::Scene("pair-longer-lease")),
 ];
 
 const OF_COPIES: [(&str, Rule, Found); 2] = [

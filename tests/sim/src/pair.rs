@@ -1,17 +1,22 @@
 //! The surroundings of two nodes without a witness (P16): the clients' network, on which addresses
 //! are challenged, fencing agents that take their time, and people who confirm that a node is off.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use wolfpack_core::Input as CoreInput;
 use wolfpack_types::api::Request;
+use wolfpack_types::hold::{HoldCommand, HoldEvent};
 use wolfpack_types::pair::{Challenge, OwnerLoss};
+use wolfpack_types::properties::outside::Outside;
 use wolfpack_types::{NetworkId, NodeId, NodeInc};
 
+use crate::clock::Time;
 use crate::cluster::Cluster;
 use crate::event::Event;
+use crate::hold::Step;
 use crate::invariants::two_servers;
-use crate::node::{Node, name_of};
+use crate::node::{Node, Queue, name_of};
 
 /// The network of the groups' addresses.
 pub const CLIENTS: NetworkId = NetworkId(0);
@@ -30,6 +35,8 @@ pub struct Pair {
     pub kept_off: Option<NodeId>,
     /// People have asked for other votes or nodes, so P16 may no longer apply.
     pub is_changed: bool,
+    /// What each instance has told its guard (T7).
+    pub outlives_lease: BTreeMap<NodeInc, bool>,
 }
 
 impl Cluster {
@@ -55,6 +62,19 @@ impl Cluster {
             (Challenge::Undefended, LISTEN)
         };
         self.after(takes, Event::ToCore(who, Box::new(CoreInput::Challenged(result))));
+    }
+
+    /// The guard ends what has no lease and is not held, by `at`. It spares an instance that has asked for
+    /// that, unless work may go on unseen.
+    pub(crate) fn end_unheld(&mut self, who: NodeInc, at: Time) {
+        let has_asked = self.pair.outlives_lease.get(&who) == Some(&true);
+        let is_seen = self.params.outside != Some(Outside::Unseen);
+        if has_asked && is_seen && self.instance(who.node) == Some(who) {
+            self.to_core(who, Queue::MonitorToCore, CoreInput::Hold(HoldEvent::Ending));
+            self.step_hold(who.node, Step::Command(who, HoldCommand::End));
+        } else {
+            self.end_everything(who, at);
+        }
     }
 
     /// How long the agents of `asker` take, and whether they work. Some outlast the race.

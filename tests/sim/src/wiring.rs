@@ -329,6 +329,9 @@ impl Cluster {
                 self.after(takes, Event::FenceEnds { asker: who, node: lost.node, works });
             }
             CoreOutput::Challenge(_) => self.challenge(who),
+            CoreOutput::OutlivesLease(outlives) => {
+                _ = self.pair.outlives_lease.insert(who, outlives)
+            }
             // All nodes are configured.
             CoreOutput::Meet(_) | CoreOutput::Greet(_) => {}
             // As if the former one were gone: who knows only that one needs people (`recovery.rs`).

@@ -2,9 +2,12 @@
 
 use std::time::Duration;
 
+use wolfpack_types::condition::ConcernKind;
+use wolfpack_types::disks::{ANSWERING_VALUE, readiness_key};
 use wolfpack_types::event::Cause;
 use wolfpack_types::monitor::MonitorEvent;
 use wolfpack_types::objects::{GroupState, Resource, ResourceState, Wanted};
+use wolfpack_types::tree::{Transaction, TreeOp, TreeValue};
 use wolfpack_types::update::Update;
 
 use super::{Rig, go, me, want};
@@ -386,6 +389,51 @@ fn an_administrator_can_make_it_fail() {
     let changes = rig.db.apply_volatile(&Update::FailResource(rid(3)));
     let out = rig.feed(ResourceInput::Database(&changes));
     assert_eq!(out, ["terminate app", "tell app failed"]);
+}
+
+/// Node 2 reports that the disk answers there.
+fn disk_answers_elsewhere() -> Update {
+    let value = TreeValue::MultiSz(vec!["disk".into()]);
+    let set = TreeOp::SetValue { key: readiness_key(node(2)), name: ANSWERING_VALUE.into(), value };
+    Update::Tree(Transaction { preconditions: Vec::new(), ops: vec![set] })
+}
+
+/// Whether the disk is given up after its monitor's report.
+fn is_given_up(rig: &mut Rig, is_silent: bool) -> bool {
+    let disk = rig.db.resources.get_mut(&rid(1)).unwrap();
+    disk.properties.insert("disk".into(), "naa.6001".into());
+    let all = ConcernKind::CutOff.of(is_silent.then(|| "in whatever words".into()));
+    rig.feed(ResourceInput::Monitor(&MonitorEvent::Concerns { resource: rid(1), all }));
+    rig.manager.locals[&rid(1)].exhausted
+}
+
+#[test]
+fn a_silent_disk_is_given_up_when_it_answers_another_member() {
+    let mut rig = Rig::online();
+    assert!(!is_given_up(&mut rig, true), "it may be silent everywhere");
+    rig.up.remove(&node(2));
+    rig.update(disk_answers_elsewhere());
+    assert!(!is_given_up(&mut rig, true), "the node that reported is gone");
+    rig.up.insert(node(2));
+    assert!(is_given_up(&mut rig, true));
+}
+
+#[test]
+fn a_late_report_fails_no_disk_that_answers_again() {
+    let mut rig = Rig::online();
+    is_given_up(&mut rig, true);
+    is_given_up(&mut rig, false);
+    assert_eq!(rig.update(disk_answers_elsewhere()), [""; 0]);
+}
+
+#[test]
+fn a_report_about_a_former_owner_fails_no_disk() {
+    let mut rig = Rig::new(web(2));
+    rig.update(disk_answers_elsewhere());
+    let changes = assign(&mut rig.db, 1, me(), Cause::Administrator);
+    rig.feed(ResourceInput::Database(&changes));
+    rig.done(1, Ok(()));
+    assert!(!is_given_up(&mut rig, true));
 }
 
 #[test]

@@ -512,7 +512,10 @@ impl Rig {
                 }
             }
             // No group of these tests has an address on two nodes without a witness.
-            Output::Expel(_) | Output::Fence { .. } | Output::Challenge(_) => {}
+            Output::Expel(_)
+            | Output::Fence { .. }
+            | Output::Challenge(_)
+            | Output::OutlivesLease(_) => {}
             Output::LeaveWitness { former, view } => {
                 if let Some(paper) = self.papers.get_mut(&former.id).filter(|p| !p.broken) {
                     paper.leave(me, &view);

@@ -14,7 +14,7 @@ impl Guard {
     /// Holds all resources, or ends them if that is not possible. `why` is the occasion.
     pub(super) fn hold_or_end(&mut self, why: &str, now: Instant) {
         if self.node.config.hold.is_zero() {
-            return self.end(why, now);
+            return self.end_unheld(why, now);
         }
         // Not afterwards: the search for what has left the frozen control groups may take long.
         self.set_holding(true);
@@ -25,7 +25,7 @@ impl Guard {
                 self.hold = Some(hold);
                 self.tell(&GuardEvent::Hold(HoldEvent::Held));
             }
-            Err(obstacle) => self.end(&format!("{why}, and {obstacle}"), now),
+            Err(obstacle) => self.end_unheld(&format!("{why}, and {obstacle}"), now),
         }
     }
 
@@ -33,6 +33,21 @@ impl Guard {
         if let State::Attached(section) = &self.state {
             section.set_holding(is_holding);
         }
+    }
+
+    /// Ends what has no lease and is not held. The instance ends too, unless it may have to fence (T7).
+    fn end_unheld(&mut self, why: &str, now: Instant) {
+        if self.outlives_lease() {
+            self.end_for_the_same_instance(why, now);
+        } else {
+            self.end(why, now);
+        }
+    }
+
+    fn outlives_lease(&self) -> bool {
+        // An instance that is excluded has no lease any more to outlive.
+        let is_over = self.lease.as_ref().is_none_or(|lease| lease.ended());
+        !is_over && matches!(&self.state, State::Attached(section) if section.outlives_lease())
     }
 
     fn drop_groups(&mut self, now: Instant) {
@@ -46,7 +61,9 @@ impl Guard {
                     self.tell(&GuardEvent::Hold(HoldEvent::Dropped(part.into())));
                 }
             }
-            Err(obstacle) => self.end(&format!("the lease has expired, and {obstacle}"), now),
+            Err(obstacle) => {
+                self.end_unheld(&format!("the lease has expired, and {obstacle}"), now)
+            }
         }
     }
 
@@ -57,9 +74,9 @@ impl Guard {
         let lease = self.lease.as_ref().filter(|lease| lease.remaining(now).is_some());
         match hold.step(times, lease, &self.silencer) {
             Next::Thaw => self.thaw(now),
-            Next::End(why) => self.end(&format!("they cannot be held: {why}"), now),
+            Next::End(why) => self.end_unheld(&format!("they cannot be held: {why}"), now),
             Next::Wait if now.since(hold.since) >= limit => {
-                self.end(
+                self.end_unheld(
                     &format!("the hold has reached its limit of {} ms", limit.as_millis()),
                     now,
                 );
@@ -89,7 +106,7 @@ impl Guard {
         match command {
             // The loop goes round after every message.
             HoldCommand::Look => {}
-            HoldCommand::End => self.end_for_the_same_instance(now),
+            HoldCommand::End => self.end_for_the_same_instance("this node has no quorum", now),
             HoldCommand::Inherit { keep } => {
                 if let Some(Err(why)) = self.hold.as_mut().map(|hold| hold.inherit(&keep)) {
                     self.end(&why, now);
@@ -98,9 +115,12 @@ impl Guard {
         }
     }
 
-    fn end_for_the_same_instance(&mut self, now: Instant) {
-        let (why, margin) = ("a quorum is being forced", self.margin());
+    fn end_for_the_same_instance(&mut self, why: &str, now: Instant) {
+        let margin = self.margin();
         self.set_holding(false);
+        if self.outlives_lease() {
+            self.tell(&GuardEvent::Hold(HoldEvent::Ending));
+        }
         self.state = match std::mem::replace(&mut self.state, State::Idle) {
             State::Attached(section) => {
                 tracing::warn!("all resources are being stopped: {why}");

@@ -336,6 +336,30 @@ fn a_force_ends_the_hold_and_not_the_instance() {
 }
 
 #[test]
+fn an_instance_that_may_have_to_fence_outlives_what_cannot_be_held() {
+    if !lab::can_run() {
+        return;
+    }
+    let lab = Lab::new();
+    let peer = lab.peer_socket();
+    let mut service = Service::with_lease(&lab, 1);
+    service.writer.set_outlives_lease(true);
+    let monitor = service.start_monitor(1);
+    monitor.online(&lab.application(1, "echo $$ > pid1; exec sleep 600")).unwrap();
+    let pid = lab.pid_in("pid1");
+    service.stop_lease();
+    assert_eq!(next(&service), GuardEvent::Hold(HoldEvent::Ending));
+    assert_eq!(next(&service), GuardEvent::Hold(HoldEvent::Ended));
+    assert!(!runs(pid));
+    service.begin_lease();
+    let monitor = service.start_monitor(1);
+    Counter::start(&lab, &monitor, 2).counts();
+    // A proof would let the owner commit alone while this node may still fence it.
+    peer.set_nonblocking(true).unwrap();
+    assert_eq!(peer.recv(&mut [0; 64]).unwrap_err().kind(), ErrorKind::WouldBlock);
+}
+
+#[test]
 fn a_thaw_by_somebody_else_ends_the_hold() {
     if !lab::can_run() {
         return;

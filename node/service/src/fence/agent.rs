@@ -33,6 +33,8 @@ const SAID_MAX: usize = 2048;
 const METADATA_MAX: usize = 1 << 20;
 /// An agent says so quickly what it takes.
 const METADATA_TIMEOUT: Duration = Duration::from_secs(20);
+/// The exit status of `status` for a machine that is off.
+const IS_OFF: i32 = 2;
 /// A child that has closed its outputs is looked at so often.
 const SLICE: Duration = Duration::from_millis(20);
 
@@ -40,8 +42,10 @@ const SLICE: Duration = Duration::from_millis(20);
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Task {
     End(FenceAction),
-    /// Whether it could.
+    /// Whether its device answers. That says nothing about a machine on it.
     Monitor,
+    /// Whether the machine is on.
+    Status,
     /// Its description of itself.
     Metadata,
 }
@@ -51,6 +55,7 @@ impl Task {
         match self {
             Self::End(action) => action.name(),
             Self::Monitor => "monitor",
+            Self::Status => "status",
             Self::Metadata => "metadata",
         }
     }
@@ -72,8 +77,8 @@ pub(crate) enum AgentError {
     Start(#[source] std::io::Error),
     #[error("it did not finish within {} ms and was killed{said}", after.as_millis())]
     Late { after: Duration, said: String },
-    #[error("it failed with {how}{said}")]
-    Failed { how: String, said: String },
+    #[error("it failed with {}{said}", in_words(*status))]
+    Failed { status: ExitStatus, said: String },
     #[error("it has no option '{option}'; its options are {}", takes.join(", "))]
     NoOption { option: String, takes: Vec<String> },
     #[error("it does not support '{action}'")]
@@ -83,6 +88,20 @@ pub(crate) enum AgentError {
          Use an agent that switches the machine off; the cluster itself fences its disks"
     )]
     CutsOnly,
+    #[error(
+        "it says that the machine is off while the node runs, so it names another machine or none \
+         (is 'plug' right?)"
+    )]
+    OtherMachine,
+}
+
+/// What an agent says about its machine.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Power {
+    On,
+    Off,
+    /// It has no action `status`, and its device answers.
+    Untold,
 }
 
 /// Runs the agent for a task on a node, and waits for its end, at most as long as it may take.
@@ -107,7 +126,7 @@ pub(crate) fn run(agent: &FenceAgent, task: Task, node: &str) -> Result<Vec<u8>,
     let (status, said) = wait(&mut child, limit, keep);
     match status {
         Some(status) if status.success() => Ok(said),
-        Some(status) => Err(AgentError::Failed { how: in_words(status), said: quoted(&said) }),
+        Some(status) => Err(AgentError::Failed { status, said: quoted(&said) }),
         None => Err(AgentError::Late { after: limit, said: quoted(&said) }),
     }
 }
@@ -151,6 +170,28 @@ pub(super) fn ends_machines(agent: &FenceAgent, node: &str) -> Result<(), AgentE
     let description = run(agent, Task::Metadata, node).unwrap_or_default();
     let cuts = is_fabric(&String::from_utf8_lossy(&description));
     if cuts { Err(AgentError::CutsOnly) } else { Ok(()) }
+}
+
+/// Asks an agent about the very machine, if it can tell. With a hypervisor or a power strip, `monitor`
+/// only lists the outlets, and passes whatever `plug` says.
+///
+/// # Errors
+/// It does not work, or does not find the machine.
+pub(super) fn power(agent: &FenceAgent, node: &str) -> Result<Power, AgentError> {
+    let description = match run(agent, Task::Metadata, node) {
+        // A program need not describe itself.
+        Err(AgentError::Failed { .. }) => Vec::new(),
+        description => description?,
+    };
+    let actions = names(&String::from_utf8_lossy(&description), "<action ");
+    if !actions.iter().any(|action| action == Task::Status.name()) {
+        return run(agent, Task::Monitor, node).map(|_| Power::Untold);
+    }
+    match run(agent, Task::Status, node) {
+        Ok(_) => Ok(Power::On),
+        Err(AgentError::Failed { status, .. }) if status.code() == Some(IS_OFF) => Ok(Power::Off),
+        Err(e) => Err(e),
+    }
 }
 
 /// Agents that cut a node off from storage or a switch have its way opened again when it comes back: their
@@ -409,14 +450,35 @@ mod tests {
         let why = run(&broken, Task::End(FenceAction::Off), "b").unwrap_err().to_string();
         assert!(why.contains("code 1") && why.contains("power OFF"), "{why}");
         std::fs::write(&status, "on").unwrap();
-        run(&agent, Task::Monitor, "b").unwrap();
+        assert_eq!(power(&agent, "b").unwrap(), Power::On);
         run(&agent, Task::End(FenceAction::Off), "b").unwrap();
+        assert_eq!(power(&agent, "b").unwrap(), Power::Off);
         assert_eq!(std::fs::read_to_string(&status).unwrap(), "off");
         run(&agent, Task::End(FenceAction::Reboot), "b").unwrap();
         assert_eq!(std::fs::read_to_string(&status).unwrap(), "on");
         agent.options.insert("pulg".into(), "1".into());
         let why = examine(&agent, "b").unwrap_err().to_string();
         assert!(why.contains("'pulg'") && why.contains("status_file"), "{why}");
+    }
+
+    #[test]
+    fn it_is_asked_for_the_machine_if_it_can_tell() {
+        let dir = tempfile::tempdir().unwrap();
+        let ask = |action: &str, code: u8| {
+            let text = format!(
+                "read told; case $told in *metadata) echo '<action name=\"{action}\"/>' ;; \
+                 *status) exit {code} ;; esac"
+            );
+            power(&agent(dir.path(), &text), "b")
+        };
+        assert_eq!(ask("status", 0).unwrap(), Power::On);
+        assert_eq!(ask("status", 2).unwrap(), Power::Off);
+        assert!(
+            matches!(ask("status", 1), Err(AgentError::Failed { .. })),
+            "only 'monitor' passes"
+        );
+        assert_eq!(ask("monitor", 1).unwrap(), Power::Untold);
+        assert!(power(&agent(dir.path(), "exit 2"), "b").is_err(), "2 means off only for 'status'");
     }
 
     #[test]

@@ -36,6 +36,7 @@ pub mod shared_voter;
 pub mod silent_in_time;
 pub mod slot_writer;
 pub mod split_serves;
+pub mod survivor;
 pub mod tenure;
 pub mod two_servers;
 

@@ -1,17 +1,24 @@
 //! Two nodes without a witness (P16).
 
+use std::collections::BTreeMap;
+
 use wolfpack_core::Input as CoreInput;
 use wolfpack_types::api::Request;
+use wolfpack_types::disks::readiness_key;
 use wolfpack_types::membership::QuorumType;
-use wolfpack_types::pair::OwnerLoss;
+use wolfpack_types::pair::{AGENTS_VALUE, OwnerLoss};
+use wolfpack_types::properties::outside;
 use wolfpack_types::register::Exclusion;
+use wolfpack_types::tree::{Transaction, TreeOp, TreeValue};
 use wolfpack_types::{NodeId, Rule};
 
 use super::blips::move_to;
 use super::{Scene, Start, cut, ms, must, n, together};
 use crate::cluster::{Cluster, End};
 use crate::event::Event;
+use crate::invariants::survivor;
 use crate::network::{Fate, Kind};
+use crate::node::name_of;
 
 const fn scene(name: &'static str, about: Rule, play: fn(&mut Cluster)) -> Scene {
     let (quorum, exclusion) = (QuorumType::Majority, Exclusion::None);
@@ -27,6 +34,15 @@ pub(super) const ALL: &[Scene] = &[
     scene("pair-firewall", Rule::PairChallenge, firewall),
     scene("pair-split", Rule::PairYields, split),
     scene("pair-changed-choice", Rule::PairTail, changed_choice),
+    scene("pair-busy-survivor", Rule::PairStays, |cluster| busy_survivor(cluster, &[])),
+    scene("pair-survivor-with-container", Rule::PairStays, |cluster| {
+        busy_survivor(cluster, &[(outside::NAME, "true")]);
+    }),
+    scene("pair-survivor-without-holds", Rule::PairStays, |cluster| short_hold(cluster, 0)),
+    scene("pair-survivor-with-short-holds", Rule::PairStays, |cluster| short_hold(cluster, 2_000)),
+    scene("pair-busy-node-cut-off", Rule::PairRace, busy_node_cut_off),
+    scene("pair-unseen-work", Rule::PairStays, unseen_work),
+    scene("pair-longer-lease", Rule::EndStays, longer_lease),
 ];
 
 fn runs(cluster: &Cluster, id: u8) -> bool {
@@ -112,6 +128,94 @@ fn late_agent(cluster: &mut Cluster) {
     must(cluster, ms(20_000), "1 is fenced", |c| c.instance(n(1)).is_none());
     cluster.start(n(1));
     must(cluster, ms(10_000), "1 serves after its boot", |c| runs(c, 1));
+}
+
+/// With the choice *fence*, the node without the vote runs group g2.
+fn run_on_survivor(cluster: &mut Cluster, kind: &str, properties: &[(&str, &str)]) {
+    choose(cluster, OwnerLoss::Fence);
+    let group = || "g2".to_owned();
+    let properties = BTreeMap::from_iter(properties.iter().map(|&(k, v)| (k.into(), v.into())));
+    let requests = [
+        Request::GroupCreate { every: None, group: group(), preferred: vec![name_of(n(2))] },
+        Request::ResourceCreate {
+            resource: "g2-app".into(),
+            group: group(),
+            kind: kind.into(),
+            properties,
+            depends_on: Vec::new(),
+        },
+        Request::GroupOnline { group: group() },
+    ];
+    for request in requests {
+        ask(cluster, 1, request);
+        cluster.run_for(ms(3_000));
+    }
+    must(cluster, ms(1), "2 runs g2", |c| c.node(n(2)).machine.is_online("g2"));
+}
+
+const SCRIPT: (&str, &str) = ("script", "/usr/bin/app");
+
+fn lose_owner(cluster: &mut Cluster) {
+    cluster.end(n(1), End::PowerCut);
+    let verdict = survivor::takes_over(cluster, n(2), &["g1", "g2"]);
+    cluster.judge(verdict);
+}
+
+/// All that the survivor runs cannot be held.
+fn busy_survivor(cluster: &mut Cluster, properties: &[(&str, &str)]) {
+    run_on_survivor(cluster, "generic-script", &[&[SCRIPT], properties].concat());
+    lose_owner(cluster);
+}
+
+/// Only the survivor's guard knows that no hold lasts until the fence.
+fn short_hold(cluster: &mut Cluster, hold_ms: u64) {
+    run_on_survivor(cluster, "generic-application", &[("command", "/usr/bin/app")]);
+    cluster.params.hold = ms(hold_ms);
+    lose_owner(cluster);
+}
+
+/// The owner still hears the other node, and must not take the end of its resources for its end.
+fn busy_node_cut_off(cluster: &mut Cluster) {
+    run_on_survivor(cluster, "generic-script", &[SCRIPT]);
+    cluster.pair.agents = vec![(n(1), ms(50), false), (n(2), ms(3_000), true)];
+    cluster.network.cut_all(n(1), n(2));
+    cluster.run_for(ms(4_000));
+    change(cluster, 1);
+    let verdict = survivor::takes_over(cluster, n(2), &["g1", "g2"]);
+    cluster.judge(verdict);
+}
+
+/// Where the survivor could not keep the promise, the status makes none.
+fn unseen_work(cluster: &mut Cluster) {
+    // The service records that, not the core.
+    let has_agent = |(by, of)| TreeOp::SetValue {
+        key: readiness_key(n(by)),
+        name: AGENTS_VALUE.into(),
+        value: TreeValue::MultiSz(vec![name_of(n(of))]),
+    };
+    let ops = [(1, 2), (2, 1)].map(has_agent).into();
+    let transaction = Transaction { preconditions: Vec::new(), ops };
+    ask(cluster, 1, Request::TreeApply { transaction });
+    let properties = [("command", "/usr/bin/app"), (outside::NAME, "true")];
+    run_on_survivor(cluster, "generic-application", &properties);
+    ask(cluster, 1, Request::ClusterStatus);
+    must(cluster, ms(100), "the status names the group", |c| {
+        let pair = c.admin.status.as_ref().and_then(|status| status.quorum.pair.as_ref());
+        pair.is_some_and(|pair| pair.obstacle.as_ref().is_some_and(|why| why.contains("'g2'")))
+    });
+}
+
+/// The survivor begins to ask for long leases while its agent runs. Its last long grant is old.
+fn longer_lease(cluster: &mut Cluster) {
+    choose(cluster, OwnerLoss::Fence);
+    cluster.pair.agents = vec![(n(2), ms(3_000), true)];
+    cluster.run_for(ms(60_000));
+    cluster.end(n(1), End::PowerCut);
+    cluster.run_for(ms(7_000));
+    let Some(who) = cluster.instance(n(2)) else { return };
+    cluster.tell_core(who, CoreInput::GuardCanHold(false));
+    let verdict = survivor::takes_over(cluster, n(2), &["g1"]);
+    cluster.judge(verdict);
 }
 
 fn shoot_out(cluster: &mut Cluster) {
