@@ -276,11 +276,13 @@ pub enum Rule {
     PairStays,
     /// Dropping short grants does not move the end of a lease that is over (H9).
     EndStays,
+    /// After a crash the copies of a mirror are compared, and repaired (M12).
+    MirrorVerifies,
 }
 
 impl Rule {
     /// All of them, for the simulator's table of mutants.
-    pub const EVERY: [Self; 132] = [
+    pub const EVERY: [Self; 133] = [
         Self::Mask,
         Self::MaskBeforePromise,
         Self::Drift,
@@ -413,6 +415,7 @@ impl Rule {
         Self::InDoubt,
         Self::PairStays,
         Self::EndStays,
+        Self::MirrorVerifies,
     ];
 }
 

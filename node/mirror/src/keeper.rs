@@ -10,6 +10,7 @@ mod pace;
 mod parting;
 mod refusals;
 mod steps;
+mod verifying;
 
 use std::time::Duration;
 
@@ -19,6 +20,7 @@ use wolfpack_types::{Instant, NodeId, Rule, Rules};
 use self::pace::Pace;
 use self::refusals::Refusals;
 pub use self::steps::{Facts, Refusal, Step, Want};
+use self::verifying::Comparison;
 use crate::device::{Device, Disk, Link};
 
 /// How long a peer that is still primary is given to step down, as it does in a planned move.
@@ -49,6 +51,8 @@ pub struct Keeper {
     repairs: bool,
     /// This keeper has seen the peer up to date since this copy was last a primary.
     peer_has_all: bool,
+    comparison: Comparison,
+    verifying: Pace,
     attach: Pace,
     /// A volume that fails again and again is not to cost a resynchronisation each second.
     after_failure: Pace,
@@ -72,6 +76,8 @@ impl Keeper {
             diskless_since: None,
             repairs: false,
             peer_has_all: false,
+            comparison: Comparison::Due,
+            verifying: Pace::new(1, 60),
             attach: Pace::new(1, 16),
             after_failure: Pace::new(5, 600),
             connect: Pace::new(1, 8),
@@ -105,6 +111,7 @@ impl Keeper {
             let is_up_to_date = device.peer_disk() == Some(Disk::UpToDate);
             self.peer_has_all = (self.peer_has_all || is_up_to_date) && !device.primary;
         }
+        self.comparison = self.comparison.after(facts);
         let step = self.decide(now, facts);
         self.refusals.follow(step);
         match step {
@@ -162,6 +169,7 @@ impl Keeper {
         let step = step.or_else(|| self.keep_record(f, device));
         let step = step.or_else(|| self.promote(now, f, device));
         let step = step.or_else(|| self.give_way(f, device));
+        let step = step.or_else(|| self.verify(now, f, device));
         step.or_else(|| self.link(now, f, device)).unwrap_or(Step::Rest)
     }
 

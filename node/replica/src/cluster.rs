@@ -48,6 +48,8 @@ pub(crate) struct Report {
     pub(crate) series: Option<Series>,
     /// Its last audit has found something.
     pub(crate) has_finding: bool,
+    /// Of a primary that acknowledges before it copies: its server does not answer, so it cannot hand over.
+    pub(crate) is_busy: bool,
     /// Of a primary: the nodes for which it has a replication slot.
     pub(crate) slots: Vec<NodeId>,
     /// Of a primary: the logical slots that should outlast a failover.

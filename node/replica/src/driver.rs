@@ -308,7 +308,11 @@ impl Driver<'_> {
             Step::Stop | Step::Demote(_) => self.stop()?,
             Step::Follow(node) => return Ok(self.follow(node)),
             // A server that crashes loses its standby first, whose copy must stay good to take over.
-            Step::Record { standby: None, .. } if self.is_silent_primary() => return Ok(false),
+            Step::Record { standby: None, .. }
+                if !self.run.is_successor_behind && self.is_silent_primary() =>
+            {
+                return Ok(false);
+            }
             Step::Record { primary, standby } => {
                 let new = record.then(primary, standby, wall_s());
                 let written =

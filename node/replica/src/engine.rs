@@ -43,6 +43,8 @@ pub(crate) struct Look {
     pub(crate) is_primary: bool,
     /// Of a primary: those that receive its log, and for which commits could wait.
     pub(crate) standbys: Vec<NodeId>,
+    /// Of a primary that acknowledges before it copies: some standby receives its log, however late.
+    pub(crate) is_followed: bool,
     pub(crate) streams: bool,
     /// When its stream ends, the standby must be compared and told to follow again.
     pub(crate) cannot_reconnect: bool,
@@ -188,9 +190,9 @@ pub(crate) trait Engine {
     fn before_move(&self, _successor: Option<NodeId>) -> Option<Command> {
         None
     }
-    /// Pauses the writes of a server that can be demoted. Any other one must be stopped.
-    fn pause(&mut self) -> Result<bool> {
-        Ok(false)
+    /// Pauses the writes of a server that acknowledges before it copies.
+    fn pause(&mut self) -> Result<()> {
+        anyhow::bail!("this server cannot be paused")
     }
     /// Waits until the successor has all writes that were acknowledged so far. An error is the own server's.
     fn await_successor(&mut self, _successor: &Peer, _limit: Duration) -> Result<bool> {

@@ -206,7 +206,7 @@ const OF_STATUS: [(&str, Rule, Found); 2] = [
     ("ForecastsShort", Rule::ForecastWitness, Found::Scene("all-is-well")),
 ];
 
-const OF_MIRRORS: [(&str, Rule, Found); 17] = [
+const OF_MIRRORS: [(&str, Rule, Found); 18] = [
     ("PromoteUnrecorded", Rule::MirrorRecord, Found::MirrorSeeds(0..500)),
     ("ThawUnrecorded", Rule::MirrorFreeze, Found::MirrorSeeds(0..500)),
     ("LostDiskServes", Rule::MirrorLostDisk, Found::MirrorSeeds(0..500)),
@@ -223,6 +223,7 @@ const OF_MIRRORS: [(&str, Rule, Found); 17] = [
     ("ForgetsLastWrites", Rule::MirrorMeetsFirst, Found::MirrorSeeds(900_014_346..900_014_347)),
     ("WaitsForHungStandby", Rule::MirrorHangs, Found::MirrorSeeds(0..2000)),
     ("OldRecordBelieved", Rule::MirrorReset, Found::MirrorSeeds(0..2000)),
+    ("NeverCompared", Rule::MirrorVerifies, Found::MirrorSeeds(0..3000)),
     ("StaysUnrelated", Rule::MirrorForgets, Found::MirrorSeeds(0..500)),
 ];
 

@@ -13,7 +13,14 @@ fn mirrors_hold_in_random_runs() {
         assert_eq!(outcome.violation, None, "seed {seed}");
         tally += outcome.tally;
     }
-    let reached = [tally.freezes, tally.freed, tally.resyncs, tally.choices, tally.lost_caches];
+    let reached = [
+        tally.freezes,
+        tally.freed,
+        tally.resyncs,
+        tally.choices,
+        tally.lost_caches,
+        tally.differences,
+    ];
     assert!(!reached.contains(&0), "the runs are too tame: {tally}");
 }
 
@@ -24,11 +31,13 @@ fn a_copy_whose_flush_has_just_failed_is_not_the_source_of_a_repair() {
     assert_eq!(outcome.violation, None);
 }
 
-/// The owner releases the disk without an unmount, and the standby loses power before its flush.
+/// The owner releases the disk without an unmount, and the standby loses power before its flush. Only a
+/// comparison makes the copies equal again.
 #[test]
 fn the_last_write_of_a_killed_writer_is_no_safer_than_an_acknowledged_one() {
     let outcome = run(36_177_471_467_847_588, &Rules::ALL, false);
     assert_eq!((outcome.violation, outcome.tally.written_off), (None, 1));
+    assert_ne!(outcome.tally.differences, 0);
 }
 
 #[test]

@@ -1,6 +1,7 @@
 //! MariaDB, Redis and Debian's promotable agents: each is promoted, replicates, and takes over.
 
 mod dba;
+mod lacking;
 
 use std::fs::Permissions;
 use std::net::Ipv4Addr;

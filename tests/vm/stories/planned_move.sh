@@ -59,9 +59,9 @@ create_database() { wolfpack role create "$1-replicated" web --address 10.77.0.5
 stays() { fails wolfpack group move web --to b --wait --force; eventually has_address; }
 has_key() { redis-cli -h 10.77.0.50 get key | says kept; }
 
-# It outlasts the preparation of a move.
+# It would outlast the preparation of a move.
 start_long_script() {
-    systemd-run -q -E REDISCLI_AUTH redis-cli eval "local last = redis.call('time')[1] + 58; repeat until redis.call('time')[1] + 0 > last" 0
+    systemd-run -q -E REDISCLI_AUTH redis-cli eval "local last = redis.call('time')[1] + 45; repeat until redis.call('time')[1] + 0 > last" 0
     sleep 1
     redis-cli ping | says BUSY
 }
@@ -72,7 +72,7 @@ a_lagging_redis_is_not_promoted() {
     redis-cli set key kept
     "$@"
     stays
-    has_key
+    eventually has_key
     redis-cli -h 10.77.0.2 client unpause
     eventually is_well
     move b

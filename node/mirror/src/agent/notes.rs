@@ -1,5 +1,5 @@
 //! What a node notes of its copy outside the volume: that the volume has failed (M2), whether the copy is in doubt,
-//! and that a flush has failed (M7).
+//! that a flush has failed (M7), and whether the copy is verified (M12).
 //!
 //! Doubt needs no write. A copy is trusted by a mark that is gone after a reboot, and only a durable note of an orderly
 //! end brings that mark back. So a full disk keeps no copy from being attached.
@@ -40,50 +40,80 @@ impl Note {
     }
 }
 
+/// What is known of a copy until its node crashes.
+#[derive(Debug)]
+pub(super) struct Assurance {
+    id: String,
+    /// Has the id, and is gone after a reboot.
+    mark: PathBuf,
+    /// Brings the mark back after an orderly end.
+    note: PathBuf,
+}
+
+impl Assurance {
+    pub(super) fn holds(&self) -> bool {
+        fs::read_to_string(&self.mark).is_ok_and(|id| id == self.id)
+    }
+
+    pub(super) fn begin(&self) -> io::Result<()> {
+        fs::write(&self.mark, &self.id)
+    }
+
+    pub(super) fn end(&self) -> io::Result<()> {
+        marks::remove(&self.mark)
+    }
+
+    fn open(&self) -> io::Result<()> {
+        if self.note.try_exists()? {
+            self.begin()?;
+            marks::remove(&self.note)?;
+        }
+        // Also if an interrupted attempt has removed it.
+        sync_directory(&self.note)
+    }
+
+    fn close(&self) -> io::Result<()> {
+        if self.holds() { create(&self.note) } else { Ok(()) }
+    }
+}
+
 #[derive(Debug)]
 pub(super) struct Notes {
-    id: String,
     pub(super) failed: Note,
     /// The kernel forgets a failed flush with the device, and no meeting of the copies shows it.
     pub(super) unflushed: Note,
-    closed: PathBuf,
-    trusted: PathBuf,
+    pub(super) trusted: Assurance,
+    pub(super) verified: Assurance,
 }
 
 impl Notes {
     /// By the id of the copy: its replacement begins without notes. `trusted`: the mark of its device.
     pub(super) fn of(state_dir: &Path, trusted: PathBuf, copy: u64) -> Self {
         let id = format!("{copy:016x}");
-        let [failed, unflushed, closed] = ["failed", "unflushed", "closed"]
-            .map(|kind| state_dir.join(format!("mirror-{id}.{kind}")));
-        Self { failed: Note::at(failed), unflushed: Note::at(unflushed), id, closed, trusted }
+        let note = |kind: &str| state_dir.join(format!("mirror-{id}.{kind}"));
+        let assurance = |mark, kind| Assurance { id: id.clone(), mark, note: note(kind) };
+        Self {
+            failed: Note::at(note("failed")),
+            unflushed: Note::at(note("unflushed")),
+            verified: assurance(trusted.with_extension("verified"), "verified"),
+            trusted: assurance(trusted, "closed"),
+        }
     }
 
     pub(super) fn in_doubt(&self) -> bool {
-        !fs::read_to_string(&self.trusted).is_ok_and(|id| id == self.id)
+        !self.trusted.holds()
     }
 
-    pub(super) fn trust(&self) -> io::Result<()> {
-        fs::write(&self.trusted, &self.id)
-    }
-
-    pub(super) fn doubt(&self) -> io::Result<()> {
-        marks::remove(&self.trusted)
-    }
-
-    /// Before the volume is attached: from now on a crash leaves the copy in doubt.
+    /// Before the volume is attached: from now on a crash leaves the copy in doubt, and unverified.
     pub(super) fn open(&self) -> io::Result<()> {
-        if self.closed.try_exists()? {
-            self.trust()?;
-            marks::remove(&self.closed)?;
-        }
-        // Also if an interrupted attempt has removed it.
-        sync_directory(&self.closed)
+        self.trusted.open()?;
+        self.verified.open()
     }
 
     /// After the volume is detached and flushed.
     pub(super) fn close(&self) -> io::Result<()> {
-        if self.in_doubt() { Ok(()) } else { create(&self.closed) }
+        self.trusted.close()?;
+        self.verified.close()
     }
 }
 
@@ -131,12 +161,29 @@ mod tests {
             notes.open().unwrap();
             notes
         };
-        opened(1).trust().unwrap();
+        opened(1).trusted.begin().unwrap();
         assert!(notes(dir.path(), 1, 8).in_doubt(), "another copy on the same device");
         opened(1).close().unwrap();
         assert!(!opened(2).in_doubt());
         assert!(opened(3).in_doubt(), "it has crashed");
         opened(3).close().unwrap();
         assert!(opened(4).in_doubt(), "it has not met the other");
+    }
+
+    #[test]
+    fn a_standby_that_stops_in_doubt_stays_verified_and_one_that_crashes_does_not() {
+        let dir = tempfile::tempdir().unwrap();
+        let is_verified = |boot| {
+            let notes = notes(dir.path(), boot, 7);
+            notes.open().unwrap();
+            assert!(notes.in_doubt());
+            notes.verified.holds()
+        };
+        notes(dir.path(), 1, 7).verified.begin().unwrap();
+        notes(dir.path(), 1, 7).close().unwrap();
+        assert!(is_verified(2));
+        assert!(!is_verified(3), "it has crashed");
+        notes(dir.path(), 3, 7).close().unwrap();
+        assert!(!is_verified(4), "it has not been compared");
     }
 }

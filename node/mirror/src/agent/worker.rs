@@ -21,7 +21,7 @@ use super::volume::Place;
 use super::watch::Watch;
 use super::{Answerer, load_module};
 use crate::device::Disk;
-use crate::drbd::{Counters, Drbd, Line, Status};
+use crate::drbd::{Counters, Drbd, Line, Status, Traffic};
 use crate::keeper::{Facts, Keeper, Refusal, Step, Want};
 use crate::marks::{self, Mark};
 
@@ -304,6 +304,9 @@ impl Worker {
                 .as_ref()
                 .is_some_and(|r| r.hangs && !r.silent),
             flush_failed: self.notes.unflushed.is_set(),
+            unverified: self.reports.now.write_cache && !self.notes.verified.holds(),
+            comparing: status.as_ref().is_some_and(|status| status.traffic == Traffic::Comparing),
+            differs: status.as_ref().is_some_and(|status| status.differing_bytes > 0),
             other_line: status.as_ref().is_some_and(|status| self.line().differs_from(status)),
             stopping: self.stops_by.is_some(),
             zeroes: self.mirror.reports.iter().all(|r| r.as_ref().is_some_and(|r| r.zeroes)),

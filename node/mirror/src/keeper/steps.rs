@@ -40,6 +40,12 @@ pub struct Facts {
     pub peer_hangs: bool,
     /// A flush of the volume has failed. DRBD then stops flushing, and still calls the copy up to date.
     pub flush_failed: bool,
+    /// M12: the volume has a write cache, and has not been compared with the other since its node last crashed.
+    pub unverified: bool,
+    /// The kernel compares the copies.
+    pub comparing: bool,
+    /// Its bitmap names blocks in which they differ.
+    pub differs: bool,
     /// The device is set to another connection than the plan has.
     pub other_line: bool,
     /// The agent stops. It ends at the next [`Step::Rest`] without a device, or with one that is in use.
@@ -111,6 +117,10 @@ pub enum Step {
     Doubt,
     /// Clears it until this machine stops.
     Trust,
+    /// Has the kernel compare all blocks. Followed by [`super::Keeper::compares`] if that has begun.
+    Compare,
+    /// Clears [`Facts::unverified`].
+    Verified,
     /// Replaces [`Facts::standing`] by this, if it is unchanged. Followed by [`super::Keeper::recorded`] if that is certain.
     Record(MirrorRecord),
     /// The answer to [`Want::Waiting`].

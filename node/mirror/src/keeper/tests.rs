@@ -52,6 +52,9 @@ impl Bench {
             hangs: false,
             peer_hangs: false,
             flush_failed: false,
+            unverified: false,
+            comparing: false,
+            differs: false,
             other_line: false,
             stopping: false,
             zeroes: false,
@@ -78,6 +81,7 @@ impl Bench {
                 (self.device().link, self.device().sealed) = (Link::Off, false);
             }
             Step::Seal => self.device().sealed = true,
+            Step::Compare => self.keeper.compares(),
             Step::NewGeneration => self.device().own_generation = true,
             _ => {}
         }
@@ -312,4 +316,40 @@ fn a_repair_ends_the_connection_once() {
     assert_eq!([bench.step(), bench.step()], [Step::Part, Step::Connect { discard: false }]);
     *bench.device() = OWNER;
     bench.records(Good::Both);
+}
+
+#[test]
+fn a_crashed_copy_is_compared_to_the_end_on_one_connection() {
+    let mut bench = Bench::new(Good::Both, STANDBY);
+    bench.facts.unverified = true;
+    assert_eq!([bench.step(), bench.step()], [Step::Seal, Step::Compare]);
+    bench.device().link = Link::Searching;
+    assert_eq!(bench.step(), Step::Disconnect);
+    *bench.device() = STANDBY;
+    bench.now += Duration::from_secs(10);
+    assert_eq!([bench.step(), bench.step()], [Step::Seal, Step::Compare]);
+    bench.facts.comparing = true;
+    assert_eq!(bench.step(), Step::Rest);
+    bench.facts.comparing = false;
+    assert_eq!(bench.step(), Step::Verified);
+}
+
+#[test]
+fn what_differs_is_sent_by_the_copy_in_use_or_else_to_the_one_that_crashed() {
+    let idle = Device { link: WITH_PEER, ..STANDBY };
+    for (device, source) in [(OWNER, me()), (STANDBY, peer()), (idle, peer())] {
+        let mut bench = Bench::new(Good::Both, Device { sealed: true, ..device });
+        (bench.facts.unverified, bench.facts.differs) = (true, true);
+        assert_eq!(bench.step(), Step::Compare);
+        bench.now += Duration::from_secs(10);
+        bench.records(Good::Only(source));
+        assert!(bench.facts.standing.repair);
+    }
+}
+
+#[test]
+fn differences_that_a_person_has_found_wait_for_a_choice() {
+    let mut bench = Bench::new(Good::Both, OWNER);
+    bench.facts.differs = true;
+    assert_eq!(bench.step(), Step::Rest);
 }

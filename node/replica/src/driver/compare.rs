@@ -64,7 +64,7 @@ impl Driver<'_> {
         if self.comparison.has_new_data && self.engine.keeps() == Keeps::Saved {
             let mut page = self.site.notebook.page();
             (page.note.position, page.log) = (position.clone(), look.log);
-            if look.is_primary && !look.standbys.is_empty() {
+            if look.is_followed {
                 page.note.enough = Some(position.clone());
             }
             drop(page);

@@ -2,12 +2,13 @@
 
 use std::time::Duration;
 
-use anyhow::Result;
+use anyhow::{Context, Result, ensure};
 use wolfpack_replica::keeper::Server;
 use wolfpack_types::NodeId;
 
 use super::{Driver, HURRY};
 use crate::cluster::Peer;
+use crate::engine::Keeps;
 use crate::process::Tool;
 
 /// A successor that lags by less than this is ready.
@@ -32,7 +33,8 @@ impl Driver<'_> {
         let is_barred =
             |peer: &&Peer| peer.report.shown.promotion_cost.as_ref().is_some_and(|c| c.bars_move);
         let awaited = successor.filter(|peer| !is_barred(peer));
-        // A server that runs a long script does not answer either.
+        // A server that runs a long script does not answer either. The next look finds that, and so
+        // makes the standby unready.
         if awaited.is_some_and(|peer| !self.engine.await_successor(peer, NEAR).unwrap_or(false)) {
             return;
         }
@@ -48,32 +50,39 @@ impl Driver<'_> {
 
     /// Unless this returns true, the server must be stopped.
     pub(super) fn demote(&mut self, successor: NodeId) -> bool {
-        let is_moving =
-            !self.site.inbox.state().stops && !self.successors.is_offline(&mut self.cluster);
-        let complain = |e: &_| eprintln!("the primary is stopped instead of demoted: {e:#}");
-        is_moving && self.hand_over(successor).inspect_err(complain).unwrap_or(false)
-    }
-
-    fn hand_over(&mut self, successor: NodeId) -> Result<bool> {
-        self.site.inbox.answer(false, None);
-        if !self.run.is_successor_behind {
-            if !self.engine.pause()? {
-                return Ok(false);
-            }
-            let limit = if self.site.inbox.state().health.prepares { HURRY } else { CATCH_UP };
-            let peer = self.cluster.view.peer(successor);
-            if !peer.map_or(Ok(false), |peer| self.engine.await_successor(peer, limit))? {
-                eprintln!("the standby lacks the last writes, so it does not take over");
-                self.run.is_successor_behind = true;
-                return Ok(true);
-            }
+        // The standby of any other server has every write that was acknowledged.
+        if self.engine.keeps() != Keeps::Saved {
+            return false;
         }
-        self.engine.demote()?;
+        self.site.inbox.answer(false, None);
+        if !self.run.is_successor_behind
+            && let Err(e) = self.hand_over(successor)
+        {
+            eprintln!("the standby does not take over: {e:#}");
+            self.run.is_successor_behind = true;
+            return true;
+        }
+        if self.site.inbox.state().stops || self.successors.is_offline(&mut self.cluster) {
+            return false;
+        }
+        if let Err(e) = self.engine.demote() {
+            eprintln!("the primary is stopped instead of demoted: {e:#}");
+            return false;
+        }
         self.successors.forget_group();
         (self.proof, self.proven) = (None, None);
         self.server = Server::Standby { follows: None };
         self.run.ageing = std::mem::take(&mut self.run).ageing;
         self.site.inbox.state().health.promoted = false;
-        Ok(true)
+        true
+    }
+
+    /// Succeeds when the server takes no more writes, and the successor has them all.
+    fn hand_over(&mut self, successor: NodeId) -> Result<()> {
+        self.engine.pause().context("the writes cannot be paused")?;
+        let limit = if self.site.inbox.state().health.prepares { HURRY } else { CATCH_UP };
+        let peer = self.cluster.view.peer(successor).context("its keeper does not run")?;
+        ensure!(self.engine.await_successor(peer, limit)?, "it lacks the last writes");
+        Ok(())
     }
 }

@@ -53,7 +53,11 @@ impl Driver<'_> {
             )
         });
         let login = self.run.audited.clone().filter(|_| self.run.login_fails);
-        if let Some(what) = lag.or(lost).or(login).or_else(|| look.obstacle.clone()) {
+        let unsent = primary
+            .report
+            .is_busy
+            .then(|| "it may lack writes of the primary, which runs a long script or hangs".into());
+        if let Some(what) = lag.or(lost).or(login).or(unsent).or_else(|| look.obstacle.clone()) {
             return Some(PromotionCost { what, bars_move: true });
         }
         // After a planned move the former primary follows at once.

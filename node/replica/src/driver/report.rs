@@ -47,6 +47,9 @@ impl Driver<'_> {
             if look.is_primary { look.failover_slots.clone() } else { Vec::new() };
         let restart_refusal = self.run.restart_refusal.clone();
         report.answers = Answers { restart_refusal, ..look.answers.clone() };
+        report.is_busy = report.shown.may_lose
+            && look.is_primary
+            && self.run.silence.as_ref().is_some_and(|(_, lasted)| *lasted >= LOOK);
         report.series = look.series;
         report.slots.clone_from(&look.slots);
         report.has_finding = self.run.audited.is_some();

@@ -53,7 +53,7 @@ pub(super) struct Run {
     has_reset_log: bool,
     has_streamed: bool,
     pub(super) lag: Lag,
-    /// Writes are paused for a demotion, and the standby lacks some.
+    /// A demotion has begun, and the standby is not known to have all writes.
     pub(super) is_successor_behind: bool,
     pub(super) ageing: Ageing,
     /// Of the copy that a clone has replaced.

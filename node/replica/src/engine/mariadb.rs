@@ -2,6 +2,7 @@
 
 mod audit;
 mod clone;
+mod filters;
 mod gtid;
 mod progress;
 
@@ -9,7 +10,7 @@ use std::net::IpAddr;
 use std::process::{Child, Command};
 use std::time::Duration;
 
-use anyhow::{Result, ensure};
+use anyhow::{Result, bail, ensure};
 use nix::sys::signal::Signal;
 use wolfpack_replica::comparison::{Mark, Position};
 use wolfpack_types::NodeId;
@@ -37,6 +38,7 @@ const END_READERS: &str = "EXECUTE IMMEDIATE 'BEGIN NOT ATOMIC DECLARE CONTINUE 
 /// How long a standby that stops goes on applying what it has received.
 const SETTLE_S: u8 = 5;
 const STATE: &str = "SELECT @@read_only AS standby, @@gtid_binlog_pos AS position, @@version AS version; SHOW SLAVE STATUS; \
+    SELECT variable_value AS waits FROM information_schema.global_status WHERE variable_name = 'RPL_SEMI_SYNC_MASTER_STATUS'; \
     SELECT variable_value AS standbys FROM information_schema.global_status WHERE variable_name = 'RPL_SEMI_SYNC_MASTER_CLIENTS'";
 /// The statement is logged, so it returns when the standby has it, and with it all earlier ones.
 const BARRIER: &str = "DROP VIEW IF EXISTS mysql.wolfpack_barrier";
@@ -55,6 +57,10 @@ pub(super) struct Mariadb<'a> {
     session: Session,
     is_primary: bool,
     follows: bool,
+    /// Its commits were told to wait for a standby.
+    waits: bool,
+    /// It has applied the primary's log through a filter.
+    has_gaps: bool,
     progress: Progress,
     /// Of a standby: its own writes, and the end of its log when it was last seen to have no more.
     unwritten: Option<(Vec<Mark>, String)>,
@@ -71,6 +77,8 @@ impl<'a> Mariadb<'a> {
             session: Session::default(),
             is_primary: false,
             follows: false,
+            waits: false,
+            has_gaps: false,
             progress: Progress::default(),
             unwritten: None,
             emptied: None,
@@ -157,6 +165,17 @@ impl<'a> Mariadb<'a> {
         self.sql(reset, PATIENCE).map(|_| true)
     }
 
+    /// A standby that may have skipped rows stops receiving, so that it is outdated and then cloned.
+    fn mind_filters(&mut self, state: &str) -> Result<()> {
+        let applies = field(state, "Slave_SQL_Running") == "Yes";
+        self.has_gaps |= applies && filters::find(state, &filters::OF_REPLAY).is_some();
+        if self.has_gaps && field(state, "Slave_IO_Running") == "Yes" {
+            eprintln!("this standby may have skipped rows of the primary, so it stops following");
+            self.sql("STOP SLAVE IO_THREAD", LOOK)?;
+        }
+        Ok(())
+    }
+
     /// A server that gets SIGTERM just before it accepts connections hangs until it is killed.
     fn await_start(&mut self, server: &mut Child) -> Result<()> {
         let mut time = Stopwatch::default();
@@ -209,17 +228,24 @@ impl Engine for Mariadb<'_> {
 
     fn look(&mut self, peers: &[Peer]) -> Result<Look> {
         // The end of the log is read first, so that no write before it can be overlooked.
-        let question = format!("SHOW MASTER STATUS; {STATE}; {}; {}", gtid::STATE, progress::STATE);
+        let question =
+            ["SHOW MASTER STATUS", STATE, gtid::STATE, progress::STATE, filters::STATE].join("; ");
         let mut state = self.sql(&question, LOOK)?;
         let is_read_only = field(&state, "standby") != "0";
         while self.follows && !self.is_primary && is_read_only && self.forget_upkeep(&state)? {
             state = self.sql(&question, LOOK)?;
         }
+        self.mind_filters(&state)?;
+        // A person may have switched the wait off, or let it time out. The keeper then begins anew.
+        let has_stopped_waiting = self.waits && field(&state, "waits") != "ON";
         let is_stalled = self.progress.is_stalled(&state);
         let (clients, error) = (number(&state, "standbys"), field(&state, "Last_SQL_Errno"));
         // Any standby's acknowledgement counts, so of two neither is known to be good.
         let concern = match peers.len() > 1 || clients > 1 {
             true => Some("MariaDB can have only one standby".into()),
+            false if let Some(filter) = filters::find(&state, &filters::OF_LOG) => Some(format!(
+                "with {filter} no standby has all its data: remove that, restart the server, and rebuild the standby"
+            )),
             false if is_stalled => Some("its standby acknowledges no commits".into()),
             false if !["", "0"].contains(&error) => {
                 Some(format!("it cannot apply the primary's log: error {error}"))
@@ -242,7 +268,7 @@ impl Engine for Mariadb<'_> {
             standbys: peers
                 .iter()
                 .map(|peer| peer.id)
-                .filter(|_| clients == 1 && concern.is_none())
+                .filter(|_| clients == 1 && concern.is_none() && !has_stopped_waiting)
                 .collect(),
             streams: ["Slave_IO_Running", "Slave_SQL_Running"]
                 .iter()
@@ -265,6 +291,12 @@ impl Engine for Mariadb<'_> {
     }
 
     fn follow(&mut self, source: IpAddr, _: Option<&Position>) -> Result<()> {
+        if let Some(filter) = filters::find(&self.sql(filters::STATE, LOOK)?, &filters::OF_REPLAY) {
+            bail!(
+                "it does not follow, because with {filter} it would lack rows unnoticed: remove that from its \
+                 configuration, and use 'wolfpack group rebuild'"
+            );
+        }
         // Since 11.4 a standby demands TLS. Its own configuration waives that, never the other side's answer.
         let own =
             self.sql("SELECT @@have_ssl AS tls, @@require_secure_transport AS required", PATIENCE)?;
@@ -287,6 +319,7 @@ impl Engine for Mariadb<'_> {
     fn examine(&mut self, _: IpAddr, _: bool) -> Result<Finding> {
         let state = self.sql("SHOW SLAVE STATUS", LOOK)?;
         Ok(match (number(&state, "Last_IO_Errno"), number(&state, "Last_SQL_Errno")) {
+            _ if self.has_gaps => Finding::Diverged,
             (NO_SUCH_POSITION, _) => Finding::Diverged,
             (_, error) if OTHER_DATA.contains(&error) => Finding::Diverged,
             (0, 0) if !field(&state, "Master_Host").is_empty() => Finding::Unknown,
@@ -337,6 +370,7 @@ impl Engine for Mariadb<'_> {
     }
 
     fn wait_for(&mut self, standby: Option<NodeId>) -> Result<()> {
+        self.waits = standby.is_some();
         self.sql(
             &format!("SET GLOBAL rpl_semi_sync_master_enabled = {}", standby.is_some()),
             PATIENCE,

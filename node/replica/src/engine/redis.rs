@@ -2,13 +2,14 @@
 //! a recent one.
 
 mod history;
+mod lag;
 mod settings;
 
 use std::fs;
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::Path;
 use std::process::{Child, Command};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use nix::sys::signal::Signal;
@@ -16,6 +17,7 @@ use wolfpack_replica::comparison::Position;
 use wolfpack_types::NodeId;
 
 use self::history::History;
+use self::lag::Lag;
 use self::settings::Settings;
 use super::{Engine, Finding, Keeps, LOGIN, LOOK, Look, Site, field, number, series};
 use crate::cluster::Peer;
@@ -41,6 +43,9 @@ pub(super) struct Redis<'a> {
     /// Too many have failed since it last followed.
     cannot_copy: bool,
     history: History,
+    lag: Lag,
+    /// What is wrong with the configuration of a group that was made before that was refused.
+    flaw: Option<String>,
     /// It has been told to follow, and its append-only file may still have the data from before that.
     may_rewrite: bool,
     /// The configuration has not renamed CONFIG.
@@ -54,6 +59,18 @@ fn offset(info: &str) -> u64 {
     number(info, "master_repl_offset")
 }
 
+/// The offset that a standby has acknowledged, if it follows and is not silent.
+fn acknowledged(info: &str, peer: &Peer) -> Option<u64> {
+    info.lines().find_map(|line| {
+        let value = |name: &str| {
+            line.trim().split(',').find_map(|part| part.strip_prefix(name)?.parse::<u64>().ok())
+        };
+        let is_peer = peer.report.addresses.iter().any(|ip| line.contains(&format!("ip={ip},")));
+        let follows = is_peer && line.contains("state=online") && value("lag=")? < SILENCE_S;
+        if follows { value("offset=") } else { None }
+    })
+}
+
 impl<'a> Redis<'a> {
     pub(super) fn new(site: &'a Site<'a>) -> Self {
         Self {
@@ -62,6 +79,8 @@ impl<'a> Redis<'a> {
             full_copies: None,
             cannot_copy: false,
             history: History::default(),
+            lag: Lag::default(),
+            flaw: None,
             may_rewrite: false,
             has_config: false,
             is_login_revoked: false,
@@ -120,6 +139,24 @@ impl<'a> Redis<'a> {
         }
     }
 
+    /// R14. Returns the standbys that follow, with their offsets. `asked`: before `state` was read.
+    fn judge_standbys(
+        &mut self,
+        asked: Instant,
+        state: &str,
+        peers: &[Peer],
+    ) -> Vec<(NodeId, u64)> {
+        if field(state, "role") != "master" {
+            self.lag = Lag::default();
+            return Vec::new();
+        }
+        let followers: Vec<_> =
+            peers.iter().filter_map(|peer| Some((peer.id, acknowledged(state, peer)?))).collect();
+        self.lag.judge(asked, &followers);
+        self.lag.observe(Instant::now(), offset(state));
+        followers
+    }
+
     fn runs_script(&self) -> bool {
         output(self.client(Ipv4Addr::LOCALHOST.into(), &["PING"]))
             .is_err_and(|e| format!("{e:#}").contains("BUSY"))
@@ -146,6 +183,10 @@ impl Engine for Redis<'_> {
         Keeps::Saved
     }
 
+    fn adopt(&self, is_first: bool) -> Result<()> {
+        if is_first { Settings::read(&self.site.properties.config)?.check() } else { Ok(()) }
+    }
+
     fn check_restart(&mut self) -> Result<()> {
         Settings::read(&self.site.properties.config)?.check()
     }
@@ -154,6 +195,11 @@ impl Engine for Redis<'_> {
         *self = Self::new(self.site);
         let settings = Settings::read(&self.site.properties.config)?;
         self.has_config = !settings.renames("config");
+        let group = &self.site.setup.group;
+        self.flaw = settings
+            .check()
+            .err()
+            .map(|e| format!("{e:#}; then run 'wolfpack group restart {group}'"));
         settings.keep_snapshot(self.site)?;
         self.make_runtime_directory(&settings).context("making its directory in /run")?;
         let Site { properties, password, .. } = self.site;
@@ -161,7 +207,7 @@ impl Engine for Redis<'_> {
             "include \"{}\"\ndir \"{}\"\nport {}\nbind * -::*\ndaemonize no\nsupervised no\npidfile \"\"\n\
              replicaof {NOBODY}\nreplica-read-only yes\nrepl-diskless-sync-delay 0\n\
              repl-diskless-load disabled\nrepl-backlog-ttl 0\nreplica-announce-ip \"\"\n\
-             shutdown-on-sigterm save\nmasteruser {LOGIN}\n\
+             replica-ignore-maxmemory yes\nshutdown-on-sigterm save\nmasteruser {LOGIN}\n\
              masterauth {password}\nuser {LOGIN} on >{password} +psync +replconf +ping +info +echo +replicaof \
              +client|pause +client|unpause +client|kill +config|set\n",
             properties.config.display(),
@@ -174,18 +220,12 @@ impl Engine for Redis<'_> {
     }
 
     fn look(&mut self, peers: &[Peer]) -> Result<Look> {
+        let asked = Instant::now();
         let state = self.ask("INFO server replication persistence stats keyspace")?;
         ensure!(!field(&state, "role").is_empty(), "{state}");
-        let is_recent = |line: &&str| {
-            let silence =
-                line.split(',').find_map(|part| part.strip_prefix("lag=")?.parse::<u64>().ok());
-            line.contains("state=online") && silence.is_some_and(|seconds| seconds < SILENCE_S)
-        };
-        let is_attached = |peer: &&Peer| {
-            state.lines().filter(is_recent).any(|line| {
-                peer.report.addresses.iter().any(|ip| line.contains(&format!("ip={ip},")))
-            })
-        };
+        let followers = self.judge_standbys(asked, &state, peers);
+        // A standby that has just connected has acknowledged nothing yet.
+        let is_outrun = self.lag.near.is_empty() && followers.iter().any(|&(_, offset)| offset > 0);
         let streams = field(&state, "master_link_status") == "up";
         if streams {
             (self.full_copies, self.cannot_copy) = (None, false);
@@ -196,6 +236,7 @@ impl Engine for Redis<'_> {
             self.is_login_revoked = true;
         }
         let is_primary = field(&state, "role") == "master";
+        let log = self.log(&state);
         let obstacle = if field(&state, "rdb_last_bgsave_status") == "err" {
             // By itself it tries again only at its next save point, which may be an hour away.
             Some("it cannot save its data: see its log, and run BGSAVE after the repair")
@@ -206,14 +247,17 @@ impl Engine for Redis<'_> {
                 "commands of the primary have failed there, so its data differs: see its log, and then use 'wolfpack group rebuild'",
             )
         } else {
-            None
+            self.flaw.as_deref()
         };
-        let followers = field(&state, "min_slaves_good_slaves");
+        let required = field(&state, "min_slaves_good_slaves");
         let concern = match () {
             () if self.cannot_copy => Some("its full copies from the primary fail: see its log"),
-            () if is_primary && followers == "0" => {
+            () if is_primary && required == "0" => {
                 Some("it refuses writes until a standby follows, because of min-replicas-to-write")
             }
+            () if is_outrun => Some(
+                "its standby has fallen behind, and is outdated until it has caught up: check the link and the standby's load",
+            ),
             () => None,
         };
         let page = self.site.notebook.page().clone();
@@ -222,15 +266,16 @@ impl Engine for Redis<'_> {
         Ok(Look {
             series: version[0].or(version[1]),
             is_primary,
-            standbys: peers.iter().filter(is_attached).map(|peer| peer.id).collect(),
+            standbys: self.lag.near.clone(),
+            is_followed: !followers.is_empty(),
             streams,
             cannot_reconnect: self.is_login_revoked,
             position: offset(&state).to_string(),
             lag_bytes: number(&state, "slave_read_repl_offset")
                 .saturating_sub(number(&state, "slave_repl_offset")),
             contents: self.history.observe(&state, &page),
-            log: self.log(&state),
-            needs_standby: !followers.is_empty(),
+            log,
+            needs_standby: !required.is_empty(),
             obstacle: obstacle.map(Into::into),
             concern: obstacle.or(concern).map(Into::into),
             ..Look::default()
@@ -282,22 +327,22 @@ impl Engine for Redis<'_> {
         Ok(())
     }
 
-    /// No write waits, so all that can be shown is that the standby has been synchronised, as `look` has.
+    /// No write waits, so all that can be shown is that the standby has caught up, as `look` has.
     fn proof(&self, _: NodeId) -> Command {
         self.client(Ipv4Addr::LOCALHOST.into(), &GREETING)
     }
 
     /// A stop would save all data inside the outage.
-    fn pause(&mut self) -> Result<bool> {
+    fn pause(&mut self) -> Result<()> {
         let (pause, mut time) = (format!("CLIENT PAUSE {PAUSE_MS} WRITE"), Stopwatch::default());
         if self.order(&pause).is_err() {
-            // A stop would wait for the script too, but not for a standby that lags.
+            // No client is served during a script, so the wait costs nothing.
             while time.elapsed() < 2 * PATIENCE && self.runs_script() {
                 std::thread::sleep(Duration::from_millis(100));
             }
             self.order(&pause)?;
         }
-        Ok(true)
+        Ok(())
     }
 
     fn await_successor(&mut self, successor: &Peer, limit: Duration) -> Result<bool> {

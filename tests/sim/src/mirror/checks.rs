@@ -16,6 +16,7 @@ const KEPT: &str = "P10.26 no copy gives up acknowledged writes without a choice
 const SOURCE: &str = "P10.27 the only good copy is not overwritten";
 const NO_FREEZE: &str = "P10.33 a standby that stops does not freeze the owner";
 const HEALS: &str = "P10.28 a mirror heals by itself";
+const EQUAL: &str = "P10.28 the copies become equal, whatever a crash has lost";
 const GOES_ON: &str = "P10.34 a standby that hangs does not hold up the owner";
 
 /// The report of a volume that hangs, and the primary's steps, where nothing else is slow.
@@ -282,6 +283,7 @@ impl World {
             let driver = &self.nodes[n].driver;
             self.device(n).is_some_and(|device| device.in_sync())
                 && driver.trusted
+                && driver.verified
                 && !(driver.failed || driver.granted || driver.dropped)
         };
         let served = self.owner.is_some_and(|n| self.nodes[n].user.serves());
@@ -289,7 +291,7 @@ impl World {
     }
 
     pub(super) fn check_end(&mut self, healed: bool) {
-        let mut data = [0, 1].map(|n| self.nodes[n].volume.data.or(&self.ledger.written_off));
+        let mut data = [0, 1].map(|n| self.nodes[n].volume.data.clone());
         for write in self.nodes.iter().filter_map(|node| node.user.in_flight()) {
             data.iter_mut().for_each(|data| data.add(write));
         }
@@ -297,7 +299,7 @@ impl World {
             let (record, a, b) = (self.record, self.device(0), self.device(1));
             self.violate(HEALS, format!("it stays at {record:?}, {a:?}, {b:?}"));
         } else if let Some(write) = data[0].first_difference(&data[1]) {
-            self.violate(HEALS, format!("the copies differ in write {write}"));
+            self.violate(EQUAL, format!("the copies differ in write {write}"));
         }
     }
 }

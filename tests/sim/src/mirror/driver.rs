@@ -26,6 +26,9 @@ pub(super) struct Driver {
     pub trusted: bool,
     /// The durable note of an orderly end.
     closed: bool,
+    /// Gone after a reboot too, unless the same note of an orderly end says so.
+    pub verified: bool,
+    closed_verified: bool,
     /// It stops, and is then away for so long.
     pub stopping: Option<u64>,
     /// This round has seen that.
@@ -48,6 +51,8 @@ impl Driver {
             dropped: false,
             trusted: false,
             closed: false,
+            verified: true,
+            closed_verified: false,
             stopping: None,
             saw_stop: false,
             read: 0,
@@ -131,6 +136,9 @@ impl World {
             hangs,
             peer_hangs,
             flush_failed: node.driver.unflushed,
+            unverified: !node.driver.verified && (self.calm || self.params.compares_early),
+            comparing: self.compared.is_some_and(|session| node.drbd.conn == Conn::Up(session)),
+            differs: self.differing.first().is_some(),
             other_line: false,
             stopping: node.driver.stopping.is_some(),
             zeroes: self.params.zeroes,
@@ -149,6 +157,7 @@ impl World {
             Step::Up => {
                 node.driver.dropped = true;
                 node.driver.trusted |= std::mem::take(&mut node.driver.closed);
+                node.driver.verified |= std::mem::take(&mut node.driver.closed_verified);
                 if self.up(n) {
                     return Some(Turn::Attached);
                 }
@@ -161,6 +170,7 @@ impl World {
                 node.driver.dropped = true;
                 node.volume.flush();
                 node.driver.closed = node.driver.trusted && !node.volume.broken;
+                node.driver.closed_verified = node.driver.verified && !node.volume.broken;
                 self.down(n);
             }
             Step::Forget => {
@@ -180,6 +190,12 @@ impl World {
             Step::Seal => node.drbd.sealed = node.drbd.conn != Conn::Off,
             Step::Abandon => self.free(n, Freeing::Detach),
             Step::Doubt | Step::Trust => node.driver.trusted = step == Step::Trust,
+            Step::Compare => {
+                if self.compare(n) {
+                    self.nodes[n].driver.keeper.compares();
+                }
+            }
+            Step::Verified => node.driver.verified = true,
             Step::Promote { force } => self.promote(n, force),
             Step::Demote => self.demote(n),
             Step::NewGeneration => self.new_generation(n),

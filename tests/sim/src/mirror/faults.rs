@@ -79,10 +79,13 @@ pub(super) struct Params {
     pub flush_ms: u64,
     pub database_trouble: u32,
     pub helper_dies: u32,
+    /// The keepers compare while faults last. The seals of that would hide the lack of other rules, so in most runs
+    /// they do it only afterwards.
+    pub compares_early: bool,
 }
 
 impl Params {
-    pub(super) fn draw(dice: &mut Dice) -> Self {
+    pub(super) fn draw(seed: u64, dice: &mut Dice) -> Self {
         let mut faults: Vec<Fault> = FAULTS.into_iter().filter(|_| dice.permille(500)).collect();
         faults.push(dice.pick(&FAULTS));
         Self {
@@ -101,6 +104,7 @@ impl Params {
             flush_ms: dice.pick(&[5, 100, 2000]),
             database_trouble: dice.pick(&[0, 100, 400]),
             helper_dies: dice.pick(&[0, 0, 200]),
+            compares_early: seed % 3 == 1,
         }
     }
 }
@@ -228,9 +232,7 @@ impl World {
     }
 
     fn may_repair(&self, n: usize) -> bool {
-        let in_sync =
-            (0..2).all(|k| self.in_session(k) && self.device(k).is_some_and(|d| d.in_sync()));
-        in_sync && self.record.good == Good::Both && self.owner != Some(1 - n)
+        self.are_in_sync() && self.record.good == Good::Both && self.owner != Some(1 - n)
     }
 
     /// Only beside a good copy that has gone on: otherwise DRBD would take this one for the newer.
@@ -268,6 +270,7 @@ impl World {
         (node.on, node.boot, node.paused_until) = (false, node.boot + 1, 0);
         (node.drbd, node.user) = (Drbd::NONE, User::default());
         (node.driver.granted, node.driver.dropped, node.driver.trusted) = (false, false, false);
+        node.driver.verified = false;
     }
 
     fn follow_leases(&mut self) {

@@ -1,5 +1,5 @@
-//! The model of DRBD, where two copies meet: the handshake and the resynchronisation. Both kernels do these in one
-//! step here. The queue of the world drives it.
+//! The model of DRBD, where two copies meet: the handshake, the resynchronisation and the comparison. Both kernels do
+//! these in one step here. The queue of the world drives it.
 
 use wolfpack_mirror::device::Disk;
 
@@ -128,6 +128,7 @@ impl World {
         self.nodes[source].volume.generations.retire_bitmap();
         let from = self.nodes[source].volume.clone();
         let target = &mut self.nodes[1 - source];
+        target.volume.holes = target.volume.holes.without(&std::mem::take(&mut self.differing));
         target.volume.data = from.data.without(&target.volume.holes);
         target.volume.generations = from.generations;
         target.volume.flush();
@@ -138,5 +139,33 @@ impl World {
         self.hear(source, session);
         self.ledger.copies_agree();
         self.ledger.tally.resyncs += 1;
+    }
+
+    pub(super) fn are_in_sync(&self) -> bool {
+        (0..2).all(|n| self.in_session(n) && self.device(n).is_some_and(|device| device.in_sync()))
+    }
+
+    /// `verify`. Whether it has begun.
+    pub(super) fn compare(&mut self, n: usize) -> bool {
+        let Some(session) = self.session else { return false };
+        if !self.are_in_sync() || !self.awake(1 - n) || self.compared == Some(session) {
+            return false;
+        }
+        self.compared = Some(session);
+        let wait = self.dice.range(1, self.params.resync_ms);
+        self.after(wait, Event::Compared(session));
+        true
+    }
+
+    /// A write in flight counts as a difference, as one does in DRBD whose page changes on the way.
+    pub(super) fn has_compared(&mut self, session: u64) {
+        if self.session != Some(session) || !self.are_in_sync() {
+            return;
+        }
+        let [a, b] = [0, 1].map(|n| &self.nodes[n].volume.data);
+        let found = a.without(b).or(&b.without(a));
+        self.ledger.tally.differences += u64::from(found.first().is_some());
+        (self.compared, self.differing) = (None, self.differing.or(&found));
+        self.say(|| "the copies are compared".into());
     }
 }

@@ -42,6 +42,8 @@ pub struct Tally {
     pub lost_caches: u64,
     /// Those of them beside which the owner lost its volume, or released the disk without an unmount.
     pub written_off: u64,
+    /// Comparisons that have found blocks to repair.
+    pub differences: u64,
     /// Only good copies that became the target by a connection that was ordered before the record.
     pub surprised: u64,
 }
@@ -57,6 +59,7 @@ impl std::ops::AddAssign for Tally {
         self.choices += other.choices;
         self.lost_caches += other.lost_caches;
         self.written_off += other.written_off;
+        self.differences += other.differences;
         self.surprised += other.surprised;
     }
 }
@@ -64,13 +67,14 @@ impl std::ops::AddAssign for Tally {
 impl fmt::Display for Tally {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { faults, starts, writes, freezes, freed, resyncs, choices, .. } = self;
-        let Self { lost_caches, written_off, surprised, .. } = self;
+        let Self { lost_caches, written_off, differences, surprised, .. } = self;
         write!(
             f,
             "{faults} faults, {starts} starts, {writes} writes, {freezes} freezes, {freed} freed by \
              the guard, {resyncs} resynchronisations, {choices} choices of a person\n\
              {lost_caches} acknowledged writes lost from the standby's cache, {written_off} of them \
-             beyond the guarantee; {surprised} good copies overwritten before they knew the record"
+             beyond the guarantee; {differences} comparisons with differences; {surprised} good copies \
+             overwritten before they knew the record"
         )
     }
 }

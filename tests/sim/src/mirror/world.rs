@@ -12,7 +12,7 @@ use super::drbd::Drbd;
 use super::driver::Driver;
 use super::faults::{Fault, Params};
 use super::owner::User;
-use super::volume::Volume;
+use super::volume::{Volume, Writes};
 use crate::draw::Dice;
 use crate::story::Story;
 
@@ -75,6 +75,8 @@ pub(super) enum Event {
     /// The resynchronisation of this connection begins to overwrite its target.
     Overwrite(u64),
     Synced(u64),
+    /// The comparison on this connection has read all blocks.
+    Compared(u64),
     /// The connection ends if a machine is still paused.
     Timeout(u64),
     /// A record reaches the database. `waits`: the instance of the keeper that still waits for the answer.
@@ -123,6 +125,10 @@ pub(super) struct World {
     pub session: Option<u64>,
     /// The source of its resynchronisation.
     pub source: Option<usize>,
+    /// The connection on which a comparison has begun, and has not come to its end.
+    pub compared: Option<u64>,
+    /// What comparisons have put into the bitmaps.
+    pub differing: Writes,
     pub line_cut: bool,
     pub record: MirrorRecord,
     /// An earlier one.
@@ -136,7 +142,7 @@ pub(super) struct World {
 impl World {
     pub(super) fn new(seed: u64, rules: &Rules, story: bool) -> Self {
         let mut dice = Dice::new(seed, 0);
-        let params = Params::draw(&mut dice);
+        let params = Params::draw(seed, &mut dice);
         let record = MirrorRecord::new(1, Good::New, 0);
         let node = |n| {
             let mut volume = Volume::new();
@@ -168,6 +174,8 @@ impl World {
             story: Story::new(story),
             session: None,
             source: None,
+            compared: None,
+            differing: Writes::default(),
             line_cut: false,
             record,
             backup: record,
@@ -236,11 +244,14 @@ impl World {
                 self.after(wait, event);
             }
             Event::On { n, what, .. } => self.happen_on(n, what),
-            Event::Overwrite(_) | Event::Synced(_) if !(self.awake(0) && self.awake(1)) => {
+            Event::Overwrite(_) | Event::Synced(_) | Event::Compared(_)
+                if !(self.awake(0) && self.awake(1)) =>
+            {
                 self.after(500, event);
             }
             Event::Overwrite(session) => self.overwrite(session),
             Event::Synced(session) => self.synced(session),
+            Event::Compared(session) => self.has_compared(session),
             Event::Timeout(session) => {
                 if self.session == Some(session) && !(self.awake(0) && self.awake(1)) {
                     self.break_connection();

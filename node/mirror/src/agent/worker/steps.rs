@@ -65,8 +65,10 @@ impl Worker {
             Step::Resume => said(drbd.resume()),
             Step::MarkFailed => said(self.notes.failed.set()),
             Step::ClearFailed => said(self.notes.failed.clear()),
-            Step::Doubt => said(self.notes.doubt()),
-            Step::Trust => said(self.notes.trust()),
+            Step::Doubt => said(self.notes.trusted.end()),
+            Step::Trust => said(self.notes.trusted.begin()),
+            Step::Compare => said(drbd.compare()).map(|()| self.keeper.compares()),
+            Step::Verified => said(self.notes.verified.begin()),
             Step::Record(new) => {
                 self.stale = true;
                 let done = self.database.record(&self.mirror.name, &self.mirror.standing, &new);
@@ -119,6 +121,10 @@ impl Worker {
         let new = report.bytes == 0 && self.copy().origin != Origin::Adopted;
         if let Some(why) = self.larger_sectors().filter(|_| new) {
             return Err(format!("{why}: choose volumes with equal sectors"));
+        }
+        if new {
+            // No crash can have taken a write from it.
+            self.notes.verified.begin().map_err(|e| e.to_string())?;
         }
         if self.notes.in_doubt() && queue.has_write_cache() {
             self.place.restart_resynchronisation(volume)?;
@@ -185,6 +191,12 @@ impl Worker {
     pub(super) fn words(&self, step: Step) -> String {
         match step {
             Step::Record(new) => match new.good {
+                Good::Only(node) if new.repair => {
+                    return format!(
+                        "have node '{}' send the blocks that differ",
+                        self.name_of(node)
+                    );
+                }
                 Good::Only(node) => {
                     return format!("record that only node '{}' is good", self.name_of(node));
                 }
@@ -204,6 +216,8 @@ impl Worker {
             Step::Abandon => "give up the volume of the frozen device",
             Step::Doubt => "distrust this copy until it has met the other",
             Step::Trust => "trust this copy",
+            Step::Compare => "compare the copies, because this one was not closed in order",
+            Step::Verified => "note that the copies are equal",
             Step::Promote { .. } => "become primary",
             Step::Demote => "become secondary",
             Step::NewGeneration => "begin a new generation",

@@ -10,8 +10,10 @@ use crate::copy::note::Log;
 use crate::copy::wall_s;
 use crate::engine::Site;
 
-/// The keeper and the standbys send these.
-const COMMANDS: [&str; 6] = ["echo", "info", "ping", "psync", "replconf", "replicaof"];
+/// The keeper and the standbys send these. Without CONFIG a standby could be overwritten before it is
+/// compared (R12), and without CLIENT no switchover could pause the writes (R1).
+const COMMANDS: [&str; 9] =
+    ["auth", "client", "config", "echo", "info", "ping", "psync", "replconf", "replicaof"];
 const INCLUDES_MAX: usize = 8;
 /// Makes the snapshot `$1` the base of a new append-only file `$3` in `$2`. A former one is kept as `$4`.
 const REBASE: &str = r#"[ ! -e "$2" ] || mv -T "$2" "$4"; rm -rf "$2.new"; mkdir "$2.new"
@@ -120,6 +122,8 @@ mod tests {
             ("rename-command SHUTDOWN \"\"", None),
             ("# cluster-enabled yes", None),
             ("rename-command\tReplicaOf ''", Some("renames ReplicaOf")),
+            ("rename-command CONFIG secret", Some("renames CONFIG")),
+            ("rename-command client \"\"", Some("renames client")),
             ("  Cluster-Enabled \"YES\"", Some("'cluster-enabled'")),
             ("aclfile /etc/redis/users.acl", Some("'aclfile'")),
         ] {
