@@ -54,12 +54,12 @@ pub(crate) struct Fencing {
 pub(crate) fn waits_for_proof(node: &str, resource: &str, back: bool) -> String {
     if back {
         return format!(
-            "'{resource}' may still run on node '{node}' under another daemon; the node has \
+            "'{resource}' may still run on node '{node}'; the node has \
              returned, but takes no groups: run 'wolfpack node resume {node}'"
         );
     }
     format!(
-        "node '{node}' is lost, and '{resource}' may still run there under another daemon; the \
+        "node '{node}' is lost, and '{resource}' may still run there; the \
          group moves when a fencing agent has switched the node off, when its guard reports that \
          nothing runs, or when the node returns. If you have checked that the machine is off, run \
          'wolfpack node remove {node}'"

@@ -127,12 +127,20 @@ pub(crate) fn validate(
     }
 }
 
-/// What is to be said of a resource whose work another daemon does.
+/// What is to be said of a resource whose work may outlive the lease.
 pub(crate) fn outside_note(
     name: &str,
     kind: &str,
     properties: &BTreeMap<String, String>,
 ) -> Option<String> {
+    let is_open = outside::is_unknown(kind) || outside::writes_in_kernel(kind, properties);
+    if is_open && !properties.contains_key(outside::NAME) {
+        return Some(format!(
+            "only its own program is sure to stop '{name}', so a failover may wait for a watchdog or \
+             fencing agent. If killing its processes ends all its work, set runs_outside=false. A \
+             file system needs neither on a disk of 'wolfpack disk add'"
+        ));
+    }
     outside::of(kind, built_in(kind), properties)?;
     Some(format!(
         "another daemon does the work of '{name}' and may continue when the lease of its node has \

@@ -13,8 +13,10 @@ use wolfpack_types::api::{
 };
 use wolfpack_types::condition::{Concern, ConcernKind};
 use wolfpack_types::heartbeat::Reach;
+use wolfpack_types::kinds::built_in;
 use wolfpack_types::monitor::WatchdogState;
 use wolfpack_types::objects::{GroupState, ResourceState, Wanted};
+use wolfpack_types::properties::outside;
 use wolfpack_types::replica::AWAITS_PRIMARY;
 use wolfpack_types::{legacy, millis};
 
@@ -47,7 +49,7 @@ pub fn present(s: &ClusterStatus) -> Vec<Problem> {
         out.extend(s.resources.iter().filter_map(|r| instances::waiting_commits(r, &s.groups)));
         out.extend(s.groups.iter().flat_map(guests::problems));
         out.extend(s.resources.iter().flat_map(servers::problems));
-        out.extend(s.groups.iter().filter_map(unproven));
+        out.extend(s.groups.iter().filter_map(|g| unproven(g, &s.resources)));
         out.extend(s.resources.iter().filter_map(|r| resource(r, &s.groups)));
         let spread = Vec::from_iter(s.groups.iter().filter(|g| !g.instances.is_empty()));
         out.extend(s.resources.iter().flat_map(|r| concerns(r, &spread)));
@@ -299,20 +301,27 @@ fn pending(g: &GroupStatus, resources: &[ResourceStatus]) -> Option<String> {
 }
 
 /// A group that a lost node would take along.
-fn unproven(g: &GroupStatus) -> Option<Problem> {
+fn unproven(g: &GroupStatus, all: &[ResourceStatus]) -> Option<Problem> {
     let (resource, owner) = (g.unproven.as_ref()?, g.owner.as_deref()?);
     let what = format!(
-        "if node '{owner}' were lost, group '{}' would wait until it returns: another daemon does \
-         the work of '{resource}' and may outlive the lease, and nothing would prove that it has \
-         stopped",
+        "if node '{owner}' were lost, group '{}' would wait until it returns: the work \
+         of '{resource}' may outlive the lease, and nothing would prove that it has stopped",
         g.name
     );
-    let advice = format!(
+    let mut advice = format!(
         "configure a fencing agent for '{owner}' on the other nodes ([[peer.fence]] in \
          wolfpack.toml), or a watchdog on '{owner}' ([watchdog]). For a unit or generic \
-         application that uses a daemon, a watchdog is not enough. The roles 'container' and \
-         'compose' need neither"
+         application, a watchdog is not enough. The roles 'container' and 'compose' need neither"
     );
+    let is_known = |r: &ResourceStatus| {
+        outside::of(&r.kind, built_in(&r.kind), &outside::without(&r.properties)).is_some()
+    };
+    if all.iter().any(|r| r.name == *resource && !is_known(r)) {
+        advice += &format!(
+            ". If killing its processes ends all its work, or the rest may run on two nodes at once, \
+             run 'wolfpack resource set {resource} --set runs_outside=false' instead"
+        );
+    }
     Some(Code::NeedsProof.warning(&[&g.name], what, advice))
 }
 

@@ -33,17 +33,6 @@ pub(crate) fn problem(sighting: &Sighting) -> Problem {
             ),
             format!("run '{no_restart}' there, and remove the restart policy from its definition"),
         ),
-        SightingKind::NoProcess => Code::WorkUnknown.warning(
-            &[resource, node, object],
-            format!(
-                "resource '{resource}' ({object}) is active without a process, so the cluster \
-                 cannot tell where its work is, or end it with the lease"
-            ),
-            format!(
-                "if another daemon or the kernel does work that must not run twice, run 'wolfpack resource set {resource} --set \
-                 runs_outside=true'; otherwise set it to false"
-            ),
-        ),
         SightingKind::NoAnswer => Code::Unguarded.warning(
             &[resource, node, object],
             format!(
@@ -52,7 +41,8 @@ pub(crate) fn problem(sighting: &Sighting) -> Problem {
             ),
             "'journalctl -u wolfpack-sentry' there has the error",
         ),
-        SightingKind::Unguarded => Code::Unguarded.warning(
+        // Only a node with 0.4.0 reports a lack of processes; later ones have the group wait for proof.
+        SightingKind::Unguarded | SightingKind::NoProcess => Code::Unguarded.warning(
             &[resource, node, object],
             format!(
                 "node '{node}' cannot keep {object} of resource '{resource}' from running twice"

@@ -125,7 +125,7 @@ impl Database {
             None => "of an unknown type",
             Some(traits) if traits.disk.is_some() => "a disk",
             Some(traits) if traits.first_copy.is_some() || traits.promotes.is_some() => "a replica",
-            Some(_) if self.runs_outside(resource.id) => "a guest or container",
+            Some(_) if self.known_work_of(resource).is_some() => "a guest or container",
             Some(_) => return None,
         };
         Some(format!("resource '{}' is {what}, and must never run twice", resource.name))

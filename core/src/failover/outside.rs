@@ -1,20 +1,27 @@
-//! Failover of groups whose work runs under another daemon (a virtual machine, a container). The
-//! end of a lost owner's lease does not stop such work. So another node takes the group only with
-//! proof, or if a watchdog resets the machine when its guard fails to finish (P7).
+//! Failover of groups whose work runs under another daemon (a virtual machine, a container), or
+//! nobody knows where (a script). The end of a lost owner's lease does not stop such work. So another
+//! node takes the group only with proof, or if a watchdog resets the machine when its guard fails to
+//! finish (P7).
 //!
 //! Each node records its means for this (a working watchdog, fencing agents for other nodes) in the
 //! tree, where the next leader finds them. Both the records and the rule apply from functional
 //! level 2 on. Nothing is recorded in a cluster without such resources.
 
+use std::collections::BTreeSet;
+
 use wolfpack_types::event::{Cause, Proof};
+use wolfpack_types::kinds::held_disk;
 use wolfpack_types::monitor::WatchdogState;
 use wolfpack_types::objects::Resource;
+use wolfpack_types::pair::OwnerLoss;
 use wolfpack_types::policy::FENCING_KEY;
 use wolfpack_types::properties::outside::{self, Outside};
 use wolfpack_types::schema::TypeSchema;
 use wolfpack_types::tree::{Transaction, TreeOp, TreeValue};
 use wolfpack_types::update::{Object, PropertyChange, Refusal, Update};
-use wolfpack_types::{GroupId, Instant, NodeId, NodeInc, ResourceId, VersionRange};
+use wolfpack_types::{
+    GroupId, Instant, NodeId, NodeInc, ResourceId, VersionRange, hold, instances,
+};
 
 use crate::Core;
 use crate::database::Database;
@@ -35,14 +42,50 @@ impl Database {
         all.max_by_key(|(_, how)| *how)
     }
 
-    /// Whether another daemon does the work of a resource.
+    /// Whether the work of a resource may outlive the lease.
     pub(crate) fn runs_outside(&self, id: ResourceId) -> bool {
         self.resources.get(&id).is_some_and(|r| self.work_of(r).is_some())
     }
 
-    /// Whether another daemon does its work, and how the end of that can be told.
+    /// Whether its work may outlive the lease, and how the end of that can be told.
     fn work_of(&self, resource: &Resource) -> Option<Outside> {
+        self.known_work_of(resource).or_else(|| self.is_open(resource).then_some(Outside::Stopped))
+    }
+
+    /// The same, as far as its type or a person says so.
+    pub(crate) fn known_work_of(&self, resource: &Resource) -> Option<Outside> {
         outside::of(resource.kind.name(), self.schema(resource.kind), &resource.properties)
+    }
+
+    /// Whether only the resource's own program is sure to stop it, and nobody has said that a late stop
+    /// does no harm. Who chooses take-over has said that of the whole cluster.
+    fn is_open(&self, resource: &Resource) -> bool {
+        let (kind, properties) = (resource.kind.name(), &resource.properties);
+        let may_stop_late = if outside::writes_in_kernel(kind, properties) {
+            !self.is_behind_gate(resource)
+        } else {
+            outside::is_unknown(kind)
+                && hold::obstacle(kind, self.schema(resource.kind), properties).is_some()
+        };
+        may_stop_late
+            && !properties.contains_key(outside::NAME)
+            && !instances::is_instance(&resource.name)
+            && !(self.is_pair() && self.owner_loss() == OwnerLoss::TakeOver)
+    }
+
+    /// Whether a resource depends on a disk of the cluster, whose gate the kernel closes.
+    fn is_behind_gate(&self, resource: &Resource) -> bool {
+        let (mut seen, mut open) = (BTreeSet::new(), vec![resource]);
+        while let Some(next) = open.pop() {
+            if held_disk(next.kind.name(), &next.properties).is_some() {
+                return true;
+            }
+            let below = next.depends_on.iter().chain(next.any_of.iter().flatten());
+            open.extend(
+                below.filter(|id| seen.insert(**id)).filter_map(|id| self.resources.get(id)),
+            );
+        }
+        false
     }
 
     /// The resource that keeps a group with its lost owner after the end of the lease: nothing proves that
@@ -143,14 +186,15 @@ impl Core {
         }
         let node = self.name(owner.node);
         Err(Refusal::State(format!(
-            "node '{node}' is lost, and resource '{}' may still run there under another daemon; wait \
+            "node '{node}' is lost, and resource '{}' may still run there; wait \
              until the node returns, or, if you have checked that the machine is off, run 'wolfpack \
              node remove {node}' first",
             resource.name
         )))
     }
 
-    /// Whether other proofs would count for a resource after these changes.
+    /// Whether other proofs would count for a resource after these changes. An open question may still be
+    /// answered: the group waits only for lack of that answer.
     fn changes_how(&self, id: ResourceId, changes: &[PropertyChange]) -> bool {
         let Some(resource) = self.database.resources.get(&id) else { return false };
         let mut properties = resource.properties.clone();
@@ -158,7 +202,8 @@ impl Core {
             properties.insert(change.name.clone(), change.value.clone());
         }
         let schema = self.database.schema(resource.kind);
-        outside::of(resource.kind.name(), schema, &properties) != self.database.work_of(resource)
+        outside::of(resource.kind.name(), schema, &properties)
+            != self.database.known_work_of(resource)
     }
 
     /// The resources for which other proofs would count if their type were this.
@@ -166,7 +211,7 @@ impl Core {
         let all = self.database.resources.values().filter(move |r| {
             let name = r.kind.name();
             let how = || outside::of(name, Some(&schema), &r.properties);
-            name == schema.name && how() != self.database.work_of(r)
+            name == schema.name && how() != self.database.known_work_of(r)
         });
         all.map(|r| r.id)
     }

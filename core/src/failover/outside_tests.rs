@@ -174,6 +174,38 @@ fn what_runs_below_the_guard_needs_no_proof_and_nor_does_an_old_cluster() {
 }
 
 #[test]
+fn what_only_its_own_program_stops_waits_for_proof_until_a_person_has_decided() {
+    for kind in ["generic-script", "ocf:acme:erp", "ocf:heartbeat:Filesystem"] {
+        let mut db = running(2, agent(kind));
+        assert!(!moves(&db, None), "{kind}");
+        assert!(db.would_wait(gid(1), instance(1, 1)).is_some(), "{kind}");
+        assert!(moves(&db, Some(Proof::AllTerminated)), "{kind}");
+        say(&mut db, "Watchdogs", 1, TreeValue::Qword(1));
+        assert!(moves(&db, None), "{kind}");
+    }
+    for (kind, name, value) in [
+        ("generic-script", outside::NAME, "false"),
+        ("generic-script", "may_be_held", "true"),
+        ("ocf:heartbeat:Filesystem", outside::NAME, "false"),
+        ("ocf:heartbeat:Filesystem", "options", "ro"),
+    ] {
+        let properties = [(name.into(), value.into())].into();
+        assert!(moves(&running(2, Resource { properties, ..agent(kind) }), None), "{kind} {name}");
+    }
+}
+
+#[test]
+fn the_gate_of_a_disk_stops_the_kernel_and_no_script() {
+    for (kind, is_fenced) in [("ocf:heartbeat:Filesystem", true), ("generic-script", false)] {
+        let properties = [("disk".into(), "data".into())].into();
+        let mut db = running(2, Resource { properties, ..agent("physical-disk") });
+        let user = Resource { kind: agent(kind).kind, ..resource(2, "user", &[1]) };
+        apply(&mut db, Update::CreateResource(user));
+        assert_eq!(db.would_wait(gid(1), instance(1, 1)).is_none(), is_fenced, "{kind}");
+    }
+}
+
+#[test]
 fn an_administrator_who_takes_the_node_out_says_that_it_is_off() {
     let mut db = running(2, agent("ocf:heartbeat:VirtualDomain"));
     apply(&mut db, Update::EvictNode { node: node(1) });

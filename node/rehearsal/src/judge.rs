@@ -152,6 +152,14 @@ impl Pair<'_> {
         format!("run 'wolfpack files add {group} {paths}', which keeps it as on the owner{then}")
     }
 
+    fn add_timer(&self, name: &str) -> String {
+        format!(
+            "install and enable it there, and have its job follow the group by 'wolfpack role add {} {}'",
+            self.group,
+            quoted(name)
+        )
+    }
+
     fn lacks(&self, need: &Need) -> Drift {
         let (Self { owner, node, .. }, thing @ Thing(kind, name)) = (self, &need.thing);
         let (word, value) =
@@ -175,6 +183,7 @@ impl Pair<'_> {
             Kind::File | Kind::Directory | Kind::Log => self.copy(need),
             Kind::Link if name.starts_with("/etc/ssl/certs/") => there("update-ca-certificates".into()),
             Kind::Link => there(format!("ln -sT {} {word}", quoted(value(aspect::VALUE)))),
+            Kind::Unit if name.ends_with(".timer") => self.add_timer(name),
             Kind::Unit => format!("install or unmask it there; see 'systemctl status {word}'"),
             Kind::User => there(format!("useradd {}{word}", number("-u"))),
             Kind::Group => there(format!("groupadd {}{word}", number("-g"))),
@@ -215,6 +224,7 @@ impl Pair<'_> {
             (Kind::System, _) if thing.1 == RELEASE => "upgrade the older system".into(),
             (Kind::System, _) => "choose one with 'timedatectl set-timezone'".into(),
             (Kind::Package, _) => format!("run 'apt install {word}' on the node with the older one; see 'apt-mark showhold'"),
+            (Kind::Unit, aspect::STATE) if thing.1.ends_with(".timer") => self.add_timer(&thing.1),
             (Kind::Unit, aspect::STATE) => format!("see 'systemctl status {word}' there"),
             (Kind::Unit, _) => format!("compare 'systemctl cat {word}' and /etc/systemd/system.conf* on both, and run 'systemctl daemon-reload'"),
             (kind, aspect::NUMBER) => format!("run '{0}mod -{0:.1} {theirs} {word}' there, and give its files the new number", kind.noun()),

@@ -156,7 +156,7 @@ impl Machine {
                 &if name == RELEASE { Host::Local.release()? } else { time_zone() },
             )])),
             Kind::Package => self.packages.measure(name, wants),
-            Kind::Unit => self.units.get(name)?.measure(wants, &self.files),
+            Kind::Unit => self.units.measure(name, wants, &self.files)?,
             Kind::User => user(name, wants),
             Kind::Group => Group::from_name(name)?.map(|group| number(group.gid.as_raw(), wants)),
             Kind::Mount => self.mounts.measure(path),

@@ -6,6 +6,7 @@ mod data;
 mod paths;
 mod proposal;
 mod system;
+mod timers;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::{IpAddr, SocketAddr};
@@ -127,6 +128,7 @@ pub(crate) fn observe(
     observer.data(&mut recollection.survey);
     observer.conventions(recollection);
     observer.follow_all();
+    observer.timers()?;
     observer.network(&mut recollection.servers);
     observer.neighbours(&mut recollection.neighbours)?;
     observer.propose();

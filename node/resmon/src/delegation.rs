@@ -12,8 +12,8 @@ use wolfpack_types::instances;
 use wolfpack_types::properties::outside;
 
 use crate::cgroup::Cgroup;
-use crate::systemd::{self, State, Unit};
-use crate::tag::Tag;
+use crate::systemd::{self, DAEMONS, NFS_SERVER, State, Unit};
+use crate::tag::{self, Tag};
 
 type Clients = &'static [(&'static str, &'static [&'static str])];
 
@@ -47,8 +47,6 @@ const INIT: Clients = &[
     ("service", &["start", "restart"]),
     ("invoke-rc.d", &["start", "restart"]),
 ];
-const DAEMONS: [&str; 4] =
-    ["docker.service", "containerd.service", "libvirtd.service", "lxd.service"];
 const SCRIPT_BYTES_MAX: u64 = 256 << 10;
 
 /// The first client that a text in the syntax of the shell calls.
@@ -125,12 +123,50 @@ pub(crate) fn of_service(state: &State) -> Option<String> {
     called(&text, ENGINES).map(calls).or_else(|| state.remains.then(without_process)?)
 }
 
-/// The same of a service that runs. Its main process may be a daemon that it has only found.
-pub(crate) fn of_main_process(state: &State) -> Option<String> {
+/// The same of a service that runs, and of its components. `cgroup` has them all.
+///
+/// # Errors
+/// systemd does not answer.
+pub(crate) fn of_running<'a>(
+    service: &'a State,
+    components: impl Iterator<Item = &'a State>,
+    cgroup: Option<&Cgroup>,
+) -> Result<Option<String>, Fault> {
+    // A component without a stop command has only prepared something.
+    let components = components.filter(|unit| !unit.remains || unit.has_stop_command);
+    for unit in [service].into_iter().chain(components) {
+        let lacks_process = || cgroup.is_some_and(|cgroup| is_without_process(unit, cgroup));
+        if let Some(why) = of_main_process(unit) {
+            return Ok(Some(why));
+        }
+        // The state may be old, and a unit also lacks processes while it restarts.
+        if lacks_process() {
+            let now = Unit::load(&unit.id)?.state()?;
+            if now.is_active() && !now.busy && lacks_process() {
+                return Ok(Some(format!("{} is active without a process", unit.id)));
+            }
+        }
+    }
+    Ok(None)
+}
+
+fn is_without_process(unit: &State, cgroup: &Cgroup) -> bool {
+    if !unit.remains || unit.does_nothing() || unit.work_slice.is_some() || unit.id == NFS_SERVER {
+        return false;
+    }
+    // The processes of the others are not what its stop command ends.
+    let is_own = |part: &Cgroup| part.name().trim_start_matches('_') == unit.id;
+    let mut places = cgroup.parts().filter(|part| !unit.has_stop_command || is_own(part));
+    places.all(|part| part.processes().is_empty()) && tag::escapees_of(cgroup).is_empty()
+}
+
+/// A main process may be a daemon that the unit has only found.
+fn of_main_process(state: &State) -> Option<String> {
     let main = i32::try_from(state.main_pid).ok()?;
     let is_lost =
         !Cgroup::of_process(main)?.is_home() && Some(Tag::on(main)?) != Tag::of_unit(state.slack);
-    is_lost.then(|| "its main process is outside the unit, and cannot be followed".into())
+    is_lost
+        .then(|| format!("the main process of {} is outside it, and cannot be followed", state.id))
 }
 
 /// Why another daemon does the work of a unit, or of the service that it activates, as a clause.
@@ -149,7 +185,7 @@ pub(crate) fn marking(resource: &ResourceStatus, why: &str) -> Option<Request> {
     }
     tracing::warn!(
         resource = resource.name,
-        "another daemon does its work ({why}), so it gets {}=true",
+        "its work may outlive the lease ({why}), so it gets {}=true",
         outside::NAME
     );
     let set = [(outside::NAME.into(), "true".into())].into();

@@ -1,6 +1,7 @@
 //! Queries, starts and stops systemd services, timers and sockets over the system D-Bus.
 
 mod bus;
+pub(crate) mod components;
 pub(crate) mod drop_in;
 pub(crate) mod interruption;
 mod pending;
@@ -19,7 +20,8 @@ use wolfpack_host::boottime;
 use wolfpack_resource::kind::Fault;
 use zbus::wire::{OwnedObjectPath, OwnedVariant};
 
-pub(crate) use self::state::{NFS_SERVER, State};
+use self::components::Component;
+pub(crate) use self::state::{DAEMONS, NFS_SERVER, State};
 use crate::cgroup::Cgroup;
 use crate::tag::Tag;
 
@@ -68,6 +70,7 @@ fn interface(name: &str) -> &'static str {
         Some("socket") => SOCKET,
         Some("path") => PATH,
         Some("slice") => SLICE,
+        Some("target") => UNIT,
         _ => SERVICE,
     }
 }
@@ -88,31 +91,22 @@ pub(crate) fn service_of(unit: &State) -> Result<State, Fault> {
     }
 }
 
-/// The components of a service that have processes.
-///
-/// # Errors
-/// systemd does not answer.
-pub(crate) fn components_of(service: &State) -> Result<Vec<State>, Fault> {
-    let all = service.components.iter().map(|name| Unit::load(name)?.state());
-    all.filter(|state| !state.as_ref().is_ok_and(|state| state.is_oneshot)).collect()
-}
-
 /// The *activators* of a service: the sockets and paths that would start it on a plain server.
 ///
 /// # Errors
 /// systemd does not answer.
-pub(crate) fn activators_of(service: &State) -> Result<Vec<State>, Fault> {
+pub(crate) fn activators_of(service: &State) -> Result<Vec<Component>, Fault> {
     let all = service.triggered_by.iter().map(|name| Unit::load(name)?.state());
     let mut all = all.collect::<Result<Vec<_>, _>>()?;
     all.retain(|unit| unit.file_state == "enabled" || service.needs.contains(&unit.id));
-    Ok(all)
+    Ok(all.into_iter().map(|state| Component { state, is_private: false }).collect())
 }
 
 /// Where a service's processes are whenever it runs. systemd names its control group only then.
 ///
 /// # Errors
 /// systemd does not answer.
-pub(crate) fn work_of(service: &State, components: &[State]) -> Result<Option<Cgroup>, Fault> {
+pub(crate) fn work_of(service: &State, components: &[Component]) -> Result<Option<Cgroup>, Fault> {
     static TOP: OnceLock<String> = OnceLock::new();
     let top = match TOP.get() {
         Some(top) => top,
@@ -129,8 +123,8 @@ pub(crate) fn work_of(service: &State, components: &[State]) -> Result<Option<Cg
             let above = name.rsplit_once('-').map_or("-", |(above, _)| above);
             within(&format!("{above}.slice"), name)
         });
-        own.others =
-            components.iter().filter_map(|c| within(&c.slice, &c.id)).chain(slice).collect();
+        let services = components.iter().map(|c| &c.state).filter(|c| c.id.ends_with(".service"));
+        own.others = services.filter_map(|c| within(&c.slice, &c.id)).chain(slice).collect();
     }
     Ok(own)
 }
@@ -272,27 +266,28 @@ impl Unit {
         wait: &dyn Fn(Duration) -> Result<(), Fault>,
     ) -> Result<State, Fault> {
         // Asked first: systemd may forget a unit that has stopped.
-        let State { triggers, triggered_by, components, work_slice, .. } = self.state()?;
+        let State { triggers, triggered_by, work_slice, .. } = self.state()?;
         for name in &triggered_by {
-            Self::load(name)?.stop_alone(wait)?;
+            Self::load(name)?.stop_alone("replace", wait)?;
         }
-        let state = self.stop_alone(wait)?;
-        for name in &components {
-            Self::load(name)?.stop_alone(wait)?;
-        }
+        let state = self.stop_alone("replace", wait)?;
         for name in triggers.iter().chain(&work_slice) {
             has_stopped(&Self::load(name)?.stop(wait)?)?;
         }
         Ok(state)
     }
 
-    fn stop_alone(&self, wait: &dyn Fn(Duration) -> Result<(), Fault>) -> Result<State, Fault> {
-        let state = self.run_stop_job(wait)?;
+    fn stop_alone(
+        &self,
+        mode: &str,
+        wait: &dyn Fn(Duration) -> Result<(), Fault>,
+    ) -> Result<State, Fault> {
+        let state = self.run_stop_job(mode, wait)?;
         match &*state.active {
             // After 'systemctl freeze'. systemd 252 thaws a unit to stop it, but 257 refuses the stop.
             "active" if state.is_frozen => {
                 self.thaw()?;
-                self.run_stop_job(wait)
+                self.run_stop_job(mode, wait)
             }
             // systemd forgets the freeze only with the unit, and keeps a unit that has failed.
             "failed" if state.is_frozen => self.reset_failed().map(|()| state),
@@ -304,8 +299,12 @@ impl Unit {
         self.request("ThawUnit")
     }
 
-    fn run_stop_job(&self, wait: &dyn Fn(Duration) -> Result<(), Fault>) -> Result<State, Fault> {
-        self.job("StopUnit", "replace")?;
+    fn run_stop_job(
+        &self,
+        mode: &str,
+        wait: &dyn Fn(Duration) -> Result<(), Fault>,
+    ) -> Result<State, Fault> {
+        self.job("StopUnit", mode)?;
         // The order of `drop_in`, and that of the guard's unit, is for stops that the cluster
         // has not asked for. One that it asks for while it leaves would wait for the very unit that waits for
         // this stop.
@@ -346,6 +345,24 @@ impl Unit {
     }
 }
 
+/// Stops a component after its service, and waits for that.
+///
+/// # Errors
+/// systemd refuses or does not answer, or `wait` refuses.
+pub(crate) fn stop_component(
+    name: &str,
+    wait: &dyn Fn(Duration) -> Result<(), Fault>,
+) -> Result<(), Fault> {
+    let unit = Unit::load(name)?;
+    let state = unit.state()?;
+    // systemd would refuse the stop if the unit's file is gone.
+    if state.active == "inactive" && !state.busy {
+        return Ok(());
+    }
+    // Another resource that requires it would be stopped too, and as if a person had asked for that.
+    unit.stop_alone("ignore-requirements", wait).map(drop)
+}
+
 fn has_stopped(unit: &State) -> Result<(), Fault> {
     if unit.is_stopped() {
         return Ok(());
@@ -359,7 +376,8 @@ fn has_stopped(unit: &State) -> Result<(), Fault> {
 /// # Errors
 /// systemd does not answer, or has not stopped it.
 pub fn stop_unit(name: &str) -> Result<(), Fault> {
-    for permit in std::env::var(permits::VARIABLE).unwrap_or_default().lines() {
+    let permits = std::env::var(permits::VARIABLE).unwrap_or_default();
+    for permit in permits.lines() {
         // It is missing after a former stop, and nothing may keep the unit from being stopped.
         let _ = fs::remove_file(permit);
     }
@@ -369,7 +387,12 @@ pub fn stop_unit(name: &str) -> Result<(), Fault> {
         std::thread::sleep(span);
         Ok(())
     };
-    has_stopped(&Unit::load(name)?.stop(&wait)?)
+    let state = Unit::load(name)?.stop(&wait)?;
+    let permitted = permits.lines().filter_map(|permit| permit.rsplit('/').next());
+    permitted
+        .filter(|other| *other != state.id)
+        .try_for_each(|other| stop_component(other, &wait))?;
+    has_stopped(&state)
 }
 
 /// Those of these units that run or are starting. It loads none.

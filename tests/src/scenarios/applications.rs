@@ -73,7 +73,7 @@ fn make_group(stage: &mut Stage<'_>) -> Result<()> {
         stage.command("a", &[&first[..], rest].concat()).map(drop)
     };
     create("cache-address", "ip-address", &["--set", &address, "--set", "network=public"])?;
-    create("log", "generic-script", &["--set", &script])?;
+    create("log", "generic-script", &["--set", &script, "--set", "runs_outside=false"])?;
     let hosts = set("hosts_file", &share.join("hosts"));
     let name =
         ["--depends-on", "cache-address", "--set", "name=cache.example.com", "--set", &hosts];

@@ -50,6 +50,24 @@ drifts_of_shop() {
     is_ready
 }
 
+add_timers() {
+    cd /etc/systemd/system || return
+    printf '%s\n' '[Service]' User=shop ExecStart=true > mail.service
+    printf '%s\n' '[Service]' ExecStart=/opt/shop/export > export.service
+    printf '%s\n' '[Service]' ExecStart=true > machine.service
+    printf '%s\n' '[Timer]' OnCalendar=yearly | tee mail.timer export.timer > machine.timer
+    systemctl daemon-reload
+}
+
+timers_of_owner() {
+    systemctl start mail.timer export.timer machine.timer
+    finds "mail.timer has the state 'stopped' on node 'b'" 'role add shop export.timer'
+    check > /run/checked || true
+    fails grep machine.timer /run/checked
+    systemctl stop mail.timer export.timer
+    is_ready
+}
+
 keeps_secret() {
     local id
     id=$(wolfpack --json group status shop | grep -Eo '"id": ?"[^"]*' | head -n 1)

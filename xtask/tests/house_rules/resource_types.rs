@@ -6,7 +6,7 @@ use xtask::step::{output, root};
 
 /// Code that names built-in resource types, and why it must. All other code of the product knows types by their
 /// schemas, so that a new type needs no change there.
-const NAMES_TYPES: [(&str, &str); 25] = [
+const NAMES_TYPES: [(&str, &str); 26] = [
     ("types/src/kinds/", "their schemas"),
     ("types/src/kinds.rs", "the table of them"),
     ("types/src/properties/outside.rs", "advice: what to use instead of some commands"),
@@ -18,6 +18,7 @@ const NAMES_TYPES: [(&str, &str); 25] = [
     ("node/resmon/src/sentry/units.rs", "the start guards and strays of one type"),
     ("node/resmon/src/sentry/guests.rs", "the same"),
     ("node/resmon/src/systemd/permits.rs", "the permits of one type"),
+    ("node/resmon/src/systemd/components.rs", "the units of one type, which are no components"),
     ("node/resmon/src/daemons.rs", "advice"),
     ("node/resmon/src/storage/", "mounts and checks what is on a disk"),
     ("node/rehearsal/src/subject.rs", "what the properties of each type say about its needs"),

@@ -624,7 +624,7 @@ fn a_file_system_on_a_shared_disk_becomes_a_physical_disk() {
         );
         let (text, report) = two_nodes(&mount, "");
         let step = disk.map(|disk| format!("'wolfpack disk add www --disk {disk}'"));
-        says(&report, &[step.as_deref().unwrap_or("may still write")]);
+        says(&report, &[step.as_deref().unwrap_or("may wait for a watchdog")]);
         assert_eq!(text.contains("physical-disk"), disk.is_some(), "{text}");
         assert_eq!(text.contains("partition = "), partition, "{text}");
     }

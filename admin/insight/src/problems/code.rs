@@ -55,7 +55,6 @@ codes! {
     GroupDown "group-down/GROUP" ["why group GROUP"];
     CannotFailOver "cannot-fail-over/GROUP/NODE" ["what-if node-fails NODE"];
     NeedsProof "needs-proof/GROUP" [];
-    StopsLate "stops-late/GROUP/RESOURCE" [];
     Draining "draining/NODE/OBJECT" [];
     NoPossibleOwner "no-possible-owner/GROUP" [];
     GroupMisplaced "group-misplaced/GROUP" ["group move GROUP"];
@@ -101,7 +100,6 @@ codes! {
     MirrorDamaged "mirror-damaged/DISK" [];
     Stray "stray/RESOURCE/NODE/OBJECT" [];
     StartsAtBoot "starts-at-boot/RESOURCE/NODE/OBJECT" [];
-    WorkUnknown "work-unknown/RESOURCE/NODE/OBJECT" [];
     Unguarded "unguarded/RESOURCE/NODE/OBJECT" [];
     JobRunning "job-running/JOB" ["job show JOB"];
     JobStalled "job-stalled/JOB" ["job show JOB"];

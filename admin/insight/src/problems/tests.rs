@@ -60,14 +60,13 @@ fn a_full_disk_of_the_witness_machine_is_a_warning() {
 }
 
 #[test]
-fn what_only_its_own_program_stops_is_named_until_a_person_has_decided() {
-    for (kind, said) in [("ocf:heartbeat:Filesystem", "Warning if"), ("generic-script", "Info if")]
-    {
+fn a_group_that_waits_for_proof_offers_the_answer_unless_the_work_is_known() {
+    for (kind, is_offered) in [("generic-script", true), ("ocf:heartbeat:VirtualDomain", false)] {
         let mut s = status();
         s.resources[0].kind = kind.into();
-        assert!(told(&s).concat().starts_with(said), "{:?}", told(&s));
-        s.resources[0].properties.insert("runs_outside".into(), "false".into());
-        assert_eq!(told(&s), [""; 0]);
+        s.groups[0].unproven = Some(s.resources[0].name.clone());
+        let [problem] = &present(&s)[..] else { panic!("{:?}", told(&s)) };
+        assert_eq!(problem.advice.contains("runs_outside=false"), is_offered, "{problem:?}");
     }
 }
 

@@ -61,7 +61,9 @@ start_units() {
 # wolfpack-sentry would remove these drop-ins too, but only at its next look.
 release_units() {
     for unit in $WOLFPACK_UNITS; do
-        for part in "$unit" $(systemctl show -P ConsistsOf,BoundBy,Triggers,TriggeredBy -- "$unit" | tr ' ' '\n'); do
+        components=$(grep -rlsxF --include=zz-wolfpack.conf "# It goes with $unit." /etc/systemd/system /run/systemd/system |
+            sed 's|\.d/zz-wolfpack\.conf$||; s|.*/||')
+        for part in "$unit" $components $(systemctl show -P ConsistsOf,BoundBy,Triggers,TriggeredBy -- "$unit" | tr ' ' '\n'); do
             rm -f "/etc/systemd/system/$part.d/zz-wolfpack.conf" "/run/systemd/system/$part.d/zz-wolfpack.conf"
             rmdir "/etc/systemd/system/$part.d" 2> /dev/null || true
         done

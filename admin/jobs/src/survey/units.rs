@@ -1,4 +1,4 @@
-//! The units that depend on those of the application, and the trial of its health checks.
+//! The units that depend on those of the application or that it needs, and the trial of its health checks.
 
 use std::collections::BTreeSet;
 use std::net::UdpSocket;
@@ -15,6 +15,7 @@ use crate::role::text::replace_address;
 const CHECK_TIMEOUT: Duration = Duration::from_secs(15);
 const NEEDS: [&str; 3] = ["Requires", "Requisite", "BindsTo"];
 const STOPS: [&str; 4] = ["RequiredBy", "RequisiteOf", "BoundBy", "ConsistsOf"];
+const BOOT: [&str; 2] = ["multi-user.target", "graphical.target"];
 
 /// Adds the components of the group's units to `own`.
 pub(super) fn survey(found: &mut Findings<'_>, own: &mut BTreeSet<String>) -> Result<()> {
@@ -34,6 +35,18 @@ pub(super) fn survey(found: &mut Findings<'_>, own: &mut BTreeSet<String>) -> Re
         own.extend(unit.words(&STOPS).filter(is_wanted).map(Into::into));
         if survey.entering.iter().all(|new| new != id) {
             continue;
+        }
+        // What only the application pulls in moves with it, and a package's service is the system's.
+        let needed = unit.words(&["Requires", "BindsTo", "Wants"]);
+        let needed = needed.filter(|other| other.ends_with(".service") && !own.contains(*other));
+        for other in host.units(&Vec::from_iter(needed), &["FragmentPath", "WantedBy"])? {
+            let name = other.get("Id");
+            let starts_at_boot = other.words(&["WantedBy"]).any(|by| BOOT.contains(&by));
+            if starts_at_boot && other.get("FragmentPath").starts_with("/etc/") {
+                let what =
+                    format!("{id} needs {name}, which is enabled and would run on every node");
+                found.neighbour(name, &what, &format!("take it along by --with {name}"));
+            }
         }
         let dependents =
             unit.words(&STOPS).filter(|other| other.ends_with(".service") && !own.contains(*other));

@@ -1,11 +1,11 @@
 //! Units as systemd has loaded them. It is asked again only after a reload, or the start or end of a unit.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::rc::Rc;
 
 use anyhow::Result;
-use wolfpack_host::units;
+use wolfpack_host::{Host, units};
 
 use super::files::{Files, Stamp, stamp};
 use super::state;
@@ -23,6 +23,8 @@ const HIDDEN_SETTINGS: [&str; 3] = ["ExecStart", "ExecStartPre", "Environment"];
 pub(crate) struct Units {
     stamps: [Option<Stamp>; 3],
     known: BTreeMap<String, Rc<Unit>>,
+    /// Asked in each round: the start or stop of a timer leaves no sign.
+    timers: Option<Rc<BTreeSet<String>>>,
 }
 
 pub(crate) struct Unit(units::Unit);
@@ -31,8 +33,35 @@ impl Units {
     pub(crate) fn refresh(&mut self) {
         let stamps = SIGNS_OF_CHANGE.map(|path| fs::metadata(path).ok().map(|about| stamp(&about)));
         if stamps != self.stamps {
-            *self = Self { stamps, known: BTreeMap::new() };
+            *self = Self { stamps, ..Self::default() };
         }
+        self.timers = None;
+    }
+
+    pub(crate) fn running_timers(&mut self) -> Result<Rc<BTreeSet<String>>> {
+        if let Some(timers) = &self.timers {
+            return Ok(Rc::clone(timers));
+        }
+        let all = Host::Local.units(&["*.timer"], &[])?;
+        let running =
+            all.iter().filter(|timer| timer.is_active()).map(|timer| timer.get("Id").into());
+        Ok(Rc::clone(self.timers.insert(Rc::new(running.collect()))))
+    }
+
+    pub(crate) fn measure(
+        &mut self,
+        name: &str,
+        wants: &dyn Fn(&str) -> bool,
+        files: &Files,
+    ) -> Result<Option<State>> {
+        let found = self.get(name)?.measure(wants, files);
+        let is_idle_timer = name.ends_with(".timer")
+            && !wants(aspect::SETTING)
+            && !self.running_timers()?.contains(name);
+        if is_idle_timer && found.is_some() {
+            return Ok(Some(state([(aspect::STATE, "stopped")])));
+        }
+        Ok(found)
     }
 
     pub(crate) fn get(&mut self, name: &str) -> Result<Rc<Unit>> {
@@ -56,7 +85,7 @@ impl Unit {
         all.split_whitespace().map(Into::into).collect()
     }
 
-    pub(crate) fn measure(&self, wants: &dyn Fn(&str) -> bool, files: &Files) -> Option<State> {
+    fn measure(&self, wants: &dyn Fn(&str) -> bool, files: &Files) -> Option<State> {
         if self.get("LoadState") != "loaded" {
             return None;
         }

@@ -10,6 +10,7 @@
 mod preparation;
 
 use std::cell::Cell;
+use std::collections::BTreeSet;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -31,8 +32,9 @@ use super::checked::{self, HealthCheck};
 use super::program::End;
 use crate::action::{Action, Keep, PATH, WORDS_MAX};
 use crate::cgroup::Cgroup;
-use crate::ledger::Held;
+use crate::ledger::{Entry, Held};
 use crate::processes::Processes;
+use crate::systemd::components::{self, Component, Resources};
 use crate::systemd::interruption::{CRASHES_MAX, Crashes, Interruption, Stage};
 use crate::systemd::permits::{self, Permits};
 use crate::systemd::pin::Pin;
@@ -78,8 +80,9 @@ pub(super) struct GenericService {
     has_work_slice: bool,
     unfit: bool,
     permits: Permits,
-    /// The unit by its own name, the service that a timer or socket starts, its components and activators.
-    permitted: Vec<String>,
+    /// The service that a timer or socket starts, the unit by its own name, and its activators.
+    own: Vec<String>,
+    components: Vec<Component>,
     /// Of that service, or of the unit.
     cgroup: Option<Cgroup>,
     /// Another daemon does its work.
@@ -124,7 +127,8 @@ impl GenericService {
             has_work_slice: false,
             unfit: false,
             permits,
-            permitted: Vec::new(),
+            own: Vec::new(),
+            components: Vec::new(),
             cgroup: None,
             is_outside: false,
             freezable: false,
@@ -176,7 +180,7 @@ impl GenericService {
     fn adopt(
         &self,
         mut state: State,
-        write: fn(&State, &Permits) -> std::io::Result<()>,
+        write: impl Fn(&State, &Permits) -> std::io::Result<()>,
     ) -> Result<State, Fault> {
         /// One reload serves all units that start together.
         static RELOAD: Mutex<()> = Mutex::new(());
@@ -200,6 +204,98 @@ impl GenericService {
                 "another drop-in overrides the cluster's: see 'systemctl cat {}'",
                 state.id
             );
+        }
+        Ok(state)
+    }
+
+    fn adopt_component(&self, component: &Component) -> Result<(), Fault> {
+        let write = |_: &State, permits: &Permits| {
+            drop_in::write_for_component(component, &self.name, permits)
+        };
+        self.adopt(component.state.clone(), write).map(drop)
+    }
+
+    fn permitted(&self) -> impl Iterator<Item = &String> {
+        self.own.iter().chain(self.components.iter().map(|component| &component.state.id))
+    }
+
+    fn resources(&self) -> Result<Resources, Fault> {
+        let status = Request::ResourceStatus { resource: None };
+        match self.context.own(&self.spec).ask_freely(&status) {
+            Ok(Reply::Resources { resources }) => Ok(Resources::new(&resources, &self.spec.group)),
+            Ok(_) => Err("the cluster service has not listed the resources".into()),
+            Err(refusal) => Err(Fault(refusal.what)),
+        }
+    }
+
+    /// The units that other resources run on this node.
+    fn units_of_others(&self) -> Result<BTreeSet<String>, Fault> {
+        let (entries, _) = self.context.ledger.all().map_err(|e| Fault::of(&e))?;
+        let others = entries.iter().filter(|e| e.resource != self.spec.id && e.of_this_boot());
+        Ok(others.flat_map(Entry::units).map(Into::into).collect())
+    }
+
+    /// Follows the edits of units while the resource runs. Before a stop it gives up the components
+    /// that it shares, so that the last of their resources stops them.
+    fn renew_components(&mut self, is_stopping: bool) -> Result<(), Fault> {
+        let Some(name) = self.own.first() else { return Ok(()) };
+        let service = Unit::load(name)?.state()?;
+        // Its file is gone or broken, and what it has started still runs.
+        if service.load_state != "loaded" {
+            return Ok(());
+        }
+        let mut found = components::of(&service, || self.resources())?;
+        if found.is_empty() && self.components.is_empty() {
+            return Ok(());
+        }
+        let names = |all: &[Component]| BTreeSet::from_iter(all.iter().map(|c| c.state.id.clone()));
+        let turn = drop_in::take_turn().map_err(|e| Fault::of(&e))?;
+        let (of_others, before) = (self.units_of_others()?, names(&self.components));
+        if is_stopping {
+            found.retain(|component| !of_others.contains(&component.state.id));
+        }
+        let now = names(&found);
+        if now == before {
+            return Ok(());
+        }
+        let entry = self.context.ledger.get(self.spec.id).map_err(|e| Fault::of(&e))?;
+        let has_long_wait = entry.is_some_and(|entry| entry.has_long_wait);
+        let former = std::mem::replace(&mut self.components, found);
+        self.record(&service).inspect_err(|_| self.components = former)?;
+        drop(turn);
+        for unit in before.difference(&now).filter(|unit| !of_others.contains(*unit)) {
+            self.permits.withdraw(unit).map_err(|e| Fault::of(&e))?;
+        }
+        if is_stopping {
+            return Ok(());
+        }
+        let fingerprint = if self.can_be_held() { self.spec.hold } else { None };
+        let recorded = self.context.record_hold(self.spec.id, fingerprint, true, has_long_wait);
+        recorded.map_err(|e| Fault::of(&e))?;
+        for component in self.components.iter().filter(|c| !before.contains(&c.state.id)) {
+            self.permits.grant(&component.state.id, None).map_err(|e| Fault::of(&e))?;
+            self.adopt_component(component)?;
+        }
+        Ok(())
+    }
+
+    fn try_to_renew_components(&mut self, is_stopping: bool) {
+        if let Err(fault) = self.renew_components(is_stopping) {
+            tracing::warn!(resource = self.spec.name, "its components stay as they were: {fault}");
+        }
+    }
+
+    /// Stops the unit, and then its components, except these. Returns how the unit is then.
+    fn stop(
+        &self,
+        spared: &BTreeSet<String>,
+        wait: &dyn Fn(Duration) -> Result<(), Fault>,
+    ) -> Result<State, Fault> {
+        let state = Unit::load(&self.name)?.stop(wait)?;
+        for Component { state, .. } in &self.components {
+            if !spared.contains(&state.id) {
+                systemd::stop_component(&state.id, wait)?;
+            }
         }
         Ok(state)
     }
@@ -234,9 +330,8 @@ impl GenericService {
     }
 
     /// Records how it is ended: by its control group, and by systemd.
-    fn record(&mut self, service: &State, components: &[State]) -> Result<(), Fault> {
-        let paths =
-            self.permitted.iter().map(|unit| format!("{}\n", self.permits.path(unit).display()));
+    fn record(&mut self, service: &State) -> Result<(), Fault> {
+        let paths = self.permitted().map(|unit| format!("{}\n", self.permits.path(unit).display()));
         let bus = std::env::var(BUS).into_iter().map(|at| (BUS.into(), at));
         // This very program: see `systemd::stop_unit`.
         let end = Action {
@@ -247,7 +342,7 @@ impl GenericService {
             inside: false,
             process: wolfpack_types::properties::ProcessProperties::default(),
         };
-        self.cgroup = systemd::work_of(service, components)?;
+        self.cgroup = systemd::work_of(service, &self.components)?;
         self.end.set(end.clone(), self.cgroup.clone());
         self.context.record(&self.spec, Held::Program { end, cgroup: self.cgroup.clone() })?;
         // Only its stop command can end other work, so the guard must let that run.
@@ -258,7 +353,7 @@ impl GenericService {
     /// `service`: the unit that does the work, and whose processes have the tag.
     fn permit(&self, service: &State) -> std::io::Result<()> {
         let end_sessions = sessions::command(service)?;
-        self.permitted.iter().try_for_each(|unit| {
+        self.permitted().try_for_each(|unit| {
             self.permits.grant(unit, end_sessions.as_deref().filter(|_| *unit == service.id))
         })
     }
@@ -361,7 +456,7 @@ impl GenericService {
     fn watch_main(&mut self, state: &State) {
         // A stop of these ends nothing but processes either, and without a permit a timer starts none.
         let is_inert = systemd::is_trigger(&self.name) && !self.job_remains
-            || state.remains && !state.has_stop_command && state.components.is_empty();
+            || state.remains && !state.has_stop_command && self.components.is_empty();
         let is_frozen_whole = state.main_pid > 0 && drop_in::guards_restarts(state, &self.permits);
         self.freezable = !self.is_outside
             && match self.interruption.map(|interruption| interruption.stage) {
@@ -403,33 +498,46 @@ impl ResourceType for GenericService {
         let started = started?;
         self.job_remains = started.as_ref().is_some_and(|job| job.remains && job.has_stop_command);
         let mut service = started.clone().unwrap_or_else(|| state.clone());
-        self.is_outside = self.declare_outside(delegation::of_service(&service), authority)?;
-        let components = patiently(&wait, || systemd::components_of(&service))?;
+        self.components = patiently(&wait, || {
+            components::of(&service, || {
+                loop {
+                    match self.resources() {
+                        Ok(resources) => break Ok(resources),
+                        Err(_) => wait(LOOK * 10)?,
+                    }
+                }
+            })
+        })?;
+        let components = Vec::from_iter(self.components.iter().map(|c| c.state.clone()));
+        let why = [&service].into_iter().chain(&components).find_map(delegation::of_service);
+        self.is_outside = self.declare_outside(why, authority)?;
         let activators = patiently(&wait, || systemd::activators_of(&service))?;
         self.has_activators = started.is_none() && !activators.is_empty();
-        for part in components.iter().chain(&activators) {
-            patiently(&wait, || self.adopt(part.clone(), drop_in::write_for_component))?;
+        for part in self.components.iter().chain(&activators) {
+            patiently(&wait, || self.adopt_component(part))?;
         }
-        let all =
-            Vec::from_iter(started.iter().chain([&state]).chain(&components).chain(&activators));
-        self.permitted = all.iter().map(|unit| unit.id.clone()).collect();
+        let own = started.iter().chain([&state]).chain(activators.iter().map(|a| &a.state));
+        self.own = own.clone().map(|unit| unit.id.clone()).collect();
+        let all = Vec::from_iter(own.chain(&components));
         // A unit that the guard has killed restarts in vain until it reaches its start limit.
         let limited = all.iter().filter(|unit| unit.restarts || unit.active == "failed");
         let limited = Vec::from_iter(limited.map(|unit| unit.id.clone()));
-        patiently(&wait, || self.record(&service, &components))?;
+        patiently(&wait, || self.record(&service))?;
         self.end.touch();
         // Without its permit, a former monitor has not come as far as the start.
         let was_started = self.permits.path(&state.id).exists();
         self.permit(&service).map_err(|e| Fault::of(&e).while_doing("permitting its start"))?;
         let runs = state.is_active();
-        let works = started.iter().chain(&activators).any(|unit| !unit.is_stopped());
+        let shared = if components.is_empty() { BTreeSet::new() } else { self.units_of_others()? };
+        let works =
+            all.iter().any(|u| u.id != state.id && !u.is_stopped() && !shared.contains(&u.id));
         if (runs || works) && mode != OnlineMode::Restore {
             // Started by hand: perhaps before its disk was there.
             tracing::warn!(resource = self.spec.name, "it is stopped before it is started");
-            patiently(&wait, || unit.stop(&wait))?;
+            patiently(&wait, || self.stop(&shared, &wait))?;
             // Its `Slice=` may have changed since that start.
             service.cgroup.clear();
-            self.record(&service, &components)?;
+            self.record(&service)?;
         }
         if mode == OnlineMode::Restore && was_started && !self.has_activators {
             self.interruption = Interruption::found(&state, boottime());
@@ -442,7 +550,7 @@ impl ResourceType for GenericService {
             }
             authority.remaining()?;
             for activator in &activators {
-                patiently(&wait, || Unit::load(&activator.id)?.start())?;
+                patiently(&wait, || Unit::load(&activator.state.id)?.start())?;
             }
             patiently(&wait, || unit.start())?;
             crate::monitor::make_way();
@@ -458,9 +566,12 @@ impl ResourceType for GenericService {
         if self.interruption.is_none() {
             self.health(&state)?;
         }
-        if self.declare_outside(delegation::of_main_process(&state), authority)? {
+        let why = patiently(&wait, || {
+            delegation::of_running(&state, components.iter(), self.cgroup.as_ref())
+        })?;
+        if self.declare_outside(why, authority)? {
             self.is_outside = true;
-            self.record(&service, &components)?;
+            self.record(&service)?;
         }
         self.watch_main(&state);
         (self.pin, self.unit) = (pin.or_else(|| Pin::new(&self.name)), Some(unit));
@@ -470,8 +581,8 @@ impl ResourceType for GenericService {
     fn offline(&mut self, authority: &dyn Authority) -> Result<(), Fault> {
         let (main, _pin) = (self.main.take(), self.pin.take());
         self.preparation = None;
-        self.permitted
-            .iter()
+        self.try_to_renew_components(true);
+        self.permitted()
             .try_for_each(|unit| self.permits.withdraw(unit))
             .map_err(|e| Fault::of(&e))?;
         let wait = |span| {
@@ -489,7 +600,7 @@ impl ResourceType for GenericService {
             }
             wait(span)
         };
-        let state = patiently(&wait, || Unit::load(&self.name)?.stop(&drain))?;
+        let state = patiently(&wait, || self.stop(&BTreeSet::new(), &drain))?;
         if state.is_active() {
             return Err("systemd has not stopped it".into());
         }
@@ -542,6 +653,9 @@ impl ResourceType for GenericService {
             self.pin = None;
         }
         self.watch_main(&state);
+        if outcome.is_ok() {
+            self.try_to_renew_components(false);
+        }
         outcome
     }
 

@@ -27,7 +27,7 @@ use wolfpack_types::objects::ResourceState;
 use wolfpack_types::programs::SENTRY;
 use wolfpack_types::properties::outside;
 use wolfpack_types::sightings::{self, Sighting, SightingKind};
-use wolfpack_types::{hold, instances, kinds, record};
+use wolfpack_types::{instances, kinds, record};
 
 use self::callers::Callers;
 use self::units::Units;
@@ -173,7 +173,7 @@ impl Sentry {
             sightings: BTreeSet::new(),
         };
         guests::look(&mut look, all);
-        self.units.look(&mut look)?;
+        self.units.look(&mut look, all)?;
         Ok(look)
     }
 
@@ -241,13 +241,6 @@ impl Sentry {
             if let Some(why) = why {
                 self.examined.remove(&resource.id);
                 look.mark(resource, &why);
-            } else if resource.state == ResourceState::Online
-                && outside::is_unknown(&resource.kind)
-                && hold::obstacle(&resource.kind, schema, properties).is_some()
-                && !instances::is_instance(&resource.group)
-                && !has_process()
-            {
-                look.report(SightingKind::NoProcess, resource, &resource.kind);
             }
         }
     }

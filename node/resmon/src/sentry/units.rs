@@ -13,8 +13,10 @@ use wolfpack_types::sightings::SightingKind;
 use super::{Look, by_hand};
 use crate::delegation;
 use crate::ledger::Entry;
+use crate::systemd::components::{self, Component, Resources};
 use crate::systemd::permits::Permits;
-use crate::systemd::{self, NFS_SERVER, State, Unit, drop_in};
+use crate::systemd::pin::Pin;
+use crate::systemd::{self, State, Unit, drop_in};
 use crate::tag::{self, Tag};
 
 /// By the identity of each resource, its unit as it was last read. Reading makes systemd load the unit.
@@ -28,7 +30,7 @@ pub(super) struct Known {
     /// The same, unless the unit is a timer or socket.
     pub(super) service: State,
     /// With the service's activators.
-    components: Vec<State>,
+    components: Vec<Component>,
     /// The service's command lines and scripts.
     pub(super) text: String,
     delegation: Option<String>,
@@ -38,13 +40,17 @@ pub(super) struct Known {
 }
 
 impl Known {
-    fn read(occasion: (String, ResourceState, bool)) -> Result<Self, Fault> {
+    fn read(
+        occasion: (String, ResourceState, bool),
+        resources: impl FnOnce() -> Result<Resources, Fault>,
+    ) -> Result<Self, Fault> {
         let unit = Unit::load(&occasion.0)?.state()?;
         let service = systemd::service_of(&unit)?;
         let components =
-            [systemd::components_of(&service)?, systemd::activators_of(&service)?].concat();
+            [components::of(&service, resources)?, systemd::activators_of(&service)?].concat();
         let text = delegation::with_scripts(&service.commands, &service.directory);
-        let delegation = delegation::of_service(&service);
+        let delegation = delegation::of_service(&service)
+            .or_else(|| components.iter().find_map(|c| delegation::of_service(&c.state)));
         Ok(Self {
             occasion,
             unit,
@@ -64,7 +70,7 @@ impl Known {
     }
 
     fn states(&self) -> impl Iterator<Item = &State> {
-        [&self.unit, &self.service].into_iter().chain(&self.components)
+        [&self.unit, &self.service].into_iter().chain(self.components.iter().map(|c| &c.state))
     }
 
     fn names(&self) -> impl Iterator<Item = &String> {
@@ -72,13 +78,16 @@ impl Known {
     }
 
     /// Returns whether systemd must read its units again.
-    fn guard(&self, permits: &Permits) -> std::io::Result<bool> {
+    fn guard(&self, permits: &Permits, started: &BTreeSet<String>) -> std::io::Result<bool> {
+        // Where the resource runs, a new component has no permit until the monitor has found it too.
+        let is_due =
+            |state: &State| !started.contains(&self.unit.id) || started.contains(&state.id);
         [&self.unit, &self.service].iter().try_for_each(|state| drop_in::write(state, permits))?;
-        self.components
-            .iter()
-            .try_for_each(|state| drop_in::write_for_component(state, permits))?;
+        for component in self.components.iter().filter(|component| is_due(&component.state)) {
+            drop_in::write_for_component(component, &self.occasion.0, permits)?;
+        }
         let mut is_outdated = false;
-        for state in self.states() {
+        for state in self.states().filter(|state| is_due(state)) {
             is_outdated |= drop_in::persist(&state.id)? || !drop_in::is_in_force(state, permits);
         }
         Ok(is_outdated)
@@ -91,28 +100,36 @@ impl Units {
         self.0.get(&resource.id).filter(|known| known.is_ours)
     }
 
-    pub(super) fn look(&mut self, look: &mut Look<'_>) -> Result<(), Fault> {
+    pub(super) fn look(
+        &mut self,
+        look: &mut Look<'_>,
+        all: &[ResourceStatus],
+    ) -> Result<(), Fault> {
         let mut before = std::mem::take(&mut self.0);
+        // systemd shows who else needs a unit only among those that it has loaded.
+        let pins = LazyCell::new(|| {
+            Vec::from_iter(Resources::new(all, "").all.iter().map(|unit| Pin::new(unit)))
+        });
         for resource in look.resources.iter().filter(|r| r.kind == generic_service::NAME) {
-            let mut properties = resource.properties.clone();
-            // The others may be hidden, or of a later release.
-            properties.retain(|name, _| name == "unit");
-            let name = generic_service::read(&properties).map_err(|e| Fault::of(&e))?.unit;
+            let name = components::unit_of(resource)?;
             let occasion = (name, resource.state, look.started.contains_key(&resource.id));
             let known = match before.remove(&resource.id).filter(|_| !look.is_thorough) {
                 Some(known) if known.serves(&occasion) => Known { occasion, ..known },
-                _ => Known::read(occasion)?,
+                _ => Known::read(occasion, || {
+                    LazyCell::force(&pins);
+                    Ok(Resources::new(all, &resource.group))
+                })?,
             };
             self.0.insert(resource.id.clone(), known);
         }
+        drop(pins);
         // Several resources may name one unit, each for another node.
         let started = look.started.values().flat_map(Entry::units).map(Into::into).collect();
         self.keep_drop_ins(look, &started)?;
         for resource in look.resources.clone() {
-            self.0
-                .get(&resource.id)
-                .into_iter()
-                .for_each(|known| locate_work(look, resource, known));
+            if let Some(known) = self.0.get(&resource.id) {
+                locate_work(look, resource, known)?;
+            }
         }
         self.find_strays(look, &started)
     }
@@ -133,7 +150,7 @@ impl Units {
             if !known.is_ours || !exists || known.is_guarded && has_drop_in {
                 continue;
             }
-            match known.guard(&permits) {
+            match known.guard(&permits, started) {
                 Ok(is_outdated) => {
                     known.is_guarded = true;
                     changed.extend(is_outdated.then_some(&resource.id));
@@ -145,7 +162,7 @@ impl Units {
             }
         }
         let former: Vec<&String> = present.difference(&wanted).collect();
-        former.iter().try_for_each(|unit| drop_in::remove(unit)).map_err(|e| Fault::of(&e))?;
+        former.iter().try_for_each(|unit| drop_in::release(unit))?;
         if !former.is_empty() || !changed.is_empty() {
             systemd::reload()?;
         }
@@ -199,22 +216,17 @@ impl Units {
 }
 
 /// Deals with a unit whose work the guard would not find.
-fn locate_work(look: &mut Look<'_>, resource: &ResourceStatus, known: &Known) {
-    if let Some(why) = &known.delegation {
-        return look.mark(resource, why);
-    }
+fn locate_work(look: &mut Look<'_>, resource: &ResourceStatus, known: &Known) -> Result<(), Fault> {
     let is_open =
         resource.state == ResourceState::Online && !resource.properties.contains_key(outside::NAME);
     let cgroup = look.started.get(&resource.id).and_then(|entry| entry.what.cgroup());
-    let (Some(cgroup), unit) = (cgroup.filter(|_| is_open), &known.unit) else { return };
-    if let Some(why) = delegation::of_main_process(unit) {
-        look.mark(resource, &why);
-    } else if unit.remains
-        && !unit.does_nothing()
-        && unit.id != NFS_SERVER
-        && cgroup.processes().is_empty()
-        && tag::escapees_of(cgroup).is_empty()
-    {
-        look.report(SightingKind::NoProcess, resource, &unit.id);
+    let mut why = known.delegation.clone();
+    if why.is_none() && is_open && cgroup.is_some() {
+        let components = known.components.iter().map(|component| &component.state);
+        why = delegation::of_running(&known.unit, components, cgroup)?;
     }
+    if let Some(why) = why {
+        look.mark(resource, &why);
+    }
+    Ok(())
 }

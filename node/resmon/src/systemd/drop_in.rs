@@ -6,17 +6,19 @@
 //! - Its processes have a [`Tag`].
 //!
 //! The drop-in is written to `/run`, which no full or frozen disk can prevent. The sentry copies it to
-//! `/etc` for the next boot, and removes both when the resource is gone.
+//! `/etc` for the next boot. When the resource is gone, it disables the unit and removes both.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
 
-use wolfpack_host::{replace_file, update_file};
+use wolfpack_host::{Program, replace_file, update_file};
+use wolfpack_resource::kind::Fault;
 
+use super::components::Component;
 use super::permits::{CONDITION, Permits};
-use super::{BUS, CLUSTER, State, is_trigger};
+use super::{BUS, CLUSTER, State, Unit};
 use crate::tag::{DEFAULT_SLACK, Tag};
 
 const UNTIL_BOOT: &str = "/run/systemd/system";
@@ -24,6 +26,11 @@ const LASTING: &str = "/etc/systemd/system";
 /// The last one in order counts: 'systemctl edit' makes an `override.conf`.
 const NAME: &str = "zz-wolfpack.conf";
 const SLACK: &str = "TimerSlackNSec=";
+/// A role's own start guard.
+const OF_ROLE: &str = "wolfpack-role.conf";
+/// Begins a line in the drop-in of a unit that [`release`] need not disable: its role decides that, or
+/// only the named unit starts it. The scripts of roles find components by this line.
+const GOES_WITH: &str = "# It goes with ";
 
 fn until_boot() -> PathBuf {
     // Another bus leads to the systemd of a user.
@@ -50,7 +57,16 @@ fn tag_of(unit: &str) -> Option<Tag> {
     read(unit)?.lines().find_map(|line| Tag::of_unit(line.strip_prefix(SLACK)?.parse().ok()?))
 }
 
-fn text(state: &State, permits: &Permits, tag: Option<Tag>) -> String {
+fn has_role(unit: &str) -> bool {
+    Path::new(LASTING).join(format!("{unit}.d/{OF_ROLE}")).exists()
+}
+
+/// Whether a role or a resource has the unit, perhaps under another name.
+pub(crate) fn is_of_resource(unit: &str) -> bool {
+    has_role(unit) || tag_of(unit).is_some()
+}
+
+fn text(state: &State, permits: &Permits, goes_with: Option<&str>, tag: Option<Tag>) -> String {
     let permit = permits.path("").display().to_string().replace('%', "%%") + "%n";
     let mut text = format!(
         "# This unit belongs to a Wolfpack cluster, and starts only on its owner: see 'wolfpack status'.\n\
@@ -60,11 +76,12 @@ fn text(state: &State, permits: &Permits, tag: Option<Tag>) -> String {
     if state.has_own_root {
         // No command of the unit could see the permit.
         text += "[Service]\nRestart=no\nRestartForceExitStatus=\n";
-    } else if !is_trigger(&state.id) {
+    } else if state.id.ends_with(".service") {
         // systemd skips conditions when it restarts a service by itself, but not this command.
         let command = CONDITION.replace('$', "$$");
         text += &format!("[Service]\nExecCondition=+/bin/sh -c '{command}' \"{permit}\"\n");
     }
+    text.extend(goes_with.map(|other| format!("{GOES_WITH}{other}.\n")));
     text.extend(tag.map(|Tag(slack)| format!("{SLACK}{slack}\n")));
     text
 }
@@ -95,9 +112,10 @@ pub(crate) fn write(state: &State, permits: &Permits) -> io::Result<()> {
     let unit = &state.id;
     // A slack that the user has chosen stays.
     let wants_tag = state.slack == DEFAULT_SLACK || Tag::of_unit(state.slack).is_some();
+    let role = has_role(unit).then_some("its role");
     let is_there = || {
         let tag = tag_of(unit);
-        (tag.is_some() || !wants_tag) && read(unit) == Some(text(state, permits, tag))
+        (tag.is_some() || !wants_tag) && read(unit) == Some(text(state, permits, role, tag))
     };
     if is_there() {
         return Ok(());
@@ -110,19 +128,27 @@ pub(crate) fn write(state: &State, permits: &Permits) -> io::Result<()> {
     let tag = Tag::of_unit(state.slack).or_else(|| {
         Tag::for_unit(unit, &units().iter().filter_map(|other| tag_of(other)).collect())
     });
-    replace(unit, &text(state, permits, tag.filter(|_| wants_tag)))
+    replace(unit, &text(state, permits, role, tag.filter(|_| wants_tag)))
 }
 
-/// The same for a component or activator, which needs no tag.
-pub(crate) fn write_for_component(state: &State, permits: &Permits) -> io::Result<()> {
+/// The same for a component or activator of the resource's unit `of`. It needs no tag.
+pub(crate) fn write_for_component(
+    Component { state, is_private }: &Component,
+    of: &str,
+    permits: &Permits,
+) -> io::Result<()> {
     let _turn = take_turn()?;
-    let wanted = text(state, permits, None);
-    // It may be a resource itself.
-    let is_there = read(&state.id).is_some_and(|text| text.starts_with(&wanted));
-    if is_there { Ok(()) } else { replace(&state.id, &wanted) }
+    let goes_with = (*is_private || has_role(of)).then_some(of);
+    // Several resources of a group may have it, and it may be a resource itself.
+    let is_there = read(&state.id).is_some_and(|found| {
+        found.starts_with(&text(state, permits, None, None))
+            && found.contains(GOES_WITH) == goes_with.is_some()
+    });
+    if is_there { Ok(()) } else { replace(&state.id, &text(state, permits, goes_with, None)) }
 }
 
-fn take_turn() -> io::Result<File> {
+/// Excludes the other monitors and the sentry until the file is closed.
+pub(crate) fn take_turn() -> io::Result<File> {
     let directory = File::open(until_boot())?;
     directory.lock().map(|()| directory)
 }
@@ -141,7 +167,34 @@ pub(crate) fn persist(unit: &str) -> io::Result<bool> {
     update_file(&file, read(unit).ok_or(io::ErrorKind::NotFound)?.as_bytes(), 0o644)
 }
 
-pub(crate) fn remove(unit: &str) -> io::Result<()> {
+/// Removes the drop-in for good. An enabled unit would then start at the next boot of every node.
+pub(crate) fn release(unit: &str) -> Result<(), Fault> {
+    // The unit of an init script is generated, and may be enabled too.
+    if read(unit).is_some_and(|text| !text.contains(GOES_WITH))
+        && ["enabled", "generated"].contains(&&*Unit::load(unit)?.state()?.file_state)
+    {
+        disable(unit).map_err(|e| Fault::of(&e).while_doing(format_args!("disabling {unit}")))?;
+    }
+    remove(unit).map_err(|e| Fault::of(&e))
+}
+
+fn disable(unit: &str) -> io::Result<()> {
+    // systemctl also deletes the link that is the unit's file.
+    let file = Path::new(LASTING).join(unit);
+    let target = fs::read_link(&file);
+    let disable = Program::new("systemctl").args(["disable", "--no-reload", "--", unit]);
+    disable.run().map_err(io::Error::other)?;
+    if let Ok(target) = target
+        && !file.is_symlink()
+    {
+        std::os::unix::fs::symlink(target, &file)?;
+    }
+    tracing::info!(unit, "it is no longer the cluster's, and does not start at boot");
+    // A power cut must not keep the links and lose the drop-in.
+    Ok(nix::unistd::syncfs(File::open(LASTING)?)?)
+}
+
+fn remove(unit: &str) -> io::Result<()> {
     for file in files(unit).iter().filter(|file| file.exists()) {
         fs::remove_file(file)?;
         // It fails if the user has drop-ins there too.

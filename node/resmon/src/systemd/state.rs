@@ -17,6 +17,10 @@ const SHARED_SLICES: [&str; 5] = ["-", "system", "user", "machine", "wolfpack"];
 /// Its work is in the kernel, and ends with the group's address and disk.
 pub(crate) const NFS_SERVER: &str = "nfs-server.service";
 
+/// These do the work of many units.
+pub(crate) const DAEMONS: [&str; 4] =
+    ["docker.service", "containerd.service", "libvirtd.service", "lxd.service"];
+
 /// What systemd says of a unit.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(crate) struct State {
@@ -69,8 +73,14 @@ pub(crate) struct State {
     pub(crate) has_stop_command: bool,
     /// The units that it has started with it.
     pub(crate) needs: Vec<String>,
-    /// Its *components*: the services that start with it, and are `PartOf=` it or bound to it.
-    pub(crate) components: Vec<String>,
+    /// The services among them that are `PartOf=` it or bound to it.
+    pub(crate) parts: Vec<String>,
+    /// The loaded units that need or trigger it.
+    pub(crate) started_by: Vec<String>,
+    /// Its file is where packages put theirs.
+    pub(crate) is_packaged: bool,
+    /// It is of the early boot, or D-Bus starts it on demand.
+    pub(crate) is_basic: bool,
     /// See [`WORK_SLICE`].
     pub(crate) work_slice: Option<String>,
     /// See [`WORK_IS_STOPPED`].
@@ -114,12 +124,14 @@ impl State {
             let slice = variable.strip_prefix(WORK_SLICE)?;
             (!SHARED_SLICES.contains(&slice.strip_suffix(".slice")?)).then(|| slice.to_owned())
         });
-        let (id, needs): (String, _) =
-            (all.take("Id"), all.lists(&["Wants", "Requires", "BindsTo"]));
-        let mut components = all.lists(&["ConsistsOf", "BoundBy"]);
-        components
-            .retain(|unit| unit.ends_with(".service") && needs.contains(unit) && id != NFS_SERVER);
+        let needs = all.lists(&["Wants", "Requires", "BindsTo", "Upholds"]);
+        let bound = all.lists(&["BoundBy"]);
         let mut triggered_by = all.lists(&["TriggeredBy"]);
+        let wanting = all.lists(&["WantedBy", "RequiredBy", "UpheldBy"]);
+        let started_by = [&wanting[..], &bound, &triggered_by].concat();
+        let mut parts = [all.lists(&["ConsistsOf"]), bound].concat();
+        parts.retain(|unit| unit.ends_with(".service") && needs.contains(unit));
+        let file: String = all.take("FragmentPath");
         triggered_by.retain(|unit| !unit.ends_with(".timer"));
         let active: String = all.take("ActiveState");
         let work_is_stopped = work_slice.is_some()
@@ -138,7 +150,7 @@ impl State {
                 || all.take::<(Vec<i32>, Vec<i32>)>("RestartForceExitStatus") != Default::default(),
             run: all.take("InactiveExitTimestampMonotonic"),
             file_state: all.take("UnitFileState"),
-            id,
+            id: all.take("Id"),
             triggered_by,
             triggers: all.take("Triggers"),
             accepts: all.take("Accept"),
@@ -162,7 +174,11 @@ impl State {
                 .iter()
                 .any(|name| !all.take::<Vec<Command>>(name).is_empty()),
             needs,
-            components,
+            parts,
+            started_by,
+            is_packaged: file.trim_start_matches("/usr").starts_with("/lib/systemd/"),
+            is_basic: !all.take::<bool>("DefaultDependencies")
+                || !all.take::<String>("BusName").is_empty(),
             work_slice,
             work_is_stopped,
         }

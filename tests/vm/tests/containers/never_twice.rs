@@ -25,14 +25,20 @@ while echo "$run"; do read -rt 0.02 -u 3; done
 
 /// Units, by the way in which their worker leaves them.
 const UNITS: [(&str, &str); 5] = [
-    ("plain", "ExecStart=/usr/local/bin/worker plain\n[Unit]\nRequires=part.service\n[Service]"),
+    (
+        "plain",
+        "ExecStart=/usr/local/bin/worker plain\n[Unit]\nRequires=part.service crew.target\n[Service]",
+    ),
     ("su", "ExecStart=su app -c 'worker su'"),
     ("pam", "User=app\nPAMName=login\nExecStart=worker pam"),
     ("daemon", "ExecStartPre=su - app -c 'setsid -f worker daemon'\nExecStart=sleep inf"),
-    ("scope", "ExecStart=systemd-run --scope unshare --net worker scope"),
+    (
+        "scope",
+        "ExecStart=systemd-run --scope unshare --net worker scope\n[Unit]\nWants=helper.service\n[Service]",
+    ),
 ];
-/// With those of a component and of a `generic-application`.
-const WORKERS: usize = UNITS.len() + 2;
+/// With those of a declared component, of one that two units merely pull in, and of a `generic-application`.
+const WORKERS: usize = UNITS.len() + 3;
 const PROGRAM: &str = "#!/bin/sh\nsu - app -c 'setsid -f worker program'\nexec sleep inf\n";
 
 #[test]
@@ -119,6 +125,10 @@ fn make_cluster(cluster: &mut Cluster) -> Result<()> {
 fn create(cluster: &mut Cluster) -> Result<()> {
     make_cluster(cluster)?;
     write_unit(cluster, "part", "ExecStart=worker part\n[Unit]\nPartOf=plain.service\n[Service]")?;
+    write_unit(cluster, "helper", "ExecStart=worker helper")?;
+    for machine in ["a", "b"].map(|node| cluster.lab.machine(node)) {
+        machine.write("/etc/systemd/system/crew.target", b"[Unit]\nUpholds=helper.service\n")?;
+    }
     for (name, service) in UNITS {
         write_unit(cluster, name, service)?;
         cluster.wolfpack(
@@ -142,7 +152,7 @@ fn create(cluster: &mut Cluster) -> Result<()> {
         "a",
         "for pid in $(pgrep -x worker); do cat /proc/$pid/cgroup; done | grep -c '^0::.*scope$'",
     )?;
-    ensure!(left.trim().parse() == Ok(WORKERS - 2), "{left} workers have left their control group");
+    ensure!(left.trim().parse() == Ok(WORKERS - 3), "{left} workers have left their control group");
     cluster.wait_witness()
 }
 
@@ -246,7 +256,7 @@ fn a_held_node_stays_silent(cluster: &Cluster) -> Result<()> {
 fn an_idle_node_starts_nothing(cluster: &mut Cluster) -> Result<()> {
     cluster.shown(
         "a",
-        "systemctl start plain part
+        "systemctl start plain part helper
         systemd-run --wait -p Wants=su.service -p After=su.service true
         systemctl enable plain pam; sync -f /etc",
     )?;
@@ -278,6 +288,11 @@ fn a_thawed_unit_stays_silent_and_can_start_later(cluster: &Cluster) -> Result<(
     // With a permit, systemd still restarts a component.
     cluster.shown("a", "systemctl kill -s KILL part; sleep 1")?;
     workers(cluster, "a", WORKERS)?;
+    // The last resource that needs a component stops it.
+    let helper = "systemctl show -P MainPID helper";
+    let before = cluster.shown("a", helper)?;
+    cluster.shown("a", "wolfpack resource offline scope --wait")?;
+    ensure!(cluster.shown("a", helper)? == before);
     cluster.shown("a", "wolfpack group offline work --wait; ! pgrep -x worker").map(drop)
 }
 
@@ -295,6 +310,7 @@ fn strays_are_errors(cluster: &Cluster) -> Result<()> {
         "a",
         &format!("wolfpack resource delete plain; systemctl start plain; systemctl is-active plain && kill {pid}"),
     )?;
+    ensure!(cluster.shown("a", "systemctl is-enabled plain || true")?.trim() == "disabled");
     cluster.wait_well("b")?;
     wait_for("the unit to be its owner's again", || {
         let start = "systemctl start plain && systemctl is-active plain";
@@ -332,13 +348,12 @@ fn work_of_other_daemons_waits_for_proof(cluster: &Cluster) -> Result<()> {
     cluster.shown("a", "wolfpack group create job
         for unit in client found mute; do wolfpack resource create $unit --group job --type generic-service --set unit=$unit; done
         wolfpack group online job --wait")?;
-    for name in ["client", "found"] {
+    for name in ["client", "found", "mute"] {
         says(cluster, "a", &format!("resource status {name} --json"), "runs_outside")?;
     }
     says(cluster, "a", "status", "group 'job' would wait until it returns")?;
     let owner = cluster.wait_online("a", "job")?;
     cluster.shown(&owner, "systemctl start wolfpack-sentry")?;
-    says(cluster, "a", "status", "'mute' (mute.service) is active without a process")?;
     cluster.lab.switch.unplug_all(&owner)?;
     sleep(Duration::from_secs(8));
     cluster.shown(&cluster.other(&owner), "! systemctl is-active job")?;

@@ -21,6 +21,8 @@ fn what_a_standby_lacks_is_named_and_never_keeps_a_group_down() -> Result<()> {
                 ("b a", "install_shop"),
                 ("a", "create_shop"),
                 ("b", "drifts_of_shop"),
+                ("a b", "add_timers"),
+                ("a", "timers_of_owner"),
                 ("b", "a_wanted_difference"),
             ],
         )?;

@@ -171,15 +171,7 @@ impl<'a> Cib<'a> {
         };
         Some(ours.unwrap_or_else(|| {
             let provider = if provider.is_empty() { "heartbeat" } else { provider };
-            let agent = format!("ocf:{provider}:{kind}");
-            if kind == "Filesystem" {
-                let what = format!(
-                    "'{id}' mounts by an agent, which may still write when the next owner mounts: use \
-                     'wolfpack disk add' and a 'physical-disk', or set runs_outside=true"
-                );
-                self.report.changed(line, what);
-            }
-            BTreeMap::from([("type", agent)])
+            BTreeMap::from([("type", format!("ocf:{provider}:{kind}"))])
         }))
     }
 
