@@ -339,7 +339,7 @@ impl ResourceManager {
             mine || !local.phase.is_down()
         });
         // The failure of a neighbour that misses a stopped unit must not start that unit on another node.
-        let stopped = database.resources.values().filter(|r| r.is_stopped_on_request());
+        let stopped = database.resources.values().filter(|r| database.stays_stopped(r));
         let stopped = BTreeSet::from_iter(stopped.map(|r| r.group));
         for resource in database.resources.values().filter(|r| database.owns(me, r.group)) {
             let group = database.groups.get(&resource.group);

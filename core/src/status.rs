@@ -24,10 +24,12 @@ use wolfpack_types::api::{
     ClusterStatus, GroupStatus, NodeState, NodeStatus, PathStatus, Protection, ResourceStatus,
     ServiceState, ViewStatus,
 };
+use wolfpack_types::condition::ConcernKind;
 use wolfpack_types::copies::STAYS;
 use wolfpack_types::forecast::DecisionStatus;
 use wolfpack_types::heartbeat::Reach;
 use wolfpack_types::instances::is_instance;
+use wolfpack_types::legacy::STOPPED_ON_REQUEST;
 use wolfpack_types::membership::{QuorumType, Stage};
 use wolfpack_types::objects::{Group, GroupState, Node, Resource, ResourceState, Wanted};
 use wolfpack_types::pair::PairStatus;
@@ -530,7 +532,11 @@ fn resource(facts: &Facts<'_>, database: &Database, resource: &Resource) -> Reso
         None => (ResourceState::Offline, "its group has no owner yet".into()),
     };
     let known = owner.filter(|&owner| facts.in_view(owner));
-    let condition = known.map(|_| resource.condition.clone()).unwrap_or_default();
+    let mut condition = known.map(|_| resource.condition.clone()).unwrap_or_default();
+    let is_left_off = state == ResourceState::Offline && resource.wanted == Wanted::Offline;
+    if is_left_off && known.is_some() && database.has_lasting_stop(resource) {
+        condition.concerns = ConcernKind::Other.of(Some(STOPPED_ON_REQUEST.into()));
+    }
     let since = facts.since.of(resource.id, state).map(|since| facts.now - since);
     ResourceStatus {
         unknown: facts.unknown(),

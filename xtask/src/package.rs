@@ -25,7 +25,7 @@ const DEPENDS: &str = "libgcc-s1, libiscsi7, libpam0g, nftables, systemd, udev";
 const RECOMMENDS: &str =
     "iproute2, lvm2, e2fsprogs, rsync, iputils-ping, bash-completion, ca-certificates";
 const SUGGESTS: &str = "drbd-utils, tgt, fence-agents, open-iscsi, multipath-tools, nfs-kernel-server, samba, \
-     bind9-dnsutils, conntrack, libvirt-daemon-system";
+     bind9-dnsutils, conntrack, libvirt-daemon-system, python3";
 
 /// What the control file of a package has, beside what all have.
 struct About {
@@ -363,6 +363,8 @@ fn fill(stage: &Stage<'_>, programs: &Path, work: &Path, packing: Packing) -> Re
         stage.program(&programs.join(name), "usr/sbin")?;
     }
     stage.program(&programs.join("wolfpack"), "usr/bin")?;
+    let podman = stage.sources.join("admin/jobs/src/scripts/podman.py");
+    stage.copy(&podman, "usr/lib/wolfpack/podman", 0o755)?;
     stage.all("systemd", "service", "usr/lib/systemd/system")?;
     // They run beside the service and wait until they are switched on: nobody enables them.
     for unit in [

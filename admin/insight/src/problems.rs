@@ -354,11 +354,18 @@ fn concerns(r: &ResourceStatus, groups: &[&GroupStatus]) -> Vec<Problem> {
         let on = Vec::from_iter(nodes).join(", ");
         let what = format!("resource '{name}' on {on}: {}", concern.what);
         if legacy::is_requested_stop(concern) {
-            let advice = format!(
-                "when that work is done, start it on {on} as it was stopped, or run 'wolfpack \
-                 resource restart {name}'. Until then the cluster restarts nothing in group '{}'",
-                r.group
-            );
+            let advice = if r.state == ResourceState::Online {
+                format!(
+                    "when that work is done, start it on {on} as it was stopped, or run 'wolfpack \
+                     resource restart {name}'. Until then the cluster restarts nothing in group '{}'",
+                    r.group
+                )
+            } else {
+                format!(
+                    "that was before the group came to {on}. Finish that work there, such as a \
+                     restore, and run 'wolfpack resource start {name}'"
+                )
+            };
             return Some(Code::ResourceStopped.error(&[&r.group, name], what, advice));
         }
         let code = match concern.kind {

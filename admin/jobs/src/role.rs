@@ -23,6 +23,7 @@ mod tests;
 pub(crate) mod text;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 use wolfpack_types::api::{ClusterStatus, GroupStatus, NodeState, Request, ResourceStatus};
@@ -181,6 +182,12 @@ impl Instance {
                 .is_some_and(|all| all.split(' ').any(|word| word == state))
         };
         self.units.iter().filter(has).cloned().collect()
+    }
+
+    /// Whether the administrator has left this path outside the group, by `--ignore`.
+    #[must_use]
+    pub fn ignores(&self, path: &Path) -> bool {
+        self.found.ignored.iter().any(|name| name.starts_with('/') && path.starts_with(name))
     }
 
     fn has_disk(&self) -> bool {

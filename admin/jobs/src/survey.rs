@@ -1,7 +1,9 @@
 //! Looks at a machine before an application moves in: what else uses its directories and units, which
 //! files are the administrator's own, and whether the health check passes. It changes nothing.
 
+mod data;
 mod files;
+pub mod places;
 mod processes;
 mod schedules;
 mod servers;
@@ -37,6 +39,8 @@ pub struct Survey {
     pub(crate) entering: Vec<String>,
     /// Those, and what the group has already.
     pub(crate) units: BTreeSet<String>,
+    /// Those of `entering` whose data no replication copies.
+    pub(crate) writers: Vec<String>,
     pub(crate) programs: Vec<String>,
     pub(crate) files: BTreeSet<String>,
     pub(crate) ignored: BTreeSet<String>,
@@ -97,6 +101,7 @@ impl Survey {
         found.examine("files", |found| files::survey(found, is_source));
         if is_source {
             found.examine("servers", |found| servers::survey(found, &own));
+            found.examine("data", |found| data::survey(found, &own));
             found.examine("check", units::try_checks);
         }
         found.all

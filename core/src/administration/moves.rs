@@ -34,8 +34,12 @@ pub(super) fn move_group(
             if node == owner.node && database.awaited_guest(group).is_some() {
                 return Ok(Update::CancelMove { group: group.id, since: group.owned_since });
             }
-            let cut_off = || nodes.cuts_off(group, node).filter(|_| !force);
-            if let Some(why) = nodes.bars(group, node).or_else(cut_off) {
+            let bar = if force {
+                nodes.bars_by_force(group, node)
+            } else {
+                nodes.bars(group, node).or_else(|| nodes.cuts_off(group, node))
+            };
+            if let Some(why) = bar {
                 let why = why.in_words();
                 return Err(Refusal::Invalid(format!(
                     "node '{to}' cannot take group '{name}': {why}"

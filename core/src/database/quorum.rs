@@ -66,9 +66,7 @@ impl Database {
     /// that can wait.
     pub(crate) fn is_worked_on(&self, group: &Group) -> bool {
         self.in_maintenance(group)
-            || self
-                .resources_in(group.id)
-                .any(|r| r.placing.maintenance || r.is_stopped_on_request())
+            || self.resources_in(group.id).any(|r| r.placing.maintenance || self.stays_stopped(r))
     }
 
     /// Whether the groups of the node are to leave it.

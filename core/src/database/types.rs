@@ -10,7 +10,7 @@ use wolfpack_types::files;
 use wolfpack_types::instances::is_instance;
 use wolfpack_types::kinds;
 use wolfpack_types::objects::{Group, Resource, ResourceType};
-use wolfpack_types::rehearsal::DOUBTS_VALUE;
+use wolfpack_types::rehearsal::{DOUBTS_VALUE, LOCAL_DATA_VALUE};
 use wolfpack_types::schema::{
     REGISTRY_KEY, SCHEMA_VALUE, TRAITS_VALUE, Traits, TypeSchema, UNIQUE_VALUE,
 };
@@ -98,6 +98,17 @@ impl Database {
             return None;
         };
         said.iter().find_map(|entry| entry.strip_prefix(&group.name)?.strip_prefix(' '))
+    }
+
+    /// The place of data that only the group's owner has, by its own report. An eviction gives that data up.
+    pub(crate) fn local_data(&self, group: &Group) -> Option<&str> {
+        let owner = self.nodes.get(&group.owner?.node).filter(|node| !node.evicted)?;
+        let TreeValue::MultiSz(said) = self.content(&readiness_key(owner.id), LOCAL_DATA_VALUE)?
+        else {
+            return None;
+        };
+        let id = group.id.to_string();
+        said.iter().find_map(|entry| entry.strip_prefix(&id)?.strip_prefix(' '))
     }
 
     /// The names of those nodes that have recorded something in this value of their readiness.

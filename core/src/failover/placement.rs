@@ -7,6 +7,7 @@
 //!   - is not a possible owner of one of the resources
 //!   - has no good copy of one of the mirrored disks
 //!   - has no online instance, or no good copy, of a group that it needs
+//!   - lacks data that the application has written on its owner
 //!   - is the former owner                                 unless no other node would remain
 //!   - lacks the group's disk                              likewise
 //!   - lacks a required program, unit, agent or network    likewise
@@ -178,8 +179,27 @@ impl<'a> Nodes<'a> {
         self.database.resources_in(group.id).fold(0, |sum, r| sum.saturating_add(r.load()))
     }
 
-    /// Why the group cannot run on the node at all.
+    /// Why the cluster never sends the group to the node.
     pub(crate) fn bars(&self, group: &Group, node: NodeId) -> Option<Rejection> {
+        self.bars_by_force(group, node).or_else(|| self.without_data(group, node))
+    }
+
+    /// An outage ends, but an application that starts without its data makes a second set of it.
+    fn without_data(&self, group: &Group, node: NodeId) -> Option<Rejection> {
+        if group.owner?.node == node {
+            return None;
+        }
+        let what = format!(
+            "the data in {}; 'wolfpack group move {} --to {} --force' goes on without that data",
+            self.database.local_data(group)?,
+            group.name,
+            self.database.node_name(node)
+        );
+        Some(Rejection::Lacks { what })
+    }
+
+    /// Why the group cannot run on the node even if an administrator insists.
+    pub(crate) fn bars_by_force(&self, group: &Group, node: NodeId) -> Option<Rejection> {
         let marks = self.database.nodes.get(&node);
         if marks.is_none_or(|n| n.evicted) {
             return Some(Rejection::Evicted);
@@ -199,9 +219,9 @@ impl<'a> Nodes<'a> {
         self.cannot_run(group, node)
     }
 
-    /// As [`Self::bars`], for the target of a move. A pause comes too late once that has the guest's only memory.
+    /// As [`Self::bars_by_force`], for the target of a move. A pause comes too late once that has the guest's only memory.
     pub(crate) fn bars_arrival(&self, group: &Group, node: NodeId) -> Option<Rejection> {
-        match self.bars(group, node)? {
+        match self.bars_by_force(group, node)? {
             Rejection::Paused | Rejection::Maintenance
                 if self.database.has_migrated(group.id, node) =>
             {

@@ -19,7 +19,7 @@ use wolfpack_types::equipment::SHORT_VALUE;
 use wolfpack_types::event::{Cause, Proof};
 use wolfpack_types::objects::{Cluster, Node, ResourceState, ResourceType, Wanted};
 use wolfpack_types::policy::Decision;
-use wolfpack_types::rehearsal::DOUBTS_VALUE;
+use wolfpack_types::rehearsal::{DOUBTS_VALUE, LOCAL_DATA_VALUE};
 use wolfpack_types::sightings::REACHES_VALUE;
 use wolfpack_types::tree::{Transaction, TreeOp, TreeValue};
 use wolfpack_types::update::{LogEntry, Update};
@@ -29,8 +29,8 @@ use wolfpack_types::{
 };
 
 use super::{
-    AfterFailure, LocalTime, Nodes, Returned, Silences, Situation, Trouble, after_failure, plan,
-    random_for,
+    AfterFailure, LocalTime, Nodes, Plan, Returned, Silences, Situation, Trouble, after_failure,
+    plan, random_for,
 };
 use crate::administration::{new_resource, translate};
 use crate::database::Database;
@@ -275,6 +275,10 @@ impl World {
                 for &node in &all {
                     self.goes(node);
                 }
+                for resource in self.db.resources.values_mut() {
+                    resource.state = ResourceState::Offline;
+                    resource.condition = Default::default();
+                }
                 self.pass(60);
                 all.into_iter().for_each(|n| self.joins(n));
                 Ok(())
@@ -304,18 +308,27 @@ impl World {
                 self.says(node, REACHES_VALUE, &[resource]);
                 Ok(())
             }
+            ["writes", node, group] => {
+                let entry = format!("{} /var/lib/{group}", self.group(group));
+                self.says(node, LOCAL_DATA_VALUE, &[&entry]);
+                Ok(())
+            }
+            ["start", resource] => self.ask(&Request::ResourceOnline { resource: resource.into() }),
             ["cut-off", resource] => {
                 let id = self.db.resource_by_name(resource).unwrap().id;
                 let condition = &mut self.db.resources.get_mut(&id).unwrap().condition;
                 condition.concerns = ConcernKind::CutOff.of(Some("no server answers".into()));
                 Ok(())
             }
+            ["stopped", resource, "until", ref next @ ..] => {
+                self.stop(resource);
+                for update in self.planned().updates {
+                    self.apply(update).unwrap();
+                }
+                return self.event(next);
+            }
             ["stopped", resource] => {
-                let id = self.db.resource_by_name(resource).unwrap().id;
-                let resource = self.db.resources.get_mut(&id).unwrap();
-                resource.state = ResourceState::Online;
-                resource.condition.concerns =
-                    ConcernKind::Other.of(Some(wolfpack_types::legacy::STOPPED_ON_REQUEST.into()));
+                self.stop(resource);
                 Ok(())
             }
             ["load", resource, load] => {
@@ -451,29 +464,42 @@ impl World {
         self.returned.retain(|n, _| db.takes(*n));
     }
 
+    fn stop(&mut self, resource: &str) {
+        let id = self.db.resource_by_name(resource).unwrap().id;
+        let resource = self.db.resources.get_mut(&id).unwrap();
+        resource.state = ResourceState::Online;
+        resource.condition.concerns =
+            ConcernKind::Other.of(Some(wolfpack_types::legacy::STOPPED_ON_REQUEST.into()));
+    }
+
+    fn planned(&mut self) -> Plan {
+        let situation = Situation {
+            now: self.now,
+            database: &self.db,
+            view: &self.view,
+            not_before: &self.not_before,
+            silences: &Silences::default(),
+            short_gain: Duration::ZERO,
+            bounds: &BTreeMap::new(),
+            dead: &self.dead,
+            leaving: &self.leaving,
+            returned: &self.returned,
+            expected: &self.expected,
+            local: LocalTime { wall_ms: self.wall_ms, ahead_s: 0 },
+            random: self.random,
+            rules: &Rules::ALL,
+        };
+        let mut plan = plan(&situation);
+        self.cut_off.plan(&situation, &mut plan);
+        super::stopped::plan(&situation, &mut plan);
+        plan
+    }
+
     /// Plans, and does what is planned, until nothing more is.
     fn play(&mut self) {
         for _ in 0..ROUNDS_MAX {
             self.note_returned();
-            let situation = Situation {
-                now: self.now,
-                database: &self.db,
-                view: &self.view,
-                not_before: &self.not_before,
-                silences: &Silences::default(),
-                short_gain: Duration::ZERO,
-                bounds: &BTreeMap::new(),
-                dead: &self.dead,
-                leaving: &self.leaving,
-                returned: &self.returned,
-                expected: &self.expected,
-                local: LocalTime { wall_ms: self.wall_ms, ahead_s: 0 },
-                random: self.random,
-                rules: &Rules::ALL,
-            };
-            let mut plan = plan(&situation);
-            self.cut_off.plan(&situation, &mut plan);
-            super::stopped::plan(&situation, &mut plan);
+            let plan = self.planned();
             for node in plan.waits.keys() {
                 let text = format!("waits for the lease of {}", self.db.node_name(*node));
                 self.say(text);
@@ -527,9 +553,13 @@ impl World {
                 let runs = group.wanted == Wanted::Online
                     && group.preempted.is_none()
                     && self.db.waits_for(&group).is_none();
-                let state = if runs { ResourceState::Online } else { ResourceState::Offline };
-                let members: Vec<_> = self.db.resources_in(group.id).map(|r| r.id).collect();
-                for resource in members {
+                let members: Vec<_> =
+                    self.db.resources_in(group.id).map(|r| (r.id, r.wanted)).collect();
+                for (resource, wanted) in members {
+                    let is_leaving =
+                        group.released && self.db.has_lasting_stop(&self.db.resources[&resource]);
+                    let starts = runs && wanted == Wanted::Online && !is_leaving;
+                    let state = if starts { ResourceState::Online } else { ResourceState::Offline };
                     let why = String::new();
                     self.db.apply_volatile(&Update::ResourceState {
                         resource,
@@ -561,6 +591,10 @@ impl World {
                 (group, owner.node, cause, decision)
             }
             Update::MoveGroup { group, to, cause, decision } => (group, *to, cause, decision),
+            Update::SetResourceWanted { resource, wanted: Wanted::Offline } => {
+                return self.say(format!("{}: stays stopped", self.db.resources[resource].name));
+            }
+            Update::Tree(_) => return,
             other => panic!("not to be planned: {other:?}"),
         };
         let group = &self.db.groups[group];

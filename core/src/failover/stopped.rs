@@ -1,17 +1,52 @@
 //! Moves a group without data, such as a proxy, when a person or a tool has stopped one of its units,
 //! or one of an instance that it needs.
-//! With data the stop lasts, because it may be for a restore.
+//!
+//! With data the stop lasts, because it may be for a restore. The leader records it in the tree, and sets
+//! the resource offline before the group gets its next owner.
 
 use std::collections::BTreeSet;
 
 use wolfpack_types::event::Cause;
 use wolfpack_types::objects::{Group, Resource, Wanted};
 use wolfpack_types::policy::RestartAction;
+use wolfpack_types::tree::{Transaction, TreeOp, TreeValue};
 use wolfpack_types::update::Update;
 
 use super::placement::Need;
 use super::{Nodes, Plan, Situation};
 use crate::database::Database;
+use crate::database::instances::node_of_instance;
+
+/// Has a value for each resource whose stop lasts, named by its identity, until the resource serves again.
+const KEY: &str = "ClusterStops";
+/// The value once the leader has set the resource offline. An administrator who does so accepts the stop.
+const SET_OFFLINE: &str = "offline";
+
+impl Database {
+    /// Whether a stop on request is on record for the resource, which has not served since.
+    pub(crate) fn has_lasting_stop(&self, resource: &Resource) -> bool {
+        !resource.is_serving()
+            && self.value_names(KEY).next().is_some()
+            && self.content(KEY, &resource.id.to_string()).is_some_and(|value| {
+                resource.wanted == Wanted::Online
+                    || matches!(value, TreeValue::Sz(text) if text == SET_OFFLINE)
+            })
+    }
+
+    /// Whether the resource waits for whoever has stopped it, on this owner or on an earlier one.
+    pub(crate) fn stays_stopped(&self, resource: &Resource) -> bool {
+        resource.is_stopped_on_request()
+            || resource.wanted == Wanted::Offline && self.has_lasting_stop(resource)
+    }
+}
+
+fn write(op: TreeOp) -> Update {
+    Update::Tree(Transaction { preconditions: Vec::new(), ops: vec![op] })
+}
+
+fn record(name: String, text: &str) -> Update {
+    write(TreeOp::SetValue { key: KEY.into(), name, value: TreeValue::Sz(text.into()) })
+}
 
 /// Any other type may bring data, as a script that mounts a file system does.
 fn has_no_data(database: &Database, resource: &Resource, unit: &Resource) -> bool {
@@ -33,8 +68,40 @@ fn may_move(database: &Database, group: &Group, unit: &Resource) -> bool {
         })
 }
 
-/// Adds one move to a plan that has nothing else to do. Its commit brings the next plan.
+fn is_stopped_with_data(database: &Database, unit: &Resource) -> bool {
+    unit.is_stopped_on_request()
+        && database.groups.get(&unit.group).is_some_and(|group| node_of_instance(group).is_none())
+        && !database.resources_in(unit.group).all(|r| has_no_data(database, r, unit))
+}
+
 pub(super) fn plan(s: &Situation<'_>, plan: &mut Plan) {
+    move_without_data(s, plan);
+    keep_stops(s.database, plan);
+}
+
+/// Its updates come first, so that no next owner starts the resource.
+fn keep_stops(database: &Database, plan: &mut Plan) {
+    let lasts = |r: &&Resource| is_stopped_with_data(database, r) || database.has_lasting_stop(r);
+    let stopped = Vec::from_iter(database.resources.values().filter(lasts));
+    let wanted = BTreeSet::from_iter(stopped.iter().map(|r| r.id.to_string()));
+    let recorded = BTreeSet::from_iter(database.value_names(KEY).cloned());
+    let new = wanted.difference(&recorded).map(|name| record(name.clone(), ""));
+    let over = recorded
+        .difference(&wanted)
+        .map(|name| write(TreeOp::DeleteValue { key: KEY.into(), name: name.clone() }));
+    let mut updates = Vec::from_iter(new.chain(over));
+    for unit in stopped.iter().filter(|unit| unit.wanted == Wanted::Online) {
+        let assigns = |update: &Update| matches!(update, Update::AssignOwner { group, .. } if *group == unit.group);
+        if plan.updates.iter().any(assigns) {
+            updates.push(record(unit.id.to_string(), SET_OFFLINE));
+            updates.push(Update::SetResourceWanted { resource: unit.id, wanted: Wanted::Offline });
+        }
+    }
+    plan.updates.splice(..0, updates);
+}
+
+/// Adds one move to a plan that has nothing else to do. Its commit brings the next plan.
+fn move_without_data(s: &Situation<'_>, plan: &mut Plan) {
     let database = s.database;
     let members = BTreeSet::from_iter(s.view.members.keys().copied());
     let stopped = database.resources.values().filter(|r| r.is_stopped_on_request());

@@ -86,7 +86,7 @@ impl ResourceManager {
             let Some(group) = database.groups.get(id) else { continue };
             let Some(to) = database.cancellable_move(group).map(|going| going.to) else { continue };
             let unready = || database.unready_standby(group, to).filter(|_| !preparation.is_forced);
-            let barred = nodes.get_or_insert_with(|| here.nodes()).bars(group, to);
+            let barred = nodes.get_or_insert_with(|| here.nodes()).bars_by_force(group, to);
             let Some(why) = barred.or_else(unready) else {
                 preparation.cancel_again = None;
                 continue;

@@ -1,15 +1,116 @@
-//! What would happen to a role's data on this node: files that its disk would hide, and a release that
-//! would convert it.
+//! What would happen to a group's data: what would stay behind on its owner, files that its disk would
+//! hide on this node, and a release that would convert it.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
+use anyhow::Result;
+use wolfpack_host::{Process, mountinfo};
 use wolfpack_jobs::own_copy;
 use wolfpack_jobs::role::Instance;
+use wolfpack_jobs::survey::places::{is_scratch, is_shared};
 use wolfpack_jobs::versions::series;
+use wolfpack_types::api::ClusterStatus;
 use wolfpack_types::rehearsal::{Drift, DriftCode, Report};
 
+use crate::machine::Machine;
 use crate::needs::{Kind, Need, State, aspect};
+use crate::subject::Subject;
+
+const PATH: &str = "path ";
+const PROCESSES_MAX: usize = 50;
+
+/// Whether a finding is of data that only the owner has, so that no other node may take the group.
+pub(crate) fn is_local(drift: &Drift) -> bool {
+    drift.code == DriftCode::DataStays && drift.bars
+}
+
+pub(crate) fn path_of(drift: &Drift) -> Option<&Path> {
+    drift.thing.strip_prefix(PATH).map(Path::new)
+}
+
+/// For the core. `before`: the last entries, which last while a group is offline or has no standby.
+pub(crate) fn entries(s: &ClusterStatus, before: &[String]) -> Vec<String> {
+    let owned = s.groups.iter().filter(|g| g.owner.as_ref() == Some(&s.node));
+    let entries = owned.filter_map(|g| {
+        let Some(own) = s.rehearsals.iter().find(|r| r.group == g.name && r.node == s.node) else {
+            return before.iter().find(|entry| entry.starts_with(&g.id)).cloned();
+        };
+        let drift = own.open(&s.silences).find(|drift| is_local(drift))?;
+        Some(format!("{} {}", g.id, drift.thing.strip_prefix(PATH).unwrap_or(&drift.thing)))
+    });
+    entries.collect()
+}
+
+fn staying(node: &str, thing: String, place: &str, because: &str, remedy: &str) -> Drift {
+    let what = format!(
+        "the data in {place} would stay behind on node '{node}' ({because}), so no other node takes the group"
+    );
+    let remedy =
+        format!("{remedy}; if the group can do without that data, acknowledge this problem");
+    Drift { bars: true, ..Drift::new(DriftCode::DataStays, node, thing, what, remedy) }
+}
+
+/// `stays`: what the observation has found, each with its evidence.
+pub(crate) fn outside(
+    subject: &Subject<'_>,
+    node: &str,
+    stays: &BTreeMap<PathBuf, String>,
+) -> Vec<Drift> {
+    let counts = |path: &Path| {
+        // The list of files copies a log well enough.
+        let is_copied = subject.listed.covers(path) && is_scratch(path);
+        !is_copied
+            && !subject.role.is_some_and(|role| role.ignores(path))
+            && !path.ancestors().skip(1).any(|above| stays.contains_key(above))
+    };
+    let remedy = format!(
+        "move it to the group's disk ('wolfpack role add {} directory'), or to storage that all nodes share",
+        subject.group
+    );
+    let all = stays.iter().filter(|(path, _)| counts(path)).map(|(path, because)| {
+        let path = format!("{:.200}", path.to_string_lossy());
+        staying(node, format!("{PATH}{path}"), &path, because, &remedy)
+    });
+    all.collect()
+}
+
+/// The volumes that the group's containers have in their engine's own directory.
+pub(crate) fn volumes(machine: &Machine, subject: &Subject<'_>, node: &str) -> Result<Vec<Drift>> {
+    let disks = subject.on_disk.iter().filter_map(|top| machine.mounts.of(top));
+    let disks = Vec::from_iter(disks.map(|mount| mount.device));
+    let mut points = BTreeSet::new();
+    for process in machine.processes_of(subject).into_iter().take(PROCESSES_MAX).map(Process) {
+        if !process.is_confined()? {
+            continue;
+        }
+        for mount in mountinfo::parse(&process.text("mountinfo")?) {
+            let moves = is_shared(&mount) || disks.contains(&mount.device);
+            if mount.root.ends_with("_data") && !mount.read_only() && !moves {
+                points.insert(format!("{:.200}", mount.point.to_string_lossy()));
+            }
+        }
+    }
+    let remedy = format!(
+        "the roles 'container' and 'compose' move it to the group's disk at 'wolfpack role set {}'; do not restart the container before that",
+        subject.group
+    );
+    let all = points.iter().map(|point| {
+        staying(node, format!("volume {point}"), point, "a container's volume", &remedy)
+    });
+    Ok(all.collect())
+}
+
+pub(crate) fn unflushed(subject: &Subject<'_>, node: &str) -> Drift {
+    let what =
+        "a failover would lose the last files that the application has written without a flush";
+    let remedy = format!(
+        "run 'wolfpack role set {}', which restarts the group with a disk that flushes each write",
+        subject.group
+    );
+    Drift::new(DriftCode::DataStays, node, "writes unflushed".into(), what.into(), remedy)
+}
 
 pub(crate) fn judge(
     role: &Instance,

@@ -18,6 +18,7 @@ use crate::machine::files::{Stamp, written_s};
 use crate::machine::{Machine, Memo};
 use crate::needs::{Kind, Need, Needs, Thing};
 use crate::observe::{Recollection, Want, observe};
+use crate::role_data;
 use crate::scripts::{Orders, Scripts};
 use crate::subject::Subject;
 
@@ -201,19 +202,9 @@ impl Session {
         }
         report.unknown.extend(found.unknown);
         report.proposed = found.proposed.into_iter().take(PROPOSED_MAX).collect();
-        for (path, because) in &found.stays {
-            let path = format!("{:.200}", path.to_string_lossy());
-            let what = format!("the data in {path} would stay behind on node '{node}' ({because})");
-            let remedy = "move it to the group's disk ('wolfpack role add GROUP directory'), or to storage that all nodes share";
-            let thing = format!("path {path}");
-            report.findings.push(Drift::new(
-                DriftCode::DataStays,
-                &node,
-                thing,
-                what,
-                remedy.into(),
-            ));
-        }
+        report.findings.extend(role_data::outside(subject, &node, &found.stays));
+        report.findings.extend(role_data::volumes(machine, subject, &node)?);
+        report.findings.extend(subject.lacks_sync.then(|| role_data::unflushed(subject, &node)));
         let mut clients = Clients { machine, subject, report: &mut report };
         self.needs.ports = clients.offered(&found.listeners);
         clients.report.ports = self.needs.ports.iter().filter_map(Port::for_clients).collect();
@@ -278,10 +269,7 @@ impl Session {
         }
         let pair = Pair { group: subject.group, owner: &needs.owner, node: &node, written_s };
         pair.judge(&measured, &mut report);
-        subject
-            .role
-            .iter()
-            .for_each(|role| crate::role_data::judge(role, &node, &measured, &mut report));
+        subject.role.iter().for_each(|role| role_data::judge(role, &node, &measured, &mut report));
         let has_changed = std::mem::replace(
             &mut self.fingerprint,
             format!("{:?}", (&report.findings, subject.copy, subject.has_working_servers)),

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use wolfpack_files::Scope;
 use wolfpack_files::sandbox::Test;
@@ -20,6 +20,9 @@ use wolfpack_types::kinds::{
 };
 use wolfpack_types::lack::Lacking;
 use wolfpack_types::objects::GroupState;
+use wolfpack_types::rehearsal::Rehearsal;
+
+use crate::role_data;
 
 const NFS_PORT: u16 = 2049;
 const SMB_PORT: u16 = 445;
@@ -49,6 +52,10 @@ pub(crate) struct Subject<'a> {
     pub(crate) copy: Option<&'a String>,
     /// Those of `carried` on disks, where the numbers of users matter.
     pub(crate) on_disk: BTreeSet<PathBuf>,
+    /// Where this node has last reported data that would stay behind.
+    pub(crate) reported_data: Vec<&'a Path>,
+    /// Its roles are older than their default of flushing each write.
+    pub(crate) lacks_sync: bool,
     /// Directories that the application copies by itself.
     pub(crate) replicated: Vec<PathBuf>,
     /// A script, agent or plug-in may mount file systems.
@@ -129,6 +136,9 @@ impl<'a> Subject<'a> {
         subject.carried.extend(subject.on_disk.clone());
         let peers = s.rehearsals.iter().filter(|r| r.group == group.name && r.node != s.node);
         subject.peers.extend(peers.map(|r| &r.node));
+        let own = s.rehearsals.iter().filter(|r| r.group == group.name && r.node == s.node);
+        let local = own.flat_map(Rehearsal::findings).filter(|drift| role_data::is_local(drift));
+        subject.reported_data.extend(local.filter_map(role_data::path_of));
         for lack in s.lacks.iter().filter(|lack| lack.group == group.name) {
             match &lack.of {
                 Lacking::Subnet { address, .. } => subject.misplaced.push(address),

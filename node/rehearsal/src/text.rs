@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use wolfpack_host::script::{is_in_name, statements};
+pub(crate) use wolfpack_jobs::survey::places::is_output;
 
 /// A file that all users may read still stays on its node if it has one of these.
 const SECRET_WORDS: [&str; 12] = [
@@ -94,18 +95,6 @@ pub(crate) fn is_leftover(name: &str) -> bool {
         .iter()
         .any(|end| name.ends_with(end))
         || [".dpkg-", ".ucf-", ".before-", ".bak", ".rpm"].iter().any(|part| name.contains(part))
-}
-
-/// A file or directory that each node fills for itself.
-pub(crate) fn is_output(name: &str) -> bool {
-    let marks = [
-        "log", "logs", "pid", "lock", "lck", "sock", "out", "err", "tmp", "temp", "cache", "pyc",
-        "pycache",
-    ];
-    let mut parts = name
-        .rsplit(['.', '_', '-'])
-        .filter(|part| !part.bytes().all(|b| b.is_ascii_digit()) && *part != "gz");
-    parts.next().is_some_and(|last| marks.contains(&last))
 }
 
 #[cfg(test)]

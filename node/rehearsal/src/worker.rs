@@ -17,14 +17,15 @@ use wolfpack_types::disks::readiness_key;
 use wolfpack_types::programs::REHEARSAL;
 use wolfpack_types::record::{encode, if_readable, set};
 use wolfpack_types::rehearsal::{
-    self, API_BLOCKED_VALUE, ASKED_VALUE, DOUBTS_VALUE, DriftCode, KEY, Rehearsal, Report,
-    report_value,
+    self, API_BLOCKED_VALUE, ASKED_VALUE, DOUBTS_VALUE, DriftCode, KEY, LOCAL_DATA_VALUE,
+    Rehearsal, Report, report_value,
 };
 use wolfpack_types::tree::{TreeKey, TreeOp, TreeValue};
 
 use crate::clients::Clients;
 use crate::machine::Machine;
 use crate::needs::{self, Needs};
+use crate::role_data;
 use crate::session::Session;
 use crate::subject::{self, Subject};
 
@@ -142,7 +143,7 @@ impl Worker<'_> {
             upkeep = self.keys(&s)?;
             upkeep.extend(self.api_port(&s)?);
         }
-        self.apply(upkeep.into_iter().chain(self.doubts(&s)?).collect())?;
+        self.apply(upkeep.into_iter().chain(self.obstacles(&s)?).collect())?;
         if is_round {
             self.next_round = Instant::now() + self.pause * ROUND;
         }
@@ -155,21 +156,21 @@ impl Worker<'_> {
         else {
             bail!("the service lists no resources")
         };
-        let roles = Vec::from_iter(
-            stored::roles(&self.service)?.iter().map(wolfpack_jobs::role::Instance::whole),
-        );
+        let stored = stored::roles(&self.service)?;
+        let roles = Vec::from_iter(stored.iter().map(wolfpack_jobs::role::Instance::whole));
         // Nodes may have joined. A mistake in the file is for the service to report.
         if let Ok(config) = load_config(self.config_file) {
             self.machine.config = config;
         }
         self.machine.begin_round()?;
         for (group, key) in due {
-            let done = self.rehearse(
-                &s,
-                group,
-                key.as_ref(),
-                &Subject::new(&s, group, &resources, &roles, &self.machine.config),
-            );
+            let mut subject = Subject::new(&s, group, &resources, &roles, &self.machine.config);
+            // Until all nodes have today's role files, the remedy would not work on each of them.
+            subject.lacks_sync = s.protocol >= VersionRange::SIXTH
+                && stored
+                    .iter()
+                    .any(|role| role.group_name(&s) == &group.name && role.lacks_sync(&s));
+            let done = self.rehearse(&s, group, key.as_ref(), &subject);
             let entry = self.entries.get_mut(&group.id).context("the group has no entry")?;
             entry.has_failed = done
                 .inspect_err(|e| eprintln!("cannot rehearse group '{}': {e:#}", group.name))
@@ -306,7 +307,7 @@ impl Worker<'_> {
             report.findings.extend(own.drills.iter().filter_map(|d| d.finding(&group.name)));
             own.report = Some(report);
         }
-        ops.extend(self.doubts(&now)?);
+        ops.extend(self.obstacles(&now)?);
         self.apply(ops)
     }
 
@@ -317,12 +318,32 @@ impl Worker<'_> {
         Ok(())
     }
 
+    fn obstacles(&self, s: &ClusterStatus) -> Result<Vec<TreeOp>> {
+        Ok(self.doubts(s)?.into_iter().chain(self.local_data(s)?).collect())
+    }
+
+    /// Tells the core which groups must not leave this node.
+    fn local_data(&self, s: &ClusterStatus) -> Result<Option<TreeOp>> {
+        let key = readiness_key(self.machine.config.me);
+        let before = match self.service.value(&key, LOCAL_DATA_VALUE)? {
+            Some(TreeValue::MultiSz(entries)) => entries,
+            _ => Vec::new(),
+        };
+        let entries = role_data::entries(s, &before);
+        if entries == before {
+            return Ok(None);
+        }
+        let value = TreeValue::MultiSz(entries);
+        Ok(Some(TreeOp::SetValue { key, name: LOCAL_DATA_VALUE.into(), value }))
+    }
+
     /// Tells the core which groups are better kept off this node.
     fn doubts(&self, s: &ClusterStatus) -> Result<Option<TreeOp>> {
         let doubts = s.rehearsals.iter().filter(|r| r.node == s.node).filter_map(|r| {
             // The core knows of older files at once, from the records of the copies.
-            let of_files = [DriftCode::FilesStale, DriftCode::FilesConflict];
-            let drift = r.open(&s.silences).find(|d| d.bars && !of_files.contains(&d.code))?;
+            // Data on this node speaks against the others.
+            let skipped = [DriftCode::FilesStale, DriftCode::FilesConflict, DriftCode::DataStays];
+            let drift = r.open(&s.silences).find(|d| d.bars && !skipped.contains(&d.code))?;
             Some(match drift.code {
                 DriftCode::NodeLacks => format!("{} {}", r.group, drift.thing),
                 DriftCode::NodeDiffers => format!("{} the same {}", r.group, drift.thing),

@@ -1,16 +1,15 @@
 # like container
 options() { echo "--mirror 16M --on a:vg0,b:vg0 --set directory=/srv/app --set check=http://$ip:85/numbers"; }
 before() {
-    mkdir -p /srv/app/data/cgi-bin
-    printf '%s\n' '#!/bin/sh' 'echo $QUERY_STRING >> /data/numbers && sync /data/numbers && echo && echo stored' > /srv/app/data/cgi-bin/put
-    chmod +x /srv/app/data/cgi-bin/put
-    echo 0 > /srv/app/data/numbers
-    echo 'services: {web: {image: localhost/lab, command: /bin/httpd -f -p 85 -h /data, stop_signal: KILL,
-        ports: ["85:85"], volumes: ["./data:/data"]}}' > /srv/app/compose.yaml
+    install_pages /srv/app/data
+    echo '{volumes: {named: }, services: {web: {image: localhost/lab, command: /bin/httpd -f -p 85 -h /data, stop_signal: KILL,
+        container_name: web, environment: [WORD=a%b%%], ports: ["85:85"], volumes: ["./data:/data", "named:/named"]}}}' > /srv/app/compose.yaml
+    (cd /srv/app && podman-compose -f compose.yaml up --no-start)
+    use_volumes web
 }
 put() {
     curl -fsS "http://$ip:85/cgi-bin/put?$1" | grep stored
 }
 get() {
-    curl -fsS "http://$ip:85/numbers"
+    curl -fsS "http://$ip:85/cgi-bin/get"
 }

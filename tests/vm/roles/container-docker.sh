@@ -23,3 +23,6 @@ fill() {
 before() {
     fill "$(docker volume create site)"
 }
+get() {
+    curl -fsS "http://$ip:84/numbers"
+}

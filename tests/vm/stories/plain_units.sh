@@ -29,6 +29,7 @@ install_applications() {
 move_in() {
     systemctl start web worker proxy
     echo first > /var/lib/web/index.html
+    fails wolfpack role create service web --address $address/24 --set unit=web | says 'nothing was changed' 'has data in /var/lib/web'
     wolfpack role create service web --address $address/24 --disk lab --set unit=web --set data=/var/lib/web \
         --set check=http://$address:8080/ --with worker.service,pool.service,reader.service,api.service
     wolfpack role create service proxy --address 10.77.0.61/24 --set unit=proxy
@@ -89,6 +90,28 @@ finish_the_restore() {
     for part in worker pool; do wolfpack resource online "web-$part-server" --wait; done
     eventually is_well
     systemctl is-active web reader
+}
+
+stop_before_the_loss() {
+    systemctl stop web
+    eventually status_says "ERROR.*'web-server'.*stays stopped"
+}
+
+is_still_stopped() {
+    eventually status_says "ERROR.*'web-server' on a.*stays stopped"
+    eventually grep restored /var/lib/web/index.html
+    # The reader's failures do not move the group from under the restore.
+    eventually status_says "'web-reader-server' failed on a: failed during maintenance"
+    fails systemctl is-active web
+    wolfpack resource start web-server --wait
+    get $address:8080/ | says restored
+    eventually is_well
+    # An administrator who sets the resource offline has accepted the stop.
+    systemctl stop reader
+    eventually status_says "ERROR.*'web-reader-server'.*stays stopped"
+    wolfpack resource stop web-reader-server --wait
+    eventually eval '! status_says "stays stopped"'
+    wolfpack resource start web-reader-server --wait
 }
 
 stop_the_proxy() { systemctl stop proxy; }

@@ -105,7 +105,9 @@ drifts_of_site() {
     finds "would not start on node 'b'.*/var/log/nginx/new" '/srv/uploads would stay behind'
     keeps_secret swordfish
     [ ! -e /var/log/nginx/new/access.log ]
-    wolfpack group move shop 2>&1 | says 'would probably not work'
+    wolfpack group move shop 2>&1 | says 'does not have the data in /srv/uploads'
+    wolfpack problem ack data-stays/shop/a/path:/srv/uploads
+    eventually eval 'wolfpack group move shop 2>&1 | grep "would probably not work"'
     rm /etc/nginx/conf.d/new.conf /var/www/html/uploads
     wolfpack group move shop --wait
 }

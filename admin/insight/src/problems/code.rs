@@ -81,7 +81,7 @@ codes! {
     ProgramReplaced "program-replaced/GROUP/RESOURCE" ["resource restart RESOURCE"];
     FileSystemFull "file-system-full/GROUP/RESOURCE" [];
     ResourceImpaired "resource-impaired/GROUP/RESOURCE" [];
-    ResourceStopped "resource-stopped/GROUP/RESOURCE" ["resource restart RESOURCE", "group move GROUP"];
+    ResourceStopped "resource-stopped/GROUP/RESOURCE" ["resource restart RESOURCE", "resource online RESOURCE"];
     InstanceDown "instance-down/GROUP/NODE" ["why group GROUP"];
     StandbyLags "standby-lags/GROUP/NODE" ["why group GROUP"];
     StandbyUnready "standby-unready/GROUP/NODE" [];

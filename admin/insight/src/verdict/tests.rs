@@ -49,6 +49,16 @@ fn grade(change: impl FnOnce(&mut ClusterStatus)) -> Grade {
 }
 
 #[test]
+fn data_on_the_owner_fails_the_way_to_any_node() {
+    let mut s = rehearsed();
+    find(&mut s, 0, true);
+    report(&mut s, 0).findings[0].code = DriftCode::DataStays;
+    let verdict =
+        Judge::new(&s, clock::now_us()).judge(&s.groups[0], Scenario::Move, Some(&"b".into()));
+    assert_eq!(verdict.unwrap().grade, Grade::WouldFail);
+}
+
+#[test]
 fn only_current_evidence_is_good() {
     assert_eq!(grade(|_| ()), Grade::Expected);
     assert_eq!(grade(|s| s.rehearsals[1].report = None), Grade::Doubtful);

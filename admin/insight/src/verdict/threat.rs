@@ -36,6 +36,7 @@ pub(super) const TO_PLACEMENT: &[Code] = &[
     Code::MirrorDiverged,
     Code::MirrorDegraded,
     Code::GroupDown,
+    Code::DataStays,
 ];
 
 pub(super) const MAINTENANCE: &[Code] =
@@ -86,6 +87,7 @@ pub(super) fn of(
             return None;
         }
         Code::CannotFailOver => return on_owner.then_some(Grade::WouldFail),
+        Code::DataStays if problem.bars => return on_owner.then_some(Grade::WouldFail),
         Code::WitnessRefuses | Code::DiskRefuses | Code::SingleCopy | Code::InstanceDown => {
             return on_taker.then_some(Grade::WouldFail);
         }

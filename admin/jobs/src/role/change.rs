@@ -15,6 +15,9 @@ use crate::job::{Action, Duty, Job, Step};
 use crate::machine::{Chore, Script};
 use crate::rehearsal::Occasion;
 
+/// Has the files with the containers' variables.
+const VARIABLES: &str = "/etc/wolfpack/containers/";
+
 /// The role with the nodes that its group has now. `s` must have the policies.
 pub(super) fn as_it_is(s: &ClusterStatus, role: &Instance) -> Result<Instance, String> {
     let name = role.group_name(s);
@@ -81,6 +84,9 @@ pub(crate) fn open(
         changed if changed.is_empty() && !renews_all => Ok(role.clone()),
         changed => {
             let new = role.again(&order.address, order.storage.clone(), changed.clone())?;
+            if !changed.contains_key("options") {
+                check_variables(role, &new)?;
+            }
             changed.keys().try_for_each(|name| check_effect(role, &new, name)).map(|()| new)
         }
     };
@@ -134,6 +140,20 @@ fn nodes(s: &ClusterStatus, former: &Instance, wish: &NewRole) -> Result<Vec<Str
         }
     }
     Ok(all)
+}
+
+/// Up to 0.4.0, `%%` in a container's variable meant `%`. A password must not change unasked.
+fn check_variables(old: &Instance, new: &Instance) -> Result<(), String> {
+    let mut files = old.files.iter().filter(|(path, _)| path.starts_with(VARIABLES));
+    let is_changed = files.any(|(path, was)| new.files.get(path).is_some_and(|is| is != was));
+    if is_changed && old.value("options") == new.value("options") {
+        return Err(format!(
+            "the values of -e are now taken literally, which would change one: give them as the container \
+             is to get them, by --set {}options=",
+            if old.part.is_empty() { String::new() } else { format!("{}.", old.part) }
+        ));
+    }
+    Ok(())
 }
 
 fn check_effect(old: &Instance, new: &Instance, name: &str) -> Result<(), String> {

@@ -15,6 +15,34 @@ use crate::goal::Goal;
 use crate::job::{Action, Facts, Step};
 use crate::machine::Script;
 
+const SYNC: &str = "sync";
+const ASYNC: &str = "async";
+
+/// What one role asks of the disk that it shares with the group's other roles. Its `async` withdraws only
+/// its own `sync`, and a role without data has nothing to flush.
+pub(super) fn options(mut all: Vec<String>, role: &Instance) -> String {
+    let needs_sync = !role.data.is_empty() && all.iter().all(|option| option != ASYNC);
+    all.retain(|option| option != ASYNC && (option != SYNC || needs_sync));
+    all.dedup();
+    all.join(",")
+}
+
+impl Instance {
+    /// Whether today's role files would mount the disk with `sync`, and nobody has decided on that yet.
+    #[must_use]
+    pub fn lacks_sync(&self, s: &ClusterStatus) -> bool {
+        let decides = |options: &str| options.split(',').any(|o| [SYNC, ASYNC].contains(&o.trim()));
+        let Some(disk) = self.given(s, "data") else { return false };
+        let asks_today = |part: &Self| {
+            let today = part.again(&self.address(), present(s, self), [].into());
+            today.is_ok_and(|today| decides(&today.mount_options))
+        };
+        !disk.properties.get("mount_options").is_some_and(|options| decides(options))
+            && !self.members().any(|part| decides(&part.mount_options))
+            && self.members().any(asks_today)
+    }
+}
+
 pub(super) fn name(new: &NewRole) -> Option<&String> {
     new.storage.as_ref().map(|storage| match storage {
         Storage::Mirror { .. } => &new.group,

@@ -18,7 +18,7 @@ use wolfpack_types::{valid_name, values};
 use super::file::{Case, RoleFile, Text};
 use super::front::has_clients;
 use super::text::substitute;
-use super::{Instance, READ, SERVERS, Values, set};
+use super::{Instance, READ, SERVERS, Values, disk, set};
 
 type Fields = BTreeMap<String, Spanned<Value>>;
 
@@ -317,7 +317,6 @@ impl RoleFile {
             read_address: self.fill(self.read_address.as_ref(), &values)?,
             scripts: scripts.clone(),
             checks: Some(scripts.checks()),
-            mount_options: self.fill(self.mount_options.as_ref(), &values)?,
             changes: self.fill(case.changes.as_ref().or(self.changes.as_ref()), &values)?,
             note: self.fill(case.note.as_ref().or(self.note.as_ref()), &values)?,
             front: new
@@ -329,6 +328,7 @@ impl RoleFile {
             values,
             ..Instance::default()
         };
+        role.mount_options = disk::options(self.list(&self.mount_options, &role.values)?, &role);
         for (path, content) in case.file.as_ref().unwrap_or(&self.file) {
             let filled = self.fill(Some(path), &role.values)?;
             if !is_plain_path(&filled) {

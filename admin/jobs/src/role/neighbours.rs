@@ -31,6 +31,10 @@ pub(crate) fn survey_of(s: &ClusterStatus, job: &Job, entering: &Instance) -> Su
             })
     };
     let checks = whole.services().filter(|(_, unit, check)| is_tried(unit, check));
+    let unreplicated =
+        job.role.iter().flat_map(Instance::members).filter(|role| role.replicated.is_empty());
+    let writers =
+        unreplicated.flat_map(|role| &role.units).filter(|unit| entering.units.contains(unit));
     Survey {
         group: whole.group_name(s).clone(),
         address: whole.value("address").into(),
@@ -44,6 +48,7 @@ pub(crate) fn survey_of(s: &ClusterStatus, job: &Job, entering: &Instance) -> Su
         carried: whole.carried(),
         entering: entering.units.clone(),
         units: whole.units.iter().cloned().chain(by_hand).chain(former.whole().units).collect(),
+        writers: writers.cloned().collect(),
         programs: entering.programs.clone(),
         files: whole.files.keys().cloned().collect(),
         ignored: whole.found.ignored.clone(),

@@ -114,6 +114,26 @@ fn every_shipped_role_expands_and_has_its_page() {
 }
 
 #[test]
+fn a_disk_flushes_each_write_unless_all_roles_with_data_do_without() {
+    let file = parse(include_str!("../../../../roles/service.toml")).unwrap();
+    let service = |(data, options): (&str, &str), part| {
+        let given = [("unit", "app"), ("data", data), ("mount_options", options)];
+        let parameters = given.map(|(name, value)| (name.into(), value.into())).into();
+        file.expand(&NewRole { parameters, ..order() }, Vec::new(), part).unwrap()
+    };
+    for (first, second, options) in [
+        (("/a", ""), ("/b", ""), "sync"),
+        (("/a", "noatime"), ("", ""), "sync,noatime"),
+        (("/a", ""), ("/b", "async"), "sync"),
+        (("/a", "async,noatime"), ("", ""), "noatime"),
+    ] {
+        let mut role = service(first, "");
+        role.parts.push(service(second, "two"));
+        assert_eq!(role.whole().mount_options, options, "{first:?}, {second:?}");
+    }
+}
+
+#[test]
 fn a_wrong_file_is_refused_with_line_and_reason() {
     for (right, wrong, said) in [
         ("packages", "pakages", "2: unknown field"),

@@ -40,52 +40,54 @@ fn escape(value: &str, form: &str) -> Result<String, String> {
         "file" => Ok(value.replace('.', "_")),
         // A dash would put the slice of `web-2` into that of `web`.
         "slice" => Ok(value.replace('_', "_5f").replace('-', "_2d")),
-        "variables" => Ok(split_variables(value).1),
-        "without-variables" => Ok(split_variables(value).0),
+        "variables" => Ok(split_variables(value)?.1),
+        "without-variables" => Ok(split_variables(value)?.0),
         _ => Err(format!(
             "'{form}' is none of setting, argument, slice, shell, cron, file, variables and without-variables"
         )),
     }
 }
 
-/// The first word of a unit's command as it is written, and its value. None: only systemd knows that.
-fn first_word(text: &str) -> (&str, Option<String>) {
-    let mut value = Some(String::new());
+/// The first word as it is written, and without its quotes. Nothing in it is expanded. Outside of single
+/// quotes, a backslash protects a quote, a blank or another backslash.
+fn first_word(text: &str) -> Result<(&str, String), String> {
+    let mut value = String::new();
     let mut quote = None;
     let mut rest = text.char_indices().peekable();
     while let Some((at, c)) = rest.next() {
-        let next = rest.peek().map(|(_, next)| *next);
-        match (c, next) {
-            (' ', _) if quote.is_none() => return (&text[..at], value),
-            ('"' | '\'', _) if quote.is_none_or(|open| open == c) => quote = quote.xor(Some(c)),
-            ('\\', Some('\\' | '"' | '\'')) | ('%', Some('%')) | ('$', Some('$')) => {
-                value.iter_mut().for_each(|value| value.extend(next));
-                rest.next();
+        match c {
+            ' ' if quote.is_none() => return Ok((&text[..at], value)),
+            '"' | '\'' if quote.is_none_or(|open| open == c) => quote = quote.xor(Some(c)),
+            '\\' if quote != Some('\'') => {
+                let protected = rest.next_if(|(_, next)| "\\\"' ".contains(*next));
+                value.push(protected.map_or(c, |(_, next)| next));
             }
-            ('\\', Some(escape)) if "abfnrstuvxU01234567; ".contains(escape) => value = None,
-            ('%', Some('a'..='z' | 'A'..='Z')) | ('$', Some('{')) => value = None,
-            _ => value.iter_mut().for_each(|value| value.push(c)),
+            _ => value.push(c),
         }
     }
-    (text, value.filter(|_| quote.is_none()))
+    match quote {
+        Some(quote) => {
+            Err(format!("the options have an unclosed {quote}; write \\{quote} for that character"))
+        }
+        None => Ok((text, value)),
+    }
 }
 
 /// Takes each `-e NAME=VALUE` out of a container's options, which every user can read in its unit. Returns
 /// the other options, and the lines for `--env-file`.
-fn split_variables(options: &str) -> (String, String) {
+fn split_variables(options: &str) -> Result<(String, String), String> {
     let mut kept = Vec::new();
     let mut variables = String::new();
     let mut rest = options.trim();
     while !rest.is_empty() {
-        let (written, word) = first_word(rest);
+        let (written, word) = first_word(rest)?;
         rest = rest[written.len()..].trim_start();
         let follows_option = matches!(kept.last(), Some(&("-e" | "--env")));
-        let variable = word.as_deref().and_then(|word| {
-            if follows_option {
-                return Some(word);
-            }
+        let variable = if follows_option {
+            Some(&*word)
+        } else {
             ["--env=", "-e=", "-e"].iter().find_map(|option| word.strip_prefix(option))
-        });
+        };
         match variable.filter(|variable| variable.contains('=')) {
             Some(variable) => {
                 kept.pop_if(|_| follows_option);
@@ -94,7 +96,7 @@ fn split_variables(options: &str) -> (String, String) {
             None => kept.push(written),
         }
     }
-    (kept.join(" "), variables)
+    Ok((kept.join(" "), variables))
 }
 
 /// One word of a shell command.
@@ -121,21 +123,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn variables_leave_the_options_with_the_values_that_systemd_would_give_them() {
+    fn variables_leave_the_options_with_their_literal_values() {
         for (options, kept, variables) in [
             ("", "", ""),
             ("-e A=1 --init  --env B=2 --env=C=3 -eD=4", "--init", "A=1\nB=2\nC=3\nD=4\n"),
             (r#"-e "A=it's \"x\"" -e B='1 2' -l 'a b'"#, "-l 'a b'", "A=it's \"x\"\nB=1 2\n"),
-            (r"-e A=100%%$x$$\\", "", "A=100%$x$\\\n"),
-            (
-                "-e HOST=%H -e B=${B} -e PLAIN -e 'A=open",
-                "-e HOST=%H -e B=${B} -e PLAIN -e 'A=open",
-                "",
-            ),
+            (r"-e A=a%b%%$x$$ -e B=${B}\n -e 'C=\\'", "", "A=a%b%%$x$$\nB=${B}\\n\nC=\\\\\n"),
+            (r"-e A=it\'s -e PLAIN --hostname %H", "-e PLAIN --hostname %H", "A=it's\n"),
             (r"-e URL=pg://u:p%40s\q@db", "", "URL=pg://u:p%40s\\q@db\n"),
             ("--entrypoint=/a --env-file=/b", "--entrypoint=/a --env-file=/b", ""),
         ] {
-            assert_eq!(split_variables(options), (kept.into(), variables.into()), "{options}");
+            assert_eq!(split_variables(options), Ok((kept.into(), variables.into())), "{options}");
         }
+        assert!(split_variables("-e A=it's").unwrap_err().contains("unclosed '"));
     }
 }

@@ -8,12 +8,11 @@ use std::{fs, io, thread};
 
 use nix::sys::statvfs::statvfs;
 use wolfpack_host::mountinfo::{self, Mount};
+pub(crate) use wolfpack_jobs::survey::places::is_shared;
 
 use super::state;
 use crate::needs::{State, aspect};
 
-const SHARED: [&str; 11] =
-    ["nfs", "nfs4", "cifs", "smb3", "ceph", "gfs2", "ocfs2", "9p", "virtiofs", "lustre", "autofs"];
 const PATIENCE: Duration = Duration::from_secs(3);
 
 #[derive(Default)]
@@ -21,11 +20,6 @@ pub(crate) struct Mounts {
     pub(crate) all: Vec<Mount>,
     /// The threads that still wait for a file system.
     hung: BTreeMap<PathBuf, Receiver<bool>>,
-}
-
-pub(crate) fn is_shared(mount: &Mount) -> bool {
-    SHARED.contains(&&*mount.kind)
-        || mount.kind.starts_with("fuse.") && !mount.kind.contains("overlay")
 }
 
 /// The fields of the last line for a mount point, in a file with the form of fstab.

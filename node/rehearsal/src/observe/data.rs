@@ -10,6 +10,7 @@ use nix::unistd::{Group, User};
 
 use super::Observer;
 use super::paths::{Use, thing};
+use crate::machine::files::entries;
 use crate::machine::{Machine, mounts};
 use crate::needs::{Kind, Thing, aspect};
 use crate::subject::Subject;
@@ -151,8 +152,31 @@ impl Observer<'_> {
                 self.found.stays.insert(mount.point, "a mount within the group's disk".into());
             }
         }
+        self.own_data();
         for top in subject.carried.iter().chain(&subject.listed.roots) {
             self.follow(top, Use::Named, "the group's data");
+        }
+    }
+
+    /// The data that the application need not have open at this moment.
+    fn own_data(&mut self) {
+        let subject = self.subject;
+        for name in &subject.units {
+            // The observation of the unit has failed for the same error.
+            let Ok(unit) = self.machine.units.get(name) else { continue };
+            for directory in unit.list(&["StateDirectory"]) {
+                let path = Path::new("/var/lib").join(directory);
+                if !self.machine.mounts.hangs(&path)
+                    && entries(&path).is_none_or(|all| !all.is_empty())
+                {
+                    self.follow(&path, Use::Stored, &format!("the StateDirectory= of {name}"));
+                }
+            }
+        }
+        if !subject.has_guest {
+            for path in subject.reported_data.iter().filter(|path| path.is_file()) {
+                self.follow(path, Use::Stored, "opened earlier");
+            }
         }
     }
 

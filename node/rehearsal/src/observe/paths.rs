@@ -4,18 +4,14 @@ use std::fs::{self, Metadata};
 use std::os::unix::fs::FileTypeExt;
 use std::path::{Path, PathBuf};
 
+use wolfpack_jobs::survey::places::{is_local, is_scratch};
+
 use super::{Observer, PATHS_MAX};
 use crate::machine::files::{entries, name_of};
 use crate::machine::mounts;
 use crate::needs::{Kind, Thing, aspect};
 use crate::text;
 
-/// Each machine has these for itself.
-const LOCAL: &str = "/proc /sys /tmp /var/tmp /boot /dev/shm /dev/pts /dev/fd /dev/stdin /dev/stdout /dev/stderr /dev/log /dev/wolfpack \
-    /run/systemd /run/wolfpack /run/user /run/credentials /run/lock /etc/wolfpack /var/lib/wolfpack /var/lib/containers /var/lib/docker \
-    /var/lib/systemd /var/lib/dpkg /var/lib/sss /var/cache/nscd /var/log/journal /usr/lib/locale /usr/share/locale /usr/share/doc /etc/passwd \
-    /etc/shadow /etc/group /etc/hosts /etc/hostname /etc/mailname /etc/machine-id /etc/resolv.conf /etc/fstab /etc/mtab /etc/localtime \
-    /etc/aliases.db /etc/docker/key.json /etc/mysql/debian.cnf /etc/ssl/certs/ssl-cert-snakeoil.pem /etc/ssl/private/ssl-cert-snakeoil.key";
 /// All programs share the directories in these, so their content says nothing about one application.
 const COMMON: [&str; 9] = [
     "/",
@@ -28,10 +24,6 @@ const COMMON: [&str; 9] = [
     "/etc/pki",
     "/etc/systemd",
 ];
-/// Programs make the files in these by themselves.
-const SCRATCH: [&str; 6] =
-    ["/run", "/var/run", "/var/log", "/var/cache", "/var/spool", "/var/backups"];
-
 /// The strongest first.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(super) enum Use {
@@ -47,25 +39,11 @@ pub(super) enum Use {
     Linked,
 }
 
-fn is_local(path: &Path) -> bool {
-    let is_below = |text: &str, top: &str| {
-        text.strip_prefix(top).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
-    };
-    path.to_str().is_none_or(|text| {
-        !text.starts_with('/') || LOCAL.split_ascii_whitespace().any(|top| is_below(text, top))
-    })
-}
-
 /// Compose makes a project's network where it starts. Any other network of podman must exist already.
 fn is_network_of_compose(path: &Path) -> bool {
     path.starts_with("/etc/containers/networks")
         && path.is_file()
         && fs::read_to_string(path).is_ok_and(|text| text.contains("com.docker.compose.project"))
-}
-
-fn is_scratch(path: &Path) -> bool {
-    SCRATCH.iter().any(|top| path.starts_with(top))
-        || path.ancestors().take(2).any(|part| text::is_output(name_of(part)))
 }
 
 pub(super) fn thing(kind: Kind, path: &Path) -> Thing {

@@ -50,8 +50,13 @@ fn units(debian: Debian) -> Result<()> {
             Wire::ALL.into_iter().try_for_each(|wire| cluster.lab.switch.fail(wire, is_down))?;
             says(cluster, "b", "status", if is_down { "frozen" } else { "stays stopped" })?;
         }
-        let steps = [("b", "finish_the_restore; move_out"), ("a", "is_left_behind")];
-        tell(cluster, "plain_units", &steps)
+        tell(cluster, "plain_units", &[("b", "finish_the_restore; stop_before_the_loss")])?;
+        drop(cluster.lab.machine("b").start("systemctl reboot")?);
+        cluster.wait_members(&["a"])?;
+        cluster.lab.machine_mut("b").wait_up()?;
+        tell(cluster, "plain_units", &[("a", "is_still_stopped")])?;
+        cluster.wait_witness()?;
+        tell(cluster, "plain_units", &[("b", "move_out"), ("a", "is_left_behind")])
     })
 }
 

@@ -4,6 +4,7 @@ use anyhow::{Result, ensure};
 use wolfpack_lab::clock::now_us;
 use wolfpack_lab::released::{FIFTH, FIRST, FOURTH, THIRD};
 use wolfpack_vmlab::cluster::{Path, QUORUM_LUN, WITNESS, wait_for};
+use wolfpack_vmlab::mirror::says;
 use wolfpack_vmlab::role_disk::RoleDisk;
 use wolfpack_vmlab::roles::{self, Trial};
 use wolfpack_vmlab::scenario::with_release;
@@ -64,8 +65,7 @@ fn begin_update(cluster: &Cluster, version: &str) -> Result<String> {
 
 fn is_updated(cluster: &Cluster) -> Result<()> {
     ["a", "b"].iter().try_for_each(|node| cluster.runs_version(node, env!("CARGO_PKG_VERSION")))?;
-    cluster.wolfpack("a", "cluster upgrade --if-needed")?;
-    cluster.wait_well("a")
+    cluster.wolfpack("a", "cluster upgrade --if-needed").map(drop)
 }
 
 #[test]
@@ -108,6 +108,9 @@ fn update_roles(release: &str, version: &str) -> Result<()> {
         // Functional level 5 adds the lists of files, which are empty.
         let diff = r#"diff -I '^#' -I '^files.* = ""$' /root/before.toml -"#;
         cluster.shown("a", &format!("wolfpack config export | {diff}"))?;
+        says(cluster, "a", "status", "wolfpack role set service")?;
+        cluster.long("a", "role set service --yes")?;
+        cluster.wait_well("a")?;
         let jobs = cluster.shown("b", "wolfpack job list")?;
         ensure!(jobs.contains("role create") && jobs.contains("node update"), "{jobs}");
         for (name, trial) in names.iter().zip(&mut trials) {
@@ -155,7 +158,8 @@ fn update_guest(release: &str, version: &str) -> Result<()> {
     with_release("upgrade-guest", release, guest::options(Debian::Twelve), |cluster| {
         guest::outlives(cluster, |cluster| {
             cluster.shown("a", &begin_update(cluster, version)?)?;
-            is_updated(cluster)
+            is_updated(cluster)?;
+            cluster.wait_well("a")
         })
     })
 }

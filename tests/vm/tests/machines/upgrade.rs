@@ -2,7 +2,7 @@
 //! says, while it serves.
 
 use anyhow::Result;
-use wolfpack_lab::released::{FOURTH, SECOND, THIRD};
+use wolfpack_lab::released::{FIFTH, FOURTH, SECOND, THIRD};
 use wolfpack_vmlab::Debian;
 use wolfpack_vmlab::cluster::GROUP;
 use wolfpack_vmlab::mirror::{options, power_on, set_up, volume_groups, whole};
@@ -23,6 +23,11 @@ fn a_mirror_of_the_third_release_is_upgraded_under_load() -> Result<()> {
 #[test]
 fn a_mirror_of_the_fourth_release_is_upgraded_under_load() -> Result<()> {
     under_load(FOURTH, "0.3.0")
+}
+
+#[test]
+fn a_mirror_of_the_fifth_release_is_upgraded_under_load() -> Result<()> {
+    under_load(FIFTH, "0.4.0")
 }
 
 fn under_load(release: &str, version: &str) -> Result<()> {
