@@ -9,6 +9,7 @@ use wolfpack_types::text::shell_word;
 
 use crate::assignment::Assignment;
 use crate::manifest::{Manifest, Name};
+use crate::schedules::Unguarded;
 
 const SHOWN_MAX: usize = 3;
 /// A directory holds data if it has changed in so many minutes of the window. A person's work has pauses.
@@ -88,6 +89,15 @@ impl Assignment {
             "keep them by 'wolfpack files sync {group} --from {node}', or discard them by 'wolfpack files sync {group} --from {owner}'"
         );
         Drift { bars: is_behind, ..self.finding(DriftCode::FilesConflict, what, remedy) }
+    }
+
+    /// This idle node has a listed job that is not guarded.
+    pub(crate) fn runs_everywhere(&self, job: &Unguarded) -> Drift {
+        let what = format!("{} also runs on the idle node '{}'", job.name(), self.node);
+        Drift {
+            thing: format!("{:.200}", job.name()),
+            ..self.finding(DriftCode::NodeDiffers, what, job.remedy(&self.group))
+        }
     }
 
     pub(crate) fn data(&self, directory: &Path) -> Drift {

@@ -23,6 +23,7 @@ use crate::manifest::{Course, Entry, Manifest, Name};
 use crate::reload::reload;
 use crate::replica::{Change, Gate, Replica, Store};
 use crate::sandbox::{Sandbox, Verdict};
+use crate::schedules::View;
 use crate::server::Server;
 use crate::wire::Source;
 
@@ -125,13 +126,13 @@ struct Worker {
     must_reload: bool,
 }
 
-/// The role's test has refused the staged files.
+/// The staged files are refused, for the reason in this clause.
 #[derive(Debug)]
 struct Refused(String);
 
 impl std::fmt::Display for Refused {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "it keeps its last good ones, because the new ones fail the test: {}", self.0)
+        write!(f, "it keeps its last good ones, because the new ones {}", self.0)
     }
 }
 
@@ -227,7 +228,12 @@ impl Worker {
             self.activity = Activity::default();
             // The edits of a conflict are not loaded.
             let finding = self.follow(assignment, !changed.is_empty())?;
-            return Ok(Vec::from_iter(finding.or_else(|| self.reload(assignment))));
+            let finding = finding.or_else(|| self.reload(assignment));
+            // It came before the list did, or with an earlier release.
+            let view = View { layers: vec![Path::new("/")], removed: BTreeSet::new() };
+            let job = view.unguarded(&|path| assignment.scope.covers(path))?;
+            let job = job.map(|job| assignment.runs_everywhere(&job));
+            return Ok(Vec::from_iter(finding.into_iter().chain(job)));
         }
         if let Some((choice, keep)) = &assignment.choice
             && choice.states.get(&assignment.node) == Some(&self.outcome.report.state)
@@ -376,8 +382,22 @@ struct ClusterGate<'a> {
     untested: Option<String>,
 }
 
+impl ClusterGate<'_> {
+    fn check_schedules(&self, stage: &Path, changed: &[&Name], removed: &[&Name]) -> Result<()> {
+        let changed = BTreeSet::from_iter(changed.iter().map(|name| &*name.0));
+        let removed = removed.iter().map(|name| &*name.0).collect();
+        let view = View { layers: vec![stage, Path::new("/")], removed };
+        if let Some(job) = view.unguarded(&|path| changed.contains(path))? {
+            let remedy = job.remedy(&self.assignment.group);
+            bail!(Refused(format!("would run {} on every node: {remedy}", job.name())));
+        }
+        Ok(())
+    }
+}
+
 impl Gate for ClusterGate<'_> {
     fn test(&mut self, stage: &Path, changed: &[&Name], removed: &[&Name]) -> Result<()> {
+        self.check_schedules(stage, changed, removed)?;
         let Some(test) = &self.assignment.test else { return Ok(()) };
         let roots = &self.assignment.scope.roots;
         let removed = Vec::from_iter(removed.iter().map(|name| &*name.0));
@@ -408,7 +428,9 @@ impl Gate for ClusterGate<'_> {
         match verdict.context("the new ones cannot be tested")? {
             Verdict::Passed => {}
             Verdict::Unknown(why) => self.untested = Some(without_quotations(&why)),
-            Verdict::Failed(why) => bail!(Refused(without_quotations(&why))),
+            Verdict::Failed(why) => {
+                bail!(Refused(format!("fail the test: {}", without_quotations(&why))))
+            }
         }
         Ok(())
     }

@@ -21,6 +21,7 @@ mod nofollow;
 mod reload;
 mod replica;
 pub mod sandbox;
+mod schedules;
 mod scope;
 mod server;
 mod stage;

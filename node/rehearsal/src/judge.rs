@@ -144,9 +144,7 @@ impl Pair<'_> {
         }
         let paths = Vec::from_iter(need.proposal.iter().map(|path| quoted(path))).join(" ");
         let then = match need.thing.1.starts_with("/etc/cron") {
-            true => format!(
-                "; its jobs then run on all nodes, so put 'wolfpack if-owner {group} --' before them"
-            ),
+            true => format!("; first put 'wolfpack if-owner {group} --' before its jobs"),
             false => String::new(),
         };
         format!("run 'wolfpack files add {group} {paths}', which keeps it as on the owner{then}")

@@ -74,6 +74,11 @@ impl Footprint {
         Self::abort(left)
     }
 
+    /// Whether its sockets have delivered all their data.
+    pub(crate) fn is_silent(&self) -> bool {
+        self.undelivered().is_empty()
+    }
+
     fn abort(left: Vec<Undelivered>) -> Result<(), IpError> {
         left.into_iter().try_for_each(|sockets| {
             let count = sockets.count();

@@ -23,6 +23,7 @@ use wolfpack_types::{Guid, NodeInc, ResourceId};
 use crate::action::Action;
 use crate::cgroup::Cgroup;
 use crate::footprint::Footprint;
+use crate::jobs::Job;
 use crate::systemd::permits;
 use crate::tree::{self, ProcessId};
 
@@ -31,6 +32,9 @@ const VERSION: u16 = 1;
 
 /// No entry is longer: the properties of a resource fit one packet.
 const ENTRY_BYTES_MAX: u64 = 512 * 1024;
+
+/// Has an empty file for each entry of a job, so that a stop need not read all entries.
+const JOBS: &str = ".jobs";
 
 /// Times of files are no finer than some milliseconds.
 const SETTLED: Duration = Duration::from_millis(500);
@@ -64,6 +68,12 @@ pub(crate) struct Entry {
     /// Its table blocks ports unless the guard renews their lease.
     #[serde(default)]
     pub(crate) guards_ports: bool,
+    /// It has come online, and its stop has not begun.
+    #[serde(default)]
+    pub(crate) admits_jobs: bool,
+    /// It is no resource, and the core does not know its identity.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) job: Option<Job>,
 }
 
 /// What the guard may do with a resource when the lease ends (P13).
@@ -163,6 +173,8 @@ impl Entry {
             group: String::new(),
             has_long_wait: false,
             guards_ports: false,
+            admits_jobs: false,
+            job: None,
         }
     }
 
@@ -251,6 +263,34 @@ impl Ledger {
         &self.dir
     }
 
+    pub(crate) fn run_dir(&self) -> &Path {
+        self.dir.parent().unwrap_or(&self.dir)
+    }
+
+    fn job_mark(&self, job: ResourceId) -> PathBuf {
+        self.dir.join(JOBS).join(job.to_string())
+    }
+
+    /// The entries of jobs.
+    ///
+    /// # Errors
+    /// One of them cannot be read.
+    pub(crate) fn jobs(&self) -> Result<Vec<Entry>, LedgerError> {
+        let path = self.dir.join(JOBS);
+        let fail = |source| LedgerError::Io { act: "read", path: path.clone(), source };
+        let marks = match fs::read_dir(&path) {
+            Err(e) if e.kind() == ErrorKind::NotFound => return Ok(Vec::new()),
+            marks => marks.map_err(fail)?,
+        };
+        let mut jobs = Vec::new();
+        for mark in marks {
+            if let Some(id) = mark.map_err(fail)?.file_name().to_str().and_then(Guid::parse) {
+                jobs.extend(self.get(ResourceId(id))?);
+            }
+        }
+        Ok(jobs)
+    }
+
     pub(crate) fn path(&self, resource: ResourceId) -> PathBuf {
         self.dir.join(format!("{resource}.json"))
     }
@@ -285,6 +325,11 @@ impl Ledger {
         let fail = |act, source| LedgerError::Io { act, path: path.clone(), source };
         let bytes = serde_json::to_vec_pretty(entry)
             .map_err(|e| LedgerError::Unreadable { path: path.clone(), why: e.to_string() })?;
+        if entry.job.is_some() {
+            fs::create_dir_all(self.dir.join(JOBS))
+                .and_then(|()| fs::write(self.job_mark(entry.resource), ""))
+                .map_err(|e| fail("write", e))?;
+        }
         let temporary = self.dir.join(format!(".{}.{}", entry.resource, std::process::id()));
         fs::write(&temporary, bytes).map_err(|e| fail("write", e))?;
         fs::rename(&temporary, &path).map_err(|e| fail("replace", e))
@@ -302,7 +347,11 @@ impl Ledger {
             Err(source) if source.kind() != ErrorKind::NotFound => {
                 Err(LedgerError::Io { act: "remove", path, source })
             }
-            _ => Ok(()),
+            _ => {
+                // Only a job has one.
+                let _ = fs::remove_file(self.job_mark(resource));
+                Ok(())
+            }
         }
     }
 

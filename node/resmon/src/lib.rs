@@ -26,6 +26,7 @@ mod footprint;
 mod freeze;
 pub mod guard;
 pub mod identify;
+mod jobs;
 mod kinds;
 mod launch;
 mod ledger;
@@ -50,6 +51,7 @@ mod watchdog_timer;
 
 pub use delegation::examine_unit;
 pub use freeze::freeze;
+pub use jobs::admit_job;
 pub use kinds::steering;
 pub use ledger::LedgerError;
 pub use node::NodeError;

@@ -42,6 +42,8 @@ Usage: wolfpack-resmon --guard --config FILE
   --freeze DIR    Internal: wolfpackd has all resources frozen in the place of
                   the guard with this run directory, which hangs.
   --stop-unit UNIT  Internal: has systemd stop a unit.
+  --admit-job WORD...
+                  Internal: puts a job of a group where the guard can stop it.
   --end-sessions SLACK
                   Internal: before a unit restarts, ends what its former run
                   has left in login sessions.
@@ -76,6 +78,7 @@ enum Mode {
     StopUnit { unit: String },
     EndSessions { slack: u64 },
     TakeBack { what: Vec<String> },
+    AdmitJob { words: Vec<String> },
     Help,
     Version,
 }
@@ -124,6 +127,7 @@ fn parse(args: impl Iterator<Item = String>) -> Result<Mode, String> {
                 });
             }
             "--take-back" => return Ok(Mode::TakeBack { what: args.collect() }),
+            "--admit-job" => return Ok(Mode::AdmitJob { words: args.collect() }),
             "--config" => {
                 config = Some(PathBuf::from(args.next().ok_or("--config needs a file")?));
             }
@@ -193,6 +197,9 @@ fn main() -> ExitCode {
         Mode::StopUnit { unit } => ended(wolfpack_resmon::stop_unit(&unit)),
         Mode::EndSessions { slack } => ended(wolfpack_resmon::end_sessions(slack)),
         Mode::TakeBack { what } => ended(wolfpack_resmon::take_back(&what)),
+        Mode::AdmitJob { words } => {
+            ended(wolfpack_resmon::admit_job(&words).map(|may_run| println!("{may_run}")))
+        }
         Mode::Guard { config } => guarded(|| guard::run(&config)),
         Mode::End { config } => guarded(|| guard::end(&config)),
         Mode::Sentry { config } => guarded(|| Ok(sentry::run(&config)?)),

@@ -62,6 +62,19 @@ impl Tag {
         })
     }
 
+    /// Ends the reservation of [`Self::for_program`], unless the tag is another one's by now.
+    pub(crate) fn release(self, run_dir: &Path, resource: &str) {
+        let link = run_dir.join(wolfpack_types::sightings::TAGS_DIRECTORY).join(self.0.to_string());
+        if fs::read_link(&link).is_ok_and(|owner| owner == Path::new(resource)) {
+            // At worst it stays reserved until the next boot.
+            let _ = fs::remove_file(link);
+        }
+    }
+
+    pub(crate) fn put_on(self, pid: i32) -> std::io::Result<()> {
+        fs::write(format!("/proc/{pid}/timerslack_ns"), self.0.to_string())
+    }
+
     pub(crate) fn on(pid: i32) -> Option<Self> {
         fs::read_to_string(format!("/proc/{pid}/timerslack_ns")).ok()?.trim().parse().ok().map(Self)
     }

@@ -8,8 +8,8 @@ use std::time::Duration;
 use wolfpack_types::{Instant, NodeInc};
 
 use super::{
-    AT_CAN_HOLD, AT_ENDED, AT_GUARD_BEAT, AT_HELD_AT, AT_HOLDING, AT_LEASE_END, AT_OUTLIVES, AT_THAWED_AT,
-    HEAD, SectionError, check, instance_of,
+    AT_CAN_HOLD, AT_ENDED, AT_GUARD_BEAT, AT_HELD_AT, AT_HOLDING, AT_LEASE_END, AT_OUTLIVES,
+    AT_THAWED_AT, HEAD, SectionError, check, instance_of,
 };
 use crate::sys::{ReadMap, WriteMap};
 

@@ -3,10 +3,11 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
-use wolfpack_host::script::{is_in_name, program_name, statements, values, words};
+use wolfpack_host::script::{is_in_name, program_name, statements, values};
 use wolfpack_host::{Host, Result};
 
 use super::{Findings, Survey, text_of};
+use crate::ownership::is_one_command;
 
 const TABLES: [&str; 3] = ["/etc/cron.d", "/var/spool/cron/crontabs", "/var/spool/cron"];
 const SCRIPTS: [&str; 5] = ["hourly", "daily", "weekly", "monthly", "yearly"];
@@ -43,24 +44,11 @@ fn names_path(text: &str, top: &str) -> bool {
     })
 }
 
-/// Outside of quotes, a redirection would empty its file on the idle node, and a further command would run there.
-fn is_one_command(command: &str) -> bool {
-    let bare: String =
-        command.split(['\'', '"']).step_by(2).flat_map(str::split_whitespace).collect();
-    let bare = [">>", ">/dev/null", ">&", "||", "|logger", ">/var/log/"]
-        .iter()
-        .fold(bare, |text, harmless| text.replace(harmless, ""));
-    !bare.contains(['>', '|', ';']) && !bare.contains("&&")
-}
-
-/// What also runs where the group is not. Only the forms that are known to guard something count.
+/// What may run where the group is not. A script that only asks `if-owner` goes on when the group has left.
 fn unguarded(text: &str, group: &str) -> String {
     let mut kept = Vec::new();
-    let mut exits_on_error = false;
     let text = text.replace("\\\n", " ");
     for line in statements(&text) {
-        let has_option_e = words(line).any(|word| word.starts_with('-') && word.contains('e'));
-        exits_on_error |= has_option_e && (line.starts_with("set ") || line.starts_with("#!"));
         let guard = line.split_once(GUARD).filter(|(_, rest)| values(rest).next() == Some(group));
         let Some((before, rest)) = guard else {
             kept.push(line);
@@ -77,29 +65,11 @@ fn unguarded(text: &str, group: &str) -> String {
         let after = rest
             .split_once(group)
             .map_or("", |(_, after)| after.trim_start_matches(['\'', '"', ' ']));
-        let is_condition = words(before).any(|word| word == "if");
-        let leaves =
-            after.contains("||") && values(after).any(|word| ["exit", "return"].contains(&word));
         match after.strip_prefix("-- ") {
             Some(command) if is_one_command(command) => {
                 let expanded = command.split('\'').step_by(2);
                 let substitutions = expanded.flat_map(|part| part.split("$(").skip(1));
                 kept.extend(substitutions.filter_map(|inner| inner.split(')').next()));
-            }
-            None if leaves
-                || is_condition
-                || after.ends_with('{')
-                || after.is_empty() && exits_on_error =>
-            {
-                break;
-            }
-            None if after.starts_with("&&") => {
-                let mut is_quoted = false;
-                let end = after.find(|c| {
-                    is_quoted ^= c == '\'' || c == '"';
-                    c == ';' && !is_quoted
-                });
-                kept.extend(end.map(|end| &after[end..]));
             }
             _ => kept.push(after),
         }
@@ -294,17 +264,16 @@ mod tests {
             ("/bin/systemctl reload nginx", "nginx.service"),
             ("ls /var/www2 /backup/var/www /var/www-old nginx", ""),
             ("wolfpack if-owner web -- sh -c 'tar c /var/www > /b' > /dev/null 2>&1", ""),
-            ("wolfpack if-owner web && tar c /var/www > /b", ""),
+            ("wolfpack if-owner web && tar c /var/www > /b", "/var/www"),
             ("wolfpack if-owner web -- tar c /var/www > /b", "/var/www"),
             ("wolfpack if-owner web -- \\\n tar cf /b /var/www", ""),
             ("wolfpack if-owner web -- true\ntar cf /b /var/www", "/var/www"),
             ("wolfpack if-owner web && true\ntar cf /b /var/www", "/var/www"),
             ("wolfpack if-owner db -- tar cf /b /var/www", "/var/www"),
-            ("wolfpack if-owner 'web' || exit 0\ntar cf /b /var/www", ""),
+            ("wolfpack if-owner 'web' || exit 0\ntar cf /b /var/www", "/var/www"),
             ("tar cf /b /var/www\nwolfpack if-owner web || exit 0", "/var/www"),
             ("wolfpack if-owner web; tar cf /b /var/www", "/var/www"),
             ("wolfpack if-owner web && echo go; tar cf /b /var/www", "/var/www"),
-            ("wolfpack if-owner web && sh -c 'true; tar cf /b /var/www'", ""),
             ("wolfpack if-owner web || tar cf /b /var/www", "/var/www"),
             ("tar cf /b /var/www # later: wolfpack if-owner web --", "/var/www"),
             ("wolfpack if-owner web -- echo $(tar cf /b /var/www)", "/var/www"),
@@ -312,8 +281,7 @@ mod tests {
             ("wolfpack if-owner web -- tar cf /b/$(date +%F) /var/www", ""),
             ("tar c /var/www | wolfpack if-owner web -- dd of=/b", "/var/www"),
             ("wolfpack if-owner web\ntar cf /b /var/www", "/var/www"),
-            ("#!/bin/sh -e\nwolfpack if-owner web\ntar cf /b /var/www", ""),
-            ("if wolfpack if-owner web; then\ntar cf /b /var/www\nfi", ""),
+            ("if wolfpack if-owner web; then\ntar cf /b /var/www\nfi", "/var/www"),
             ("{ path=wolfpack ; argv[]=wolfpack if-owner web ; ignore_errors=no }\n/var/www", ""),
             (
                 "{ path=wolfpack ; argv[]=wolfpack if-owner web ; ignore_errors=yes }\n/var/www",

@@ -45,6 +45,11 @@ impl Cgroup {
         self.upwards().find_map(verdict).unwrap_or(false)
     }
 
+    /// That of the nearest service: itself, or one above it.
+    pub(crate) fn service(&self) -> Option<Self> {
+        self.upwards().find(Self::is_service)
+    }
+
     fn upwards(&self) -> impl Iterator<Item = Self> {
         self.path.ancestors().map(|path| Self::at(path.into()))
     }

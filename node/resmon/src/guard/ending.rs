@@ -240,10 +240,11 @@ impl Ending {
             }
             return left;
         }
-        if self.instance.is_none() {
-            for entry in entries.iter().filter(|e| e.of_this_boot()) {
-                left.extend(kill_of_entry(entry, &mut self.dying));
-            }
+        // Neither leftovers nor jobs descend from this guard.
+        let is_leftover = self.instance.is_none();
+        for entry in entries.iter().filter(|e| e.of_this_boot() && (is_leftover || e.job.is_some()))
+        {
+            left.extend(kill_of_entry(entry, &mut self.dying));
         }
         // At boot there is nothing to wait for, and the kernel may take seconds to load nftables.
         if left.is_empty() {
@@ -375,8 +376,8 @@ fn unit_of(entry: &Entry) -> Option<&Cgroup> {
     }
 }
 
-/// Kills what of a resource runs outside the guard's own tree: left by a former guard. What has not
-/// ended yet.
+/// Kills what runs outside the guard's own tree: a job, or what a former guard has left. Returns what
+/// has not ended yet.
 fn kill_of_entry(entry: &Entry, dying: &mut BTreeMap<ProcessId, Process>) -> Vec<String> {
     // It dies with the guard that started it, but perhaps not just yet.
     if tree::runs(entry.monitor) {

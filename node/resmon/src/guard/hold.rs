@@ -115,7 +115,10 @@ impl Hold {
             filter([&whole].into_iter().chain(&guard.units), silencer);
         }
         let (entries, mut custody) = (holdable(ledger)?, Custody::default());
-        outside(&entries, &whole)
+        // The next run of a job's unit makes the control group anew, and is refused for lack of a permit.
+        let has_ended =
+            |e: &Entry| e.job.is_some() && e.what.cgroup().and_then(Cgroup::inode).is_none();
+        outside(entries.iter().filter(|entry| !has_ended(entry)), &whole)
             .try_for_each(|(resource, cgroup)| custody.take(resource, cgroup))?;
         let mut hold = Self {
             since: now,
@@ -382,7 +385,11 @@ impl Hold {
                 AtLeaseEnd::Hold | AtLeaseEnd::Kill => None,
             },
         };
-        self.entries.iter().map(held).collect()
+        self.resources().map(held).collect()
+    }
+
+    fn resources(&self) -> impl Iterator<Item = &Entry> {
+        self.entries.iter().filter(|entry| entry.job.is_none())
     }
 
     /// Kills all but the resources that the heir keeps. Its monitor cleans up after them.
@@ -395,18 +402,18 @@ impl Hold {
         }
         let keep: BTreeSet<&ResourceId> = keep.iter().collect();
         self.kill(
-            &self
-                .entries
-                .iter()
-                .map(|entry| entry.resource)
-                .filter(|id| !keep.contains(id))
-                .collect(),
+            &self.resources().map(|entry| entry.resource).filter(|id| !keep.contains(id)).collect(),
         )?;
         self.owner = Owner::Heir;
         Ok(())
     }
 
+    /// Kills these resources, and the jobs of their groups.
     fn kill(&mut self, resources: &BTreeSet<ResourceId>) -> Result<(), String> {
+        let jobs = self.entries.iter().filter(|entry| {
+            entry.job.iter().flat_map(|job| &job.resources).any(|id| resources.contains(id))
+        });
+        let resources = resources | &jobs.map(|job| job.resource).collect();
         self.custody.finish_thaws(|resource| resources.contains(&resource));
         for entry in self.entries.iter().filter(|entry| resources.contains(&entry.resource)) {
             self.dropped.insert(entry.resource);
@@ -428,11 +435,12 @@ fn filter<'a>(cgroups: impl Iterator<Item = &'a Cgroup>, silencer: &Silencer) {
 }
 
 /// The control groups of resources that are not below the node's.
-pub(super) fn outside(
-    entries: &[Entry],
+pub(super) fn outside<'a>(
+    entries: impl IntoIterator<Item = &'a Entry>,
     whole: &Cgroup,
 ) -> impl Iterator<Item = (ResourceId, Cgroup)> {
-    let cgroups = entries.iter().filter_map(|entry| Some((entry.resource, entry.what.cgroup()?)));
+    let cgroups =
+        entries.into_iter().filter_map(|entry| Some((entry.resource, entry.what.cgroup()?)));
     let parts = cgroups.flat_map(|(id, cgroup)| cgroup.parts().map(move |part| (id, part)));
     parts.filter(|(_, part)| !part.is_within(whole))
 }

@@ -559,6 +559,7 @@ impl Guard {
         // Dead monitors have left their counts of resources behind. All these numbers are valid.
         (1..=MONITORS_MAX).for_each(|number| drop(section.clear_area(number)));
         self.state = State::Attached(section);
+        self.permit_jobs();
         self.tell(&GuardEvent::Hold(HoldEvent::Ended));
         self.start_deferred_monitors();
     }

@@ -202,6 +202,16 @@ impl Guard {
         self.next_renewal = now;
         self.service = Some(Service { channel: caller.channel, peer: caller.peer, margin });
         self.state = State::Attached(section);
+        // An heir gets the permit back at the thaw.
+        if self.hold.is_none() {
+            self.permit_jobs();
+        }
+    }
+
+    pub(super) fn permit_jobs(&self) {
+        if let Err(e) = self.permits.grant(crate::jobs::PERMIT, None) {
+            tracing::error!("no job of a group can start: {e}; restart wolfpack-guard");
+        }
     }
 
     /// Reads what the service says; learns that it is gone.

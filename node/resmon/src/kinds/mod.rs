@@ -21,6 +21,7 @@ mod script;
 mod service;
 mod share;
 mod sites;
+pub(crate) mod stamp;
 pub mod steering;
 
 use std::collections::BTreeMap;
@@ -43,6 +44,7 @@ use wolfpack_types::{Instant, ResourceId};
 
 use crate::agent::Agents;
 use crate::cgroup::Cgroup;
+use crate::jobs;
 use crate::ledger::{self, Entry, Held, Ledger, LedgerError};
 use crate::node::Setup;
 use crate::own::Own;
@@ -115,6 +117,7 @@ impl Context {
         entry.group.clone_from(&spec.group);
         if let Ok(Some(former)) = self.ledger.get(spec.id) {
             entry.footprint = former.footprint;
+            entry.admits_jobs = former.admits_jobs;
         }
         entry.what.cgroup().into_iter().for_each(|cgroup| entry.footprint.note(cgroup));
         self.ledger.put(&entry).map_err(|e| Fault::of(&e))?;
@@ -148,6 +151,7 @@ impl Context {
         let mut entry = former.clone();
         entry.at_lease_end = entry.what.at_lease_end(fingerprint, steady);
         entry.has_long_wait = has_long_wait;
+        entry.admits_jobs |= steady;
         if let Some(cgroup) = entry.what.cgroup() {
             entry.footprint.note(cgroup);
             // Only before a stop, because this lists all processes.
@@ -161,8 +165,9 @@ impl Context {
     /// Removes a resource from the ledger whose processes have ended, once its sockets are silent too.
     ///
     /// # Errors
-    /// A socket may still send, or the entry cannot be removed.
+    /// A job may still run, a socket may still send, or the entry cannot be removed.
     pub(crate) fn record_end(&self, resource: ResourceId) -> Result<(), Fault> {
+        jobs::end_with(&self.ledger, resource, Duration::ZERO)?;
         if let Some(entry) = self.ledger.get(resource).ok().flatten().filter(Entry::of_this_boot) {
             let claims = std::cell::LazyCell::new(|| {
                 crate::addresses::claims(&self.ledger.all().unwrap_or_default().0)

@@ -12,6 +12,8 @@
 //!           Going <--pending--+  Terminate
 //! ```
 
+mod periods;
+
 use std::any::Any;
 use std::collections::VecDeque;
 use std::os::fd::BorrowedFd;
@@ -28,6 +30,7 @@ use wolfpack_types::monitor::{
 };
 use wolfpack_types::properties::MEASURE_LOAD;
 
+use self::periods::{after, spread};
 use super::actor::Actor;
 use super::authority::CallAuthority;
 use super::pool::CallSite;
@@ -37,9 +40,10 @@ use super::texts::{self, clean};
 use super::{Note, Shared};
 use crate::cgroup::meter::Meter;
 use crate::checkpoint::CheckpointWatcher;
+use crate::kinds::stamp::Stamp;
 use crate::ledger::{Entry, Held};
 use crate::output::plain_lines;
-use crate::{kinds, tree};
+use crate::{jobs, kinds, tree};
 
 /// What a worker is told.
 #[derive(Clone, PartialEq, Debug)]
@@ -80,6 +84,7 @@ pub(super) struct Worker {
     kind: Option<Box<dyn ResourceType>>,
     /// The files that travel with it, while it may be online.
     keeper: Option<CheckpointWatcher>,
+    stamp: Option<Stamp>,
     /// Of its last start, if its load is measured.
     meter: Option<Meter>,
     /// Its own socket, while it may be online.
@@ -137,6 +142,7 @@ impl Worker {
             spec,
             kind: None,
             keeper: None,
+            stamp: None,
             meter: None,
             door: None,
             shared,
@@ -173,7 +179,7 @@ impl Worker {
         match job {
             Job::Online { call, mode } => self.begin_online(call, mode, actor, site),
             Job::Offline { call } => {
-                self.record_hold(false);
+                self.begin_stop(jobs::GRACE);
                 let authority = Arc::clone(&self.authority);
                 let ended = self.call(site, EntryPoint::Offline, |kind| kind.offline(&*authority));
                 match ended.and_then(|()| self.proceed(site, EntryPoint::Offline)) {
@@ -185,7 +191,7 @@ impl Worker {
                 }
             }
             Job::Terminate { call } => {
-                self.record_hold(false);
+                self.begin_stop(Duration::ZERO);
                 // What was pending is over, and answered first.
                 if let State::Coming { call, .. } | State::Going { call, .. } = self.state {
                     self.state = State::Off;
@@ -347,6 +353,12 @@ impl Worker {
         {
             tracing::warn!(resource = self.spec.name, "cannot record whether it can be held: {e}");
         }
+    }
+
+    fn begin_stop(&mut self, grace: Duration) {
+        self.record_hold(false);
+        // `let_go` tries again, and reports a failure.
+        let _ = jobs::end_with(&self.shared.context.ledger, self.spec.id, grace);
     }
 
     /// Tells people something of the resource.
@@ -542,6 +554,7 @@ impl Worker {
             CheckpointWatcher::begin(spec, setup, mode, &*self.authority, tell)
         };
         self.keeper = site.call(EntryPoint::Online, spec.id, begin)?;
+        self.stamp = Stamp::begin(spec, &setup.config, &*self.authority)?;
         Ok(())
     }
 
@@ -587,6 +600,7 @@ impl Worker {
         // saved any more.
         let keeper = self.keeper.take().filter(|_| self.shared.context.authority());
         keeper.into_iter().for_each(CheckpointWatcher::end);
+        self.stamp.take().into_iter().for_each(Stamp::end);
         self.shared.context.record_end(self.spec.id)?;
         if self.held {
             self.shared.recorder.release();
@@ -773,24 +787,6 @@ fn and_not_undone(why: String, undone: Result<(), Fault>) -> Fault {
         Ok(()) => Fault(why),
         Err(also) => Fault(format!("{why}; the start could not be undone either: {also}")),
     }
-}
-
-/// A poll period of zero means never.
-fn after(now: Instant, ms: u32) -> Instant {
-    if ms == 0 { Instant::FAR } else { now + Duration::from_millis(ms.into()) }
-}
-
-/// The first time: somewhere within the period.
-fn spread(now: Instant, ms: u32, id: u128) -> Instant {
-    if ms == 0 {
-        return Instant::FAR;
-    }
-    // Identities are random, but tests count: mixed (Fibonacci hashing).
-    #[expect(clippy::cast_possible_truncation, reason = "both halves are mixed")]
-    let folded = id as u64 ^ (id >> 64) as u64;
-    let mixed = folded.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 32;
-    let part = (mixed * u64::from(ms)) >> 32;
-    now + Duration::from_millis(part + 1)
 }
 
 fn panic_text(panic: &(dyn Any + Send)) -> &str {

@@ -77,6 +77,18 @@ starts_the_worker_with_su() {
     systemctl daemon-reload
 }
 
+# Every node of a seed has this one. Only the worker pulls the feeder in.
+requires_a_feeder() {
+    sed 's|/outside/ledger|/outside/required|' /usr/bin/worker | install /dev/stdin /usr/local/bin/feeder
+    printf '%s\n' '[Service]' ExecStart=/usr/local/bin/feeder Restart=always > /etc/systemd/system/feeder.service
+    mkdir -p /etc/systemd/system/worker.service.d
+    printf '%s\n' '[Unit]' Requires=feeder.service After=feeder.service > /etc/systemd/system/worker.service.d/feeder.conf
+    systemctl daemon-reload
+    systemctl try-restart worker
+}
+
+has_the_feeder() { timeout 60 sh -c "until tail -n 5 /outside/required | grep -q '^$HOSTNAME '; do sleep 0.1; done"; }
+
 # Chores. On an idle node systemd skips the cluster's units.
 # On a held node a stop waits for the end of the hold, and the administrator does not.
 
@@ -112,6 +124,16 @@ upgrade_worker() {
     chmod +x $tree/DEBIAN/postinst $tree/usr/bin/worker
     dpkg-deb -Znone -b $tree $tree.deb 2> /dev/null
     dpkg -i $tree.deb
+}
+
+# A job of the worker's group that never ends, and leaves its session. One that runs here already goes on.
+start_a_job() {
+    local work='run=$HOSTNAME-$(date +%s%N); while echo $run >> /outside/job; do sleep 0.05; done' lines
+    chmod 666 /outside/job
+    lines=$(wc -l < /outside/job)
+    systemd-run --quiet --collect --uid=nobody -p KillMode=process \
+        wolfpack if-owner worker -- flock -n /run/lock/job setsid --wait bash -c "${work//\$/\$\$}"
+    timeout 60 sh -c "until tail -n +$((lines + 1)) /outside/job | grep -q ^$HOSTNAME-; do sleep 0.1; done"
 }
 
 upgrade_wolfpack() {

@@ -45,10 +45,16 @@ pub(crate) struct Judges {
     commits: Commits,
     addresses: Vec<AddressWatcher>,
     ledgers: Vec<PathBuf>,
+    /// Of work that need not go on all the time.
+    occasional: Vec<PathBuf>,
 }
 
 impl Judges {
-    pub(crate) fn start(client: &Netns, ledgers: Vec<PathBuf>) -> Result<Self> {
+    pub(crate) fn start(
+        client: &Netns,
+        ledgers: Vec<PathBuf>,
+        occasional: Vec<PathBuf>,
+    ) -> Result<Self> {
         // The nodes' own addresses too: a former primary must not acknowledge anything.
         let servers = [address("shop"), Wire::Public.address(1), Wire::Public.address(2)];
         let asker = Wire::Public.address(ASKER_HOST);
@@ -56,7 +62,7 @@ impl Judges {
             |group| AddressWatcher::start(client, Wire::Public.name(), asker, address(group));
         let addresses = GROUPS.into_iter().map(watch).collect::<Result<_>>()?;
         let commits = Commits::start(client, &servers)?;
-        Ok(Self { client: client.clone(), commits, addresses, ledgers })
+        Ok(Self { client: client.clone(), commits, addresses, ledgers, occasional })
     }
 
     /// The first judge. Returns the number of acknowledged commits.
@@ -76,7 +82,7 @@ impl Judges {
         if let Some(first) = breaches.into_iter().next() {
             return Err(anyhow::Error::msg(first).context(Violation::RanTwice));
         }
-        self.ledgers.iter().try_for_each(|ledger| {
+        self.ledgers.iter().chain(&self.occasional).try_for_each(|ledger| {
             one_after_the_other(&fs::read_to_string(ledger)?).context(Violation::RanTwice)
         })
     }

@@ -56,6 +56,7 @@ fn play(seed: u64, is_dba: bool, goes_on: impl Fn(u32, Duration) -> bool) -> Res
     let (mut dice, mut drifts) = (Dice::new(seed), Dice::new(!seed));
     // Each history is on one node only, so the nodes are unlike.
     let mut histories = Vec::from(HISTORIES.map(|history| (dice.pick(&NODES), history)));
+    histories.extend(NODES.map(|node| (node, "requires_a_feeder")));
     let mut options = site::options(debian, seed >= FIRST_FULL && !is_dba);
     if is_dba {
         options.lab.packages.push("pgbackrest");
@@ -106,7 +107,9 @@ fn round(site: &mut Site<'_>, dice: &mut Dice) -> Result<()> {
     // What people and tools try on a node whose applications do not answer.
     chores.retain(|chore| chore.goes_with(Fault::Partition, true));
     let owner = site.cluster.wait_online("a", "worker")?;
+    site.chore(&owner, "has_the_feeder; start_a_job")?;
     site.during(Fault::Partition, &owner, |site| {
+        site.chore(&site.cluster.other(&owner), "has_the_feeder; start_a_job")?;
         (0..CHORES_IN_A_ROUND).try_for_each(|_| site.chore(&owner, dice.pick(&chores).name))?;
         site.boot_copy()
     })?;

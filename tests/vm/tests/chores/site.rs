@@ -83,8 +83,9 @@ impl<'a> Site<'a> {
             ledgers.extend(["container", "sent"].map(|name| outside.join(name)));
         }
         let _sink = sink::start(&cluster.client_ns, &outside.join("sent"))?;
-        ledgers.iter().try_for_each(|ledger| fs::write(ledger, ""))?;
-        let judges = Judges::start(&cluster.client_ns, ledgers)?;
+        let occasional = vec![outside.join("job"), outside.join("required")];
+        ledgers.iter().chain(&occasional).try_for_each(|ledger| fs::write(ledger, ""))?;
+        let judges = Judges::start(&cluster.client_ns, ledgers, occasional)?;
         let mut site = Self {
             cluster,
             judges,

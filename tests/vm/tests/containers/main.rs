@@ -28,6 +28,7 @@ mod rehearsal;
 mod release;
 mod roles;
 mod routed;
+mod scheduled;
 mod units;
 mod upgrade;
 mod used_server;

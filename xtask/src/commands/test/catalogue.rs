@@ -15,11 +15,12 @@ use super::part::Part;
 const EXTENDED: &str = "extended: ";
 
 /// What the extended run plays in containers. A name that ends in `::` means all tests of that module.
-const ALWAYS: [&str; 14] = [
+const ALWAYS: [&str; 15] = [
     "containers::roles::debian_13::postgresql_replicated",
     "containers::pair::the_survivor_takes_over",
     "containers::never_twice::on_debian_13",
     "containers::plain_server::units_on_debian_13",
+    "containers::scheduled::on_debian_13",
     "containers::drill::a_drill_asks_the_router_and_reads_the_certificate",
     "containers::life::a_node_leaves_in_each_way_and_returns",
     "containers::release::nodes_install_and_upgrade_from_a_signed_repository",
