@@ -28,7 +28,7 @@ Exit codes: that of the command, or 0 on another node. Without a command, 0 on t
 255: the group is unknown or has failed, the cluster does not answer, or the group has left meanwhile.
 
 Examples:
-  30 2 * * * root wolfpack if-owner web -- tar czf /backup/www.tgz /var/www
+  30 2 * * * root wolfpack if-owner web -- rsync -a /var/www /backup/
   ExecCondition=wolfpack if-owner web";
 
 #[derive(Args, Debug)]

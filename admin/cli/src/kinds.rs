@@ -10,7 +10,9 @@ use std::time::Duration;
 use clap::Subcommand;
 use wolfpack_host::Program;
 use wolfpack_types::api::{Reply, Request};
-use wolfpack_types::kinds::built_in;
+use wolfpack_types::kinds::{
+    built_in, file_share, generic_application, generic_service, physical_disk,
+};
 use wolfpack_types::properties::outside;
 use wolfpack_types::schema::{AGENT_PREFIX, Origin, PropertySchema, TypeSchema, ValueKind};
 
@@ -125,6 +127,20 @@ pub(crate) fn validate(
             Ok(())
         }
     }
+}
+
+/// The disks that a new resource of this type depends on by default. Before they are mounted, an
+/// application would start on the node's own directories.
+pub(crate) fn needed_disks(
+    session: &Session,
+    group: &str,
+    kind: &str,
+) -> Result<Vec<String>, Failure> {
+    if ![generic_service::NAME, generic_application::NAME, file_share::NAME].contains(&kind) {
+        return Ok(Vec::new());
+    }
+    let all = session.service().status()?.resources.into_iter();
+    Ok(all.filter(|r| r.group == group && r.kind == physical_disk::NAME).map(|r| r.name).collect())
 }
 
 /// What is to be said of a resource whose work may outlive the lease.

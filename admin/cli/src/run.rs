@@ -304,14 +304,21 @@ fn resource(session: &Session, output: &mut Output, command: &Resource) -> Resul
                 kinds::validate(name, kind, &properties)?;
             }
             let note = kinds::outside_note(name, kind, &properties);
+            let disks = match depends_on[..] {
+                [] => kinds::needed_disks(session, group, kind)?,
+                _ => Vec::new(),
+            };
             let request = Request::ResourceCreate {
                 resource: name.clone(),
                 group: group.clone(),
                 kind: kind.clone(),
                 properties,
-                depends_on: depends_on.clone(),
+                depends_on: [&depends_on[..], &disks].concat(),
             };
-            let done = format!("resource '{name}' is created in group '{group}'");
+            let mut done = format!("resource '{name}' is created in group '{group}'");
+            if !disks.is_empty() {
+                done += &format!(", and depends on '{}'", disks.join("', '"));
+            }
             session.change(output, &request, &done)?;
             let notes = note.into_iter().chain(crate::equipment::misplaced(session, name, kind));
             notes.for_each(|note| output.progress(&format!("note: {note}")));

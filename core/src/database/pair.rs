@@ -7,6 +7,7 @@ use wolfpack_types::kinds;
 use wolfpack_types::membership::QuorumType;
 use wolfpack_types::objects::{Group, Resource, Wanted};
 use wolfpack_types::pair::{AGENTS_VALUE, CHOICE_VALUE, Challenged, OwnerLoss};
+use wolfpack_types::properties::outside;
 use wolfpack_types::tree::TreeValue;
 use wolfpack_types::version::LEVEL_KEY;
 use wolfpack_types::{NetworkId, NodeId, VersionRange, View};
@@ -125,6 +126,9 @@ impl Database {
             None => "of an unknown type",
             Some(traits) if traits.disk.is_some() => "a disk",
             Some(traits) if traits.first_copy.is_some() || traits.promotes.is_some() => "a replica",
+            Some(_) if outside::writes_in_kernel(resource.kind.name(), &resource.properties) => {
+                "a file system or volume"
+            }
             Some(_) if self.known_work_of(resource).is_some() => "a guest or container",
             Some(_) => return None,
         };

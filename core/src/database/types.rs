@@ -10,7 +10,7 @@ use wolfpack_types::files;
 use wolfpack_types::instances::is_instance;
 use wolfpack_types::kinds;
 use wolfpack_types::objects::{Group, Resource, ResourceType};
-use wolfpack_types::rehearsal::{DOUBTS_VALUE, LOCAL_DATA_VALUE};
+use wolfpack_types::rehearsal::{DOUBTS_VALUE, LACKED_DATA_VALUE, LOCAL_DATA_VALUE};
 use wolfpack_types::schema::{
     REGISTRY_KEY, SCHEMA_VALUE, TRAITS_VALUE, Traits, TypeSchema, UNIQUE_VALUE,
 };
@@ -103,8 +103,16 @@ impl Database {
     /// The place of data that only the group's owner has, by its own report. An eviction gives that data up.
     pub(crate) fn local_data(&self, group: &Group) -> Option<&str> {
         let owner = self.nodes.get(&group.owner?.node).filter(|node| !node.evicted)?;
-        let TreeValue::MultiSz(said) = self.content(&readiness_key(owner.id), LOCAL_DATA_VALUE)?
-        else {
+        self.said_of(group, owner.id, LOCAL_DATA_VALUE)
+    }
+
+    /// What the node lacks to use the group's data, such as the mount of a NAS, by its own report.
+    pub(crate) fn lacked_data(&self, group: &Group, node: NodeId) -> Option<&str> {
+        self.said_of(group, node, LACKED_DATA_VALUE)
+    }
+
+    fn said_of(&self, group: &Group, node: NodeId, value: &str) -> Option<&str> {
+        let TreeValue::MultiSz(said) = self.content(&readiness_key(node), value)? else {
             return None;
         };
         let id = group.id.to_string();

@@ -7,7 +7,7 @@
 //!   - is not a possible owner of one of the resources
 //!   - has no good copy of one of the mirrored disks
 //!   - has no online instance, or no good copy, of a group that it needs
-//!   - lacks data that the application has written on its owner
+//!   - lacks data that the application has written on its owner, or the means to read its data
 //!   - is the former owner                                 unless no other node would remain
 //!   - lacks the group's disk                              likewise
 //!   - lacks a required program, unit, agent or network    likewise
@@ -189,9 +189,12 @@ impl<'a> Nodes<'a> {
         if group.owner?.node == node {
             return None;
         }
+        let lacked = match self.database.local_data(group) {
+            Some(place) => format!("the data in {place}"),
+            None => format!("{}, which the data needs", self.database.lacked_data(group, node)?),
+        };
         let what = format!(
-            "the data in {}; 'wolfpack group move {} --to {} --force' goes on without that data",
-            self.database.local_data(group)?,
+            "{lacked}; 'wolfpack group move {} --to {} --force' goes on without that data",
             group.name,
             self.database.node_name(node)
         );

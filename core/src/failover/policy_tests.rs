@@ -19,7 +19,7 @@ use wolfpack_types::equipment::SHORT_VALUE;
 use wolfpack_types::event::{Cause, Proof};
 use wolfpack_types::objects::{Cluster, Node, ResourceState, ResourceType, Wanted};
 use wolfpack_types::policy::Decision;
-use wolfpack_types::rehearsal::{DOUBTS_VALUE, LOCAL_DATA_VALUE};
+use wolfpack_types::rehearsal::{DOUBTS_VALUE, LACKED_DATA_VALUE, LOCAL_DATA_VALUE};
 use wolfpack_types::sightings::REACHES_VALUE;
 use wolfpack_types::tree::{Transaction, TreeOp, TreeValue};
 use wolfpack_types::update::{LogEntry, Update};
@@ -311,6 +311,11 @@ impl World {
             ["writes", node, group] => {
                 let entry = format!("{} /var/lib/{group}", self.group(group));
                 self.says(node, LOCAL_DATA_VALUE, &[&entry]);
+                Ok(())
+            }
+            ["unmounted", node, group] => {
+                let entry = format!("{} mount /nas", self.group(group));
+                self.says(node, LACKED_DATA_VALUE, &[&entry]);
                 Ok(())
             }
             ["start", resource] => self.ask(&Request::ResourceOnline { resource: resource.into() }),

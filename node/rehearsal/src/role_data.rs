@@ -30,14 +30,37 @@ pub(crate) fn path_of(drift: &Drift) -> Option<&Path> {
     drift.thing.strip_prefix(PATH).map(Path::new)
 }
 
-/// For the core. `before`: the last entries, which last while a group is offline or has no standby.
-pub(crate) fn entries(s: &ClusterStatus, before: &[String]) -> Vec<String> {
-    let owned = s.groups.iter().filter(|g| g.owner.as_ref() == Some(&s.node));
-    let entries = owned.filter_map(|g| {
+/// Whether a finding says that its node would start the application on an empty mount point, or with a
+/// server that is too old for the data.
+fn is_lacked(drift: &Drift) -> bool {
+    let is_of = |kind: Kind| drift.thing.split(' ').next() == Some(kind.noun());
+    drift.bars
+        && (is_of(Kind::Mount) || is_of(Kind::Package) && drift.code == DriftCode::NodeDiffers)
+}
+
+/// For the core: the data that only this node has.
+pub(crate) fn local(s: &ClusterStatus, before: &[String]) -> Vec<String> {
+    entries(s, before, true, is_local)
+}
+
+/// For the core: what this node lacks to use the data of the other nodes' groups.
+pub(crate) fn lacked(s: &ClusterStatus, before: &[String]) -> Vec<String> {
+    entries(s, before, false, is_lacked)
+}
+
+/// `before`: the last entries, which last while a group is offline or has no standby.
+fn entries(
+    s: &ClusterStatus,
+    before: &[String],
+    is_owner: bool,
+    counts: fn(&Drift) -> bool,
+) -> Vec<String> {
+    let groups = s.groups.iter().filter(|g| (g.owner.as_ref() == Some(&s.node)) == is_owner);
+    let entries = groups.filter_map(|g| {
         let Some(own) = s.rehearsals.iter().find(|r| r.group == g.name && r.node == s.node) else {
             return before.iter().find(|entry| entry.starts_with(&g.id)).cloned();
         };
-        let drift = own.open(&s.silences).find(|drift| is_local(drift))?;
+        let drift = own.open(&s.silences).find(|drift| counts(drift))?;
         Some(format!("{} {}", g.id, drift.thing.strip_prefix(PATH).unwrap_or(&drift.thing)))
     });
     entries.collect()
@@ -175,4 +198,23 @@ fn stray(node: &str, path: &str) -> Drift {
     );
     let remedy = "copy what you need to the owner; then 'wolfpack role check GROUP --repair' sets the files aside";
     Drift::new(DriftCode::DataStays, node, format!("files {path}"), what, remedy.into())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_what_the_data_needs_keeps_the_last_node_from_a_group() {
+        for (code, thing, bars, is_barred) in [
+            (DriftCode::NodeLacks, "mount /nas", true, true),
+            (DriftCode::NodeLacks, "mount /named/in/a/comment", false, false),
+            (DriftCode::NodeDiffers, "package mariadb-server", true, true),
+            (DriftCode::NodeLacks, "package php-gd", true, false),
+            (DriftCode::NodeLacks, "file /etc/shop.pem", true, false),
+        ] {
+            let drift = Drift::new(code, "b", thing.into(), String::new(), String::new());
+            assert_eq!(is_lacked(&Drift { bars, ..drift }), is_barred, "{thing}");
+        }
+    }
 }

@@ -17,8 +17,8 @@ use wolfpack_types::disks::readiness_key;
 use wolfpack_types::programs::REHEARSAL;
 use wolfpack_types::record::{encode, if_readable, set};
 use wolfpack_types::rehearsal::{
-    self, API_BLOCKED_VALUE, ASKED_VALUE, DOUBTS_VALUE, DriftCode, KEY, LOCAL_DATA_VALUE,
-    Rehearsal, Report, report_value,
+    self, API_BLOCKED_VALUE, ASKED_VALUE, DOUBTS_VALUE, DriftCode, KEY, LACKED_DATA_VALUE,
+    LOCAL_DATA_VALUE, Rehearsal, Report, report_value,
 };
 use wolfpack_types::tree::{TreeKey, TreeOp, TreeValue};
 
@@ -319,22 +319,27 @@ impl Worker<'_> {
     }
 
     fn obstacles(&self, s: &ClusterStatus) -> Result<Vec<TreeOp>> {
-        Ok(self.doubts(s)?.into_iter().chain(self.local_data(s)?).collect())
+        let local = self.lasting(LOCAL_DATA_VALUE, |before| role_data::local(s, before))?;
+        let lacked = self.lasting(LACKED_DATA_VALUE, |before| role_data::lacked(s, before))?;
+        Ok([self.doubts(s)?, local, lacked].into_iter().flatten().collect())
     }
 
-    /// Tells the core which groups must not leave this node.
-    fn local_data(&self, s: &ClusterStatus) -> Result<Option<TreeOp>> {
+    /// As [`Self::readiness`], for a value that depends on its last entries.
+    fn lasting(
+        &self,
+        name: &str,
+        renew: impl FnOnce(&[String]) -> Vec<String>,
+    ) -> Result<Option<TreeOp>> {
         let key = readiness_key(self.machine.config.me);
-        let before = match self.service.value(&key, LOCAL_DATA_VALUE)? {
+        let before = match self.service.value(&key, name)? {
             Some(TreeValue::MultiSz(entries)) => entries,
             _ => Vec::new(),
         };
-        let entries = role_data::entries(s, &before);
+        let entries = renew(&before);
         if entries == before {
             return Ok(None);
         }
-        let value = TreeValue::MultiSz(entries);
-        Ok(Some(TreeOp::SetValue { key, name: LOCAL_DATA_VALUE.into(), value }))
+        Ok(Some(TreeOp::SetValue { key, name: name.into(), value: TreeValue::MultiSz(entries) }))
     }
 
     /// Tells the core which groups are better kept off this node.

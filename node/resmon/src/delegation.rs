@@ -100,6 +100,12 @@ pub(crate) fn of_command(command: &str, has_process: bool) -> Option<String> {
     called(&text, ENGINES).or_else(|| called(&text, INIT).filter(|_| !has_process)).map(calls)
 }
 
+/// The same of a job. What `exec` starts is frozen with its container, if that is the group's.
+#[must_use]
+pub fn examine_job(command: &str) -> Option<String> {
+    called(&with_scripts(command, Path::new("/")).replace(" exec ", " "), ENGINES).map(calls)
+}
+
 /// The same of a process that runs.
 pub(crate) fn of_process(pid: i32) -> Option<String> {
     let name = fs::read_to_string(format!("/proc/{pid}/comm")).ok()?;
@@ -216,6 +222,12 @@ mod tests {
         ] {
             assert_eq!(called(text, ENGINES), client, "{text}");
         }
+    }
+
+    #[test]
+    fn a_job_may_enter_a_container_but_not_start_one() {
+        assert_eq!(examine_job("docker exec db pg_dumpall > /backup/all"), None);
+        assert_eq!(examine_job("exec docker run --rm bills").unwrap(), "it calls docker");
     }
 
     #[test]

@@ -49,7 +49,7 @@ mod tree;
 mod watchdog;
 mod watchdog_timer;
 
-pub use delegation::examine_unit;
+pub use delegation::{examine_job, examine_unit};
 pub use freeze::freeze;
 pub use jobs::admit_job;
 pub use kinds::steering;

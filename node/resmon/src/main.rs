@@ -36,6 +36,8 @@ Usage: wolfpack-resmon --guard --config FILE
                   3 cannot run with them on this node at present.
   --examine-unit UNIT
                   Prints why another daemon does the work of a unit, or nothing.
+  --examine-job COMMAND
+                  The same for the command line of a job.
   --monitor N     Internal: the guard starts resource monitor N.
   --clear DIR     Internal: the guard has agents and scripts clean up what
                   they left running, according to the records in DIR.
@@ -69,6 +71,7 @@ enum Mode {
     End { config: PathBuf },
     Sentry { config: PathBuf },
     ExamineUnit { unit: String },
+    ExamineJob { command: String },
     Monitor { number: u32 },
     Describe { plug_in: PathBuf },
     Validate { agent: String },
@@ -99,6 +102,10 @@ fn parse(args: impl Iterator<Item = String>) -> Result<Mode, String> {
                 return Ok(Mode::ExamineUnit {
                     unit: args.next().ok_or("--examine-unit needs a unit")?,
                 });
+            }
+            "--examine-job" => {
+                let command = args.next().ok_or("--examine-job needs a command line")?;
+                return Ok(Mode::ExamineJob { command });
             }
             "--describe" => {
                 let plug_in = args.next().ok_or("--describe needs a plug-in")?.into();
@@ -207,6 +214,12 @@ fn main() -> ExitCode {
             wolfpack_resmon::examine_unit(&unit)
                 .map(|why| why.iter().for_each(|why| println!("{why}"))),
         ),
+        Mode::ExamineJob { command } => {
+            if let Some(why) = wolfpack_resmon::examine_job(&command) {
+                println!("{why}");
+            }
+            ExitCode::SUCCESS
+        }
         Mode::Monitor { number } => {
             log::start();
             let code = match monitor::run(number) {

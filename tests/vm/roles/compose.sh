@@ -13,3 +13,4 @@ put() {
 get() {
     curl -fsS "http://$ip:85/cgi-bin/get"
 }
+refusals() { :; }

@@ -26,3 +26,4 @@ before() {
 get() {
     curl -fsS "http://$ip:84/numbers"
 }
+refusals() { :; }

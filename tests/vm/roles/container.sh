@@ -27,9 +27,16 @@ use_volumes() {
     done
 }
 before() {
-    install_pages /srv/containers/container
-    podman create --name container -v named:/named localhost/lab /bin/sh
-    use_volumes container
+    install_pages /opt/old
+    podman create --name old -v /opt/old:/data -v named:/named localhost/lab /bin/sh
+    use_volumes old
+}
+refusals() {
+    create 2>&1 | grep -F 'podman rename old container'
+    podman rename old container
+    create 2>&1 | grep -F 'cp -aT /opt/old /srv/containers/container'
+    mkdir -p /srv/containers
+    cp -aT /opt/old /srv/containers/container
 }
 put() {
     curl -fsS "http://$ip:84/cgi-bin/put?$1" | grep stored

@@ -1,2 +1,7 @@
 # like postgresql
 options() { echo "--from a --set read_address=10.77.0.70/24"; }
+refusals() {
+    su - postgres -c "psql -c 'ALTER SYSTEM SET synchronous_commit = local'"
+    create 2>&1 | grep -F 'synchronous_commit is local'
+    su - postgres -c "psql -c 'ALTER SYSTEM RESET synchronous_commit'"
+}

@@ -17,6 +17,8 @@ install_jobs() {
     unit web.service '[Service]' 'ExecStart=sleep infinity'
     unit bills.service '[Service]' Type=oneshot 'ExecStart=su -s /bin/sh -c "exec work timer" nobody'
     unit bills.timer '[Timer]' OnCalendar=2099-01-01 '[Install]' WantedBy=timers.target
+    unit away.service '[Service]' Type=oneshot 'ExecStart=systemd-run work escaped'
+    cp /etc/systemd/system/{bills,away}.timer
     for name in yearly spread; do
         unit $name.service '[Service]' Type=oneshot "ExecStart=sh -c 'uname -n >> /outside/$name'"
         unit $name.timer '[Timer]' OnCalendar=yearly Persistent=true
@@ -24,11 +26,13 @@ install_jobs() {
     echo 'ExecCondition=wolfpack if-owner web' >> /etc/systemd/system/spread.service
     mkdir -p /var/lib/systemd/timers /etc/cron.d
     touch -d '3 years ago' /var/lib/systemd/timers/stamp-{yearly,spread}.timer
-    systemctl enable -q --now bills.timer
+    systemctl enable -q --now bills.timer away.timer
 }
 
 move_in() {
     wolfpack role create service web --address 10.77.0.60/24 --set unit=web --from a
+    fails wolfpack role add web cron --set schedule=@daily --set 'command=systemd-run work escaped' | says 'it calls systemd-run'
+    fails wolfpack role add web away.timer | says 'it calls systemd-run'
     systemctl --no-block start bills
     work timer
     wolfpack role add web bills.timer

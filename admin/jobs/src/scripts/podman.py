@@ -205,9 +205,13 @@ def relocate(words: list[str]) -> list[str]:
     return [*done, image, *command]
 
 
+def surveyed(what: str) -> list[str]:
+    return list(json.loads(os.environ.get("WOLFPACK_SURVEY") or "{}").get(what, []))
+
+
 def may_write(source: Path, home: str) -> bool:
     """Whether the next owner finds the same data there, or the user has said that it need not."""
-    carried = json.loads(os.environ.get("WOLFPACK_SURVEY") or "{}").get("carried", [])
+    carried = surveyed("carried")
     local = [path.strip() for path in os.environ["local"].split(",") if path.strip()]
     if any(source.resolve().is_relative_to(Path(top).resolve()) for top in [home, *carried, *local, *OF_THE_NODE]):
         return True
@@ -215,7 +219,28 @@ def may_write(source: Path, home: str) -> bool:
     return call("findmnt", "-no", "FSTYPE", "-T", str(existing)).split()[-1] in NETWORK_FILE_SYSTEMS
 
 
+def check_former(home: str) -> None:
+    """Refuses to start empty beside a container that has the application's data."""
+    named, target = containers(f"name=^{STORE.name}$"), os.path.normpath(os.environ["volume"])
+    for mount in (mount for container in named for mount in container["Mounts"]):
+        if mount["Destination"] == target and has_files(mount["Source"]) and not has_files(home):
+            steps = [["podman", "stop", STORE.name], ["mkdir", "-p", home], ["cp", "-aT", mount["Source"], home]]
+            raise Fault(f"the group's {target} is {home}, and would be empty. Type: {' && '.join(map(shlex.join, steps))}")
+    if named or has_files(home) or has_files(STORE):
+        return
+    for container in containers(f"ancestor={os.environ['image']}"):
+        name = container["Name"]
+        is_of_a_group = KEEPS in (container["Config"]["Labels"] or {}) or os.path.isdir(f"/srv/containers/{name}")
+        has_data = any(mount["RW"] and has_files(mount["Source"]) for mount in container["Mounts"])
+        if has_data and not is_of_a_group and name not in surveyed("ignored"):
+            raise Fault(
+                f"container {name} has this image, and data that the group would lack: "
+                f"run 'podman rename {name} {STORE.name}', or add --ignore {name}"
+            )
+
+
 def check(home: str, options: str) -> None:
+    check_former(home)
     for mount in filter(None, (Mount.parse(name, value or "") for name, value in split(shlex.split(options))[0])):
         if mount.kind == "bind" and {"ro", "O"}.isdisjoint(mount.modes) and not may_write(Path(mount.source), home):
             path = shlex.quote(mount.source)

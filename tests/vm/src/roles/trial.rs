@@ -6,6 +6,7 @@
 //! |---|---|---|
 //! | `everywhere` | both nodes | what a user has done on each, if anything |
 //! | `before` | node a | gives the application its configuration, and the number 0 as data |
+//! | `refusals` | node a | sees `create` refused, and follows the remedies; not with earlier releases |
 //! | `options` | node a | prints options of `role create` |
 //! | `access` | node a | prints a setting that shuts the client out and one that admits it, if there are any |
 //! | `put N` | client | stores a number, and succeeds if that was acknowledged |
@@ -52,7 +53,9 @@ impl Trial {
     /// It is refused, or has lost the application's data.
     pub fn create(cluster: &Cluster, name: &str, host: u8) -> Result<Self> {
         let (address, table) = (Wire::Public.address(host), functions_of(name)?);
-        let functions = format!("ip={address}\neverywhere() {{ :; }}\naccess() {{ :; }}\n{table}");
+        let functions = format!(
+            "ip={address}\neverywhere() {{ :; }}\naccess() {{ :; }}\nrefusals() {{ :; }}\n{table}"
+        );
         let on = |node: &str, command: &str| {
             let script = format!("set -e\n{functions}\n{command}");
             cluster.lab.machine(node).run_for(&script, 3 * PATIENCE)?.ok()
@@ -65,7 +68,11 @@ impl Trial {
         let role = name.trim_end_matches("-docker");
         let create =
             format!("wolfpack role create {role} {name} --address $ip/24 \"$({options})\"");
-        println!("{}", on("a", &format!("everywhere; before; eval {create}"))?);
+        let is_todays = on("a", "wolfpack --version")?.contains(env!("CARGO_PKG_VERSION"));
+        let refusals = if is_todays { "refusals" } else { ":" };
+        let steps =
+            format!("create() {{ eval {create}; }}; everywhere; before; {refusals}; create");
+        println!("{}", on("a", &steps)?);
         let mut trial = Self { name: name.into(), functions, acknowledged: 0 };
         trial.has_all(cluster).context("after 'role create'")?;
         Ok(trial)
