@@ -13,6 +13,7 @@ use nix::sys::signal::{SigSet, Signal, kill};
 use nix::unistd::Pid;
 use wolfpack_jobs::ownership::{self, Admission, Job, Presence};
 
+use crate::kinds::resmon;
 use crate::session::Session;
 use crate::table::clean;
 
@@ -25,7 +26,8 @@ const PATIENCE: Duration = Duration::from_secs(10);
 const IS_JOB: &str = "WOLFPACK_IS_JOB";
 const HELP: &str = "\
 Exit codes: that of the command, or 0 on another node. Without a command, 0 on the owner and 1 elsewhere.
-255: the group is unknown or has failed, the cluster does not answer, or the group has left meanwhile.
+255: the group is unknown or has failed, the cluster does not answer, the command is refused, or the
+group has left meanwhile.
 
 Examples:
   30 2 * * * root wolfpack if-owner web -- rsync -a /var/www /backup/
@@ -35,6 +37,10 @@ Examples:
 #[command(after_help = HELP)]
 pub(crate) struct IfOwner {
     group: String,
+    /// Run a command that hands its work to another daemon, as 'docker run' does. That work is not
+    /// stopped with the group
+    #[arg(long, env = "WOLFPACK_MAY_OVERLAP")]
+    may_overlap: bool,
     /// It is frozen and stopped with the group
     #[arg(last = true)]
     command: Vec<OsString>,
@@ -59,11 +65,28 @@ impl IfOwner {
             return Ok(0);
         }
         if job.is_none() {
+            self.check_command()?;
             return self.await_job(session);
         }
         #[expect(clippy::disallowed_methods, reason = "this process becomes the user's command")]
         let error = Command::new(program).args(arguments).env_remove(IS_JOB).exec();
         Err(format!("{}: {error}", program.display()))
+    }
+
+    fn check_command(&self) -> Result<(), String> {
+        if self.may_overlap {
+            return Ok(());
+        }
+        // The kernel limits the length of one argument.
+        let line = format!("{:.30000}", self.command.join(" ".as_ref()).to_string_lossy());
+        let why = resmon(None).arg("--examine-job").arg(line).run().map_err(|e| e.to_string())?;
+        match why.trim() {
+            "" => Ok(()),
+            why => Err(format!(
+                "another daemon does the work of the command ({why}), so it would go on beside the next \
+                 owner. If that does no harm, add --may-overlap"
+            )),
+        }
     }
 
     /// A job that no node would run must not be skipped in silence.

@@ -166,7 +166,7 @@ pub(crate) fn outside_note(
 }
 
 /// The program that runs plug-ins and agents: as given, else beside this one, else where packages have it.
-fn resmon(given: Option<&Path>) -> Program {
+pub(crate) fn resmon(given: Option<&Path>) -> Program {
     let beside = std::env::current_exe().ok().map(|exe| exe.with_file_name("wolfpack-resmon"));
     let beside = beside.filter(|path| path.exists());
     let program = given.map(PathBuf::from).or(beside).unwrap_or_else(|| RESMON.into());

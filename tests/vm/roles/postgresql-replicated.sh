@@ -3,5 +3,8 @@ options() { echo "--from a --set read_address=10.77.0.70/24"; }
 refusals() {
     su - postgres -c "psql -c 'ALTER SYSTEM SET synchronous_commit = local'"
     create 2>&1 | grep -F 'synchronous_commit is local'
-    su - postgres -c "psql -c 'ALTER SYSTEM RESET synchronous_commit'"
+    su - postgres -c "psql -c 'ALTER SYSTEM RESET synchronous_commit' -c 'ALTER DATABASE postgres SET synchronous_commit = local'"
+    remedy='ALTER ROLE ALL IN DATABASE postgres RESET synchronous_commit;'
+    create 2>&1 | grep -F "$remedy"
+    su - postgres -c "psql -c '$remedy'"
 }

@@ -31,7 +31,8 @@ install_jobs() {
 
 move_in() {
     wolfpack role create service web --address 10.77.0.60/24 --set unit=web --from a
-    fails wolfpack role add web cron --set schedule=@daily --set 'command=systemd-run work escaped' | says 'it calls systemd-run'
+    fails wolfpack if-owner web -- systemd-run --wait true | says 'add --may-overlap'
+    WOLFPACK_MAY_OVERLAP=true wolfpack if-owner web -- systemd-run --wait true
     fails wolfpack role add web away.timer | says 'it calls systemd-run'
     systemctl --no-block start bills
     work timer

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use wolfpack_host::{Host, Process, Result};
 use wolfpack_types::text::shell_word;
 
-use super::places::{is_local, is_scratch, is_shared};
+use super::places::{DECLARING, declared, is_local, is_scratch, is_shared};
 use super::{Findings, real_paths};
 
 const STATE: &str = "/var/lib";
@@ -17,7 +17,7 @@ const STATE: &str = "/var/lib";
 struct Written {
     unit: String,
     path: PathBuf,
-    /// A `StateDirectory=`, and not a file that is open.
+    /// A setting of the unit names it. Otherwise it is a file that is open.
     is_declared: bool,
 }
 
@@ -25,12 +25,12 @@ struct Written {
 fn written(units: &[&str]) -> Result<Vec<Written>> {
     let host = Host::Local;
     let mut all = Vec::new();
-    for unit in host.units(units, &["StateDirectory"])? {
-        all.extend(unit.words(&["StateDirectory"]).map(|name| Written {
-            unit: unit.get("Id").into(),
-            path: Path::new(STATE).join(name),
-            is_declared: true,
-        }));
+    for unit in host.units(units, &DECLARING)? {
+        for setting in DECLARING {
+            let paths = Vec::from_iter(unit.words(&[setting]).filter_map(|w| declared(setting, w)));
+            let of = |path| Written { unit: unit.get("Id").into(), path, is_declared: true };
+            all.extend(paths.into_iter().map(of));
+        }
     }
     for process in Process::all()? {
         let Some(unit) = process.unit()?.filter(|unit| units.contains(&&**unit)) else { continue };
@@ -91,7 +91,7 @@ pub(super) fn survey(found: &mut Findings<'_>, own: &BTreeSet<String>) -> Result
             continue;
         }
         let (home, evidence) = if is_declared {
-            (&*path, "its StateDirectory=".into())
+            (&*path, "its StateDirectory= or ReadWritePaths=".into())
         } else {
             (home_of(&path), format!("it writes to {}", path.display()))
         };

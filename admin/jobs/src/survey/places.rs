@@ -1,7 +1,7 @@
 //! Where a file that an application writes is no data that could stay behind. `role create` and the
 //! rehearsals judge alike by this.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use wolfpack_host::mountinfo::Mount;
 
@@ -33,6 +33,21 @@ pub fn is_scratch(path: &Path) -> bool {
         || path.iter().rev().take(2).any(|name| is_output(&name.to_string_lossy()))
 }
 
+/// The settings by which a unit declares where it keeps data.
+pub const DECLARING: [&str; 2] = ["StateDirectory", "ReadWritePaths"];
+
+/// The place that a word of such a setting means, unless that is for logs, configuration or everything.
+#[must_use]
+pub fn declared(setting: &str, word: &str) -> Option<PathBuf> {
+    if setting == DECLARING[0] {
+        return Some(Path::new("/var/lib").join(word));
+    }
+    let path = Path::new(word.trim_start_matches(['-', '+']));
+    let is_general = path.iter().count() <= 2 || path == Path::new("/var/lib");
+    let is_system = ["/etc", "/dev", "/var/lock"].iter().any(|top| path.starts_with(top));
+    (!is_general && !is_system && !is_scratch(path)).then(|| path.into())
+}
+
 /// A file or directory that each node fills for itself.
 #[must_use]
 pub fn is_output(name: &str) -> bool {
@@ -51,4 +66,16 @@ pub fn is_output(name: &str) -> bool {
 pub fn is_shared(mount: &Mount) -> bool {
     SHARED.contains(&&*mount.kind)
         || mount.kind.starts_with("fuse.") && !mount.kind.contains("overlay")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_an_applications_own_writable_path_is_data() {
+        let words = "-/var/lib/redis -/var/log/redis -/var/run/redis -/etc/redis /var /var/lib /opt/a/cache /srv/a";
+        let all = words.split(' ').filter_map(|word| declared("ReadWritePaths", word));
+        assert_eq!(Vec::from_iter(all), ["/var/lib/redis", "/srv/a"].map(PathBuf::from));
+    }
 }

@@ -7,6 +7,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use nix::unistd::{Group, User};
+use wolfpack_jobs::survey::places::{DECLARING, declared};
 
 use super::Observer;
 use super::paths::{Use, thing};
@@ -164,12 +165,14 @@ impl Observer<'_> {
         for name in &subject.units {
             // The observation of the unit has failed for the same error.
             let Ok(unit) = self.machine.units.get(name) else { continue };
-            for directory in unit.list(&["StateDirectory"]) {
-                let path = Path::new("/var/lib").join(directory);
-                if !self.machine.mounts.hangs(&path)
-                    && entries(&path).is_none_or(|all| !all.is_empty())
+            for setting in DECLARING {
+                for path in unit.list(&[setting]).iter().filter_map(|word| declared(setting, word))
                 {
-                    self.follow(&path, Use::Stored, &format!("the StateDirectory= of {name}"));
+                    if !self.machine.mounts.hangs(&path)
+                        && entries(&path).is_none_or(|all| !all.is_empty())
+                    {
+                        self.follow(&path, Use::Stored, &format!("the {setting}= of {name}"));
+                    }
                 }
             }
         }

@@ -26,6 +26,8 @@ const LASTING: &str = "/etc/systemd/system";
 /// The last one in order counts: 'systemctl edit' makes an `override.conf`.
 const NAME: &str = "zz-wolfpack.conf";
 const SLACK: &str = "TimerSlackNSec=";
+/// Keeps a unit from starting after [`release`], as long as this very file exists.
+const HELD_BACK: &str = "wolfpack-removed.conf";
 /// A role's own start guard.
 const OF_ROLE: &str = "wolfpack-role.conf";
 /// Begins a line in the drop-in of a unit that [`release`] need not disable: its role decides that, or
@@ -157,7 +159,11 @@ fn replace(unit: &str, text: &str) -> io::Result<()> {
     remove(unit)?;
     let [_, file] = files(unit);
     fs::create_dir_all(file.with_file_name(""))?;
-    replace_file(&file, text.as_bytes(), 0o644)
+    replace_file(&file, text.as_bytes(), 0o644)?;
+    match fs::remove_file(held_back(unit)) {
+        Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(()),
+        removed => removed,
+    }
 }
 
 /// Keeps the drop-in for later boots. Returns whether that has changed a file.
@@ -167,15 +173,49 @@ pub(crate) fn persist(unit: &str) -> io::Result<bool> {
     update_file(&file, read(unit).ok_or(io::ErrorKind::NotFound)?.as_bytes(), 0o644)
 }
 
-/// Removes the drop-in for good. An enabled unit would then start at the next boot of every node.
+/// Removes the drop-in for good. An enabled unit would then start at the next boot of every node, and so
+/// would one that an enabled unit pulls in.
 pub(crate) fn release(unit: &str) -> Result<(), Fault> {
-    // The unit of an init script is generated, and may be enabled too.
-    if read(unit).is_some_and(|text| !text.contains(GOES_WITH))
-        && ["enabled", "generated"].contains(&&*Unit::load(unit)?.state()?.file_state)
-    {
-        disable(unit).map_err(|e| Fault::of(&e).while_doing(format_args!("disabling {unit}")))?;
+    if read(unit).is_some_and(|text| !text.contains(GOES_WITH)) {
+        let mut state = Unit::load(unit)?.state()?;
+        // The unit of an init script is generated, and may be enabled too.
+        if ["enabled", "generated"].contains(&&*state.file_state) {
+            disable(unit)
+                .map_err(|e| Fault::of(&e).while_doing(format_args!("disabling {unit}")))?;
+            super::reload()?;
+            state = Unit::load(unit)?.state()?;
+        }
+        // One with the drop-in is the cluster's, or is released too.
+        for starter in state.started_by.iter().filter(|starter| !exists(starter)) {
+            let found = Unit::load(starter)?.state()?;
+            if found.file_state == "enabled" || found.is_active() && starter.ends_with(".target") {
+                hold_back(unit, starter).map_err(|e| Fault::of(&e))?;
+            }
+        }
     }
     remove(unit).map_err(|e| Fault::of(&e))
+}
+
+fn held_back(unit: &str) -> PathBuf {
+    Path::new(LASTING).join(format!("{unit}.d/{HELD_BACK}"))
+}
+
+fn hold_back(unit: &str, starter: &str) -> io::Result<()> {
+    let file = held_back(unit);
+    let text = format!(
+        "# This unit was a Wolfpack cluster's, and {starter} would start it on every node.\n\
+         # Delete this file on the node that is to run it.\n\
+         [Unit]\nConditionPathExists=!{}\n",
+        file.display().to_string().replace('%', "%%")
+    );
+    fs::create_dir_all(file.with_file_name(""))?;
+    update_file(&file, text.as_bytes(), 0o644)?;
+    tracing::warn!(
+        unit,
+        "{starter} would start it on every node, so {} prevents that",
+        file.display()
+    );
+    Ok(())
 }
 
 fn disable(unit: &str) -> io::Result<()> {

@@ -3,6 +3,7 @@
 use std::collections::HashMap;
 use std::path::PathBuf;
 
+use wolfpack_host::script::{is_in_name, program_name, words};
 use zbus::wire::{OwnedObjectPath, OwnedVariant};
 
 use super::is_trigger;
@@ -100,6 +101,26 @@ impl Properties {
     }
 }
 
+/// The units that a command line names after `systemctl start`.
+fn started_units(line: &str) -> Vec<String> {
+    let mut units = Vec::new();
+    for command in line.split([';', '&', '|']) {
+        let after = words(command).skip_while(|word| program_name(word) != "systemctl");
+        for name in after.skip_while(|word| *word != "start").skip(1) {
+            let has_type = [".service", ".target"].iter().any(|end| name.ends_with(end));
+            let unit =
+                if has_type || is_trigger(name) { name.into() } else { format!("{name}.service") };
+            // systemd refuses to load a template, or another word that is no name.
+            let is_name = name.starts_with(|c: char| c.is_ascii_alphanumeric())
+                && name.chars().all(|c| c.is_ascii() && is_in_name(c) || c == '@');
+            if is_name && !unit.contains("@.") {
+                units.push(unit);
+            }
+        }
+    }
+    units
+}
+
 impl State {
     pub(super) fn read(name: &str, all: HashMap<String, OwnedVariant>) -> Self {
         type Command = (String, Vec<String>, bool, u64, u64, u64, u64, u32, i32, i32);
@@ -124,7 +145,11 @@ impl State {
             let slice = variable.strip_prefix(WORK_SLICE)?;
             (!SHARED_SLICES.contains(&slice.strip_suffix(".slice")?)).then(|| slice.to_owned())
         });
-        let needs = all.lists(&["Wants", "Requires", "BindsTo", "Upholds"]);
+        let mut needs = all.lists(&["Wants", "Requires", "BindsTo", "Upholds"]);
+        for name in ["ExecStartPre", "ExecStartPost"] {
+            let commands = all.take::<Vec<Command>>(name);
+            needs.extend(commands.iter().flat_map(|command| started_units(&command.1.join(" "))));
+        }
         let bound = all.lists(&["BoundBy"]);
         let mut triggered_by = all.lists(&["TriggeredBy"]);
         let wanting = all.lists(&["WantedBy", "RequiredBy", "UpheldBy"]);
@@ -207,5 +232,26 @@ impl State {
     /// Its command is a placeholder.
     pub(crate) fn does_nothing(&self) -> bool {
         self.commands.lines().all(|line| ["true", "/bin/true", "/usr/bin/true"].contains(&line))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_command_starts_the_units_that_it_names() {
+        for (line, units) in [
+            (
+                "/bin/systemctl start --no-block mail queue@1.service",
+                "mail.service queue@1.service",
+            ),
+            ("sh -c systemctl --no-block start crew.target > /dev/null; echo done", "crew.target"),
+            ("systemctl reload nginx", ""),
+            ("systemctl start queue@", ""),
+            ("/opt/shop start workers", ""),
+        ] {
+            assert_eq!(started_units(line).join(" "), units, "{line}");
+        }
     }
 }

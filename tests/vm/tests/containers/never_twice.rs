@@ -34,7 +34,7 @@ const UNITS: [(&str, &str); 5] = [
     ("daemon", "ExecStartPre=su - app -c 'setsid -f worker daemon'\nExecStart=sleep inf"),
     (
         "scope",
-        "ExecStart=systemd-run --scope unshare --net worker scope\n[Unit]\nWants=helper.service\n[Service]",
+        "ExecStart=systemd-run --scope unshare --net worker scope\nExecStartPost=systemctl start --no-block helper",
     ),
 ];
 /// With those of a declared component, of one that two units merely pull in, and of a `generic-application`.
@@ -101,6 +101,7 @@ fn play(debian: Debian) -> Result<()> {
         a_thawed_unit_stays_silent_and_can_start_later(cluster)?;
         ran_once(cluster)?;
         strays_are_errors(cluster)?;
+        a_removed_unit_is_not_pulled_in_at_boot(cluster)?;
         work_of_other_daemons_waits_for_proof(cluster)
     })
 }
@@ -316,6 +317,16 @@ fn strays_are_errors(cluster: &Cluster) -> Result<()> {
         let start = "systemctl start plain && systemctl is-active plain";
         cluster.lab.machine("b").sh(start).map(drop).map_err(|e| e.to_string())
     })
+}
+
+fn a_removed_unit_is_not_pulled_in_at_boot(cluster: &Cluster) -> Result<()> {
+    let target = b"[Unit]\nWants=su.service\n[Install]\nWantedBy=multi-user.target\n";
+    cluster.lab.machine("a").write("/etc/systemd/system/shop.target", target)?;
+    let script = "systemctl enable shop.target; wolfpack resource remove su
+        until [ ! -e /etc/systemd/system/su.service.d/zz-wolfpack.conf ]; do sleep 0.2; done
+        systemctl daemon-reload; systemctl start shop.target su
+        [ $(systemctl show -P ActiveState su) = inactive ]";
+    cluster.shown("a", script).map(drop)
 }
 
 fn work_of_other_daemons_waits_for_proof(cluster: &Cluster) -> Result<()> {
