@@ -89,12 +89,11 @@ impl Unit {
         if self.get("LoadState") != "loaded" {
             return None;
         }
-        // The cluster starts its own units also after a failure.
         if !wants(aspect::SETTING) {
-            return Some(state([(
-                aspect::STATE,
-                if self.get("ActiveState") == "failed" { "failed" } else { "usable" },
-            )]));
+            // The cluster starts its own units also after a failure, as when the guard has killed them.
+            let has_failed = self.get("ActiveState") == "failed"
+                && !self.get("DropInPaths").contains("zz-wolfpack.conf");
+            return Some(state([(aspect::STATE, if has_failed { "failed" } else { "usable" })]));
         }
         let sorted = |name: &str| {
             let mut words = self.list(&[name]);
@@ -109,5 +108,20 @@ impl Unit {
                 .map(|(name, value)| (format!("{} {name}", aspect::SETTING), value))
                 .collect(),
         )
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_failure_does_not_count_against_a_unit_that_the_cluster_starts() {
+        for (drop_in, expected) in [("override.conf", "failed"), ("zz-wolfpack.conf", "usable")] {
+            let shown =
+                format!("LoadState=loaded\nActiveState=failed\nDropInPaths=/etc/a.d/{drop_in}");
+            let found = Unit(units::Unit::parse(&shown)).measure(&|_| false, &Files::default());
+            assert_eq!(found, Some(state([(aspect::STATE, expected)])));
+        }
     }
 }
