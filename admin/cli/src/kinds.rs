@@ -10,11 +10,9 @@ use std::time::Duration;
 use clap::Subcommand;
 use wolfpack_host::Program;
 use wolfpack_types::api::{Reply, Request};
-use wolfpack_types::kinds::{
-    built_in, file_share, generic_application, generic_service, physical_disk,
-};
+use wolfpack_types::kinds::built_in;
 use wolfpack_types::properties::outside;
-use wolfpack_types::schema::{AGENT_PREFIX, Origin, PropertySchema, TypeSchema, ValueKind};
+use wolfpack_types::schema::{AGENT_PREFIX, Origin, PropertySchema, Traits, TypeSchema, ValueKind};
 
 use crate::exit::{Exit, Failure};
 use crate::output::Output;
@@ -136,11 +134,19 @@ pub(crate) fn needed_disks(
     group: &str,
     kind: &str,
 ) -> Result<Vec<String>, Failure> {
-    if ![generic_service::NAME, generic_application::NAME, file_share::NAME].contains(&kind) {
+    if !built_in(kind).is_some_and(|schema| is_application(&schema.traits)) {
         return Ok(Vec::new());
     }
+    let is_disk = |kind: &str| built_in(kind).is_some_and(|schema| schema.traits.disk.is_some());
     let all = session.service().status()?.resources.into_iter();
-    Ok(all.filter(|r| r.group == group && r.kind == physical_disk::NAME).map(|r| r.name).collect())
+    Ok(all.filter(|r| r.group == group && is_disk(&r.kind)).map(|r| r.name).collect())
+}
+
+/// Whether a type is none of the cluster's own means of storage and networking.
+fn is_application(traits: &Traits) -> bool {
+    let is_storage =
+        traits.disk.is_some() || traits.first_copy.is_some() || traits.promotes.is_some();
+    !(is_storage || traits.address.is_some() || traits.takes_addresses || traits.steers)
 }
 
 /// What is to be said of a resource whose work may outlive the lease.
@@ -266,6 +272,17 @@ mod tests {
     use wolfpack_types::kinds::all;
 
     use super::*;
+
+    #[test]
+    fn only_applications_wait_for_their_groups_disks() {
+        let waiting = all().iter().filter(|schema| is_application(&schema.traits));
+        let mut names = Vec::from_iter(waiting.map(|schema| schema.name.to_string()));
+        names.sort();
+        assert_eq!(
+            names.join(" "),
+            "file-share generic-application generic-script generic-service virtual-machine"
+        );
+    }
 
     #[test]
     fn types_are_listed_and_shown_with_everything() {
