@@ -344,7 +344,8 @@ pub(crate) enum Resource {
         #[arg(long = "type", value_name = "TYPE")]
         kind: String,
         /// A resource of the group that must be online before this one, or several of which one is
-        /// enough (a|b); may be repeated. Default for a unit, program, script, share or VM: the group's disks
+        /// enough (a|b); may be repeated. Default for a unit, program, script, share or VM: the group's
+        /// disks with a mount point
         #[arg(long, value_name = "RESOURCE[|...]")]
         depends_on: Vec<String>,
         /// A property of the type; may be repeated

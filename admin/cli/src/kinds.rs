@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use clap::Subcommand;
 use wolfpack_host::Program;
-use wolfpack_types::api::{Reply, Request};
+use wolfpack_types::api::{Reply, Request, ResourceStatus};
 use wolfpack_types::kinds::built_in;
 use wolfpack_types::properties::outside;
 use wolfpack_types::schema::{AGENT_PREFIX, Origin, PropertySchema, Traits, TypeSchema, ValueKind};
@@ -137,9 +137,12 @@ pub(crate) fn needed_disks(
     if !built_in(kind).is_some_and(|schema| is_application(&schema.traits)) {
         return Ok(Vec::new());
     }
-    let is_disk = |kind: &str| built_in(kind).is_some_and(|schema| schema.traits.disk.is_some());
+    let mounts = |r: &ResourceStatus| {
+        built_in(&r.kind).is_some_and(|schema| schema.traits.disk.is_some())
+            && r.properties.get("mount_point").is_some_and(|point| !point.is_empty())
+    };
     let all = session.service().status()?.resources.into_iter();
-    Ok(all.filter(|r| r.group == group && is_disk(&r.kind)).map(|r| r.name).collect())
+    Ok(all.filter(|r| r.group == group && mounts(r)).map(|r| r.name).collect())
 }
 
 /// Whether a type is none of the cluster's own means of storage and networking.

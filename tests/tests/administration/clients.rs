@@ -64,6 +64,20 @@ fn change_group(lab: &Lab) -> Result<()> {
     Ok(())
 }
 
+/// Without the dependency it would start on the empty mount point.
+fn default_dependency(lab: &Lab) -> Result<()> {
+    let run = |line: &str| lab.wolfpack("b", &line.split(' ').collect::<Vec<_>>());
+    let create =
+        |name: &str, rest: &str| run(&format!("resource create {name} --group shop {rest}"));
+    run("group create shop")?;
+    create("files", "--type physical-disk --set disk=files --set mount_point=/srv/shop")?;
+    let said = create("shop", "--type generic-application --set command=/bin/true")?;
+    ensure!(said.contains("depends on 'files'"), "{said}");
+    ensure!(run("resource remove files").is_err(), "nothing depends on it");
+    run("resource set shop --depends-on=")?;
+    run("resource remove files").map(drop)
+}
+
 /// A drain was asked for: it is no failover.
 fn drain(lab: &Lab) -> Result<()> {
     lab.wolfpack("a", &["node", "pause", "a", "--drain"])?;
@@ -103,5 +117,6 @@ fn a_resource_changes_its_group() -> Result<()> {
     let mut say = |line: &str| eprintln!("{line}");
     let mut stage = Stage::new(LabOptions::default(), &mut say)?;
     stage.make_cluster()?;
-    change_group(&stage.lab)
+    change_group(&stage.lab)?;
+    default_dependency(&stage.lab)
 }
