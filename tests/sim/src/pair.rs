@@ -131,10 +131,14 @@ impl Cluster {
         let running = all.clone().find(|facts| facts.lease_end > self.now)?.view.as_ref()?;
         let who = all.find(|facts| facts.view.is_none())?.who;
         let record = self.node(who.node).store.record();
-        // The status advises the same on a node that knows the running leader as evicted.
+        // The status advises the same on a node that knows the running leader as evicted, if that is a
+        // rightful member. One that knows of its own eviction is about to leave.
+        let leader = running.leader();
+        let own = self.node(leader).instance.as_ref().map(|instance| instance.core.database());
+        let is_leaving = own.is_some_and(|own| own.active_nodes().all(|n| n.id != leader));
         let core = &self.node(who.node).instance.as_ref()?.core;
         let is_fork = self.oracle.may_serve_twice && !running.descends_from(record.promised.force);
-        if is_fork || core.calls_evicted(running.leader()) {
+        if is_fork || core.calls_evicted(leader) && !is_leaving {
             self.ask(who, u64::MAX, Request::NodeDiscard);
         }
         Some(())

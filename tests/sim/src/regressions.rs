@@ -274,4 +274,8 @@ pub const SEEDS: &[(u64, &str)] = &[
         "P10.21: a take-over failed on a full disk, and neither node had a view",
     ),
     (72_057_594_037_928_259, "P10.21: as 72_057_594_038_052_247, with an old stored database"),
+    (
+        54_100_000_000_017_111,
+        "P10.21: the model discarded the only member's database while an evicted leader left",
+    ),
 ];
