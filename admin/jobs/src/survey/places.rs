@@ -43,7 +43,9 @@ pub fn declared(setting: &str, word: &str) -> Option<PathBuf> {
         return Some(Path::new("/var/lib").join(word));
     }
     let path = Path::new(word.trim_start_matches(['-', '+']));
-    let is_general = path.iter().count() <= 2 || path == Path::new("/var/lib");
+    let general =
+        ["/", "/home", "/media", "/mnt", "/opt", "/root", "/srv", "/usr", "/var", "/var/lib"];
+    let is_general = general.iter().any(|top| path == Path::new(top));
     let is_system = ["/etc", "/dev", "/var/lock"].iter().any(|top| path.starts_with(top));
     (!is_general && !is_system && !is_scratch(path)).then(|| path.into())
 }
@@ -74,8 +76,8 @@ mod tests {
 
     #[test]
     fn only_an_applications_own_writable_path_is_data() {
-        let words = "-/var/lib/redis -/var/log/redis -/var/run/redis -/etc/redis /var /var/lib /opt/a/cache /srv/a";
+        let words = "-/var/lib/redis -/var/log/redis -/var/run/redis -/etc/redis /var /var/lib /opt/a/cache /srv/a /data";
         let all = words.split(' ').filter_map(|word| declared("ReadWritePaths", word));
-        assert_eq!(Vec::from_iter(all), ["/var/lib/redis", "/srv/a"].map(PathBuf::from));
+        assert_eq!(Vec::from_iter(all), ["/var/lib/redis", "/srv/a", "/data"].map(PathBuf::from));
     }
 }
