@@ -120,6 +120,7 @@ impl Core {
                 self.send(you.node, PeerMessage::Evicted { you });
             } else {
                 self.output(Output::Expel(you));
+                self.note_if_apart(you.node);
             }
         }
     }

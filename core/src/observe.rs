@@ -125,6 +125,12 @@ impl Core {
                 && !self.is_being_added(node)
     }
 
+    /// Whether this node has reported that `node` belongs to a cluster that never merges with its own.
+    #[must_use]
+    pub fn calls_forked(&self, node: NodeId) -> bool {
+        self.membership.is_fork(node)
+    }
+
     fn authorised(&self, now: Instant) -> BTreeSet<GroupId> {
         if !self.has_lease(now) {
             return BTreeSet::new();

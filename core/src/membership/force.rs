@@ -318,6 +318,25 @@ impl Core {
         self.event(Severity::Error, EventKind::Forked { node }, text);
     }
 
+    /// Reports an evicted node that ignores its eviction and leads a view of another force: each side of
+    /// a split has evicted the other. Neither may believe the other, so a person has to choose.
+    pub(crate) fn note_if_apart(&mut self, node: NodeId) {
+        let m = &self.membership;
+        let theirs = m.peers.get(&node).map(|peer| peer.standing.installed);
+        let is_apart = theirs.is_some_and(|view| {
+            view.node() == Some(node) && view.force != m.accepted_ballot().force
+        });
+        if !is_apart || !self.membership.forks.insert(node) {
+            return;
+        }
+        let text = format!(
+            "node {} was removed here, but runs a cluster of its own, so the groups may run twice. \
+             Choose one side, run 'wolfpack node discard' on the other, and then add that node again",
+            self.name(node)
+        );
+        self.event(Severity::Error, EventKind::Forked { node }, text);
+    }
+
     /// Checks whether this node's copy of the cluster database may be discarded.
     ///
     /// # Errors

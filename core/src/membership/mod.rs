@@ -242,6 +242,10 @@ impl Membership {
         learnt.filter(|l| accepted.is_none_or(|a| a.ballot < l.ballot)).or(accepted)
     }
 
+    pub(crate) fn is_fork(&self, node: NodeId) -> bool {
+        self.forks.contains(&node)
+    }
+
     /// Whether the vote of `node` may be needed: it has one in the newest view, or in that view's
     /// previous votes while the view is not known to be established.
     pub(crate) fn may_need_vote_of(&self, node: NodeId) -> bool {

@@ -189,6 +189,7 @@ impl Cluster {
         self.next_task();
         if self.pair.is_changed && !self.chaotic {
             self.discard_fork();
+            self.discard_other_cluster();
         }
         if self.admin.whims && self.chaotic {
             self.whim();

@@ -17,6 +17,7 @@ use crate::event::Event;
 use crate::hold::Step;
 use crate::invariants::two_servers;
 use crate::node::{Node, Queue, name_of};
+use crate::oracle::InstanceFacts;
 
 /// The network of the groups' addresses.
 pub const CLIENTS: NetworkId = NetworkId(0);
@@ -141,6 +142,22 @@ impl Cluster {
         if is_fork || core.calls_evicted(leader) && !is_leaving {
             self.ask(who, u64::MAX, Request::NodeDiscard);
         }
+        Some(())
+    }
+
+    /// Each side of a split has evicted the other. People give up the side that reports this first.
+    pub(crate) fn discard_other_cluster(&mut self) -> Option<()> {
+        let [one, other] = self.ids()[..] else { return None };
+        let reports = |id: NodeId, of: NodeId| {
+            let instance = self.node(id).instance.as_ref();
+            let is_alone =
+                |facts: &InstanceFacts| facts.view.as_ref().is_some_and(|v| v.members.len() == 1);
+            [id, of].iter().all(|n| self.oracle.instances.get(n).is_some_and(is_alone))
+                && instance.is_some_and(|i| i.core.calls_forked(of) && i.core.calls_evicted(of))
+        };
+        let id = [(one, other), (other, one)].into_iter().find(|&(id, of)| reports(id, of))?.0;
+        self.ask(self.instance(id)?, u64::MAX, Request::NodeDiscard);
+        self.admin.ask_again(Request::NodeAdd { node: name_of(id) });
         Some(())
     }
 

@@ -278,4 +278,8 @@ pub const SEEDS: &[(u64, &str)] = &[
         54_100_000_000_017_111,
         "P10.21: the model discarded the only member's database while an evicted leader left",
     ),
+    (
+        90_181_065_740_958_771,
+        "P10.21: each side of a split had evicted the other, and neither could be given up",
+    ),
 ];
