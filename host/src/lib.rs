@@ -23,6 +23,7 @@ pub mod program;
 mod ration;
 pub mod script;
 mod shares;
+mod strangers;
 pub mod units;
 mod user;
 
@@ -41,6 +42,7 @@ pub use process::{Process, deleted_program};
 pub use program::Program;
 pub use ration::Ration;
 pub use shares::{Share, Shares};
+pub use strangers::{STRANGERS_MAX, Stranger, Strangers};
 pub use user::drop_root;
 
 /// Locks a mutex even if a thread panicked while it held it, so that one panic does not spread to

@@ -27,7 +27,6 @@ mod seen;
 pub mod server;
 mod sockets;
 mod store;
-mod strangers;
 pub mod wire;
 
 pub use memory::{Mark, Memory};

@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 
 use socket2::SockRef;
 use wolfpack_host::net::listen_everywhere;
-use wolfpack_host::{Ration, lock};
+use wolfpack_host::{Ration, STRANGERS_MAX, Stranger, Strangers, lock};
 use wolfpack_netdrv::join::TokenSecret;
 
 use crate::caller::Callers;
@@ -20,7 +20,6 @@ use crate::control;
 use crate::link::Link;
 use crate::registers::{Registers, check_calls};
 use crate::sockets::{SESSION_SILENCE, end_after};
-use crate::strangers::{STRANGERS_MAX, Strangers};
 use crate::wire::Request;
 
 /// Connections at once. A cluster of two nodes has three or four, of sixteen about twenty.
@@ -52,7 +51,7 @@ pub(crate) struct Shared {
     pub(crate) port: u16,
     pub(crate) callers: Callers,
     stopping: AtomicBool,
-    strangers: Mutex<Strangers>,
+    strangers: Strangers,
     complaints: Mutex<Ration>,
     connections: Mutex<BTreeMap<u64, TcpStream>>,
     serial: AtomicU64,
@@ -65,15 +64,6 @@ pub struct Server {
     listener: TcpListener,
     thread: Option<JoinHandle<()>>,
     address: SocketAddr,
-}
-
-/// A connection that has not shown yet who it is.
-struct Stranger<'a>(&'a Mutex<Strangers>, u64);
-
-impl Drop for Stranger<'_> {
-    fn drop(&mut self) {
-        lock(self.0).leave(self.1);
-    }
 }
 
 impl Server {
@@ -99,7 +89,7 @@ impl Server {
             port: address.port(),
             callers: Callers::default(),
             stopping: AtomicBool::new(false),
-            strangers: Mutex::default(),
+            strangers: Strangers::default(),
             complaints: Mutex::new(Ration::new(1, Duration::from_mins(10))),
             connections: Mutex::default(),
             serial: AtomicU64::new(0),
@@ -253,6 +243,7 @@ impl Shared {
         let from = stream.peer_addr()?.ip();
         stream.set_nodelay(true)?;
         end_after(&stream, SESSION_SILENCE)?;
+        let stranger = self.strangers.enter(&stream)?;
         let serial = self.serial.fetch_add(1, Ordering::Relaxed);
         {
             let mut connections = self.lock();
@@ -262,28 +253,24 @@ impl Shared {
             }
             connections.insert(serial, stream.try_clone()?);
         }
-        let displaced = lock(&self.strangers).enter(from, serial);
-        if let Some((address, connection)) = displaced {
-            self.hang_up(connection);
+        if let Some(address) = stranger.displaced {
             self.complain(address, &format!("over {STRANGERS_MAX} connections have shown no line"));
         }
         let shared = Arc::clone(self);
         let serve = move || {
-            if let Err(e) = shared.serve(stream, serial) {
+            if let Err(e) = shared.serve(stream, serial, stranger) {
                 tracing::debug!("a connection has ended: {e}");
             }
             shared.lock().remove(&serial);
         };
         let begun = thread::Builder::new().name("node".into()).stack_size(STACK_BYTES).spawn(serve);
         if begun.is_err() {
-            lock(&self.strangers).leave(serial);
             self.lock().remove(&serial);
         }
         begun.map(drop)
     }
 
-    fn serve(&self, stream: TcpStream, serial: u64) -> io::Result<()> {
-        let stranger = Stranger(&self.strangers, serial);
+    fn serve(&self, stream: TcpStream, serial: u64, stranger: Stranger) -> io::Result<()> {
         let found = Link::answer(stream, GREETING, |name| self.registers.find(name))?;
         let Some((register, mut link)) = found else { return Ok(()) };
         let Some(first) = link.receive(GREETING)? else { return Ok(()) };

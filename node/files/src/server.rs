@@ -4,7 +4,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::ops::DerefMut;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::{Duration, Instant};
@@ -13,7 +12,7 @@ use anyhow::{Context, Result, ensure};
 use rustls::{ClientConnection, ConnectionCommon, ServerConnection, StreamOwned};
 use socket2::{Domain, Socket, Type};
 use wolfpack_guests::tls::{Identity, NAME};
-use wolfpack_host::lock;
+use wolfpack_host::{Stranger, Strangers, lock};
 
 use crate::manifest::Manifest;
 use crate::wire::{self, Stream};
@@ -22,8 +21,6 @@ const CONNECT: Duration = Duration::from_secs(2);
 const HANDSHAKE: Duration = Duration::from_secs(5);
 /// Comparing a million entries takes some seconds, and so may a slow disk.
 const SILENCE: Duration = Duration::from_secs(60);
-/// Connections that have not shown a certificate yet.
-const WAITING_MAX: usize = 64;
 
 pub(crate) struct Server {
     pub(crate) identity: Identity,
@@ -32,7 +29,7 @@ pub(crate) struct Server {
     /// By the identity of the group: this node's manifest, or why there is none.
     pub(crate) offers: Mutex<BTreeMap<String, Result<Arc<Manifest>, String>>>,
     listening: Mutex<BTreeSet<SocketAddr>>,
-    waiting: AtomicUsize,
+    strangers: Strangers,
 }
 
 fn handshake<S>(
@@ -61,7 +58,7 @@ impl Server {
             certificates: Mutex::default(),
             offers: Mutex::default(),
             listening: Mutex::default(),
-            waiting: AtomicUsize::new(0),
+            strangers: Strangers::default(),
         })
     }
 
@@ -89,21 +86,19 @@ impl Server {
                 thread::sleep(Duration::from_millis(100));
                 continue;
             };
-            if self.waiting.load(Ordering::Relaxed) < WAITING_MAX {
+            if let Ok(stranger) = self.strangers.enter(&stream) {
                 let server = Arc::clone(self);
                 // The client reports what fails, and tries again.
-                let _ = thread::Builder::new().spawn(move || server.serve(stream));
+                let _ = thread::Builder::new().spawn(move || server.serve(stream, stranger));
             }
         }
     }
 
-    fn serve(&self, mut stream: TcpStream) -> Result<()> {
+    fn serve(&self, mut stream: TcpStream, stranger: Stranger) -> Result<()> {
         let members = Vec::from_iter(lock(&self.certificates).values().cloned());
         let mut connection = ServerConnection::new(self.identity.server(&members)?)?;
-        self.waiting.fetch_add(1, Ordering::Relaxed);
-        let admitted = handshake(&mut connection, &mut stream);
-        self.waiting.fetch_sub(1, Ordering::Relaxed);
-        admitted?;
+        handshake(&mut connection, &mut stream)?;
+        drop(stranger);
         wire::serve(StreamOwned::new(connection, stream), |group| {
             let offer = lock(&self.offers).get(group).cloned();
             offer.unwrap_or_else(|| Err("it has not read its files yet".into()))
@@ -143,6 +138,7 @@ mod tests {
         let address = listener.local_addr().unwrap();
         thread::spawn(move || a.accept(&listener));
         let ask = |client: &Server, node| Source::open(client.connect(node, &[address])?, "web");
+        let _silent = [(); 100].map(|()| TcpStream::connect(address).unwrap());
         assert!(ask(&b, "a").is_ok());
         assert!(ask(&outsider, "a").is_err());
         assert!(ask(&b, "b").is_err());

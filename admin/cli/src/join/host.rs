@@ -4,12 +4,13 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::io::{self, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
-use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::path::PathBuf;
+use std::sync::{Arc, RwLock};
 use std::thread;
 use std::time::{Duration, Instant};
 
 use serde_json::json;
+use wolfpack_host::{Stranger, Strangers};
 use wolfpack_netdrv::join::{Caller, End, Fresh, TokenSecret, token_name};
 use wolfpack_netdrv::{ClusterKey, NodeKey};
 use wolfpack_types::api::{ClusterStatus, NodeState, Reply, Request, ServiceState};
@@ -31,9 +32,7 @@ use crate::session::Session;
 use crate::setup::{Places, as_root};
 use crate::{machine, units};
 
-/// Machines that speak at once; others wait.
-const GUESTS_MAX: usize = 8;
-/// For all that a machine says, however slowly: it may have no token, and others wait.
+/// For all that a machine says, however slowly: it may have no token.
 const HEARD: Duration = Duration::from_secs(10);
 /// Whether a token is still good is looked at so often.
 const LOOK: Duration = Duration::from_millis(500);
@@ -150,16 +149,15 @@ pub(crate) fn admit(session: &Session) -> Result<(), Failure> {
     let places = Places::default();
     let own = Own::read(&places)?;
     let ledger = Ledger::new(&places);
-    let busy = Arc::new(AtomicUsize::new(0));
-    let door = Arc::new((session.socket.clone(), session.timeout(), places));
+    let door = Arc::new(Door::new(session.socket.clone(), session.timeout(), places));
     let mut listening = 0;
     for address in own.addresses() {
         let at = SocketAddr::new(address, own.config.port);
         match TcpListener::bind(at) {
             Ok(listener) => {
                 listening += 1;
-                let (door, busy) = (Arc::clone(&door), Arc::clone(&busy));
-                thread::spawn(move || listen(&listener, &door, &busy));
+                let door = Arc::clone(&door);
+                thread::spawn(move || listen(&listener, &door));
             }
             Err(e) => eprintln!("cannot listen on {at}: {e}"),
         }
@@ -172,35 +170,51 @@ pub(crate) fn admit(session: &Session) -> Result<(), Failure> {
             "'ss -ltnp' shows which program uses the port",
         ));
     }
-    while !ledger.open().is_empty() || busy.load(Ordering::Acquire) > 0 {
+    while !ledger.open().is_empty() || door.admitting.try_write().is_err() {
         thread::sleep(LOOK);
     }
     Ok(())
 }
 
-type Door = (std::path::PathBuf, Duration, Places);
+struct Door {
+    socket: PathBuf,
+    timeout: Duration,
+    places: Places,
+    strangers: Strangers,
+    /// Read while a machine that has shown its token waits for the answer. The server outlasts that.
+    admitting: RwLock<()>,
+}
 
-fn listen(listener: &TcpListener, door: &Arc<Door>, busy: &Arc<AtomicUsize>) {
-    for guest in listener.incoming() {
-        while busy.load(Ordering::Acquire) >= GUESTS_MAX {
-            thread::sleep(LOOK);
+impl Door {
+    fn new(socket: PathBuf, timeout: Duration, places: Places) -> Self {
+        Self {
+            socket,
+            timeout,
+            places,
+            strangers: Strangers::default(),
+            admitting: RwLock::default(),
         }
-        let Ok(guest) = guest else { continue };
-        busy.fetch_add(1, Ordering::AcqRel);
-        let (door, busy) = (Arc::clone(door), Arc::clone(busy));
-        thread::spawn(move || {
+    }
+}
+
+fn listen(listener: &TcpListener, door: &Arc<Door>) {
+    for guest in listener.incoming().flatten() {
+        let Ok(stranger) = door.strangers.enter(&guest) else { continue };
+        let door = Arc::clone(door);
+        // Without a thread the connection ends, and the machine says so.
+        let _ = thread::Builder::new().spawn(move || {
             let from = guest.peer_addr().map_or_else(|_| "?".into(), |a| a.ip().to_string());
-            match serve(guest, &door) {
+            match serve(guest, stranger, &door) {
                 Ok(said) => eprintln!("{from}: {said}"),
                 Err(e) => eprintln!("{from}: the connection was lost: {e}"),
             }
-            busy.fetch_sub(1, Ordering::AcqRel);
         });
     }
 }
 
 /// One conversation; what came of it, for the journal.
-fn serve(guest: TcpStream, (socket, timeout, places): &Door) -> io::Result<String> {
+fn serve(guest: TcpStream, stranger: Stranger, door: &Door) -> io::Result<String> {
+    let Door { socket, timeout, places, .. } = door;
     let mut guest = Timed::new(guest, HEARD);
     if take::<8>(&mut guest)? != *MAGIC {
         guest.write_all(&[TokenVerdict::OtherVersion as u8])?;
@@ -236,6 +250,8 @@ fn serve(guest: TcpStream, (socket, timeout, places): &Door) -> io::Result<Strin
     let Some(said) = hear::<Application>(&mut guest, &mut channel)? else {
         return Ok("used a token with the wrong secret".into());
     };
+    drop(stranger);
+    let _admitting = door.admitting.read();
     let peer = channel.peer();
     let ask = |request: &Request| -> Result<Reply, Failure> {
         Ok(wolfpack_client::Client::connect(socket, *timeout)?.request(request)?)
@@ -416,8 +432,9 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let mut guest = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
         let (accepted, _) = listener.accept().unwrap();
-        let door = (at("no-service"), PATIENCE, places);
-        let host = thread::spawn(move || serve(accepted, &door));
+        let door = Door::new(at("no-service"), PATIENCE, places);
+        let stranger = door.strangers.enter(&accepted).unwrap();
+        let host = thread::spawn(move || serve(accepted, stranger, &door));
 
         let key = NodeKey::from_bytes([5; 32]);
         let caller = Caller::new(End::Guest, &secret, key, &Zeroizing::new([6; 48]));
