@@ -1,5 +1,6 @@
-//! `wolfpack diagnose`: collects the data needed to investigate an incident into one archive. Keys
-//! are never read, and anything that looks like a secret is redacted from the rest.
+//! `wolfpack diagnose`: collects the data needed to investigate an incident into one archive. It takes
+//! only listed settings, what a viewer may see, and the logs of programs that quote no application.
+//! Anything that still looks like a secret is redacted.
 
 use std::fs::{self, OpenOptions};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
@@ -19,8 +20,6 @@ use crate::output::Output;
 use crate::session::Session;
 use crate::setup::{Places, as_root, make_directory, write_secret};
 
-/// Of each log the newest.
-const LINES: &str = "20000";
 /// What a tool says may be long; more than this is of no use.
 const BYTES_MAX: usize = 32 << 20;
 /// In place of what was taken out.
@@ -46,10 +45,13 @@ const AT_THE_END: [&str; 3] = ["pass", "pwd", "pw"];
 const ENVIRONMENT: &str = "environment";
 
 /// What is asked of tools, and the file that keeps the answer.
-const TOOLS: [(&str, &str); 16] = [
-    ("journal.txt", "journalctl -u wolfpack* -o short-iso-precise -n"),
-    ("kernel.txt", "journalctl -k -b -o short-monotonic -n"),
-    ("units.txt", "systemctl --no-pager show wolfpackd wolfpack-guard"),
+const TOOLS: [(&str, &str); 15] = [
+    ("kernel.txt", "journalctl -k -b -o short-monotonic -n 20000"),
+    (
+        "units.txt",
+        "systemctl show wolfpack* -p Id,ActiveState,SubState,Result,NRestarts,StateChangeTimestamp,\
+         ExecMainStatus,DropInPaths,MemoryCurrent,TasksCurrent",
+    ),
     ("versions.txt", "uname -a"),
     ("package.txt", "dpkg-query -W wolfpack libiscsi7 nftables systemd"),
     ("addresses.txt", "ip -s address"),
@@ -58,12 +60,31 @@ const TOOLS: [(&str, &str); 16] = [
     ("filter.txt", "nft list ruleset"),
     ("disks.txt", "lsblk -o NAME,SIZE,TYPE,TRAN,FSTYPE,MOUNTPOINT,MODEL,WWN"),
     ("mapper.txt", "dmsetup table"),
-    ("mounts.txt", "findmnt"),
+    ("mounts.txt", "findmnt -o TARGET,SOURCE,FSTYPE,VFS-OPTIONS"),
     ("memory.txt", "free -m"),
     ("load.txt", "uptime"),
     ("clock.txt", "timedatectl"),
     ("processes.txt", "ps -eo pid,ppid,cls,rtprio,stat,etimes,rss,comm"),
 ];
+
+/// The journal's entries that are packed. Monitors, jobs, rehearsals and the notifier pass on what applications
+/// and scripts print, so of the guard's unit only the guard counts.
+const JOURNAL: [&str; 7] = [
+    "_CMDLINE=/usr/sbin/wolfpack-resmon --guard --config /etc/wolfpack/wolfpack.toml",
+    "_SYSTEMD_UNIT=wolfpackd.service",
+    "_SYSTEMD_UNIT=wolfpack-api.service",
+    "_SYSTEMD_UNIT=wolfpack-mirror.service",
+    "_SYSTEMD_UNIT=wolfpack-sentry.service",
+    "UNIT=wolfpackd.service",
+    "UNIT=wolfpack-guard.service",
+];
+/// The settings whose values are packed. `*` stands for any last name.
+const HARMLESS: &str = "node cluster_key state_dir run_dir plugin_dir port loop profile quorum times.* \
+    network.name network.interface network.role network.priority network.reach \
+    peer.id peer.name peer.addresses.* peer.over.* peer.public_key peer.since \
+    peer.fence.agent peer.fence.action peer.fence.secrets peer.fence.timeout_ms witness.exclusion \
+    recorder.size_mib security.level security.cipher security.key_log \
+    log.level log.other_nodes log.share_warnings iscsi.initiator iscsi.secret_file watchdog.device";
 
 /// Makes the archive.
 pub(crate) fn run(
@@ -94,8 +115,8 @@ pub(crate) fn run(
     packed?;
     let shown = file.display();
     let text = format!(
-        "{shown} contains logs, settings and states of this node, but no keys. Values that look \
-         like passwords were removed; check it before you share it. Create one on each node"
+        "{shown} contains logs, settings and states of this node, but no keys or output of \
+         applications. Check it before you share it. Create one on each node"
     );
     output.local(&json!({ "reply": "diagnosis", "file": file }), &text)
 }
@@ -120,7 +141,7 @@ fn collect(session: &Session, output: &mut Output, place: &Path) -> Result<(), F
         keep(file, &serde_json::to_string_pretty(&without_secrets(said)).unwrap_or_default())?;
     }
     output.progress("reading logs and states");
-    // The journal has what programs have printed, unchanged.
+    // A check or a fencing agent may have printed one.
     let mut given = Secrets::default();
     for r in session.service().summary().map(|status| status.resources).unwrap_or_default() {
         given.add_resource(&r.kind, &r.properties);
@@ -129,8 +150,11 @@ fn collect(session: &Session, output: &mut Output, place: &Path) -> Result<(), F
     let given = given.with_files(|path| {
         Some(wolfpack_host::read_config(Some(path).filter(is_file)?.as_ref()).ok()?.into())
     });
-    for (file, command) in TOOLS {
-        keep(file, &scrubbed(&given.hide(&said(command))))?;
+    let mut journal = vec!["journalctl", "-o", "short-iso-precise", "-n", "20000"];
+    journal.extend(JOURNAL.into_iter().flat_map(|entries| ["+", entries]).skip(1));
+    let tools = TOOLS.map(|(file, command)| (file, Vec::from_iter(command.split(' '))));
+    for (file, command) in tools.into_iter().chain([("journal.txt", journal)]) {
+        keep(file, &scrubbed(&given.hide(&said(&command))))?;
     }
     let places = Places::default();
     for name in ["events.jsonl.1", "events.jsonl", "events-others.jsonl"] {
@@ -147,16 +171,14 @@ fn collect(session: &Session, output: &mut Output, place: &Path) -> Result<(), F
     Ok(())
 }
 
-fn said(command: &str) -> String {
-    let mut words = command.split(' ');
-    let tool = Program::new(words.next().unwrap_or_default()).args(words);
-    let tool = tool.args(command.ends_with(" -n").then_some(LINES));
+fn said(command: &[&str]) -> String {
+    let tool = Program::new(command[0]).args(&command[1..]);
     match tool.timeout(Duration::from_mins(2)).output() {
         Ok(output) => {
             output.stdout[..output.stdout.floor_char_boundary(BYTES_MAX)].to_owned()
                 + &output.stderr
         }
-        Err(e) => format!("'{command}' cannot be run: {e}\n"),
+        Err(e) => format!("'{}' cannot be run: {e}\n", command[0]),
     }
 }
 
@@ -330,22 +352,28 @@ fn out_of_url(text: &str, out: &mut String) -> Option<usize> {
     Some("://".len() + at)
 }
 
-/// A configuration without the options of fencing agents, which are passwords more often than not.
+/// A configuration with only the values that are known to be harmless.
 fn settings(text: &str) -> String {
     let Ok(mut file) = text.parse::<toml::Table>() else {
         return "(omitted: it cannot be parsed, and may contain secrets)\n".into();
     };
-    let peers = file.get_mut("peer").and_then(toml::Value::as_array_mut).into_iter().flatten();
-    for peer in peers {
-        let fences =
-            peer.get_mut("fence").and_then(toml::Value::as_array_mut).into_iter().flatten();
-        for fence in fences {
-            if let Some(options) = fence.get_mut("options").and_then(toml::Value::as_table_mut) {
-                options.iter_mut().for_each(|(_, value)| *value = REMOVED.into());
-            }
-        }
-    }
+    file.iter_mut().for_each(|(name, value)| keep_harmless(name, value));
     toml::to_string(&file).unwrap_or_default()
+}
+
+fn keep_harmless(path: &str, value: &mut toml::Value) {
+    let any_name = path.rsplit_once('.').map(|(table, _)| format!("{table}.*"));
+    match value {
+        toml::Value::Table(table) => {
+            table.iter_mut().for_each(|(name, v)| keep_harmless(&format!("{path}.{name}"), v));
+        }
+        toml::Value::Array(all) => all.iter_mut().for_each(|item| keep_harmless(path, item)),
+        toml::Value::String(place) if ["witness.disk", "witness.share"].contains(&path) => {
+            *place = scrubbed(shown_place(place.trim()));
+        }
+        _ if HARMLESS.split(' ').any(|it| it == path || Some(it) == any_name.as_deref()) => {}
+        _ => *value = REMOVED.into(),
+    }
 }
 
 #[cfg(test)]
@@ -392,11 +420,31 @@ mod tests {
         let said = json!({ "properties": { "environment": "PORT=80;DB_URL=hunter2;x;" } });
         let text = without_secrets(said).to_string();
         assert!(text.contains("PORT=(removed);DB_URL=(removed);(removed);"), "{text}");
-        let file = "node = \"a\"\n[[peer]]\nname = \"b\"\n[[peer.fence]]\nagent = \"f\"\n\
-                    [peer.fence.options]\nip = \"1\"\npw = \"hunter2\"\n";
+    }
+
+    #[test]
+    fn only_harmless_settings_are_packed() {
+        let file = r#"
+            node = "kept"
+            mistyped = "hunter2"
+            times = { lease_ms = 901 }
+            iscsi = { user = "hunter2", secret = "hunter2", initiator = "kept" }
+            witness = { disk = "wolfpack-witness1-10.0.0.9-3345-hunter2", share = "iscsi://u%hunter2@kept/t/1" }
+            [[peer]]
+            addresses = { lan = "kept" }
+            fence = [{ agent = "kept", options = { ip = "hunter2", pin = 4711 } }]
+        "#;
         let clean = settings(file);
-        assert!(!clean.contains("hunter2") && clean.contains("agent"), "{clean}");
+        assert!(!clean.contains("hunter2") && !clean.contains("4711"), "{clean}");
+        assert_eq!(clean.matches("kept").count(), 5, "{clean}");
+        assert!(clean.contains("901") && clean.contains("10.0.0.9-3345"), "{clean}");
         assert!(!settings("pw = hunter2").contains("hunter2"));
+    }
+
+    #[test]
+    fn the_guard_is_found_by_the_command_of_its_unit() {
+        let unit = include_str!("../../../systemd/wolfpack-guard.service");
+        assert!(unit.lines().any(|line| line == JOURNAL[0].replace("_CMDLINE", "ExecStart")));
     }
 
     #[test]

@@ -154,11 +154,7 @@ impl Effects {
             return Ok(None);
         }
         let mut spec = witness::configured(&self.config, self.cluster);
-        if let Some(spec) = &mut spec
-            && (self.config.nodes.len() == 1 || is_newer_witness(&spec.place))
-        {
-            // Alone it begins at the newest functional level. Others that are in the first view may be of a
-            // release that cannot read a sealed witness, nor reach one on another machine.
+        if let Some(spec) = &mut spec {
             spec.id = sealed(spec.id);
         }
         let quorum = QuorumConfig::of(self.config.quorum, spec.clone());

@@ -114,9 +114,9 @@ fn shows_database(stage: &Stage<'_>, lun: Lun) -> Result<bool> {
     Ok(found.success())
 }
 
-/// The witness is moved to another disk while the cluster runs, and sealed by that.
+/// The witness is moved to another disk while the cluster runs. Both are sealed.
 pub(super) fn witness_move(stage: &mut Stage<'_>) -> Result<()> {
-    ensure!(stage.lab.status("a")?.quorum.witness_sealed == Some(false), "it is sealed already");
+    ensure!(stage.lab.status("a")?.quorum.witness_sealed == Some(true), "it is not sealed");
     let spare = San::url(Lun::Spare);
     stage.command("b", &["quorum", "set", "--witness", &spare, "--exclusion", "reserve"])?;
     for node in ["a", "b"] {
@@ -128,7 +128,7 @@ pub(super) fn witness_move(stage: &mut Stage<'_>) -> Result<()> {
     }
     stage.lab.wait_members(&["a", "b"])?;
     let shown = (shows_database(stage, Lun::Quorum)?, shows_database(stage, Lun::Spare)?);
-    ensure!(shown == (true, false), "the former disk shows the database, the new one: {shown:?}");
+    ensure!(shown == (false, false), "the former and the new disk show the database: {shown:?}");
     stage.command("b", &["key", "rotate"])?;
     stage.say("the new witness is sealed, and the cluster key is another");
     stage.lab.san.remove(Lun::Quorum)?;

@@ -148,6 +148,9 @@ fn no_reply_event_log_or_datagram_has_a_secret() -> Result<()> {
         let create = "resource create db --group web --type generic-application --set";
         let (command, environment) =
             (format!("command=/bin/false {PROPERTY}"), format!("environment=P={PROPERTY}"));
+        run(lab, "group create servers --every all", &[])?;
+        let servers = "resource create server --group servers --type replica --set engine=postgresql --set first=a --set";
+        run(lab, servers, &[&format!("settings=archive_command='push {PROPERTY}'")])?;
         let listen =
             || intruder::listen(&lab.switch, Wire::Private, ("a", 1), 2, Duration::from_secs(2));
         let traffic = std::thread::scope(|scope| {

@@ -14,6 +14,7 @@ use crate::properties::bad;
 use crate::schema::{PropertyError, Traits, TypeSchema, ValueKind, optional, required, typed};
 use crate::sole::Sole;
 
+use self::options::SETTINGS;
 pub use self::options::{LIVE, Options};
 
 /// Its name.
@@ -47,6 +48,7 @@ fn schema() -> TypeSchema {
     TypeSchema {
         traits: Traits {
             first_copy: Some("first".into()),
+            secret: vec![SETTINGS.into()],
             live: LIVE.map(Into::into).into(),
             ..Traits::default()
         },

@@ -9,7 +9,7 @@ use crate::valid_name;
 
 const COMMITS: &str = "commits";
 const ASYNCHRONOUS: &str = "asynchronous";
-const SETTINGS: &str = "settings";
+pub(super) const SETTINGS: &str = "settings";
 pub const LIVE: [&str; 3] = [COMMITS, ASYNCHRONOUS, SETTINGS];
 
 /// Beginnings of the names of settings that the keeper decides, or that would read other files.
