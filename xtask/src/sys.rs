@@ -15,6 +15,8 @@ pub fn as_from_a_shell(command: &mut Command) -> &mut Command {
             command.env_remove(name);
         }
     }
+    // The event log would name this user, and tests compare its text.
+    command.env_remove("SUDO_USER");
     let unblock = || SigSet::empty().thread_set_mask().map_err(io::Error::from);
     // SAFETY: between fork and exec only `pthread_sigmask` is called, which is async-signal-safe.
     unsafe { command.pre_exec(unblock) }

@@ -8,6 +8,7 @@ use clap::Args;
 use wolfpack_client::DEFAULT_SOCKET;
 use wolfpack_insight::Service;
 use wolfpack_types::api::{Reply, Request};
+use wolfpack_types::caller::{Caller, Right};
 
 use crate::exit::Failure;
 use crate::flags::seconds;
@@ -59,6 +60,13 @@ pub(crate) struct Session {
     timeout: u64,
 }
 
+/// The person who has become root. The service takes root's word for that, and no other user's.
+fn behind_sudo() -> Option<Caller> {
+    let user = std::env::var("SUDO_USER").ok().filter(|user| !["", "root"].contains(&&**user))?;
+    let person = Caller { user, right: Right::Superuser, way: "sudo".into() };
+    nix::unistd::geteuid().is_root().then_some(person)
+}
+
 impl Session {
     pub(crate) const fn timeout(&self) -> Duration {
         Duration::from_secs(self.timeout)
@@ -71,7 +79,13 @@ impl Session {
                 let name = far.name();
                 Service::behind(Arc::new(far), &name, self.timeout())
             }
-            None => Service::new(&self.socket, self.timeout()),
+            None => {
+                let service = Service::new(&self.socket, self.timeout());
+                match behind_sudo() {
+                    Some(person) => service.on_behalf(person, None),
+                    None => service,
+                }
+            }
         }
     }
 

@@ -45,11 +45,26 @@ wolfpack events"#;
     })
 }
 
+/// The archive has the guard's log and the person behind sudo, and nothing that an application has printed.
+const DIAGNOSIS: &str = r#"set -e; cd "$(mktemp -d)"
+printf '%s\n' '#!/bin/sh' 'echo known to the application alone; exec sleep 999' > /root/talker; chmod 755 /root/talker
+SUDO_USER=anna wolfpack group create talker --preferred a
+wolfpack resource create talker --group talker --type generic-application --set command=/root/talker
+wolfpack group start talker --wait
+until journalctl -u wolfpack-guard | grep 'application alone'; do sleep 0.2; done
+wolfpack diagnose all.tar.gz; tar -xf all.tar.gz --strip-components 1
+wolfpack group stop talker --wait; wolfpack resource remove talker; wolfpack group remove talker
+grep -q ' wolfpack-resmon\[' journal.txt; grep '(user anna, sudo)' journal.txt; grep ActiveState=active units.txt
+! grep -r 'application alone' ."#;
+
 /// Start, readiness, watchdog, stop and restart, and what stands in the journal.
 fn units(debian: Debian) -> Result<()> {
     on_cluster("units", ClusterOptions::containers().on(&[debian]), |cluster| {
         let a = cluster.lab.machine("a");
         a.sh("systemd-analyze verify wolfpackd.service wolfpack-guard.service")?;
+        for (unit, tenths) in [("files", 55), ("notify", 80), ("rehearsal", 75), ("sentry", 75)] {
+            a.sh(&format!("systemd-analyze security --threshold={tenths} wolfpack-{unit}"))?;
+        }
         for unit in ["wolfpack-guard", "wolfpackd"] {
             ensure!(property(cluster, unit, "ActiveState")? == "active", "{unit} is not active");
             ensure!(property(cluster, unit, "Type")? == "notify");
@@ -72,6 +87,7 @@ fn units(debian: Debian) -> Result<()> {
         }
         a.sh("systemctl start wolfpack-backup.service")?;
         a.sh("cd /var/backups/wolfpack && test -s $(LC_ALL=C date +%a).backup")?;
+        a.sh(DIAGNOSIS)?;
         hung_guard(cluster)?;
         stop_and_start(cluster)
     })
