@@ -5,6 +5,14 @@ before() {
     systemctl restart mariadb
     mariadb --skip-ssl -e "CREATE DATABASE lab; CREATE TABLE lab.t AS SELECT 0 AS n; GRANT ALL ON lab.* TO lab IDENTIFIED BY 'secret'"
 }
+refusals() {
+    mariadb --skip-ssl -e 'CREATE USER guest; CREATE ROLE reader; CREATE USER former ACCOUNT LOCK; CREATE USER here@localhost'
+    create 2>&1 | grep -F "the account 'guest'@'%' has no password"
+    systemctl stop mariadb
+    create 2>&1 | grep -F "the account 'guest'@'%' has no password"
+    systemctl start mariadb
+    mariadb --skip-ssl -e 'DROP USER guest'
+}
 put() {
     mariadb --skip-ssl -h "$ip" -u lab -psecret -BN lab -e "INSERT INTO t VALUES ($1)"
 }

@@ -1,5 +1,5 @@
 # The machines' root is an overlay, which cannot be exported after the move out.
-options() { echo "--mirror 16M --on a:vg0,b:vg0 --set directory=/keep/nfs"; }
+options() { echo "--mirror 16M --on a:vg0,b:vg0 --set directory=/keep/nfs --set clients=10.77.0.0/24"; }
 access() { echo clients=192.0.2.0/24 clients=10.77.0.0/24; }
 before() {
     install -d -m 777 /keep/nfs /keep/nfs/d

@@ -1,6 +1,7 @@
 # like postgresql
 options() { echo "--from a --set read_address=10.77.0.70/24"; }
 refusals() {
+    rules 'has other rules for clients than on node a'
     su - postgres -c "psql -c 'ALTER SYSTEM SET synchronous_commit = local'"
     create 2>&1 | grep -F 'synchronous_commit is local'
     su - postgres -c "psql -c 'ALTER SYSTEM RESET synchronous_commit' -c 'ALTER DATABASE postgres SET synchronous_commit = local'"

@@ -5,6 +5,11 @@ before() {
     systemctl restart "$server-server"
     "$server-cli" -a secret sadd numbers 0
 }
+refusals() {
+    echo 'user guest on nopass ~* +@read' >> "/etc/$server/$server.conf"
+    create 2>&1 | grep -E "guest.* password"
+    sed -i '/^user guest/d' "/etc/$server/$server.conf"
+}
 put() {
     "$server-cli" -e -h "$ip" -a secret sadd numbers "$1"
 }

@@ -71,7 +71,7 @@ impl Trial {
         let is_todays = on("a", "wolfpack --version")?.contains(env!("CARGO_PKG_VERSION"));
         let refusals = if is_todays { "refusals" } else { ":" };
         let steps =
-            format!("create() {{ eval {create}; }}; everywhere; before; {refusals}; create");
+            format!("create() {{ eval {create} \"$@\"; }}; everywhere; before; {refusals}; create");
         println!("{}", on("a", &steps)?);
         let mut trial = Self { name: name.into(), functions, acknowledged: 0 };
         trial.has_all(cluster).context("after 'role create'")?;

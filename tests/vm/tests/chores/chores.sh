@@ -11,6 +11,7 @@ database_file() { echo /etc/postgresql/*/main/"$1"; }
 install_applications() {
     version=1 upgrade_worker
     sed -i '1i host all postgres 10.77.0.0/24 trust' "$(database_file pg_hba.conf)"
+    echo "listen_addresses = '*'" >> "$(database_file postgresql.conf)"
     printf '%s\n' '#!/usr/sbin/nft -f' 'flush ruleset' > /etc/nftables.conf
     # The manual advises KeepConfiguration=yes, which this administrator has not read.
     printf '%s\n' '[Match]' Name=public '[Network]' IPv6AcceptRA=no \
