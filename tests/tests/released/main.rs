@@ -13,7 +13,8 @@ use std::process::Command;
 
 use serde_json::Value;
 use wolfpack_lab::binaries::Binaries;
-use wolfpack_lab::lab::{Lab, LabOptions};
+use wolfpack_lab::clock::wait_for;
+use wolfpack_lab::lab::{Lab, LabOptions, PATIENCE};
 use wolfpack_lab::netns;
 use wolfpack_lab::released::{self, FIFTH, FIRST, FOURTH, SECOND, THIRD};
 use wolfpack_lab::san::Lun;
@@ -117,17 +118,28 @@ fn same_configuration(lab: &Lab, written: &Path) {
     assert_eq!(settings(&today), settings(&text), "the configuration");
 }
 
+/// A stored cluster's witness machine does not run, so a stall of either node ends the quorum for a moment,
+/// and a node without one leaves out what it cannot know. One whole round of answers must have everything.
+fn until_nothing_is_missing(compare: impl Fn(&mut Vec<String>)) {
+    let round = || {
+        let mut missing = Vec::new();
+        compare(&mut missing);
+        if missing.is_empty() { Ok(()) } else { Err(missing.join("\n  ")) }
+    };
+    wait_for("all that programs look for", PATIENCE, round).unwrap();
+}
+
 fn answers_are_still_there(lab: &Lab, release: &str, written: &Path) {
-    let mut missing = Vec::new();
-    for (file, args) in QUESTIONS {
-        if NOT_ASKED.contains(&(release, file)) {
-            continue;
+    until_nothing_is_missing(|missing| {
+        for (file, args) in QUESTIONS {
+            if NOT_ASKED.contains(&(release, file)) {
+                continue;
+            }
+            let text = fs::read_to_string(written.join(format!("json-{file}.jsonl"))).unwrap();
+            let then: Value = serde_json::from_str(text.lines().next().unwrap()).unwrap();
+            compare(file, &then, &ask(lab, args)[0], missing);
         }
-        let text = fs::read_to_string(written.join(format!("json-{file}.jsonl"))).unwrap();
-        let then: Value = serde_json::from_str(text.lines().next().unwrap()).unwrap();
-        compare(file, &then, &ask(lab, args)[0], &mut missing);
-    }
-    assert!(missing.is_empty(), "programs look for these in vain:\n  {}", missing.join("\n  "));
+    });
 }
 
 /// Starts the cluster that a release left behind, and unpacks its archive into `dir`.
@@ -194,7 +206,7 @@ fn stores_open_whole_and_programs_are_answered(release: &str) {
                 .then_some(())
                 .ok_or_else(|| nodes.to_string())
         };
-        wolfpack_lab::clock::wait_for("both APIs", wolfpack_lab::lab::PATIENCE, listen).unwrap();
+        wait_for("both APIs", PATIENCE, listen).unwrap();
         apis
     });
     answers_are_still_there(&lab, release, dir.path());

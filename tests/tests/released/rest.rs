@@ -15,7 +15,7 @@ use wolfpack_lab::released::{FIFTH, FOURTH, SECOND, THIRD};
 use xtask::step::root;
 
 use crate::compare::compare;
-use crate::stored_cluster;
+use crate::{stored_cluster, until_nothing_is_missing};
 
 /// The archive has the answer of `/v1/NAME` in `rest-NAME.json`.
 const ENDPOINTS: [&str; 10] = [
@@ -123,15 +123,18 @@ fn clients_are_answered(release: &str) {
         (read(&dir.path().join(format!("rest-{name}.json"))), now)
     };
     let (then, now) = both("openapi", "/v1/openapi.json");
-    let mut missing = not_described("openapi", &then, &now);
-    for name in ENDPOINTS {
-        let (then, now) = both(name, &format!("/v1/{name}"));
-        compare(name, &then, &now, &mut missing);
-    }
-    let then = metrics(&fs::read_to_string(dir.path().join("metrics.txt")).unwrap());
-    assert!(then.contains("wolfpack_path_up network"), "{then:?}");
-    missing.extend(then.difference(&metrics(&get(&lab, dir.path(), "/metrics"))).cloned());
-    assert!(missing.is_empty(), "clients look for these in vain:\n  {}", missing.join("\n  "));
+    let undescribed = not_described("openapi", &then, &now);
+    assert!(undescribed.is_empty(), "clients look for these in vain: {undescribed:#?}");
+    let metrics_then = metrics(&fs::read_to_string(dir.path().join("metrics.txt")).unwrap());
+    assert!(metrics_then.contains("wolfpack_path_up network"), "{metrics_then:?}");
+    until_nothing_is_missing(|missing| {
+        for name in ENDPOINTS {
+            let (then, now) = both(name, &format!("/v1/{name}"));
+            compare(name, &then, &now, missing);
+        }
+        let metrics_now = metrics(&get(&lab, dir.path(), "/metrics"));
+        missing.extend(metrics_then.difference(&metrics_now).cloned());
+    });
 }
 
 /// The third release added `/openapi.json`. A test of the API keeps today's file equal to what it serves.
