@@ -282,6 +282,7 @@ impl Core {
             return;
         }
         let ballot = view.ballot;
+        m.forks.retain(|&node| !view.has_node(node));
         if m.installed.is_none() {
             self.updates.catch_up(view.base_seq);
         }
