@@ -4,6 +4,7 @@ use serde::de::DeserializeOwned;
 use wolfpack_types::api::{ErrorKind, Reply, Request};
 use wolfpack_types::record::decode;
 use wolfpack_types::tree::{Precondition, Transaction, TreeKey, TreeOp, TreeValue};
+use wolfpack_types::version::{self, LEVEL_KEY, LEVEL_VALUE};
 
 use crate::{ClientError, Service};
 
@@ -46,6 +47,14 @@ impl Service {
             Some(_) => Err(ClientError::Unexpected { got: "no value".into() }),
             None => Ok(None),
         }
+    }
+
+    /// The functional level, as this node's database has it.
+    ///
+    /// # Errors
+    /// As [`Self::ask`].
+    pub fn level(&self) -> Result<u16, ClientError> {
+        Ok(version::level(self.value(LEVEL_KEY, LEVEL_VALUE)?.as_ref()))
     }
 
     /// # Errors

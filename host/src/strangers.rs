@@ -38,7 +38,8 @@ impl Strangers {
     /// # Errors
     /// It has ended, or the process has too many open files.
     pub fn enter(&self, stream: &TcpStream) -> io::Result<Stranger> {
-        let (from, stream) = (party(stream.peer_addr()?.ip()), stream.try_clone()?);
+        let from = party(stream.peer_addr()?.ip());
+        let stream = stream.try_clone()?;
         let mut waiting = lock(&self.0);
         waiting.last += 1;
         let number = waiting.last;
@@ -90,7 +91,8 @@ mod tests {
             client.connect(&listener.local_addr().unwrap().into()).unwrap();
             (strangers.enter(&listener.accept().unwrap().0).unwrap(), client)
         };
-        let (node, silent) = (IpAddr::from([127, 0, 0, 2]), IpAddr::from([127, 0, 0, 3]));
+        let node = IpAddr::from([127, 0, 0, 2]);
+        let silent = IpAddr::from([127, 0, 0, 3]);
         let first = enter(node);
         let mut others = Vec::from_iter((1..STRANGERS_MAX).map(|_| enter(silent)));
         assert!(others.iter().all(|(stranger, _)| stranger.displaced.is_none()));

@@ -32,18 +32,27 @@ pub fn listen(
     to: u8,
     span: Duration,
 ) -> Result<Vec<Vec<u8>>> {
-    let port = format!("{}-{}", from.0, wire.name());
-    let (source, destination) = (wire.address(from.1), wire.address(to));
+    let frames = capture(switch, wire, from.0, span)?;
+    let sent = frames.iter().filter_map(|f| payload(f, wire.address(from.1), wire.address(to)));
+    Ok(sent.map(<[u8]>::to_vec).collect())
+}
+
+/// The frames from and to a node on a wire, within a span.
+///
+/// # Errors
+/// No packet socket.
+pub fn capture(switch: &Switch, wire: Wire, node: &str, span: Duration) -> Result<Vec<Vec<u8>>> {
+    let port = format!("{node}-{}", wire.name());
     let heard = move || -> Result<Vec<Vec<u8>>> {
         let socket = PacketSocket::open(&port, ETHERTYPE_ALL)?;
         let end = now_us() + u64::try_from(span.as_micros())?;
         let mut heard = Vec::new();
-        let mut frame = [0; 2048];
+        let mut frame = vec![0; 1 << 16];
         while now_us() < end {
             let mut fds = [PollFd::new(socket.as_fd(), PollFlags::POLLIN)];
             poll(&mut fds, PollTimeout::from(50_u16))?;
             while let Ok(len) = socket.receive(&mut frame) {
-                heard.extend(payload(&frame[..len], source, destination).map(<[u8]>::to_vec));
+                heard.push(frame[..len].to_vec());
             }
         }
         Ok(heard)

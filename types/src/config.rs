@@ -105,6 +105,8 @@ pub struct Network {
     pub reach: Vec<IpAddr>,
     /// The interface's default gateway is one of them, from its first answer on.
     pub reaches_gateway: bool,
+    /// False: mirrors and databases replicate over it in the clear.
+    pub encrypt: bool,
 }
 
 /// By what the network driver waits for the kernel.
@@ -263,6 +265,7 @@ struct FileNetwork {
     priority: Option<u8>,
     #[serde(default)]
     reach: Vec<String>,
+    encrypt: Option<bool>,
 }
 
 #[derive(Deserialize)]
@@ -406,6 +409,14 @@ impl Config {
         self.nodes.get(&node).map_or("?", |n| n.name.as_str())
     }
 
+    /// This node's addresses on the networks for which encryption is switched off, by their names.
+    #[must_use]
+    pub fn unencrypted(&self) -> BTreeMap<String, IpAddr> {
+        let own = |network: &Network| self.nodes.get(&self.me)?.addresses.get(&network.id).copied();
+        let networks = self.networks.iter().filter(|network| !network.encrypt);
+        networks.filter_map(|network| Some((network.name.clone(), own(network)?))).collect()
+    }
+
     /// The votes of the configured quorum type.
     #[must_use]
     pub fn votes(&self) -> VoteTable {
@@ -444,6 +455,7 @@ fn networks(file: &[FileNetwork]) -> Result<Vec<Network>, ConfigError> {
             role: n.role,
             // As written, first is best; room between for later ones.
             priority: n.priority.unwrap_or_else(|| number.saturating_mul(10)),
+            encrypt: n.encrypt.unwrap_or(true),
             reaches_gateway: n.reach.iter().any(|host| host == GATEWAY),
             reach: hosts(&n.reach).map_err(|reason| bad(format!("network[{i}].reach"), reason))?,
         });

@@ -92,6 +92,12 @@ pub fn of_third_level(properties: &Given) -> Option<&String> {
     properties.keys().find(|name| *name == physical_disk::BINDS || is_check(name))
 }
 
+/// The same for functional level 6.
+#[must_use]
+pub fn of_sixth_level<'a>(kind: &str, properties: &'a Given) -> Option<&'a String> {
+    properties.keys().find(|name| kind == replica::NAME && *name == replica::LISTEN)
+}
+
 /// The same for functional level 4.
 #[must_use]
 pub fn of_fourth_level<'a>(kind: &str, properties: &'a Given) -> Option<&'a String> {

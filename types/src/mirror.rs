@@ -327,6 +327,10 @@ pub struct Report {
     pub write_cache: bool,
     /// The last [`Plan::fill_bytes`] that this node has carried out.
     pub filled_bytes: u64,
+    /// Of its end of the tunnel. None: its node has 0.4.0.
+    pub certificate: Option<String>,
+    /// Its node has encryption switched off for the network of [`Replica::address`].
+    pub may_be_unencrypted: bool,
 }
 
 /// All that the database has of one mirror.

@@ -93,13 +93,14 @@ pub enum DriftCode {
     FilesStale,
     FilesConflict,
     DrillFailed,
+    DoorOpen,
     #[serde(other)]
     NodeDiffers,
 }
 
 impl DriftCode {
     /// Those whose acknowledgement outlasts the problem.
-    pub const LASTING: [Self; 8] = [
+    pub const LASTING: [Self; 9] = [
         Self::NodeLacks,
         Self::TestFails,
         Self::DataStays,
@@ -108,6 +109,7 @@ impl DriftCode {
         Self::NodeDiffers,
         Self::PartlyRehearsed,
         Self::DrillFailed,
+        Self::DoorOpen,
     ];
 
     #[must_use]
@@ -123,6 +125,7 @@ impl DriftCode {
             Self::FilesStale => "files-stale",
             Self::FilesConflict => "files-conflict",
             Self::DrillFailed => "drill-failed",
+            Self::DoorOpen => "door-open",
         }
     }
 }

@@ -163,6 +163,8 @@ pub struct Report {
     pub promotion_cost: Option<PromotionCost>,
     /// The directories of former copies that may have writes that the primary lacks (R12).
     pub set_aside: Vec<String>,
+    /// The standby follows in the clear, because it does not reach this port of the primary's tunnel.
+    pub closed_port: Option<u16>,
 }
 
 /// What it would cost to promote a standby now.

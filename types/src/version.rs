@@ -5,6 +5,8 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
+use crate::tree::TreeValue;
+
 /// The versions of the protocol between nodes that a release can speak, both ends included.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct VersionRange {
@@ -18,6 +20,15 @@ pub const LEVEL_VALUE: &str = "FunctionalLevel";
 /// Follows the name of what a lower level refuses.
 pub const UPGRADE_FIRST: &str = "needs a newer protocol version: install this release on all nodes, then run \
                                  'wolfpack cluster upgrade'";
+
+/// The functional level that [`LEVEL_VALUE`] gives.
+#[must_use]
+pub fn level(stored: Option<&TreeValue>) -> u16 {
+    match stored {
+        Some(&TreeValue::Dword(level)) => u16::try_from(level).unwrap_or(u16::MAX),
+        _ => VersionRange::FIRST,
+    }
+}
 
 impl VersionRange {
     /// What a cluster speaks whose functional level was never raised.

@@ -80,7 +80,7 @@ const JOURNAL: [&str; 7] = [
 ];
 /// The settings whose values are packed. `*` stands for any last name.
 const HARMLESS: &str = "node cluster_key state_dir run_dir plugin_dir port loop profile quorum times.* \
-    network.name network.interface network.role network.priority network.reach \
+    network.name network.interface network.role network.priority network.reach network.encrypt \
     peer.id peer.name peer.addresses.* peer.over.* peer.public_key peer.since \
     peer.fence.agent peer.fence.action peer.fence.secrets peer.fence.timeout_ms witness.exclusion \
     recorder.size_mib security.level security.cipher security.key_log \

@@ -94,6 +94,7 @@ mod tests {
                 priority: 0,
                 reach: Vec::new(),
                 reaches_gateway: false,
+                encrypt: true,
             });
         assert_eq!(of_network(&all, "public"), None);
         assert!(of_network(&all, "private").unwrap().contains("is internal"));

@@ -1,14 +1,39 @@
-//! `wolfpack key rotate-step`: rewrites this node's cluster key file for one step of a key
-//! rotation, and does nothing else. The service rereads the file on `wolfpack key reload`.
+//! The command line's part in a change of the cluster key. `key rotate-step` rewrites this node's key file for one
+//! step, and does nothing else; the service rereads the file on `wolfpack key reload`.
 
 use std::path::Path;
 
 use serde_json::json;
+use wolfpack_client::{ClientError, Service};
 use wolfpack_netdrv::ClusterKey;
+use wolfpack_types::api::{Reply, Request};
+use wolfpack_types::tree::TreeOp;
+use wolfpack_types::{VersionRange, replica};
 
 use crate::args::RotateStep;
 use crate::exit::{Exit, Failure};
 use crate::output::Output;
+
+/// Deletes the passwords with which replicated databases log in to each other, so that their keepers make new ones.
+pub(crate) fn renew_passwords(service: &Service) -> Result<(), ClientError> {
+    // A keeper of 0.4.0 would keep the old one.
+    if service.level()? < VersionRange::SIXTH {
+        return Ok(());
+    }
+    let mut after = None;
+    loop {
+        let list = Request::TreeList { key: replica::KEY.into(), recursive: false, after };
+        let Some(Reply::TreeKeys { keys, more }) = service.find(&list)? else { return Ok(()) };
+        for key in keys.iter().filter(|key| key.value(replica::PASSWORD_VALUE).is_some()) {
+            let name = replica::PASSWORD_VALUE.into();
+            service.apply(Vec::new(), vec![TreeOp::DeleteValue { key: key.key.clone(), name }])?;
+        }
+        after = keys.last().map(|key| key.key.clone());
+        if !more || after.is_none() {
+            return Ok(());
+        }
+    }
+}
 
 /// Takes the step in `file` towards the key in `new`.
 pub(crate) fn step(

@@ -83,6 +83,9 @@ pub(crate) enum Chore {
     StartPlain,
     Versions,
     Convert,
+    /// These two need functional level 6.
+    NoteLogins,
+    TryLogins,
 }
 
 impl Chore {
@@ -103,6 +106,8 @@ impl Chore {
             Self::StartPlain => "start_plain",
             Self::Versions => "inspect versions",
             Self::Convert => "convert",
+            Self::NoteLogins => "note_logins",
+            Self::TryLogins => "try_logins",
         }
     }
 }

@@ -102,6 +102,9 @@ pub struct Instance {
     pub parts: Vec<Self>,
     #[serde(default)]
     found: Found,
+    /// At its creation it has admitted only those whom the command named.
+    #[serde(default)]
+    is_closed: bool,
 }
 
 /// What the server had when the group's applications moved in.

@@ -21,10 +21,15 @@ fn read(path: &Path) -> Table {
     fs::read_to_string(path).unwrap().parse().unwrap()
 }
 
+fn with_common(role: &Table, script: &str) -> String {
+    let common = role.get("script").and_then(|scripts| scripts.get("common")?.as_str());
+    [common.unwrap_or_default(), script].concat()
+}
+
 /// Runs a script after `scene`, in an empty directory. Returns its output on one line, or its refusal.
 fn run(role: &str, script: &str, scene: &str) -> Result<String, String> {
     let (role, dir) = (read(&roles().join(format!("{role}.toml"))), tempfile::tempdir().unwrap());
-    let script = role["script"][script].as_str().unwrap();
+    let script = with_common(&role, role["script"][script].as_str().unwrap());
     let text = format!("fail() {{ echo \"$1\" >&2; exit 1; }}\n{scene}\n{script}");
     let mut shell = Command::new("sh");
     shell.env_clear().env("PATH", "/usr/sbin:/usr/bin").current_dir(&dir);
@@ -54,7 +59,13 @@ fn shellcheck_finds_nothing() {
         for (number, (name, script)) in table("script").chain(of_cases.flatten()).enumerate() {
             let file = format!("{}.{number}.{name}", path.file_stem().unwrap().display());
             let mut given = given.join(" ");
-            let script = script.as_str().unwrap();
+            let script = match &**name {
+                "common" => continue,
+                "verify" | "detect" | "inspect" | "doors" => {
+                    with_common(&role, script.as_str().unwrap())
+                }
+                _ => script.as_str().unwrap().into(),
+            };
             if name == "reconfigure" {
                 given += &format!(" {given}").replace(' ', " former_");
             }
@@ -104,6 +115,18 @@ fn postgresql_is_the_only_instance_that_fits_or_that_of_the_defaults() {
 }
 
 #[test]
+fn postgresqls_rules_for_other_machines_are_found_in_included_files() {
+    let files = r"mkdir more; printf 'host all all ::1/128 trust\ninclude_dir more\ninclude gone' > hba
+        printf 'host\tall app  10.0.0.0/8 trust # for a test\r\n' > more/a.conf
+        echo 'host all,replication wolfpack all reject' > more/b.conf";
+    for role in ["postgresql", "postgresql-replicated"] {
+        let common = with_common(&read(&roles().join(format!("{role}.toml"))), "");
+        let found = run(role, "common", &format!("{files}\n{common}\nrules ./hba; exit"));
+        assert_eq!(found.unwrap(), "host all app 10.0.0.0/8 trust");
+    }
+}
+
+#[test]
 fn postgresql_on_a_disk_that_is_kept_needs_no_instance_on_the_node() {
     for (versions, instances, said) in [
         ("15 17", "17 main 2", ""),
@@ -122,8 +145,26 @@ fn mariadb_has_its_data_where_the_server_says() {
                 "my_print_defaults() {{ echo {options}; }}
                  mariadbd() {{ echo 'datadir     /var/lib/mariadb/'; }}"
             );
-            assert_eq!(run(role, "detect", &scene), Ok(format!("datadir={said}")));
+            let found = run(role, "detect", &scene).unwrap();
+            assert_eq!(found.split(' ').next(), Some(&*format!("datadir={said}")));
         }
+    }
+}
+
+#[test]
+fn mariadb_listens_for_its_group_if_it_can_and_the_group_has_an_address() {
+    for (version, subnet, listen) in [
+        ("10.11.6", "10.0.0.0/24", "group"),
+        ("11.8.2", "10.0.0.0/24", "group"),
+        ("10.6.22", "10.0.0.0/24", "all"),
+        ("11.8.2", "", "all"),
+    ] {
+        let scene = format!(
+            "subnet={subnet}; my_print_defaults() {{ echo --datadir=/db; }}
+             mariadbd() {{ echo 'mariadbd  Ver {version}-MariaDB'; }}"
+        );
+        let found = run("mariadb-replicated", "detect", &scene);
+        assert_eq!(found, Ok(format!("datadir=/db listen={listen}")));
     }
 }
 

@@ -170,7 +170,9 @@ impl Database {
         let third = kinds::of_third_level(&properties).filter(|_| below(VersionRange::THIRD));
         let fourth = kinds::of_fourth_level(&schema.name, &properties)
             .filter(|_| below(VersionRange::FOURTH));
-        if let Some(new) = third.or(fourth) {
+        let sixth =
+            kinds::of_sixth_level(&schema.name, &properties).filter(|_| below(VersionRange::SIXTH));
+        if let Some(new) = third.or(fourth).or(sixth) {
             return Err(refuse(format!("property '{new}' {UPGRADE_FIRST}")));
         }
         if self.functional_level() < VersionRange::THIRD

@@ -10,9 +10,8 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use rustls::{ClientConnection, ConnectionCommon, ServerConnection, StreamOwned};
-use socket2::{Domain, Socket, Type};
-use wolfpack_guests::tls::{Identity, NAME};
 use wolfpack_host::{Stranger, Strangers, lock};
+use wolfpack_tunnel::tls::{Identity, NAME};
 
 use crate::manifest::Manifest;
 use crate::wire::{self, Stream};
@@ -68,14 +67,10 @@ impl Server {
         if listening.contains(&address) {
             return Ok(());
         }
-        let socket = Socket::new(Domain::for_address(address), Type::STREAM, None)?;
-        socket.set_reuse_address(true)?;
-        // The network may come up later.
-        socket.set_freebind_v4(true)?;
-        socket.bind(&address.into()).with_context(|| format!("cannot listen on {address}"))?;
-        socket.listen(128)?;
+        let listener = wolfpack_tunnel::listen(address)
+            .with_context(|| format!("cannot listen on {address}"))?;
         let server = Arc::clone(self);
-        thread::Builder::new().spawn(move || server.accept(&socket.into()))?;
+        thread::Builder::new().spawn(move || server.accept(&listener))?;
         listening.insert(address);
         Ok(())
     }

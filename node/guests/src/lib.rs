@@ -11,7 +11,6 @@ pub mod power;
 pub mod socket;
 pub mod storage;
 pub mod stored;
-pub mod tls;
 
 /// What every command of `virsh` begins with.
 pub const VIRSH_OPTIONS: [&str; 3] = ["--quiet", "--connect", "qemu:///system"];

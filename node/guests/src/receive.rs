@@ -11,8 +11,8 @@ use wolfpack_guests::files::Files;
 use wolfpack_guests::handover::is_expected;
 use wolfpack_guests::port;
 use wolfpack_guests::stored::Stored;
-use wolfpack_guests::tls::Identity;
 use wolfpack_host::lock;
+use wolfpack_tunnel::tls::Identity;
 use wolfpack_types::guest::{NEEDS_VALUE, Record, Stage, Way, way_value};
 
 use crate::evacuate::LEAVING;

@@ -14,7 +14,7 @@ use tokio::runtime::{Builder, Runtime};
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 use tokio_rustls::{TlsAcceptor, TlsConnector};
-use wolfpack_guests::tls::{Identity, NAME};
+use wolfpack_tunnel::tls::{Identity, NAME};
 
 const HANDSHAKE: Duration = Duration::from_secs(5);
 /// Connections that have not shown a certificate yet.

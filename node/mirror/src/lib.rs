@@ -13,3 +13,4 @@ pub mod helper;
 pub mod hold;
 pub mod keeper;
 mod marks;
+pub mod tunnel;

@@ -392,21 +392,7 @@ impl Clients<'_> {
                     continue;
                 };
                 let admits = passed.as_ref().map(|passed| passed.contains(&(target, from)));
-                if admits == Some(false) && !self.subject.replicated.is_empty() {
-                    let what = format!(
-                        "the firewall of node '{node}' has {} closed for node '{owner}', which could not follow as a standby",
-                        name(target)
-                    );
-                    self.warn(
-                        DriftCode::PortClosed,
-                        &node,
-                        name(target),
-                        what,
-                        &self.machine.firewall.remedy(target, false),
-                    );
-                } else if admits != Some(false)
-                    && answers(SocketAddr::new(from, target.address.port()))
-                {
+                if admits != Some(false) && answers(SocketAddr::new(from, target.address.port())) {
                     invitations.push((target.address, admits.is_some()));
                 }
             }

@@ -69,6 +69,7 @@ impl Scripts<'_> {
         let checks = self.role.checks();
         let mut orders = Orders::default();
         crate::role_data::covered(self.role, &self.machine.config.name, self.report);
+        self.name_doors();
         let verdict = self.run(&checks.inspect, None);
         orders.found = self
             .note("inspect", verdict, false)
@@ -87,6 +88,20 @@ impl Scripts<'_> {
             verdict => drop(self.note("test", verdict, false)),
         }
         orders
+    }
+
+    /// Each line of the script has a name, who is admitted, and the remedy, separated by `|`.
+    fn name_doors(&mut self) {
+        let verdict = self.run(&self.subject.doors, None);
+        for line in self.note("doors", verdict, false).unwrap_or_default().lines() {
+            if let [name, what, remedy] = Vec::from_iter(line.splitn(3, '|'))[..] {
+                let node = &self.machine.config.name;
+                let remedy =
+                    format!("{remedy}; if its clients need that, acknowledge this problem");
+                let door = Drift::new(DriftCode::DoorOpen, node, name.into(), what.into(), remedy);
+                self.report.findings.push(door);
+            }
+        }
     }
 
     /// On another node.

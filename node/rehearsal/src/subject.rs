@@ -56,6 +56,8 @@ pub(crate) struct Subject<'a> {
     pub(crate) reported_data: Vec<&'a Path>,
     /// Its roles are older than their default of flushing each write.
     pub(crate) lacks_sync: bool,
+    /// As [`Instance::doors`].
+    pub(crate) doors: String,
     /// Directories that the application copies by itself.
     pub(crate) replicated: Vec<PathBuf>,
     /// A script, agent or plug-in may mount file systems.

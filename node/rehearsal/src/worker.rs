@@ -165,11 +165,13 @@ impl Worker<'_> {
         self.machine.begin_round()?;
         for (group, key) in due {
             let mut subject = Subject::new(&s, group, &resources, &roles, &self.machine.config);
-            // Until all nodes have today's role files, the remedy would not work on each of them.
-            subject.lacks_sync = s.protocol >= VersionRange::SIXTH
-                && stored
-                    .iter()
-                    .any(|role| role.group_name(&s) == &group.name && role.lacks_sync(&s));
+            // Until all nodes have today's role files, the remedies would not work on each of them.
+            if s.protocol >= VersionRange::SIXTH
+                && let Some(role) = stored.iter().find(|role| role.group_name(&s) == &group.name)
+            {
+                subject.lacks_sync = role.lacks_sync(&s);
+                subject.doors = role.doors();
+            }
             let done = self.rehearse(&s, group, key.as_ref(), &subject);
             let entry = self.entries.get_mut(&group.id).context("the group has no entry")?;
             entry.has_failed = done

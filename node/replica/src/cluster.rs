@@ -1,6 +1,6 @@
 //! Reads and writes the resource's key in the cluster database, and finds the other instances.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
@@ -16,12 +16,13 @@ use wolfpack_types::objects::ResourceState;
 use wolfpack_types::record::{if_readable, set};
 use wolfpack_types::replica::{self, Instruction, Record, instruction_value};
 use wolfpack_types::tree::{Precondition, Transaction, TreeKey, TreeOp, TreeValue};
-use wolfpack_types::version::{LEVEL_KEY, LEVEL_VALUE};
+use wolfpack_types::version::{self, LEVEL_KEY, LEVEL_VALUE};
 use wolfpack_types::{NodeId, VersionRange, instances};
 
 use crate::agent::notice::Notice;
 use crate::engine::Series;
 use crate::inbox::Inbox;
+use crate::links::End;
 
 /// An event can come a little before the change that it is about.
 const AFTER_NEWS: Duration = Duration::from_millis(500);
@@ -38,6 +39,12 @@ pub(crate) struct Report {
     /// Of its node's service. The report of another one is old.
     pub(crate) incarnation: Option<u64>,
     pub(crate) addresses: Vec<IpAddr>,
+    /// As [`Setup::unencrypted`].
+    pub(crate) unencrypted: BTreeMap<String, IpAddr>,
+    /// None: it keeps an agent, or its node has 0.4.0.
+    pub(crate) end: Option<End>,
+    /// The groups' addresses at which its server listens. None: it listens on all.
+    pub(crate) listens_at: Option<BTreeSet<IpAddr>>,
     pub(crate) lineage: Option<u64>,
     /// Its copy has had at least this age (R7).
     pub(crate) age: u64,
@@ -59,10 +66,8 @@ pub(crate) struct Report {
     /// It wants to know the positions of the other copies.
     pub(crate) question: Option<u64>,
     pub(crate) answer: Option<Answer>,
-    /// It could send its files to another keeper.
-    pub(crate) sends_files: bool,
-    /// It waits for the primary's files. The number is new with each attempt.
-    pub(crate) awaits_files: Option<u64>,
+    /// It answers a call with the files of its server.
+    pub(crate) offers_files: bool,
     /// Of an agent: it was demoted, and no other instance has been promoted since.
     pub(crate) demoted: bool,
     pub(crate) notice: Option<Notice>,
@@ -94,8 +99,12 @@ pub(crate) struct View {
     pub(crate) others: Vec<NodeId>,
     pub(crate) record: Option<Record>,
     pub(crate) options: Options,
-    /// No node can return to a release that knows neither slots nor options.
-    pub(crate) is_fourth_level: bool,
+    /// The functional level; 0 for an agent's keeper.
+    pub(crate) level: u16,
+    /// Those that the other nodes with an instance have last reported.
+    pub(crate) ends: BTreeMap<NodeId, End>,
+    /// The addresses of all nodes with an instance on networks without encryption.
+    pub(crate) unencrypted: BTreeSet<IpAddr>,
     key: Option<TreeKey>,
 }
 
@@ -201,7 +210,8 @@ impl<'a> Cluster<'a> {
         }
         if matches!(self.setup.kept, Kept::Server(_)) {
             view.options = self.options()?;
-            view.is_fourth_level = self.view.is_fourth_level || self.is_fourth_level()?;
+            view.level = self.level()?;
+            view.unencrypted.extend(self.setup.unencrypted.values());
         }
         for node in &view.nodes {
             let Some(id) = NodeId::new(node.id).ok().filter(|&id| id != self.setup.node) else {
@@ -209,9 +219,11 @@ impl<'a> Cluster<'a> {
             };
             let Some(instance) = self.instance(&node.name)? else { continue };
             view.others.push(id);
+            let report = view.report(id);
+            view.ends.extend(report.as_ref().and_then(|r| Some((id, r.end.clone()?))));
+            view.unencrypted.extend(report.iter().flat_map(|r| r.unencrypted.values()));
             if !matches!(instance.state, ResourceState::Offline | ResourceState::Failed) {
-                let report =
-                    view.report(id).filter(|r| r.incarnation == view.incarnation(&node.name));
+                let report = report.filter(|r| r.incarnation == view.incarnation(&node.name));
                 view.peers.push(Peer {
                     id,
                     name: node.name.clone(),
@@ -236,12 +248,15 @@ impl<'a> Cluster<'a> {
         Ok(own.map_or_else(|| Ok(self.view.options.clone()), |r| Options::read(&r.properties))?)
     }
 
-    fn is_fourth_level(&mut self) -> Result<bool> {
+    fn level(&mut self) -> Result<u16> {
+        if self.view.level == VersionRange::OWN.max {
+            return Ok(self.view.level);
+        }
         let get = Request::TreeGet { key: LEVEL_KEY.into(), name: None };
-        let Some(Reply::TreeKey(key)) = self.ask(&get)? else { return Ok(false) };
-        Ok(
-            matches!(key.value(LEVEL_VALUE), Some(&TreeValue::Dword(level)) if level >= VersionRange::FOURTH.into()),
-        )
+        Ok(match self.ask(&get)? {
+            Some(Reply::TreeKey(key)) => version::level(key.value(LEVEL_VALUE)),
+            _ => VersionRange::FIRST,
+        })
     }
 
     /// Deletes the instruction about a node, unless another one has replaced it.
@@ -274,9 +289,14 @@ impl<'a> Cluster<'a> {
 
     /// Returns whether the database has this report.
     pub(crate) fn publish(&mut self, report: &Report) -> bool {
-        let Setup { node, node_name, addresses, .. } = self.setup;
+        let Setup { node, node_name, addresses, unencrypted, .. } = self.setup;
         let incarnation = self.view.incarnation(node_name);
-        let report = Report { incarnation, addresses: addresses.clone(), ..report.clone() };
+        let report = Report {
+            incarnation,
+            addresses: addresses.clone(),
+            unencrypted: unencrypted.clone(),
+            ..report.clone()
+        };
         self.view.report(*node).as_ref() == Some(&report)
             || self.write(set(self.key.clone(), &report_value(*node), &report)).is_ok()
     }

@@ -1,6 +1,7 @@
 //! How a resource monitor starts a keeper, and what it asks on the keeper's socket: one line of JSON in
 //! each direction.
 
+use std::collections::BTreeMap;
 use std::io::{self, BufRead, BufReader};
 use std::net::IpAddr;
 use std::os::unix::net::UnixStream;
@@ -24,6 +25,9 @@ pub struct Setup {
     pub node_name: String,
     /// Of this node, the best network first.
     pub addresses: Vec<IpAddr>,
+    /// Those on networks without encryption, by the networks' names.
+    #[serde(default)]
+    pub unencrypted: BTreeMap<String, IpAddr>,
     pub group: String,
     pub resource: String,
     /// The identity of the resource, the same on all nodes.

@@ -1,6 +1,7 @@
 //! Drives the keeper of a built-in server: looks, takes its steps, and reports. An error that leaves this
 //! module ends the program, and so fails the instance.
 
+mod access;
 mod compare;
 mod handover;
 mod instructions;
@@ -10,7 +11,8 @@ mod report;
 mod successors;
 mod watch;
 
-use std::net::{IpAddr, Ipv4Addr, TcpListener};
+use std::cell::RefCell;
+use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::process::{Child, Command};
 use std::sync::Arc;
 use std::thread::JoinHandle;
@@ -22,11 +24,10 @@ use wolfpack_replica::comparison::{Note, Verdict};
 use wolfpack_replica::control::Setup;
 use wolfpack_replica::keeper::{Data, Keeper, Server, Sight, Step};
 use wolfpack_types::kinds::replica::ReplicaProperties;
-use wolfpack_types::record::{decode, set};
-use wolfpack_types::replica::{Instruction, PASSWORD_VALUE, Record, Role};
-use wolfpack_types::tree::{Precondition, Transaction};
-use wolfpack_types::{NodeId, Rules};
+use wolfpack_types::replica::{Instruction, Record, Role};
+use wolfpack_types::{NodeId, Rules, VersionRange};
 
+use self::access::Access;
 use self::compare::Comparison;
 use self::successors::Successors;
 use self::watch::Run;
@@ -36,6 +37,7 @@ use crate::copy::note::Notebook;
 use crate::copy::wall_s;
 use crate::engine::{Engine, Finding, Site, Wishes};
 use crate::inbox::Inbox;
+use crate::links::Links;
 use crate::process::{Stopwatch, Tool, random, wait};
 use crate::transfer::Sender;
 
@@ -60,6 +62,7 @@ struct Driver<'a> {
     server: Server,
     process: Option<Child>,
     run: Run,
+    access: Access,
     comparison: Comparison,
     successors: Successors,
     /// Under way, with the version of the record at its beginning.
@@ -96,15 +99,33 @@ pub(crate) fn run(
     let account = &properties.account;
     let user =
         User::from_name(account)?.with_context(|| format!("this node has no user '{account}'"))?;
-    let password = password(&mut cluster, inbox)?;
+    let login = loop {
+        cluster.refresh(inbox);
+        match access::login(&mut cluster)? {
+            Some(login) => break RefCell::new(login),
+            None => inbox.rest(TICK),
+        }
+    };
+    let links = Links::open(setup, properties.port)?;
     let age = cluster.view.report(setup.node).map_or(0, |report| report.age);
     let notebook = Notebook::open(setup);
-    let site =
-        Site { setup, properties, inbox, user, password, age: Arc::new(age.into()), notebook };
+    let site = Site {
+        setup,
+        properties,
+        inbox,
+        user,
+        links,
+        login,
+        listens_at: RefCell::default(),
+        age: Arc::new(age.into()),
+        notebook,
+    };
     let engine = site.engine();
-    let sends_files = engine.file_stream().is_some();
+    let offers_files = engine.file_stream().is_some();
+    let end = Some(site.links.end.clone());
     let mut driver = Driver {
-        report: Report { age, sends_files, compares: true, ..Report::default() },
+        report: Report { age, offers_files, end, compares: true, ..Report::default() },
+        access: Access::default(),
         data: Data::None,
         is_set_back: false,
         finding: Finding::Unknown,
@@ -139,30 +160,10 @@ pub(crate) fn run(
         }
     }
     driver.stop()?;
-    if matches!(driver.data, Data::Stamped(_)) { driver.engine.leave() } else { Ok(()) }
-}
-
-/// The first keeper makes it.
-fn password(cluster: &mut Cluster<'_>, inbox: &Inbox) -> Result<String> {
-    loop {
-        cluster.refresh(inbox);
-        if let Some(password) =
-            decode(&cluster.key, PASSWORD_VALUE, cluster.view.value(PASSWORD_VALUE))?
-        {
-            return Ok(password);
-        }
-        let (key, new) = (cluster.key.clone(), format!("{:016x}{:016x}", random()?, random()?));
-        let absent = Precondition::ValueAbsent { key: key.clone(), name: PASSWORD_VALUE.into() };
-        if cluster
-            .apply(Transaction {
-                preconditions: vec![absent],
-                ops: vec![set(key, PASSWORD_VALUE, &new)],
-            })
-            .is_err()
-        {
-            inbox.rest(TICK);
-        }
+    if driver.report.shown.closed_port.take().is_some() {
+        driver.cluster.publish(&driver.report);
     }
+    if matches!(driver.data, Data::Stamped(_)) { driver.engine.leave() } else { Ok(()) }
 }
 
 impl Driver<'_> {
@@ -170,6 +171,8 @@ impl Driver<'_> {
     fn turn(&mut self) -> Result<bool> {
         self.cluster.refresh(self.site.inbox);
         let Some(record) = self.cluster.view.record else { return self.begin() };
+        self.site.links.follow(&self.cluster.view);
+        self.renew_login()?;
         self.wish(&record);
         self.watch(&record)?;
         self.can_resume = self.process.is_none()
@@ -221,7 +224,11 @@ impl Driver<'_> {
         }
         self.engine.wish(Wishes {
             options: view.options.clone(),
-            slots: if view.is_fourth_level { view.others.clone() } else { Vec::new() },
+            slots: if view.level >= VersionRange::FOURTH {
+                view.others.clone()
+            } else {
+                Vec::new()
+            },
             has_slot: self.has_slot,
         });
     }
@@ -269,8 +276,8 @@ impl Driver<'_> {
         serves.then_some(peer.id)
     }
 
-    fn address(&self, node: NodeId) -> Result<IpAddr> {
-        self.site.address(self.cluster.view.peer(node).context("the primary is gone")?)
+    fn address(&self, node: NodeId) -> Result<SocketAddr> {
+        self.site.links.to_server(self.cluster.view.peer(node).context("the primary is gone")?)
     }
 
     fn read_data(&mut self) -> Result<()> {
@@ -299,6 +306,7 @@ impl Driver<'_> {
             Step::Start if self.refused.as_mut().is_some_and(|at| at.elapsed() < RESTART) => {
                 return Ok(false);
             }
+            Step::Start | Step::Resume if !self.choose_addresses()? => return Ok(false),
             Step::Start => {
                 self.check_port()?;
                 let server = self.engine.prepare()?;

@@ -1,11 +1,14 @@
 //! The steps that a kind of server supplies, and what they all use.
 
+mod listen;
 mod mariadb;
 mod postgresql;
 mod redis;
 
+use std::cell::RefCell;
+use std::collections::BTreeSet;
 use std::fs;
-use std::net::{IpAddr, TcpStream};
+use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command};
 use std::sync::Arc;
@@ -24,6 +27,7 @@ use wolfpack_types::replica::Answers;
 use crate::cluster::Peer;
 use crate::copy::note::{Log, Notebook};
 use crate::inbox::Inbox;
+use crate::links::Links;
 use crate::process::{self, Stopwatch, Tool};
 use crate::unit::Unit;
 
@@ -36,6 +40,15 @@ const PROGRESS: Duration = Duration::from_secs(2);
 
 /// The first two numbers of a version.
 pub(crate) type Series = (u32, u32);
+
+/// How the servers log in to each other.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) struct Login {
+    /// Hexadecimal digits.
+    pub(crate) password: String,
+    /// The addresses from which it works beside those of the tunnel. None: all, as 0.4.0 has it.
+    pub(crate) from: Option<BTreeSet<IpAddr>>,
+}
 
 /// What a server says of itself.
 #[derive(Clone, Debug, Default)]
@@ -148,6 +161,8 @@ pub(crate) trait Engine {
         self.prepare()
     }
     fn wish(&mut self, _wishes: Wishes) {}
+    /// Gives the running server the site's login. Its connections stay.
+    fn renew_login(&mut self) -> Result<()>;
     /// Fails if the running server is known not to start again.
     fn check_restart(&mut self) -> Result<()> {
         Ok(())
@@ -158,16 +173,16 @@ pub(crate) trait Engine {
     }
     fn look(&mut self, peers: &[Peer]) -> Result<Look>;
     /// Logs in to the primary as a standby would.
-    fn reach(&self, source: IpAddr) -> Result<()>;
+    fn reach(&self, source: SocketAddr) -> Result<()>;
     /// `primary`: the source's position, if it has named one.
-    fn follow(&mut self, source: IpAddr, primary: Option<&Position>) -> Result<()>;
+    fn follow(&mut self, source: SocketAddr, primary: Option<&Position>) -> Result<()>;
     /// Keeps a server that has lost its primary from letting the next one overwrite its data (R12). Returns
     /// whether it must then be told again whom to follow.
     fn detach(&mut self) -> Result<bool> {
         Ok(false)
     }
     /// Compares the copy with the primary (R6). `runs`: its own server has not exited.
-    fn examine(&mut self, _source: IpAddr, _runs: bool) -> Result<Finding> {
+    fn examine(&mut self, _source: SocketAddr, _runs: bool) -> Result<Finding> {
         Ok(Finding::Unknown)
     }
     fn audit(&self) -> Option<Audit> {
@@ -221,21 +236,20 @@ pub(crate) trait Engine {
     fn release(&mut self) -> Result<()> {
         Ok(())
     }
-    /// Fails if a clone would do harm, or could not succeed. The copy is still whole. Returns the number
-    /// with which the primary's keeper is asked for its files, if the clone needs them.
-    fn plan_clone(&mut self, _source: IpAddr, _sends_files: bool) -> Result<Option<u64>> {
-        Ok(None)
+    /// Fails if a clone would do harm, or could not succeed. The copy is still whole.
+    fn plan_clone(&mut self, _source: SocketAddr, _primary: &Peer) -> Result<()> {
+        Ok(())
     }
     /// Returns the command whose output is the files of the running server, if this node has one.
     fn file_stream(&self) -> Option<Command> {
         None
     }
     /// Returns the command that rewinds the stopped copy, if this kind of server has one.
-    fn rewind(&mut self, _source: IpAddr) -> Result<Option<Command>> {
+    fn rewind(&mut self, _source: SocketAddr) -> Result<Option<Command>> {
         Ok(None)
     }
     /// Fills the empty directory, durably.
-    fn clone_from(&mut self, source: IpAddr) -> Result<()>;
+    fn clone_from(&mut self, source: SocketAddr) -> Result<()>;
 }
 
 /// Where a server runs.
@@ -245,8 +259,10 @@ pub(crate) struct Site<'a> {
     pub(crate) properties: &'a ReplicaProperties,
     pub(crate) inbox: &'a Inbox,
     pub(crate) user: User,
-    /// Hexadecimal digits.
-    pub(crate) password: String,
+    pub(crate) links: Links<'a>,
+    pub(crate) login: RefCell<Login>,
+    /// Where the next server listens beside the addresses of its own configuration. None: everywhere.
+    pub(crate) listens_at: RefCell<Option<BTreeSet<IpAddr>>>,
     /// The highest age of its copy that this keeper has written, or a former one has reported.
     pub(crate) age: Arc<AtomicU64>,
     pub(crate) notebook: Notebook,
@@ -261,16 +277,8 @@ impl Site<'_> {
         }
     }
 
-    /// Of another server, on the best network that works.
-    pub(crate) fn address(&self, peer: &Peer) -> Result<IpAddr> {
-        let port = self.properties.port;
-        let answers = |&ip: &IpAddr| {
-            TcpStream::connect_timeout(&(ip, port).into(), Duration::from_millis(500)).is_ok()
-        };
-        let address = peer.report.addresses.iter().copied().find(answers);
-        address.with_context(|| {
-            format!("it does not reach TCP port {port} of node {}: check the firewall", peer.name)
-        })
+    fn password(&self) -> String {
+        self.login.borrow().password.clone()
     }
 
     /// A program beside the server's, or in PATH.

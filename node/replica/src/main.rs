@@ -10,6 +10,7 @@ mod copy;
 mod driver;
 mod engine;
 mod inbox;
+mod links;
 mod process;
 mod transfer;
 mod unit;

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
-use wolfpack_lab::api::Api;
+use wolfpack_lab::api::{self, Api};
 use wolfpack_lab::clock::wait_for;
 use wolfpack_lab::far::FarWitness;
 use wolfpack_lab::lab::{Lab, LabOptions, PATIENCE};
@@ -146,10 +146,11 @@ fn no_reply_event_log_or_datagram_has_a_secret() -> Result<()> {
         run(lab, "group create web --preferred a", &[])?;
         run(lab, "notify add chat --webhook", &[&format!("http://localhost/{PROPERTY}")])?;
         let create = "resource create db --group web --type generic-application --set";
-        let (command, environment) =
-            (format!("command=/bin/false {PROPERTY}"), format!("environment=P={PROPERTY}"));
+        let command = format!("command=/bin/false {PROPERTY}");
+        let environment = format!("environment=P={PROPERTY}");
         run(lab, "group create servers --every all", &[])?;
-        let servers = "resource create server --group servers --type replica --set engine=postgresql --set first=a --set";
+        let servers = "resource create server --group servers --type replica \
+            --set engine=postgresql --set first=a --set";
         run(lab, servers, &[&format!("settings=archive_command='push {PROPERTY}'")])?;
         let listen =
             || intruder::listen(&lab.switch, Wire::Private, ("a", 1), 2, Duration::from_secs(2));
@@ -207,6 +208,63 @@ fn no_reply_event_log_or_datagram_has_a_secret() -> Result<()> {
         let unpacked = std::process::Command::new("tar").args(["-xOf", &archive]).output()?.stdout;
         ensure!(unpacked.len() > 1000, "the archive is empty");
         ensure_none("the archive of 'diagnose'", &String::from_utf8_lossy(&unpacked), &all)
+    })
+}
+
+#[test]
+fn no_job_message_or_page_of_the_api_has_a_secret() -> Result<()> {
+    with_cluster(|lab| {
+        let _programs = api::start_all(lab)?;
+        let messages = lab.dir().join("messages");
+        run(lab, "api enable", &[])?;
+        run(
+            lab,
+            "notify add file --run",
+            &[&format!("tee -a {} /tmp/{PROPERTY}/none", messages.display())],
+        )?;
+        run(lab, "notify add chat --webhook", &[&format!("http://localhost/{PROPERTY}")])?;
+        run(lab, "group create web --preferred a", &[])?;
+        let create = "resource create db --group web --type generic-application --set";
+        let command = format!("command=/bin/false {PROPERTY}");
+        run(lab, create, &[&command, "--set", &format!("environment=P={PROPERTY}")])?;
+        run(lab, "group online web", &[])?;
+        let update =
+            run(lab, "node update b --reboot never --command", &[&format!("false {INPUT}")]);
+        ensure_none("the job", &format!("{update:?}"), &["MARKER"])?;
+        ensure!(run(lab, "job list", &[])?.contains("node update"), "{update:?}");
+        let sent = wait_for("a message about the failure", PATIENCE, || {
+            let sent = std::fs::read_to_string(&messages).unwrap_or_default();
+            if sent.contains("'db'") || sent.contains("'web'") { Ok(sent) } else { Err(sent) }
+        })?;
+        ensure_none("a message", &sent, &["MARKER"])?;
+
+        let operator = token(lab, "operator")?;
+        let get = |path: &str| -> Result<String> {
+            let mut curl = lab.client_ns.command("curl")?;
+            curl.args(["-sk", "-m1", "--noproxy", "*", "--oauth2-bearer", &operator]);
+            let url = format!("https://{}:3344{path}", lab.node("a").address(Wire::Public));
+            Ok(String::from_utf8(curl.arg(url).output()?.stdout)?)
+        };
+        let description: Value = wait_for("the API", PATIENCE, || {
+            let text = get("/openapi.json").map_err(|e| e.to_string())?;
+            serde_json::from_str(&text).map_err(|e| e.to_string())
+        })?;
+        let mut all = String::new();
+        for (path, methods) in description["paths"].as_object().context("paths")? {
+            let names = [("group", "web"), ("resource", "db"), ("node", "a"), ("receiver", "chat")];
+            let fill = |part: &'_ str| match part.strip_prefix('{') {
+                Some(name) => {
+                    names.iter().find(|n| name.starts_with(n.0)).map_or("1", |n| n.1).into()
+                }
+                None => part.to_owned(),
+            };
+            if methods.get("get").is_some() {
+                all += &get(&Vec::from_iter(path.split('/').map(fill)).join("/"))?;
+                ensure_none(path, &all, &["MARKER"])?;
+            }
+        }
+        ensure!(all.contains("(hidden)") && all.contains("chat"), "the pages are empty: {all}");
+        Ok(())
     })
 }
 

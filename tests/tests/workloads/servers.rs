@@ -2,6 +2,7 @@
 
 mod dba;
 mod lacking;
+mod privacy;
 
 use std::fs::Permissions;
 use std::net::Ipv4Addr;

@@ -8,3 +8,4 @@ before() {
     mariadb --skip-ssl -e "CREATE DATABASE lab; CREATE TABLE lab.t AS SELECT 0 AS n; GRANT ALL ON lab.* TO lab IDENTIFIED BY 'secret'"
 }
 access() { :; }
+afterwards() { [ -z "$(mariadb --skip-ssl -Ne "SELECT host FROM mysql.user WHERE user = 'wolfpack'")" ]; }

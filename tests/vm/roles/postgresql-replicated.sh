@@ -9,3 +9,7 @@ refusals() {
     create 2>&1 | grep -F "$remedy"
     su - postgres -c "psql -c '$remedy'"
 }
+afterwards() {
+    [ "$(su - postgres -c "psql -XAtc \"SELECT to_regrole('wolfpack') IS NULL\"")" = t ]
+    [ "$(cat /etc/postgresql/*/main/pg_hba.conf | grep -c -e wolfpack -e 127.77)" = 0 ]
+}

@@ -12,7 +12,13 @@ rules() {
     create --dry-run 2>&1 | grep -F "$1"
     sed -i '$d' "$file"
 }
-refusals() { rules 'admit only those whom pg_hba.conf admits now'; }
+refusals() {
+    rules 'admit only those whom pg_hba.conf admits now'
+    # Only a real login shows this one.
+    printf '%s\n' 'host all all 0.0.0.0/0 "trust" \' '' >> "$file"
+    create 2>&1 | grep -F 'node b can log in as postgres without a password'
+    sed -i '/"trust"/d' "$file"
+}
 put() {
     psql "postgresql://postgres:secret@$ip?sslmode=disable" -XAtc "INSERT INTO t VALUES ($1)"
 }

@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail, ensure};
+use wolfpack_lab::intruder::capture;
 use wolfpack_lab::network::Wire;
 
 use crate::cluster::{GROUP, PATIENCE, wait_for};
@@ -70,6 +71,28 @@ pub fn says(cluster: &Cluster, node: &str, command: &str, words: &str) -> Result
         let out = cluster.lab.machine(node).run(&format!("wolfpack {command}"));
         let said = out.map(|out| out.stdout + &out.stderr).map_err(|e| format!("{e:#}"))?;
         if said.contains(words) { Ok(said) } else { Err(said) }
+    })
+}
+
+/// Whether a capture of all networks has a text that the owner writes to the mirror meanwhile.
+pub fn is_overheard(cluster: &Cluster, owner: &str) -> Result<bool> {
+    const PLANTED: &str = "CARD-4711";
+    let write =
+        format!("yes {PLANTED} | dd of={MOUNT}/planted bs=1k count=16 iflag=fullblock conv=fsync");
+    let switch = &cluster.lab.switch;
+    std::thread::scope(|scope| {
+        let span = Duration::from_secs(10);
+        let captures =
+            Wire::ALL.map(|wire| scope.spawn(move || capture(switch, wire, owner, span)));
+        while !captures[0].is_finished() {
+            cluster.lab.machine(owner).sh(&write)?;
+        }
+        let mut heard = Vec::new();
+        for capture in captures {
+            heard.extend(capture.join().expect("it does not panic")?.concat());
+        }
+        ensure!(heard.len() > 16 << 10, "the capture lacks the writes");
+        Ok(String::from_utf8_lossy(&heard).contains(PLANTED))
     })
 }
 

@@ -15,7 +15,7 @@ use crate::schema::{PropertyError, Traits, TypeSchema, ValueKind, optional, requ
 use crate::sole::Sole;
 
 use self::options::SETTINGS;
-pub use self::options::{LIVE, Options};
+pub use self::options::{LISTEN, LIVE, Options};
 
 /// Its name.
 pub const NAME: &str = "replica";

@@ -460,6 +460,22 @@ mod tests {
     }
 
     #[test]
+    fn silent_clients_keep_no_machine_out() {
+        let dir = tempfile::tempdir().unwrap();
+        let at = |name: &str| dir.path().join(name);
+        let places = Places { config: at("toml"), key: at("key"), state: at("s"), run: at("r") };
+        let door = Arc::new(Door::new(at("no-service"), PATIENCE, places));
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let address = listener.local_addr().unwrap();
+        thread::spawn(move || listen(&listener, &door));
+        let _silent =
+            [(); wolfpack_host::STRANGERS_MAX + 1].map(|()| TcpStream::connect(address).unwrap());
+        let mut guest = TcpStream::connect(address).unwrap();
+        guest.write_all(&[0; 8]).unwrap();
+        assert_eq!(take::<1>(&mut guest).unwrap(), [TokenVerdict::OtherVersion as u8]);
+    }
+
+    #[test]
     fn a_token_is_looked_at_again_when_the_machine_has_spoken() {
         let used = told(|ledger, secret| {
             ledger.spend(token_name(secret), PublicKey([9; 32]), |_| Ok(())).unwrap();

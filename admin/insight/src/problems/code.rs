@@ -71,6 +71,7 @@ codes! {
     FilesStale "files-stale/GROUP/NODE/THING" ["files list GROUP", "files sync GROUP"];
     FilesConflict "files-conflict/GROUP/NODE/THING" ["files list GROUP"];
     DrillFailed "drill-failed/GROUP/NODE/THING" ["why group GROUP"];
+    DoorOpen "door-open/GROUP/NODE/THING" ["role check GROUP"];
     Unrehearsed "unrehearsed/GROUP/NODE" ["role check GROUP"];
     StartFailed "start-failed/GROUP/NODE" ["log"];
     WrongSubnet "wrong-subnet/GROUP/RESOURCE" [];

@@ -73,6 +73,7 @@ pub(super) fn of(
         | Code::PathBroken
         | Code::GroupMisplaced
         | Code::Unrehearsed
+        | Code::DoorOpen
         | Code::CopySetAside
         | Code::ServerDown
         | Code::ReceiverFailing

@@ -55,6 +55,9 @@ pub(super) fn of(
         if script == Script::Inspect {
             all.extend(of_inspection(&role.whole(), &scope, job, s));
         }
+        if script == Script::Role(Chore::StartPlain) && job.former.is_none() {
+            all.push(("LEFT", role.left()));
+        }
         environment = scope.values;
         let is_undo = script == Script::Role(Chore::InstallFormer);
         if let Some(former) = job.former.as_ref().filter(|_| is_undo || script == Script::Install) {
@@ -183,5 +186,6 @@ fn of_role(role: &Instance, job: &Job, s: &ClusterStatus) -> Variables {
         ("CONFIGURE", role.scripts.configure.clone()),
         ("CONFIRM", later.confirm),
         ("LEAVE", later.leave),
+        ("TRY_LOGIN", later.try_login),
     ]
 }

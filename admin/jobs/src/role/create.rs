@@ -15,6 +15,7 @@ use super::moving::Moving;
 use super::{Instance, READ, SERVERS, disk, guest, together};
 use crate::goal::Goal;
 use crate::job::{Action, Job, Step};
+use crate::machine::{Chore, Script};
 use crate::rehearsal::Occasion;
 
 /// Checks all that needs no look at the machines. After each detection it is called again.
@@ -195,6 +196,15 @@ impl Plan<'_> {
         ]
     }
 
+    /// A step on another node than the one with the server.
+    fn login(&self, says: &str, chore: Chore) -> Option<Step> {
+        let can_try = self.moving.is_sixth()
+            && !self.role.later().try_login.is_empty()
+            && !self.role.lacks_address();
+        let other = self.role.nodes.get(1).filter(|_| can_try)?;
+        Some(Step::run(other, says, Script::Role(chore)))
+    }
+
     /// `bytes`: of the data that is copied; none if the disk's own is kept.
     fn move_in(&self, bytes: Option<u64>) -> Vec<Step> {
         let Self { role, moving, .. } = self;
@@ -203,6 +213,7 @@ impl Plan<'_> {
         let mut trial = requests.clone();
         trial.retain(|r| !matches!(r, Request::ResourceSet { resource, .. } if *resource == role.resource("address")));
         let mut steps = vec![Step::silent(Action::Change(vec![together(trial, true)], None))];
+        steps.extend(bytes.and_then(|_| self.login("", Chore::NoteLogins)));
         steps.extend(moving.copy(role, bytes));
         let others = role.nodes[1..].iter().rev();
         steps.extend(others.chain(&role.nodes[..1]).flat_map(|node| moving.take_over(node, role)));
@@ -231,6 +242,9 @@ impl Plan<'_> {
         } else {
             steps.push(start);
         }
+        steps.extend(
+            bytes.and_then(|_| self.login("try to log in without a password", Chore::TryLogins)),
+        );
         // A node that joins later is not prepared.
         steps.extend(
             [Action::Commit, Action::Change(vec![moving.owners(&role.nodes)], None)]

@@ -174,7 +174,7 @@ impl Instance {
             ..NewRole::default()
         };
         let fresh = file.expand(&order, vec![self.value("source").into()], &self.part)?;
-        let Self { group_id, nodes, parts, found, .. } = self.clone();
-        Ok(Self { group_id, nodes, parts, found, ..fresh })
+        let Self { group_id, nodes, parts, found, is_closed, .. } = self.clone();
+        Ok(Self { group_id, nodes, parts, found, is_closed, ..fresh })
     }
 }

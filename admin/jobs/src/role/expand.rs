@@ -296,6 +296,7 @@ impl RoleFile {
         };
         let mut role = Instance {
             part: part.into(),
+            is_closed: true,
             programs: self.programs.clone(),
             later: Some(scripts.later()),
             role: new.role.to_lowercase(),

@@ -108,7 +108,17 @@ pub(crate) struct Scripts {
     /// It is not stored with the role, because 0.2.0 refuses a script that it does not know.
     #[serde(skip_serializing)]
     pub(super) detect: String,
-    /// For the same reason these seven are stored as [`Checks`] and [`Later`].
+    /// Functions for `detect`, `verify`, `inspect` and `doors`.
+    #[serde(skip_serializing)]
+    common: String,
+    /// These two are always those of today's file.
+    #[serde(skip_serializing)]
+    pub(super) doors: String,
+    #[serde(skip_serializing)]
+    pub(super) left: String,
+    #[serde(skip_serializing)]
+    try_login: String,
+    /// These seven, and the one above, are stored as [`Checks`] and [`Later`].
     #[serde(skip_serializing)]
     inspect: String,
     #[serde(skip_serializing)]
@@ -147,13 +157,21 @@ pub(crate) struct Later {
     pub(crate) leave: String,
     #[serde(skip_serializing_if = "String::is_empty")]
     pub(crate) reconfigure: String,
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub(crate) try_login: String,
 }
 
 impl Scripts {
     /// The functions are stored with a script, because a node of an earlier release may run it.
     fn add_functions(&mut self) {
-        let Self { prepare, restore, configure, confirm, convert, leave, reconfigure, .. } = self;
-        for script in [prepare, restore, configure, confirm, convert, leave, reconfigure] {
+        let Self { common, detect, verify, inspect, doors, .. } = self;
+        for script in [detect, verify, inspect, doors].into_iter().filter(|s| !s.is_empty()) {
+            script.insert_str(0, common);
+        }
+        let Self {
+            prepare, restore, configure, confirm, convert, leave, left, reconfigure, ..
+        } = self;
+        for script in [prepare, restore, configure, confirm, convert, leave, left, reconfigure] {
             if script.contains("as_owner") {
                 script.insert_str(0, include_str!("../scripts/owner.sh"));
             }
@@ -166,6 +184,7 @@ impl Scripts {
             convert: self.convert.clone(),
             leave: self.leave.clone(),
             reconfigure: self.reconfigure.clone(),
+            try_login: self.try_login.clone(),
         }
     }
 

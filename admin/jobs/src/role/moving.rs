@@ -36,6 +36,10 @@ impl<'a> Moving<'a> {
         self.s.protocol >= VersionRange::FOURTH
     }
 
+    pub(super) fn is_sixth(&self) -> bool {
+        self.s.protocol >= VersionRange::SIXTH
+    }
+
     pub(super) fn chore(&self, says: impl Into<String>, chore: Chore) -> Step {
         Step::run(self.node, says, Script::Role(chore))
     }

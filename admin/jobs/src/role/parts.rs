@@ -8,7 +8,7 @@ use wolfpack_types::files;
 use wolfpack_types::kinds::generic_service;
 use wolfpack_types::valid_name;
 
-use super::file::{Checks, Later};
+use super::file::{self, Checks, Later, Scripts};
 use super::text::quoted;
 use super::{CHECKPOINTS, DEPENDS_ON, Instance, Values, set};
 
@@ -113,6 +113,23 @@ impl Instance {
         Self { parts: Vec::new(), ..self.clone() }
     }
 
+    /// A script of today's role file. It is empty if that file is gone.
+    fn of_today(&self, script: fn(Scripts) -> String) -> String {
+        file::find(&self.role).map(|file| script(file.script)).unwrap_or_default()
+    }
+
+    /// The script that runs when the group's first role has become a plain server again.
+    pub(crate) fn left(&self) -> String {
+        self.of_today(|scripts| scripts.left)
+    }
+
+    /// The script that names what a release before 0.5.0 has opened. It needs the values of [`Self::whole`].
+    #[must_use]
+    pub fn doors(&self) -> String {
+        let doors = |role: &Self| (!role.is_closed).then(|| role.of_today(|scripts| scripts.doors));
+        Joint(self.members().collect()).script(doors)
+    }
+
     fn reconfigures(&self, name: &str) -> bool {
         mentions(&self.later().reconfigure, &format!("former_{name}"))
     }
@@ -190,6 +207,7 @@ impl Instance {
                 convert: of_new(|role| role.later().convert),
                 leave: of_new(|role| role.later().leave),
                 reconfigure: String::new(),
+                try_login: of_new(|role| role.later().try_login),
             }),
             mount_options: words(|role| &role.mount_options, ","),
             changes: words(|role| &role.changes, "; "),

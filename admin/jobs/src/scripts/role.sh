@@ -48,6 +48,18 @@ confirm() {
     said=$(hook "$WOLFPACK_CONFIRM" 2>&1) || fail "the group runs, but $(printf '%s\n' "$said" | tail -n 1)"
 }
 
+# The group's address already leads to the server that is about to move in.
+note_logins() {
+    hook "$WOLFPACK_TRY_LOGIN" > /run/wolfpack/open-logins
+}
+
+try_logins() {
+    open=$(hook "$WOLFPACK_TRY_LOGIN")
+    touch /run/wolfpack/open-logins
+    new=$(printf '%s\n' "$open" | grep -vxFf /run/wolfpack/open-logins | head -n 1)
+    [ -z "$new" ] || fail "node $WOLFPACK_NODE can log in $new without a password, which it could not before: forbid that"
+}
+
 # Repeats this script where the node's own directories are not below the group's mounts.
 uncover() {
     [ -n "$WOLFPACK_DATA" ] || exit 0
@@ -93,6 +105,7 @@ start_plain() {
     [ -z "$WOLFPACK_PLAIN_UNITS" ] || systemctl enable --quiet --no-reload -- $WOLFPACK_PLAIN_UNITS
     reload_units
     start_units $(enabled_among $(activators)) $WOLFPACK_PLAIN_UNITS
+    said=$(hook "$WOLFPACK_LEFT" 2>&1) || remark "warning: $(printf '%s\n' "$said" | tail -n 1)"
     [ -n "$WOLFPACK_ENDING_ADDRESS" ] || return 0
     for file in $(grep -rlsE "^[^#]*if-owner +'?$WOLFPACK_GROUP'?( |$)" /etc/crontab /etc/cron.d /etc/cron.daily /var/spool/cron /etc/systemd/system); do
         remark "warning: the job in $file fails until you take 'wolfpack if-owner' out of it"

@@ -5,14 +5,15 @@
 mod beat;
 mod chores;
 mod database;
+mod encryption;
 mod fill;
 mod notes;
 mod queue;
 mod report;
 mod tool;
-mod tunnels;
 mod volume;
 mod watch;
+mod wireguard;
 mod worker;
 
 use std::collections::BTreeMap;
@@ -244,6 +245,14 @@ impl Agent<'_> {
                 && let Err(e) = take_down(minor)
             {
                 self.complain(&format!("drbd{minor}"), format!("the device stays: {e}"));
+            }
+        }
+        for minor in encryption::tunnels() {
+            if !self.workers.contains_key(&minor)
+                && !devices().contains(&minor)
+                && let Err(why) = encryption::stop(minor)
+            {
+                self.complain(&format!("drbd{minor}"), format!("its tunnel stays: {why}"));
             }
         }
         if self.workers.is_empty()

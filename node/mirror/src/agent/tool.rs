@@ -16,7 +16,7 @@ fn package(program: &str) -> &'static str {
         "mkfs.ext4" | "resize2fs" => "e2fsprogs",
         "mkfs.xfs" | "xfs_growfs" => "xfsprogs",
         "modprobe" => "kmod",
-        "systemd-run" => "systemd",
+        "systemctl" | "systemd-run" => "systemd",
         "losetup" => "mount",
         _ => "util-linux",
     }

@@ -12,7 +12,7 @@ use nix::fcntl::OFlag;
 use wolfpack_host::lock;
 
 use super::volume::Place;
-use super::{spawn, tunnels};
+use super::{spawn, wireguard};
 
 /// A volume hangs if a read takes longer.
 pub(super) const HANGS_AFTER: Duration = Duration::from_secs(10);
@@ -45,7 +45,7 @@ impl Watch {
             thread::sleep(HANGS_AFTER);
             while let Some(warnings) = warnings.upgrade() {
                 // Here, because the agent's other threads must not wait for systemd.
-                tunnels::order();
+                wireguard::order();
                 let found = place.warnings();
                 *lock(&warnings) = found;
                 drop(warnings);

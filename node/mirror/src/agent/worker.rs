@@ -8,9 +8,10 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender};
 use std::time::{Duration, SystemTime};
 
 use wolfpack_host::boottime;
+use wolfpack_tunnel::tls::Identity;
 use wolfpack_types::config::Config;
 use wolfpack_types::mirror::{Mirror, Replica, Report};
-use wolfpack_types::{Instant, Rules};
+use wolfpack_types::{Instant, Rules, VersionRange};
 
 use super::beat::Beat;
 use super::chores::Chores;
@@ -19,11 +20,12 @@ use super::notes::Notes;
 use super::report::{Beside, Reports};
 use super::volume::Place;
 use super::watch::Watch;
-use super::{Answerer, load_module};
+use super::{Answerer, encryption, load_module};
 use crate::device::Disk;
 use crate::drbd::{Counters, Drbd, Line, Status, Traffic};
 use crate::keeper::{Facts, Keeper, Refusal, Step, Want};
 use crate::marks::{self, Mark};
+use crate::tunnel::{End, Orders};
 
 /// Between two looks at a device at rest. The kernel's helper tells at once of what is urgent.
 const REST: Duration = Duration::from_millis(250);
@@ -64,6 +66,10 @@ pub(super) struct Worker {
     reports: Reports,
     reporter: Sender<Report>,
     chores: Chores,
+    identity: Identity,
+    tunnel: Sender<Option<Orders>>,
+    /// The functional level. While it is not known, nothing is sent in the clear.
+    level: u16,
     /// Who holds the mirror, or waits for it and is owed an answer.
     holds: BTreeMap<u64, Option<Answerer>>,
     stale: bool,
@@ -94,18 +100,24 @@ impl Worker {
         let (name, minor, copy) = (&mirror.name, mirror.plan.minor, &mirror.plan.copies[own]);
         let known = mirror.reports[own].clone().unwrap_or_default();
         let place = Place::new(name, minor, copy);
+        let identity = Identity::new().map_err(std::io::Error::other)?;
+        let certificate = Some(identity.certificate.clone());
+        let report = Report { id: copy.id, trouble: None, silent: false, certificate, ..known };
         Ok(Self {
+            identity,
+            tunnel: encryption::starter(minor)?,
+            level: VersionRange::SIXTH,
             resource: marks::resource(name, minor),
             keeper: keeper(&mirror, own),
             watch: Watch::start(&place)?,
             place,
             notes: Notes::of(&config.state_dir, Mark::Trusted.path(minor), copy.id),
             beat: Beat::new(&config.run_dir, name),
-            reports: Reports::new(Report { id: copy.id, trouble: None, silent: false, ..known }),
+            reports: Reports::new(report),
             reporter: database.reporter(name, copy.node)?,
             chores: Chores::default(),
             holds: BTreeMap::new(),
-            stale: false,
+            stale: true,
             stops_by: None,
             last: None,
             complaint: None,
@@ -202,6 +214,10 @@ impl Worker {
         if restored || own.is_some_and(|report| report.silent) {
             self.reports.repeat();
         }
+        let address = mirror.plan.copies[self.own].address.ip();
+        self.reports.now.may_be_unencrypted =
+            self.config.unencrypted().values().any(|&ip| ip == address);
+        self.level = self.database.service.level().unwrap_or(self.level);
         (self.mirror, self.stale) = (mirror, false);
     }
 
@@ -253,11 +269,41 @@ impl Worker {
         })
     }
 
-    fn line(&self) -> Line<'_> {
+    fn line(&self) -> Line {
         let plan = &self.mirror.plan;
-        let [own, peer] = [self.own, 1 - self.own].map(|place| plan.copies[place].address);
-        let silence = self.config.times.detect();
-        Line { own, peer, secret: plan.secret.expose(), silence, rate_bytes: plan.rate_bytes }
+        let [own, peer] = [self.own, 1 - self.own].map(|place| &plan.copies[place]);
+        let direct = Line {
+            own: own.address,
+            peer: peer.address,
+            secret: plan.secret.clone(),
+            silence: self.config.times.detect(),
+            rate_bytes: plan.rate_bytes,
+        };
+        if !self.is_encrypted() {
+            return direct;
+        }
+        // DRBD does not see the real addresses, and a change of them must still give another line.
+        let real = format!("{} {}", plan.copies[0].address, plan.copies[1].address);
+        let secret = format!("{}-{:08x}", plan.secret.expose(), crc32c::crc32c(real.as_bytes()));
+        let [own, peer] = [own, peer].map(|copy| End::of(copy).inside());
+        Line { own, peer, secret: secret.into(), ..direct }
+    }
+
+    fn is_encrypted(&self) -> bool {
+        let peer = self.mirror.reports[1 - self.own].as_ref();
+        encryption::is_encrypted(&self.reports.now, peer, self.level)
+    }
+
+    fn orders_for_tunnel(&self) -> Option<Orders> {
+        let peer = self.mirror.reports[1 - self.own].as_ref()?;
+        let orders = Orders {
+            identity: self.identity.clone(),
+            own: End::of(self.copy()),
+            peer: End::of(&self.mirror.plan.copies[1 - self.own]),
+            peers_certificate: peer.certificate.clone()?,
+            is_first: self.own == 0,
+        };
+        self.is_encrypted().then_some(orders)
     }
 
     fn want(&self) -> Want {
@@ -288,6 +334,12 @@ impl Worker {
             && let Err(e) = self.notes.unflushed.set()
         {
             tracing::warn!(mirror = self.mirror.name, "cannot note that a flush has failed: {e}");
+        }
+        // A new tunnel would end the connection, and so freeze the primary.
+        if self.stops_by.is_none() && status.as_ref().is_none_or(|s| s.device.peer_disk().is_none())
+        {
+            // The thread lives as long as this sender.
+            let _ = self.tunnel.send(self.orders_for_tunnel());
         }
         let facts = Facts {
             standing: self.mirror.standing,

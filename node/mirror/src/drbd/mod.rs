@@ -16,6 +16,7 @@ use netlink_sys::Socket;
 use nix::libc::NETLINK_GENERIC;
 use wolfpack_types::NodeId;
 use wolfpack_types::mirror::{MINOR_FIRST, MIRRORS_MAX};
+use wolfpack_types::secrets::Secret;
 
 pub(crate) use self::counters::Counters;
 use self::message::Attributes;
@@ -88,18 +89,18 @@ const fn words(code: i32) -> &'static str {
 }
 
 /// The connection that a copy is to have.
-#[derive(Clone, Copy, Debug)]
-pub struct Line<'a> {
+#[derive(Clone, Debug)]
+pub struct Line {
     pub own: SocketAddr,
     pub peer: SocketAddr,
-    pub secret: &'a str,
+    pub secret: Secret,
     /// How long the peer may be silent: as long as the cluster gives a node.
     pub silence: Duration,
     /// The limit of a resynchronisation.
     pub rate_bytes: u64,
 }
 
-impl Line<'_> {
+impl Line {
     fn addresses(&self) -> [Vec<u8>; 2] {
         [self.own, self.peer].map(|address| {
             let port = address.port().to_be_bytes();
@@ -120,7 +121,7 @@ impl Line<'_> {
     #[must_use]
     pub fn differs_from(&self, status: &Status) -> bool {
         status.secret.as_ref().is_some_and(|secret| {
-            secret != self.secret || status.addresses.as_ref() != Some(&self.addresses())
+            secret != self.secret.expose() || status.addresses.as_ref() != Some(&self.addresses())
         })
     }
 }
@@ -271,7 +272,7 @@ impl Drbd {
     }
 
     /// Begins to search for the peer. What DRBD does about a split brain stays at its default: nothing.
-    pub fn connect(&self, resource: &str, line: &Line<'_>, discard: bool) -> Result<(), DrbdError> {
+    pub fn connect(&self, resource: &str, line: &Line, discard: bool) -> Result<(), DrbdError> {
         const BOTH_HAVE_WRITTEN: u32 = 3;
         // Not below a second: its threads have no real-time priority. The upper limit is DRBD's.
         let tenths =
@@ -279,7 +280,7 @@ impl Drbd {
         let [own, peer] = line.addresses();
         let context = Attributes::default().text(2, resource).bytes(3, &own).bytes(4, &peer);
         let net = Attributes::default()
-            .text(1, line.secret)
+            .text(1, line.secret.expose())
             .text(2, "sha256")
             .text(4, "crc32c")
             .number(6, BOTH_HAVE_WRITTEN)
@@ -292,6 +293,8 @@ impl Drbd {
             .number(13, 7)
             .number(14, buffers(line.rate_bytes))
             .flag(25, discard);
+        // How long a new connection must last. The default is the silence, which delays a meeting through a tunnel.
+        let net = if line.own.ip().is_loopback() { net.number(34, 5) } else { net };
         let with = Attributes::default().nest(CONTEXT, &context).nest(NET_CONF, &net);
         self.ask(Command::Connect, NO_MINOR, &with).map(drop)
     }

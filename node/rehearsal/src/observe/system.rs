@@ -247,9 +247,13 @@ impl Observer<'_> {
                 self.sockets.contains(&c.inode)
                     && own.iter().all(|l| l.local.port() != c.local.port())
             });
+            // The keeper of a database tries the ways to the other nodes itself.
+            let is_tunnel = |server: &SocketAddr| {
+                !self.subject.replicated.is_empty() && self.machine.is_node(server.ip())
+            };
             outgoing
                 .map(|connection| connection.remote)
-                .filter(|server| server.port() < EPHEMERAL)
+                .filter(|server| server.port() < EPHEMERAL && !is_tunnel(server))
                 .collect()
         });
         for server in &*servers {

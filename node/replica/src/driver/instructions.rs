@@ -1,4 +1,5 @@
-//! Carries out what people ask of a server, once the keeper has nothing else to do.
+//! Carries out what people ask of a server, and restarts it for new addresses, once the keeper has nothing
+//! else to do.
 
 use anyhow::Result;
 use wolfpack_replica::keeper::Server;
@@ -16,9 +17,13 @@ impl Driver<'_> {
             self.end_switches(record);
         }
         let works = is_primary || self.run.look.streams;
+        let is_due = self.must_encrypt() || self.listens_elsewhere(record);
         let is_done = match self.cluster.view.instruction(me) {
+            None if is_due => return self.restart(),
             None => {
-                (self.is_restarting, self.run.restart_refusal) = (false, None);
+                // A restart that the keeper has decided on has no instruction to end it.
+                self.is_restarting &= !works && self.site.inbox.state().health.promoted;
+                self.run.restart_refusal = None;
                 return Ok(false);
             }
             // A failover has come first.

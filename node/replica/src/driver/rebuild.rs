@@ -1,6 +1,6 @@
 //! Rewinds or clones this node's copy, and on the primary sends the files that another node's clone needs.
 
-use std::net::IpAddr;
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
@@ -30,33 +30,32 @@ impl Driver<'_> {
             && self.site.properties.engine == Engine::Postgresql;
         let prepared = self.release(node, (rewinds, step == Step::Replace(node)), record);
         self.pause = (Stopwatch::default(), self.pause.1.max(Duration::from_secs(1)));
-        let (source, ticket) = match prepared {
-            Ok(prepared) => prepared,
+        let source = match prepared {
+            Ok(source) => source,
             Err(e) => return Ok(self.note(Err(e))),
         };
         (self.report.shown.role, self.report.shown.eligible) = (Role::Rebuilding, false);
-        (self.report.streams_from, self.report.awaits_files) = (None, ticket);
+        self.report.streams_from = None;
         self.cluster.publish(&self.report);
         let outcome = self.fetch(source, rewinds, record);
-        self.report.awaits_files = None;
         self.read_data()?;
         self.pause = (Stopwatch::default(), (2 * self.pause.1).min(PAUSE_MAX));
         Ok(self.note(outcome))
     }
 
-    /// Does all that can fail while the copy is whole. Returns the primary's address, and the number that
-    /// asks for its files.
+    /// Does all that can fail while the copy is whole. Returns the primary's address.
     fn release(
         &mut self,
         node: NodeId,
         (rewinds, has_surplus): (bool, bool),
         record: &Record,
-    ) -> Result<(IpAddr, Option<u64>)> {
+    ) -> Result<SocketAddr> {
         let (source, view) = (self.address(node)?, &self.cluster.view);
-        let sends_files = view.peer(node).is_some_and(|peer| peer.report.sends_files);
         let is_asked = view.instruction(self.site.setup.node) == Some(Instruction::Rebuild);
         self.engine.reach(source)?;
-        let ticket = if rewinds { None } else { self.engine.plan_clone(source, sends_files)? };
+        if !rewinds {
+            self.engine.plan_clone(source, view.peer(node).context("the primary is gone")?)?;
+        }
         match self.data == Data::Stamped(record.copies.lineage) {
             true if has_surplus => self.site.set_aside(AHEAD).context(
                 "its copy may have writes that the primary lacks; make room, or empty its directory",
@@ -67,10 +66,10 @@ impl Driver<'_> {
         if is_asked {
             self.cluster.end_instruction(self.site.setup.node)?;
         }
-        Ok((source, ticket))
+        Ok(source)
     }
 
-    fn fetch(&mut self, source: IpAddr, rewinds: bool, record: &Record) -> Result<()> {
+    fn fetch(&mut self, source: SocketAddr, rewinds: bool, record: &Record) -> Result<()> {
         if rewinds && let Some(command) = self.engine.rewind(source)? {
             eprintln!("rewinding from {source}");
             self.site.begin_rebuild()?;
@@ -85,15 +84,12 @@ impl Driver<'_> {
     }
 
     pub(super) fn send_files(&mut self) {
-        let mut peers = self.cluster.view.peers.iter();
-        if matches!(self.server, Server::Primary { .. })
-            && let Some((peer, ticket)) = peers.find_map(|p| Some((p, p.report.awaits_files?)))
-            && self.sender.is_idle()
+        if self.sender.is_idle()
+            && let Some(standby) = self.site.links.caller()
+            && matches!(self.server, Server::Primary { .. })
             && let Some(stream) = self.engine.file_stream()
         {
-            let port = self.site.properties.port;
-            let addresses = peer.report.addresses.iter().map(|&ip| (ip, port).into()).collect();
-            self.sender.start(addresses, (self.site.password.clone(), ticket), stream);
+            self.sender.start(standby, stream);
         }
     }
 }

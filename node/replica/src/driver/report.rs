@@ -60,7 +60,7 @@ impl Driver<'_> {
                 if look.lag_bytes < 1 << 20 { 0 } else { 1 << look.lag_bytes.ilog2() };
             report.configuration = self.site.configuration();
             report.shown.set_aside = self.site.copies_ahead();
-            report.sends_files = self.engine.file_stream().is_some();
+            report.offers_files = self.engine.file_stream().is_some();
         }
         if self.aged.elapsed() > AGE_RENEWAL {
             (self.aged, report.age) = (Stopwatch::default(), self.site.age.load(Relaxed));
@@ -119,6 +119,7 @@ impl Driver<'_> {
             source.and_then(|primary| other_version(look.series?, primary)),
             look.concern.clone(),
             self.run.stalls.map(Into::into),
+            self.closed_port(),
             self.run.ageing.concern(),
             self.run.audited.clone(),
             self.unknown_node().map(|name| {

@@ -1,6 +1,6 @@
 //! Watches the server, and finds out why a standby does not follow.
 
-use std::net::IpAddr;
+use std::net::SocketAddr;
 use std::process::ExitStatus;
 use std::thread::JoinHandle;
 use std::time::Duration;
@@ -39,7 +39,7 @@ pub(super) struct Run {
     has_answered: bool,
     /// Why it does not answer now, and for how long.
     pub(super) silence: Option<(String, Duration)>,
-    source: Option<IpAddr>,
+    pub(super) source: Option<SocketAddr>,
     age: Stopwatch,
     /// Since a standby last made progress or was examined.
     stalled: Stopwatch,
@@ -79,7 +79,7 @@ impl Run {
         (self.stalled, self.examinations, self.stalls) = Default::default();
     }
 
-    pub(super) fn follows(&mut self, source: IpAddr) {
+    pub(super) fn follows(&mut self, source: SocketAddr) {
         (self.source, self.stalled) = (Some(source), Stopwatch::default());
     }
 }
@@ -133,6 +133,7 @@ impl Driver<'_> {
         }
         self.audit();
         ensure!(self.run.hung_logins < HUNG_LOGINS_MAX, "the server answers no new connection");
+        self.probe_standbys();
         self.send_files();
         self.delete_outdated()
     }
@@ -248,7 +249,7 @@ impl Driver<'_> {
         self.note(examined);
     }
 
-    fn examine(&mut self, source: IpAddr) -> Result<()> {
+    fn examine(&mut self, source: SocketAddr) -> Result<()> {
         self.engine.reach(source)?;
         if self.run.source != Some(source) {
             self.server = Server::Standby { follows: None };

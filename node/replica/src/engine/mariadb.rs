@@ -6,7 +6,7 @@ mod filters;
 mod gtid;
 mod progress;
 
-use std::net::IpAddr;
+use std::net::SocketAddr;
 use std::process::{Child, Command};
 use std::time::Duration;
 
@@ -16,13 +16,15 @@ use wolfpack_replica::comparison::{Mark, Position};
 use wolfpack_types::NodeId;
 
 use self::progress::Progress;
-use super::{Audit, Engine, Finding, Keeps, LOGIN, LOOK, Look, Site, field, number, series};
+use super::{
+    Audit, Engine, Finding, Keeps, LOGIN, LOOK, Look, Site, field, listen, number, series,
+};
 use crate::cluster::Peer;
 use crate::process::{self, END, PATIENCE, Session, Stopwatch, end, output, wait};
 
 /// By itself the primary would stop waiting after 10 s (R3). A server that starts as a semi-synchronous
 /// standby may cut its log, although it may have acknowledged those commits alone.
-const FIXED: &str = "--read-only --skip-slave-start --event-scheduler=OFF --bind-address=* --log-bin=wolfpack-bin \
+const FIXED: &str = "--read-only --skip-slave-start --event-scheduler=OFF --log-bin=wolfpack-bin \
     --relay-log=wolfpack-relay --log-slave-updates --binlog-format=ROW --gtid-strict-mode --sync-binlog=1 \
     --innodb-flush-log-at-trx-commit=1 --slave-net-timeout=5 --max-connect-errors=4294967295 \
     --rpl-semi-sync-master-enabled=0 --rpl-semi-sync-slave-enabled=0 --rpl-semi-sync-master-wait-no-slave=1 \
@@ -66,8 +68,8 @@ pub(super) struct Mariadb<'a> {
     unwritten: Option<(Vec<Mark>, String)>,
     /// A MEMORY table that this standby has without its rows.
     emptied: Option<String>,
-    /// With which the next clone asks for the primary's files. None: it loads a dump.
-    ticket: Option<u64>,
+    /// Whom the next clone asks for the files. None: it loads a dump.
+    donor: Option<Peer>,
 }
 
 impl<'a> Mariadb<'a> {
@@ -82,7 +84,7 @@ impl<'a> Mariadb<'a> {
             progress: Progress::default(),
             unwritten: None,
             emptied: None,
-            ticket: None,
+            donor: None,
         }
     }
 
@@ -115,29 +117,41 @@ impl<'a> Mariadb<'a> {
         command
     }
 
-    fn log_in(&self, command: &mut Command, source: IpAddr) {
-        command.args([
-            format!("-h{source}"),
-            format!("-P{}", self.site.properties.port),
-            format!("-u{LOGIN}"),
-        ]);
-        command.env("MYSQL_PWD", &self.site.password);
+    fn bind_address(&self) -> Result<String> {
+        let Some(wanted) = self.site.listens_at.borrow().clone() else { return Ok("*".into()) };
+        let mut print = self.site.command(&self.site.properties.program);
+        print.args([&self.defaults(), "--print-defaults"]);
+        let options = output(print)?.replace("--bind_address=", "--bind-address=");
+        let mut all = options.split_whitespace().filter_map(|o| o.strip_prefix("--bind-address="));
+        Ok(match all.next_back() {
+            None | Some("" | "*" | "::") => "*".into(),
+            Some(configured) => listen::both(configured.split(','), &wanted).join(","),
+        })
     }
 
-    fn remote(&self, source: IpAddr, text: &str) -> Command {
+    fn log_in(&self, command: &mut Command, source: SocketAddr) {
+        command.args([
+            format!("-h{}", source.ip()),
+            format!("-P{}", source.port()),
+            format!("-u{LOGIN}"),
+        ]);
+        command.env("MYSQL_PWD", self.site.password());
+    }
+
+    fn remote(&self, source: SocketAddr, text: &str) -> Command {
         let mut command = self.site.command(&self.site.tool("mariadb"));
         command.args(["--no-defaults", "--connect-timeout=5", "--batch", "--vertical", "-e", text]);
         self.log_in(&mut command, source);
         command
     }
 
-    fn ask_remote(&self, source: IpAddr, text: &str) -> Result<String> {
+    fn ask_remote(&self, source: SocketAddr, text: &str) -> Result<String> {
         output(self.remote(source, text))
     }
 
     fn sql(&mut self, text: &str, limit: Duration) -> Result<String> {
         let client = self.local();
-        ask(&mut self.session, client, (text, &self.site.password), limit)
+        ask(&mut self.session, client, (text, &self.site.password()), limit)
     }
 
     /// A standby logs `FLUSH PRIVILEGES` like a write, and its replication then fails. Its log has nothing
@@ -222,8 +236,15 @@ impl Engine for Mariadb<'_> {
         let mut server = self.site.server()?;
         server.args(self.data_options());
         server.args(FIXED.split(' ')).arg(format!("--port={}", self.site.properties.port));
+        server.arg(format!("--bind-address={}", self.bind_address()?));
         server.arg(format!("--server-id={}", self.site.setup.node.get()));
         Ok(with_more_files(&server))
+    }
+
+    /// A standby takes the new password when it next fails to connect. Before that it may have commits in
+    /// its relay log, which a change of its source would drop.
+    fn renew_login(&mut self) -> Result<()> {
+        self.sql(&self.login_statement(), LOOK).map(drop)
     }
 
     fn look(&mut self, peers: &[Peer]) -> Result<Look> {
@@ -286,37 +307,40 @@ impl Engine for Mariadb<'_> {
         })
     }
 
-    fn reach(&self, source: IpAddr) -> Result<()> {
+    fn reach(&self, source: SocketAddr) -> Result<()> {
         self.ask_remote(source, "SELECT 1").map(drop)
     }
 
-    fn follow(&mut self, source: IpAddr, _: Option<&Position>) -> Result<()> {
+    fn follow(&mut self, source: SocketAddr, _: Option<&Position>) -> Result<()> {
         if let Some(filter) = filters::find(&self.sql(filters::STATE, LOOK)?, &filters::OF_REPLAY) {
             bail!(
                 "it does not follow, because with {filter} it would lack rows unnoticed: remove that from its \
                  configuration, and use 'wolfpack group rebuild'"
             );
         }
-        // Since 11.4 a standby demands TLS. Its own configuration waives that, never the other side's answer.
-        let own =
-            self.sql("SELECT @@have_ssl AS tls, @@require_secure_transport AS required", PATIENCE)?;
-        let tls = match (field(&own, "tls"), field(&own, "required")) {
-            ("YES", "1") => ", master_ssl = 1",
-            ("YES", _) => "",
-            _ => ", master_ssl = 0, master_ssl_verify_server_cert = 0",
+        // The login may have changed while this server was down. The audit reports a failure.
+        let _ = self.renew_login();
+        // The tunnel encrypts and authenticates, but the primary may demand TLS all the same.
+        let tls = match source.ip().is_loopback() {
+            true => "SELECT @@require_secure_transport AS tls",
+            false => "SELECT @@have_ssl = 'YES' AS tls",
         };
-        let (port, password) = (self.site.properties.port, &self.site.password);
+        let tls = number(&self.sql(tls, PATIENCE)?, "tls");
+        let host = source.ip();
+        let port = source.port();
+        let password = self.site.password();
         let change = format!(
             "STOP SLAVE; SET GLOBAL gtid_slave_pos = @@gtid_current_pos, GLOBAL rpl_semi_sync_slave_enabled = 1; \
-             CHANGE MASTER TO master_host = '{source}', master_port = {port}, master_user = '{LOGIN}', \
+             CHANGE MASTER TO master_host = '{host}', master_port = {port}, master_user = '{LOGIN}', \
              master_password = '{password}', master_use_gtid = slave_pos, master_connect_retry = 1, \
-             master_heartbeat_period = 1, master_delay = 0{tls}; START SLAVE"
+             master_heartbeat_period = 1, master_delay = 0, master_ssl = {tls}, \
+             master_ssl_verify_server_cert = 0; START SLAVE"
         );
         self.sql(&change, PATIENCE).map(|_| self.follows = true)
     }
 
     /// Threads that have stopped without an error are left to the person or backup that has stopped them.
-    fn examine(&mut self, _: IpAddr, _: bool) -> Result<Finding> {
+    fn examine(&mut self, _: SocketAddr, _: bool) -> Result<Finding> {
         let state = self.sql("SHOW SLAVE STATUS", LOOK)?;
         Ok(match (number(&state, "Last_IO_Errno"), number(&state, "Last_SQL_Errno")) {
             _ if self.has_gaps => Finding::Diverged,
@@ -388,7 +412,8 @@ impl Engine for Mariadb<'_> {
         let own = self.sql("SELECT @@gtid_binlog_pos AS position", LOOK)?;
         let (position, seconds) = (field(&own, "position"), limit.as_secs_f32());
         let applied = format!("SELECT MASTER_GTID_WAIT('{position}', {seconds}) AS waited");
-        let theirs = self.site.address(successor).and_then(|ip| self.ask_remote(ip, &applied));
+        let theirs =
+            self.site.links.to_server(successor).and_then(|at| self.ask_remote(at, &applied));
         Ok(theirs.is_ok_and(|theirs| field(&theirs, "waited") == "0"))
     }
 
@@ -416,18 +441,18 @@ impl Engine for Mariadb<'_> {
         )
     }
 
-    fn plan_clone(&mut self, source: IpAddr, sends_files: bool) -> Result<Option<u64>> {
-        self.ticket = self.choose_method(source, sends_files)?;
-        Ok(self.ticket)
+    fn plan_clone(&mut self, source: SocketAddr, primary: &Peer) -> Result<()> {
+        self.donor = self.choose_method(source, primary)?;
+        Ok(())
     }
 
     fn file_stream(&self) -> Option<Command> {
         self.backup()
     }
 
-    fn clone_from(&mut self, source: IpAddr) -> Result<()> {
-        match std::mem::replace(self, Self::new(self.site)).ticket {
-            Some(ticket) => self.copy_files(ticket)?,
+    fn clone_from(&mut self, source: SocketAddr) -> Result<()> {
+        match std::mem::replace(self, Self::new(self.site)).donor {
+            Some(primary) => self.copy_files(&primary)?,
             None => self.load_dump(source)?,
         }
         self.site.shell("sync -f .", &[])

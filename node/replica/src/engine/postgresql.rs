@@ -10,7 +10,7 @@ mod settings;
 mod slots;
 
 use std::fs;
-use std::net::IpAddr;
+use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::process::{Child, Command};
 use std::time::{Duration, Instant, SystemTime};
@@ -25,13 +25,14 @@ use wolfpack_types::replica::KEEPS_TIMELINE;
 use self::archive::Backlog;
 use self::settings::Settings;
 use self::slots::Slots;
-use super::{Audit, Engine, Finding, Keeps, LOGIN, LOOK, Look, Site, Wishes, field, number};
+use super::{
+    Audit, Engine, Finding, Keeps, LOGIN, LOOK, Look, Site, Wishes, field, listen, number,
+};
 use crate::cluster::Peer;
 use crate::process::{END, PATIENCE, Session, Stopwatch, end, output};
 
 /// After a crash of one backend the server would otherwise return as a primary (R1).
-const FIXED: [&str; 4] =
-    ["restart_after_crash=off", "hot_standby=on", "wal_log_hints=on", "listen_addresses=*"];
+const FIXED: [&str; 3] = ["restart_after_crash=off", "hot_standby=on", "wal_log_hints=on"];
 /// A restore leaves its target in the configuration, and clones inherit it. A server that obeyed it would
 /// acknowledge commits, and drop them at its promotion (R7).
 const NO_TARGET: [&str; 6] = [
@@ -52,15 +53,14 @@ const OWN_SESSION: &str = "-c statement_timeout=0 -c idle_session_timeout=0 -c l
     -c default_transaction_read_only=off -c default_transaction_isolation=read\\ committed -c search_path=pg_catalog \
     -c pg_stat_statements.track=none";
 /// Without this, a connection to a node that has lost power waits for hours.
-const TIMEOUTS: &str = "connect_timeout=10 keepalives_idle=2 keepalives_interval=1 keepalives_count=8 tcp_user_timeout=10000";
+const TIMEOUTS: &str =
+    "keepalives_idle=2 keepalives_interval=1 keepalives_count=8 tcp_user_timeout=10000";
 
-/// `ALTER SYSTEM` would override the keeper. `$1` is the file of logins, `$2` the line for standbys,
-/// `$3` is [`RESTORING`], and `$4` is not empty for a standby.
-const PREPARE: &str = r#"if [ -e "$3" ] && [ ! -e standby.signal ]; then rm "$3"; sync .; fi
-if [ -n "$4" ]; then touch standby.signal; rm -f recovery.signal; fi
+/// `ALTER SYSTEM` would override the keeper. `$1` is [`RESTORING`], and `$2` is not empty for a standby.
+const PREPARE: &str = r#"if [ -e "$1" ] && [ ! -e standby.signal ]; then rm "$1"; sync .; fi
+if [ -n "$2" ]; then touch standby.signal; rm -f recovery.signal; fi
 own='^(synchronous_standby_names|primary_conninfo|primary_slot_name)\b'
-if grep -qsE "$own" postgresql.auto.conf; then sed -Ei "/$own/d" postgresql.auto.conf; sync postgresql.auto.conf; fi
-grep -qxF "$2" "$1" || { sed -i --follow-symlinks "1i $2" "$1"; sync "$1"; }"#;
+if grep -qsE "$own" postgresql.auto.conf; then sed -Ei "/$own/d" postgresql.auto.conf; sync postgresql.auto.conf; fi"#;
 /// The server honours a lock file as long as any process of its user has the number in it, which after a
 /// reboot may be another. The arguments are the sockets' lock files, whose second line names the data.
 const REMOVE_STALE_LOCKS: &str = r#"release() { [ "/proc/$(head -n 1 "$1" 2> /dev/null)/cwd" -ef . ] || rm -f "$1"; }
@@ -95,7 +95,7 @@ const END_READERS: &str = "SELECT count(pg_terminate_backend(pid)) FROM pg_stat_
 pub(super) struct Postgresql<'a> {
     site: &'a Site<'a>,
     session: Session,
-    source: Option<IpAddr>,
+    source: Option<SocketAddr>,
     standby: Option<NodeId>,
     /// The process that received the log at the last look. One that cannot follow lasts only a moment.
     receiver: u64,
@@ -141,7 +141,7 @@ impl<'a> Postgresql<'a> {
         command
             .args(arguments)
             .env("PGDATA", &self.site.properties.data)
-            .env("PGPASSWORD", &self.site.password);
+            .env("PGPASSWORD", self.site.password());
         command
     }
 
@@ -209,7 +209,7 @@ impl<'a> Postgresql<'a> {
     }
 
     /// Sends a command of the replication protocol, as a standby would.
-    fn replication(&self, source: IpAddr, command: &str) -> Command {
+    fn replication(&self, source: SocketAddr, command: &str) -> Command {
         self.tool("psql", &["-XwAt", "-c", command, &(self.remote(source) + " replication=true")])
     }
 
@@ -224,11 +224,25 @@ impl<'a> Postgresql<'a> {
         command
     }
 
-    fn remote(&self, source: IpAddr) -> String {
+    fn remote(&self, source: SocketAddr) -> String {
+        // The tunnel encrypts already.
+        let security =
+            if source.ip().is_loopback() { "sslmode=disable gssencmode=disable" } else { TIMEOUTS };
         format!(
-            "host={source} port={} user={LOGIN} dbname=postgres {TIMEOUTS}",
-            self.site.properties.port
+            "host={} port={} user={LOGIN} dbname=postgres connect_timeout=10 {security}",
+            source.ip(),
+            source.port()
         )
+    }
+
+    fn listen_addresses(&self) -> Result<String> {
+        let Some(wanted) = self.site.listens_at.borrow().clone() else { return Ok("*".into()) };
+        let configured = self.setting("listen_addresses")?;
+        let configured = configured.split(',').map(|word| word.trim().trim_matches('"'));
+        if configured.clone().any(|word| word == "*") {
+            return Ok("*".into());
+        }
+        Ok(listen::both(configured, &wanted).join(","))
     }
 
     fn sql(&mut self, text: &str, limit: Duration) -> Result<String> {
@@ -255,15 +269,13 @@ impl<'a> Postgresql<'a> {
             self.find_backlog()?;
         }
         self.site.remember_log_directory()?;
-        let login = format!("*:*:*:{LOGIN}:{}\n", self.site.password);
-        self.site.write_private(&self.password_file(), &login).context("writing its password")?;
+        self.write_login()?;
         self.remove_stale_locks()?;
-        let line = format!("host replication,postgres {LOGIN} all scram-sha-256");
-        let role = if recovers { "standby" } else { "" };
-        self.site.shell(PREPARE, &[&self.setting("hba_file")?, &line, RESTORING, role])?;
+        self.site.shell(PREPARE, &[RESTORING, if recovers { "standby" } else { "" }])?;
         let mut server = self.with_data(self.site.server()?);
         server
             .args(FIXED.map(|setting| format!("--{setting}")))
+            .arg(format!("--listen_addresses={}", self.listen_addresses()?))
             .arg(format!("--port={}", self.site.properties.port));
         match self.has(RESTORING) {
             // Only the keeper promotes (R1).
@@ -367,6 +379,15 @@ impl Engine for Postgresql<'_> {
         }
     }
 
+    fn renew_login(&mut self) -> Result<()> {
+        self.write_login()?;
+        self.reload()?;
+        if !self.recovers {
+            self.sql(&self.login_statement(), PATIENCE)?;
+        }
+        Ok(())
+    }
+
     fn check_restart(&mut self) -> Result<()> {
         self.check_configuration()
     }
@@ -426,16 +447,16 @@ impl Engine for Postgresql<'_> {
         })
     }
 
-    fn reach(&self, source: IpAddr) -> Result<()> {
+    fn reach(&self, source: SocketAddr) -> Result<()> {
         output(self.replication(source, "IDENTIFY_SYSTEM")).map(drop)
     }
 
-    fn follow(&mut self, source: IpAddr, _: Option<&Position>) -> Result<()> {
+    fn follow(&mut self, source: SocketAddr, _: Option<&Position>) -> Result<()> {
         self.source = Some(source);
         self.reload()
     }
 
-    fn examine(&mut self, source: IpAddr, runs: bool) -> Result<Finding> {
+    fn examine(&mut self, source: SocketAddr, runs: bool) -> Result<Finding> {
         let finding = self.compare(source, runs)?;
         if finding == Finding::Gap {
             self.open_archive()?;
@@ -531,11 +552,11 @@ impl Engine for Postgresql<'_> {
         self.archive_all()
     }
 
-    fn plan_clone(&mut self, source: IpAddr, _: bool) -> Result<Option<u64>> {
-        self.check_clone(source).map(|()| None)
+    fn plan_clone(&mut self, source: SocketAddr, _: &Peer) -> Result<()> {
+        self.check_clone(source)
     }
 
-    fn rewind(&mut self, source: IpAddr) -> Result<Option<Command>> {
+    fn rewind(&mut self, source: SocketAddr) -> Result<Option<Command>> {
         // After a reboot there is no configuration yet.
         self.load_settings()?;
         // Until its first checkpoint a new primary names its former timeline.
@@ -555,7 +576,7 @@ impl Engine for Postgresql<'_> {
         Ok(Some(command))
     }
 
-    fn clone_from(&mut self, source: IpAddr) -> Result<()> {
+    fn clone_from(&mut self, source: SocketAddr) -> Result<()> {
         self.copy_files(source)
     }
 }

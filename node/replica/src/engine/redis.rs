@@ -6,7 +6,7 @@ mod lag;
 mod settings;
 
 use std::fs;
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;
 use std::process::{Child, Command};
 use std::time::{Duration, Instant};
@@ -14,12 +14,13 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use nix::sys::signal::Signal;
 use wolfpack_replica::comparison::Position;
+use wolfpack_tunnel::stand_in;
 use wolfpack_types::NodeId;
 
 use self::history::History;
 use self::lag::Lag;
 use self::settings::Settings;
-use super::{Engine, Finding, Keeps, LOGIN, LOOK, Look, Site, field, number, series};
+use super::{Engine, Finding, Keeps, LOGIN, LOOK, Look, Site, field, listen, number, series};
 use crate::cluster::Peer;
 use crate::copy::note::Log;
 use crate::process::{END, PATIENCE, Session, Stopwatch, end, output};
@@ -32,6 +33,7 @@ const FULL_COPIES_MAX: u64 = 3;
 const PAUSE_MS: u64 = 3_600_000;
 /// A server that cannot save refuses PING, and needs its standbys all the more.
 const GREETING: [&str; 2] = ["ECHO", "hello"];
+const ALL: &str = "* -::*";
 /// Keeps a server a standby.
 const NOBODY: &str = "127.0.0.1 0";
 
@@ -52,6 +54,8 @@ pub(super) struct Redis<'a> {
     has_config: bool,
     /// The standby lacks the password for another connection to its primary.
     is_login_revoked: bool,
+    /// The one that the own server has.
+    password: String,
 }
 
 /// How much of the stream of writes a server has. A snapshot keeps the number; an append-only file does not.
@@ -65,7 +69,8 @@ fn acknowledged(info: &str, peer: &Peer) -> Option<u64> {
         let value = |name: &str| {
             line.trim().split(',').find_map(|part| part.strip_prefix(name)?.parse::<u64>().ok())
         };
-        let is_peer = peer.report.addresses.iter().any(|ip| line.contains(&format!("ip={ip},")));
+        let mut addresses = peer.report.addresses.iter().copied().chain([stand_in(peer.id).into()]);
+        let is_peer = addresses.any(|ip| line.contains(&format!("ip={ip},")));
         let follows = is_peer && line.contains("state=online") && value("lag=")? < SILENCE_S;
         if follows { value("offset=") } else { None }
     })
@@ -84,10 +89,29 @@ impl<'a> Redis<'a> {
             may_rewrite: false,
             has_config: false,
             is_login_revoked: false,
+            password: site.password(),
         }
     }
 
-    fn client(&self, host: IpAddr, arguments: &[&str]) -> Command {
+    fn own_address(&self) -> SocketAddr {
+        (Ipv4Addr::LOCALHOST, self.site.properties.port).into()
+    }
+
+    fn own_client(&self, arguments: &[&str]) -> Command {
+        let mut command = self.client(self.own_address(), arguments);
+        command.env("REDISCLI_AUTH", &self.password);
+        command
+    }
+
+    fn bind(&self, settings: &Settings) -> String {
+        let Some(mut wanted) = self.site.listens_at.borrow().clone() else { return ALL.into() };
+        wanted.insert(self.own_address().ip());
+        let configured =
+            settings.bind().unwrap_or(ALL).replace("::*", "::").replace('*', "0.0.0.0");
+        listen::both(configured.split_whitespace(), &wanted).join(" ")
+    }
+
+    fn client(&self, host: SocketAddr, arguments: &[&str]) -> Command {
         let server = self.site.properties.program.file_name().unwrap_or_default().to_string_lossy();
         let name = if server.starts_with("valkey") { "valkey-cli" } else { "redis-cli" };
         let mut command = self.site.command(&self.site.tool(name));
@@ -96,22 +120,18 @@ impl<'a> Redis<'a> {
             "--user",
             LOGIN,
             "-h",
-            &host.to_string(),
+            &host.ip().to_string(),
             "-p",
-            &self.site.properties.port.to_string(),
+            &host.port().to_string(),
         ]);
-        command.args(arguments).env("REDISCLI_AUTH", &self.site.password);
+        command.args(arguments).env("REDISCLI_AUTH", self.site.password());
         command
     }
 
     fn ask(&mut self, text: &str) -> Result<String> {
         // Without a server the client would wait for its next command.
-        std::net::TcpStream::connect((Ipv4Addr::LOCALHOST, self.site.properties.port))?;
-        self.session.ask(
-            self.client(Ipv4Addr::LOCALHOST.into(), &[]),
-            &format!("{text}\nECHO {END}"),
-            LOOK,
-        )
+        std::net::TcpStream::connect(self.own_address())?;
+        self.session.ask(self.own_client(&[]), &format!("{text}\nECHO {END}"), LOOK)
     }
 
     /// For the socket of a server that has no unit to name this directory.
@@ -158,8 +178,7 @@ impl<'a> Redis<'a> {
     }
 
     fn runs_script(&self) -> bool {
-        output(self.client(Ipv4Addr::LOCALHOST.into(), &["PING"]))
-            .is_err_and(|e| format!("{e:#}").contains("BUSY"))
+        output(self.own_client(&["PING"])).is_err_and(|e| format!("{e:#}").contains("BUSY"))
     }
 
     fn set_source(&mut self, source: &str) -> Result<()> {
@@ -202,14 +221,16 @@ impl Engine for Redis<'_> {
             .map(|e| format!("{e:#}; then run 'wolfpack group restart {group}'"));
         settings.keep_snapshot(self.site)?;
         self.make_runtime_directory(&settings).context("making its directory in /run")?;
-        let Site { properties, password, .. } = self.site;
+        let properties = self.site.properties;
+        let password = &self.password;
+        let bind = self.bind(&settings);
         self.site.configure(&format!(
-            "include \"{}\"\ndir \"{}\"\nport {}\nbind * -::*\ndaemonize no\nsupervised no\npidfile \"\"\n\
+            "include \"{}\"\ndir \"{}\"\nport {}\nbind {bind}\ndaemonize no\nsupervised no\npidfile \"\"\n\
              replicaof {NOBODY}\nreplica-read-only yes\nrepl-diskless-sync-delay 0\n\
              repl-diskless-load disabled\nrepl-backlog-ttl 0\nreplica-announce-ip \"\"\n\
              replica-ignore-maxmemory yes\nshutdown-on-sigterm save\nmasteruser {LOGIN}\n\
              masterauth {password}\nuser {LOGIN} on >{password} +psync +replconf +ping +info +echo +replicaof \
-             +client|pause +client|unpause +client|kill +config|set\n",
+             +client|pause +client|unpause +client|kill +config|set +acl|setuser\n",
             properties.config.display(),
             properties.data.display(),
             properties.port
@@ -217,6 +238,21 @@ impl Engine for Redis<'_> {
         let mut server = self.site.server()?;
         server.arg(self.site.own_config());
         Ok(server)
+    }
+
+    fn renew_login(&mut self) -> Result<()> {
+        let new = self.site.password();
+        if new == self.password {
+            return Ok(());
+        }
+        // A server that lacks the command would quote its arguments.
+        let hide = |e: anyhow::Error| anyhow::anyhow!(e.to_string().replace(&new, "..."));
+        self.order(&format!("ACL SETUSER {LOGIN} resetpass >{new}")).map_err(hide)?;
+        self.password.clone_from(&new);
+        if self.has_config && !self.is_login_revoked {
+            self.order(&format!("CONFIG SET masterauth {new}")).map_err(hide)?;
+        }
+        Ok(())
     }
 
     fn look(&mut self, peers: &[Peer]) -> Result<Look> {
@@ -282,25 +318,25 @@ impl Engine for Redis<'_> {
         })
     }
 
-    fn reach(&self, source: IpAddr) -> Result<()> {
+    fn reach(&self, source: SocketAddr) -> Result<()> {
         output(self.client(source, &GREETING)).map(drop)
     }
 
-    fn follow(&mut self, source: IpAddr, primary: Option<&Position>) -> Result<()> {
+    fn follow(&mut self, source: SocketAddr, primary: Option<&Position>) -> Result<()> {
         if self.is_login_revoked {
-            self.order(&format!("CONFIG SET masterauth {}", self.site.password))?;
+            self.order(&format!("CONFIG SET masterauth {}", self.site.password()))?;
             self.is_login_revoked = false;
         }
         self.history.follows(primary);
         self.may_rewrite = true;
-        self.set_source(&format!("{source} {}", self.site.properties.port))
+        self.set_source(&format!("{} {}", source.ip(), source.port()))
     }
 
     fn detach(&mut self) -> Result<bool> {
         self.set_source(NOBODY).map(|()| true)
     }
 
-    fn examine(&mut self, source: IpAddr, _: bool) -> Result<Finding> {
+    fn examine(&mut self, source: SocketAddr, _: bool) -> Result<Finding> {
         if self.cannot_copy && field(&self.ask("INFO replication")?, "master_port") == "0" {
             self.full_copies = None;
             return Ok(Finding::Interrupted);
@@ -329,7 +365,7 @@ impl Engine for Redis<'_> {
 
     /// No write waits, so all that can be shown is that the standby has caught up, as `look` has.
     fn proof(&self, _: NodeId) -> Command {
-        self.client(Ipv4Addr::LOCALHOST.into(), &GREETING)
+        self.own_client(&GREETING)
     }
 
     /// A stop would save all data inside the outage.
@@ -349,7 +385,7 @@ impl Engine for Redis<'_> {
         let (own, mut time) = (self.ask("INFO replication")?, Stopwatch::default());
         let history = field(&own, "master_replid");
         ensure!(!history.is_empty(), "{own}");
-        let Ok(address) = self.site.address(successor) else { return Ok(false) };
+        let Ok(address) = self.site.links.to_server(successor) else { return Ok(false) };
         // The primary learns its standbys' offsets only once a second.
         let (mut session, question) = (Session::default(), format!("INFO replication\nECHO {END}"));
         let patience = limit.min(Duration::from_secs(SILENCE_S));
@@ -385,7 +421,7 @@ impl Engine for Redis<'_> {
     }
 
     /// The server fetches the data itself when it follows.
-    fn clone_from(&mut self, _: IpAddr) -> Result<()> {
+    fn clone_from(&mut self, _: SocketAddr) -> Result<()> {
         Ok(())
     }
 }

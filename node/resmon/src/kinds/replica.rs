@@ -52,6 +52,7 @@ pub(super) fn keeper(
         node: config.me,
         node_name: config.name.clone(),
         addresses: addresses.copied().collect(),
+        unencrypted: config.unencrypted(),
         group: spec.group.clone(),
         resource: spec.name.clone(),
         definition: spec.properties.get(resolved::DEFINITION).ok_or("it is no instance")?.clone(),

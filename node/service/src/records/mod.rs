@@ -63,6 +63,7 @@ impl<'a> Records<'a> {
             Request::ProblemAcknowledge { problem, severity, comment } => {
                 self.acknowledge([problem, by, comment], *severity)
             }
+            Request::ClusterUpgrade => Err(self.closed_tunnel()?),
             other => Err(self.harm_to_job(other)?),
         })
     }

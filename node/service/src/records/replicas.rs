@@ -1,14 +1,33 @@
-//! Instructions for the keepers of a replicated group. A keeper checks each again before it acts.
+//! Instructions for the keepers of a replicated group, which check each again before they act, and what their
+//! reports forbid.
 
 use wolfpack_types::VersionRange;
-use wolfpack_types::api::refused;
+use wolfpack_types::api::{ErrorKind, ErrorReply, refused};
 use wolfpack_types::kinds::replica::Options;
-use wolfpack_types::record::set;
-use wolfpack_types::replica::{self, Instruction, Role, instruction_value};
+use wolfpack_types::mirror::report_value;
+use wolfpack_types::record::{if_readable, set};
+use wolfpack_types::replica::{self, Instruction, Report, Role, instruction_value};
 
 use super::{Change, Records, invalid, one};
 
 impl Records<'_> {
+    /// From level 6 a standby follows only through the tunnel, so the upgrade would cut this one off.
+    pub(super) fn closed_tunnel(&self) -> Option<ErrorReply> {
+        let (node, port) = self.database.paths_below(replica::KEY).find_map(|key| {
+            self.members.iter().find_map(|&node| {
+                let report: Report = if_readable(self.database.content(key, &report_value(node)))?;
+                Some((self.database.node_name(node), report.closed_port?))
+            })
+        })?;
+        Some(ErrorReply::new(
+            ErrorKind::Invalid,
+            format!("the standby database on node '{node}' could no longer follow its primary"),
+            format!(
+                "open TCP port {port} between the nodes, and wait until 'wolfpack status' no longer names it"
+            ),
+        ))
+    }
+
     pub(super) fn instruct(&self, group: &str, name: &str, instruction: Instruction) -> Change {
         self.needs_level(VersionRange::FOURTH, "this command")?;
         let database = self.database;

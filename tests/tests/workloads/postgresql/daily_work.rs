@@ -105,7 +105,7 @@ fn mistakes_are_named_and_cost_no_copy() -> Result<()> {
         says(lab, "status", "syntax error")?;
         sh(lab, "a", "sed -i '$d' postgresql.conf")?;
         sh(lab, "b", "echo 'host all all all scram-sha256' >> pg_hba.conf")?;
-        says(lab, "status", "line 4 of pg_hba.conf")?;
+        says(lab, "status", "line 6 of pg_hba.conf")?;
         run(lab, "node pause b --drain --wait")?;
         alone(lab)?;
         until_logged(lab, "b", "the server has exited", |lab| run(lab, "node resume b").map(drop))?;

@@ -9,6 +9,7 @@
 //! | `refusals` | node a | sees `create` refused, and follows the remedies; not with earlier releases |
 //! | `options` | node a | prints options of `role create` |
 //! | `access` | node a | prints a setting that shuts the client out and one that admits it, if there are any |
+//! | `afterwards` | node a | checks the plain server that the role's removal has left |
 //! | `put N` | client | stores a number, and succeeds if that was acknowledged |
 //! | `get N` | client | prints the stored numbers, of which N were acknowledged |
 //!
@@ -54,7 +55,7 @@ impl Trial {
     pub fn create(cluster: &Cluster, name: &str, host: u8) -> Result<Self> {
         let (address, table) = (Wire::Public.address(host), functions_of(name)?);
         let functions = format!(
-            "ip={address}\neverywhere() {{ :; }}\naccess() {{ :; }}\nrefusals() {{ :; }}\n{table}"
+            "ip={address}\neverywhere() {{ :; }}\naccess() {{ :; }}\nrefusals() {{ :; }}\nafterwards() {{ :; }}\n{table}"
         );
         let on = |node: &str, command: &str| {
             let script = format!("set -e\n{functions}\n{command}");
@@ -213,6 +214,7 @@ pub fn play(name: &str, options: ClusterOptions) -> Result<()> {
             true => cluster.shown("a", &removal)?,
             false => trial.during(cluster, &removal)?,
         };
+        cluster.shown("a", &format!("set -e\n{}\nafterwards", trial.functions))?;
         verdict::judge(&cluster.address.breaches())
     })
 }

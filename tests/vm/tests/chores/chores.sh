@@ -21,6 +21,7 @@ install_applications() {
 }
 
 use_applications() {
+    systemctl restart postgresql
     sql -c 'CREATE TABLE t (n bigint)' -c 'CREATE DATABASE "Old Orders"'
     sql -d 'Old Orders' -c 'CREATE TABLE orders AS SELECT n, md5(n::text) FROM generate_series(1, 20000) n'
     printf '%s\n' 'frontend site' '  bind :80' '  http-request return content-type text/plain string page' \
@@ -34,7 +35,7 @@ use_applications() {
 has_a_firewall() {
     echo 'table inet filter { chain input { type filter hook input priority 0; policy drop;
         ct state established,related accept; iif lo accept; meta l4proto { icmp, ipv6-icmp } accept;
-        tcp dport { 22, 80, 3343, 3346, 3347, 5432 } accept; udp dport 3343 accept; }; }' >> /etc/nftables.conf
+        tcp dport { 22, 80, 3343, 3346, 3347, 3348, 5432 } accept; udp dport 3343 accept; }; }' >> /etc/nftables.conf
     systemctl --quiet enable --now nftables
 }
 

@@ -110,7 +110,18 @@ fn update_roles(release: &str, version: &str) -> Result<()> {
         cluster.shown("a", &format!("wolfpack config export | {diff}"))?;
         says(cluster, "a", "status", "wolfpack role set service")?;
         cluster.long("a", "role set service --yes")?;
+        for (name, trial) in names.iter().zip(&mut trials).take(3) {
+            let remedy = format!("wolfpack resource set {name}-server --set listen=group");
+            says(cluster, "a", "status", &remedy)?;
+            trial.during(cluster, &format!("{remedy} && wolfpack role check {name}"))?;
+        }
+        cluster.long("a", "key rotate")?;
         cluster.wait_well("a")?;
+        for node in ["a", "b"] {
+            let direct = "ss -Htn state established '( dport = 5432 or dport = 3306 or dport = 6379 )' dst 10.0.0.0/8";
+            let direct = cluster.shown(node, direct)?;
+            ensure!(direct.trim().is_empty(), "replication is not encrypted: {direct}");
+        }
         let jobs = cluster.shown("b", "wolfpack job list")?;
         ensure!(jobs.contains("role create") && jobs.contains("node update"), "{jobs}");
         for (name, trial) in names.iter().zip(&mut trials) {

@@ -10,7 +10,7 @@ use anyhow::{Context, Result, ensure};
 use wolfpack_lab::network::Wire;
 use wolfpack_vmlab::cluster::{GROUP, PATIENCE, wait_for};
 use wolfpack_vmlab::mirror::{
-    Acknowledged, MOUNT, options, power_on, says, set_up, volume_groups, whole,
+    Acknowledged, MOUNT, is_overheard, options, power_on, says, set_up, volume_groups, whole,
 };
 use wolfpack_vmlab::postgres::{Postgres, RunAs};
 use wolfpack_vmlab::scenario::on_empty_cluster;
@@ -153,6 +153,7 @@ fn a_mirror_grows_and_gets_another_machine() -> Result<()> {
     on_empty_cluster("mirror_replaced", options, |cluster| {
         let heard = set_up(cluster, "--size 32M --on a:/state/data.img,b:/state/data.img")?;
         heard.more(Some("a"))?;
+        ensure!(!is_overheard(cluster, "a")?, "the mirror is not encrypted");
         let log = cluster.lab.machine("a").sh("dmesg")?;
         ensure!(!log.contains("Began resync"), "new files were copied: {log}");
         let direct = cluster.lab.machine("b").sh("losetup -nO DIO -j /state/data.img")?;
@@ -189,7 +190,7 @@ fn a_mirror_grows_and_gets_another_machine() -> Result<()> {
             cluster.wolfpack("a", command)?;
         }
         wait_for("the device to go, and the file to stay", || {
-            let gone = "! test -e /sys/block/drbd400 && test -s /state/data.img && \
+            let gone = "! systemctl is-active wolfpack-mirror-tunnel@400 && ! test -e /sys/block/drbd400 && test -s /state/data.img && \
                         grep -x /sbin/drbdadm /sys/module/drbd/parameters/usermode_helper";
             cluster.lab.machine("c").sh(gone).map(drop).map_err(|e| format!("{e:#}"))
         })
@@ -243,7 +244,8 @@ fn a_mirror_in_thin_pools_carries_lvm_through_a_tunnel() -> Result<()> {
         ensure!(!a.sh("dmesg")?.contains("Began resync"), "new thin volumes were copied");
         let connections = a.sh("ss -Htn '( sport = 7400 or dport = 7400 )'")?;
         let inside = connections.lines().filter(|line| line.contains("10.9.0.2")).count();
-        ensure!(inside == 2 && connections.lines().count() == 2, "{connections}");
+        let outside = connections.lines().filter(|line| !line.contains("127.77.0.")).count();
+        ensure!(inside == 2 && outside == 2, "{connections}");
         let validated = a.run_for("wolfpack validate", PATIENCE)?.stdout;
         println!("{validated}");
         ensure!(validated.contains("the module drbd has version 8.4"), "{validated}");

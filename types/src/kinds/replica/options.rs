@@ -10,7 +10,8 @@ use crate::valid_name;
 const COMMITS: &str = "commits";
 const ASYNCHRONOUS: &str = "asynchronous";
 pub(super) const SETTINGS: &str = "settings";
-pub const LIVE: [&str; 3] = [COMMITS, ASYNCHRONOUS, SETTINGS];
+pub const LISTEN: &str = "listen";
+pub const LIVE: [&str; 4] = [COMMITS, ASYNCHRONOUS, SETTINGS, LISTEN];
 
 /// Beginnings of the names of settings that the keeper decides, or that would read other files.
 const RESERVED: [&str; 15] = [
@@ -33,7 +34,7 @@ const RESERVED: [&str; 15] = [
 /// Settings with which no standby works.
 const HARMFUL: [(&str, &str); 2] = [("wal_level", "minimal"), ("max_wal_senders", "0")];
 
-pub(super) fn schema() -> [PropertySchema; 3] {
+pub(super) fn schema() -> [PropertySchema; 4] {
     let modes = ValueKind::Choice(["synchronous", "strict"].map(Into::into).into());
     [
         typed(
@@ -53,6 +54,13 @@ pub(super) fn schema() -> [PropertySchema; 3] {
             "Settings of all servers as NAME=VALUE, separated by semicolons (PostgreSQL).",
             None,
         ),
+        typed(
+            LISTEN,
+            ValueKind::Choice(["all", "group"].map(Into::into).into()),
+            false,
+            None,
+            "With 'group', it listens only where its configuration says and at its groups' addresses (default: all).",
+        ),
     ]
 }
 
@@ -61,6 +69,8 @@ pub struct Options {
     /// R9.
     pub is_strict: bool,
     pub asynchronous: Vec<String>,
+    /// The server does not listen on all addresses.
+    pub listens_for_group: bool,
     /// The values are without quotes.
     pub settings: BTreeMap<String, String>,
 }
@@ -73,6 +83,7 @@ impl Options {
         let nodes = get(ASYNCHRONOUS).split(',').map(str::trim).filter(|node| !node.is_empty());
         let options = Self {
             is_strict: get(COMMITS) == "strict",
+            listens_for_group: get(LISTEN) == "group",
             asynchronous: nodes.map(Into::into).collect(),
             settings: settings(get(SETTINGS)).map_err(|why| bad(SETTINGS, why))?,
         };

@@ -1,9 +1,10 @@
 //! Tries what a failover or a clone of MariaDB will need, and looks for settings that were changed at run
 //! time.
 
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::IpAddr;
 
 use anyhow::{Context, bail, ensure};
+use wolfpack_tunnel::STAND_INS;
 
 use super::Mariadb;
 use crate::engine::{Audit, LOGIN, LoginFails, field, series};
@@ -29,25 +30,41 @@ const FINDINGS: &str = "SELECT @@version AS version, (SELECT concat(lower(variab
 impl Mariadb<'_> {
     /// A password policy refuses hexadecimal digits, but cannot judge their hash.
     pub(super) fn login_statement(&self) -> String {
+        let login = self.site.login.borrow();
+        let hosts = match &login.from {
+            None => vec!["%".into()],
+            Some(from) => {
+                let stand_ins = STAND_INS.replace("/24", "/255.255.255.0");
+                from.iter().map(IpAddr::to_string).chain([stand_ins]).collect()
+            }
+        };
+        let create = |host: &String| {
+            format!(
+                "SET @statement = concat('CREATE OR REPLACE USER {LOGIN}@''{host}'' IDENTIFIED BY PASSWORD ', \
+                     quote(password('{}')), ' PASSWORD EXPIRE NEVER'); \
+                 SET GLOBAL strict_password_validation = 0; EXECUTE IMMEDIATE @statement; \
+                 SET GLOBAL strict_password_validation = @strict; \
+                 GRANT REPLICATION SLAVE, BINLOG MONITOR, RELOAD, SELECT, SHOW VIEW, TRIGGER, EVENT \
+                     ON *.* TO {LOGIN}@'{host}'; ",
+                login.password
+            )
+        };
         format!(
-            "SET sql_log_bin = 0, old_passwords = 0, @strict = @@strict_password_validation; \
-             SET @statement = concat('CREATE OR REPLACE USER {LOGIN} IDENTIFIED BY PASSWORD ', \
-                 quote(password('{}')), ' PASSWORD EXPIRE NEVER'); \
-             SET GLOBAL strict_password_validation = 0; EXECUTE IMMEDIATE @statement; \
-             SET GLOBAL strict_password_validation = @strict; \
-             GRANT REPLICATION SLAVE, BINLOG MONITOR, RELOAD, SELECT, SHOW VIEW, TRIGGER, EVENT ON *.* TO {LOGIN}",
-            self.site.password
+            "SET sql_log_bin = 0, old_passwords = 0, @strict = @@strict_password_validation; {}\
+             SET @statement = (SELECT ifnull(concat('DROP USER ', group_concat('{LOGIN}@', quote(host))), 'DO 0') \
+                 FROM mysql.global_priv WHERE user = '{LOGIN}' AND host NOT IN ('{}')); \
+             EXECUTE IMMEDIATE @statement",
+            String::from_iter(hosts.iter().map(create)),
+            hosts.join("', '")
         )
     }
 
     pub(super) fn checks(&self) -> Audit {
         let (mut root, data) = (self.local(), self.site.properties.data.clone());
         root.args(["-e", FINDINGS]);
-        let address = self.site.setup.addresses.first().copied();
-        let standby =
-            || self.remote(address.unwrap_or(IpAddr::V4(Ipv4Addr::LOCALHOST)), "SELECT 1");
+        let standby = || self.remote(self.site.links.to_self, "SELECT 1");
         let ([first, second], writer) = ([standby(), standby()], self.local());
-        let (statement, password) = (self.login_statement(), self.site.password.clone());
+        let (statement, password) = (self.login_statement(), self.site.password());
         Box::new(move || {
             let row = output_of_login(root)
                 .context(LoginFails("the cluster cannot log in again as root"))?;

@@ -1,7 +1,7 @@
 //! Clones MariaDB: exactly with `mariadb-backup`, and without it by a dump, where that loses nothing.
 
 use std::fs;
-use std::net::IpAddr;
+use std::net::SocketAddr;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
@@ -10,8 +10,9 @@ use nix::sys::signal::Signal;
 use wolfpack_types::copies::size;
 
 use super::{Mariadb, with_more_files};
+use crate::cluster::Peer;
 use crate::engine::{LOOK, field};
-use crate::process::{self, PATIENCE, Tool, end, random, wait};
+use crate::process::{self, PATIENCE, Tool, end, wait};
 use crate::transfer;
 
 const BACKUP: &str = "mariadb-backup";
@@ -36,10 +37,10 @@ impl Mariadb<'_> {
         std::env::split_paths(&path).any(|directory| directory.join(&tool).exists())
     }
 
-    /// Returns the number that asks for the primary's files, or none for a dump.
-    pub(super) fn choose_method(&self, source: IpAddr, sends_files: bool) -> Result<Option<u64>> {
-        if sends_files && self.has_backup_tool() {
-            return random().map(Some);
+    /// Returns whom to ask for the files, or none for a dump.
+    pub(super) fn choose_method(&self, source: SocketAddr, primary: &Peer) -> Result<Option<Peer>> {
+        if primary.report.offers_files && self.has_backup_tool() {
+            return self.site.links.reach_keeper(primary).map(|()| Some(primary.clone()));
         }
         let found = self.ask_remote(source, BEYOND_A_DUMP)?;
         let table = field(&found, "beyond");
@@ -56,14 +57,14 @@ impl Mariadb<'_> {
         self.has_backup_tool().then(|| with_more_files(&command))
     }
 
-    pub(super) fn copy_files(&mut self, ticket: u64) -> Result<()> {
+    pub(super) fn copy_files(&mut self, primary: &Peer) -> Result<()> {
         let (site, data) = (self.site, &self.site.properties.data);
         let mut unpack = site.command(&site.tool("mbstream"));
         unpack.args(["-x", "-C"]).arg(data).stdin(Stdio::piped());
         let (mut unpack, mut attendant) = (Tool::start(unpack)?, site.attendant("cloning"));
-        let (port, ticket) = (site.properties.port, (site.password.clone(), ticket));
+        let stream = site.links.call(primary)?;
         let input = unpack.input().context("mbstream has no input")?;
-        let received = transfer::receive(port, &ticket, input, |bytes| attendant(&|| size(bytes)));
+        let received = transfer::receive(&stream, input, |bytes| attendant(&|| size(bytes)));
         match (received, site.attend("unpacking", unpack)) {
             (Err(e), Err(cause)) => return Err(e.context(format!("{cause:#}"))),
             (received, unpacked) => received.and(unpacked)?,
@@ -82,7 +83,7 @@ impl Mariadb<'_> {
         self.with_closed_server(|engine| engine.sql(&set, PATIENCE).map(drop))
     }
 
-    pub(super) fn load_dump(&mut self, source: IpAddr) -> Result<()> {
+    pub(super) fn load_dump(&mut self, source: SocketAddr) -> Result<()> {
         let mut install = self.with_data(&self.site.tool("mariadb-install-db"));
         install.args(["--skip-test-db", "--skip-name-resolve", "--skip-log-bin"]);
         self.site.rebuild("making an empty database", install)?;

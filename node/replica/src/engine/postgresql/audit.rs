@@ -1,7 +1,5 @@
 //! Tries what a restart, a failover or a clone will need. The open connections would hide its loss.
 
-use std::net::Ipv4Addr;
-
 use anyhow::{Context, bail, ensure};
 
 use super::Postgresql;
@@ -37,7 +35,7 @@ impl Postgresql<'_> {
              FROM pg_file_settings WHERE name = ANY ('{{{shared}}}') AND sourcefile LIKE '%/postgresql.auto.conf') \
              found (text) LIMIT 1"
         ));
-        let standby = self.replication(Ipv4Addr::LOCALHOST.into(), "IDENTIFY_SYSTEM");
+        let standby = self.replication(self.site.links.to_self, "IDENTIFY_SYSTEM");
         let unarchived = self.unarchived();
         Box::new(move || {
             output(configuration).context(

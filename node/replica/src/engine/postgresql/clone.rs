@@ -2,7 +2,7 @@
 
 use std::ffi::OsStr;
 use std::fs;
-use std::net::IpAddr;
+use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use anyhow::{Context, Result, ensure};
@@ -18,13 +18,13 @@ const LAYOUT: &str = "SELECT 'major:' || current_setting('server_version_num')::
 
 impl Postgresql<'_> {
     /// The primary's major version, and the directories of its tablespaces.
-    fn layout(&self, source: IpAddr) -> Result<(String, Vec<PathBuf>)> {
+    fn layout(&self, source: SocketAddr) -> Result<(String, Vec<PathBuf>)> {
         let rows = output(self.tool("psql", &["-XwAt", "-c", LAYOUT, &self.remote(source)]))?;
         let places = rows.lines().filter_map(|row| row.strip_prefix("tablespace:"));
         Ok((field(&rows, "major").into(), places.map(Into::into).collect()))
     }
 
-    pub(super) fn check_clone(&self, source: IpAddr) -> Result<()> {
+    pub(super) fn check_clone(&self, source: SocketAddr) -> Result<()> {
         let (site, (major, needed)) = (self.site, self.layout(source)?);
         site.check_mounts()?;
         site.remember_log_directory()?;
@@ -53,7 +53,7 @@ impl Postgresql<'_> {
         Ok(())
     }
 
-    pub(super) fn copy_files(&self, source: IpAddr) -> Result<()> {
+    pub(super) fn copy_files(&self, source: SocketAddr) -> Result<()> {
         let (log, (_, tablespaces)) = (self.site.log_directory(), self.layout(source)?);
         self.site.vacate_annexes(&[tablespaces, log.iter().cloned().collect()].concat())?;
         let mut command = self.tool(

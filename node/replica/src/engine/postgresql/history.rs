@@ -1,7 +1,7 @@
 //! Compares a copy's timelines and position with the primary's: the evidence for a rebuild (R6).
 
 use std::fs;
-use std::net::IpAddr;
+use std::net::SocketAddr;
 
 use anyhow::{Context, Result};
 
@@ -59,7 +59,7 @@ fn judge(copy: &History, primary: &History) -> Finding {
 }
 
 impl Postgresql<'_> {
-    pub(super) fn compare(&mut self, source: IpAddr, runs: bool) -> Result<Finding> {
+    pub(super) fn compare(&mut self, source: SocketAddr, runs: bool) -> Result<Finding> {
         // A standby answers only once it is consistent.
         let state = runs.then(|| self.sql(REPLAYED, LOOK).ok()).flatten().unwrap_or_default();
         let control = self.control()?;
@@ -111,7 +111,7 @@ impl Postgresql<'_> {
         Some(History { forks: forks(&String::from_utf8_lossy(&file)), newest, end })
     }
 
-    fn history_of(&self, source: IpAddr) -> Result<History> {
+    fn history_of(&self, source: SocketAddr) -> Result<History> {
         let identity = output(self.replication(source, "IDENTIFY_SYSTEM"))?;
         let point = |row: &str| {
             let mut columns = row.split('|').skip(1);
@@ -132,7 +132,7 @@ impl Postgresql<'_> {
     }
 
     /// The name is without its timeline. Older segments prove nothing: they may wait for the archive.
-    fn has_removed(&self, source: IpAddr, segment: &str) -> Result<bool> {
+    fn has_removed(&self, source: SocketAddr, segment: &str) -> Result<bool> {
         let query = format!(
             "SELECT 'removed:' || (min(segment) > '{segment}') FROM (SELECT substr(name, 9) COLLATE \"C\" \
              FROM pg_ls_dir('pg_wal', false, false) name WHERE name ~ '^[0-9A-F]{{24}}$') log (segment) \

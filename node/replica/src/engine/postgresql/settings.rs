@@ -93,7 +93,7 @@ impl Postgresql<'_> {
     fn try_settings(&mut self) -> Result<()> {
         let wanted = self.wishes.options.setting_lines();
         self.settings.tested.clone_from(&self.wishes.options.settings);
-        self.settings.refusal = None;
+        let former = self.settings.refusal.take();
         if wanted == self.settings.accepted {
             return Ok(());
         }
@@ -107,7 +107,13 @@ impl Postgresql<'_> {
                 replace_file(&self.accepted_file(), wanted.as_bytes(), 0o600)?;
                 self.settings.accepted = wanted;
             }
-            Err(e) => self.settings.refusal = Some(format!("{e:#}")),
+            Err(e) => {
+                let why = format!("{e:#}");
+                if former.as_ref() != Some(&why) {
+                    eprintln!("the server refuses the new settings: {why}");
+                }
+                self.settings.refusal = Some(why);
+            }
         }
         Ok(())
     }
@@ -163,10 +169,13 @@ impl Postgresql<'_> {
     }
 
     pub(super) fn reminder(&self) -> Option<String> {
-        let Settings { refusal, pending, .. } = &self.settings;
+        let Settings { tested, refusal, pending, .. } = &self.settings;
         if let Some(why) = refusal {
+            // The server quotes the value, which viewers must not see.
+            let named = tested.keys().find(|name| why.contains(&format!("\"{name}\"")));
             return Some(format!(
-                "the server refuses the new settings, and keeps the former: {why}"
+                "the server refuses {}, and keeps the former settings: see 'journalctl -u wolfpack-guard'",
+                named.map_or("one of the new settings", String::as_str)
             ));
         }
         let (names, group) = (pending.join(", "), &self.site.setup.group);

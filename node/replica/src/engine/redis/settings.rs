@@ -21,7 +21,8 @@ ln "$1" "$2.new/$3.1.base.rdb" || cp "$1" "$2.new/$3.1.base.rdb"
 echo "file $3.1.base.rdb seq 1 type b" > "$2.new/$3.manifest"
 sync -f .; mv -T "$2.new" "$2"; sync ."#;
 
-/// The name in lower case and the first argument of each line, with those of included files.
+/// The name in lower case and the first argument of each line, with those of included files. `bind` has
+/// all its arguments.
 #[derive(Debug, Default)]
 pub(super) struct Settings(Vec<(String, String)>);
 
@@ -42,6 +43,10 @@ impl Settings {
                 None => rest.split([' ', '\t']).next(),
             };
             let (name, value) = (name.to_ascii_lowercase(), value.unwrap_or_default());
+            if name == "bind" {
+                self.0.push((name, rest.replace(['"', '\''], "")));
+                continue;
+            }
             if name != "include" {
                 self.0.push((name, value.into()));
                 continue;
@@ -55,6 +60,10 @@ impl Settings {
 
     fn get<'a>(&'a self, name: &str, default: &'a str) -> &'a str {
         self.0.iter().rfind(|line| line.0 == name).map_or(default, |line| &line.1)
+    }
+
+    pub(super) fn bind(&self) -> Option<&str> {
+        self.0.iter().rfind(|line| line.0 == "bind").map(|line| &*line.1)
     }
 
     fn is_on(&self, name: &str) -> bool {

@@ -4,19 +4,21 @@
 use std::sync::Arc;
 
 use anyhow::Result;
+use serde::{Deserialize, Serialize};
 use tokio_rustls::rustls::crypto::CryptoProvider;
 use tokio_rustls::rustls::pki_types::pem::PemObject;
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use tokio_rustls::rustls::server::WebPkiClientVerifier;
 use tokio_rustls::rustls::{ClientConfig, RootCertStore, ServerConfig};
+use wolfpack_types::secrets::Secret;
 
 /// In every certificate. Released nodes expect this one.
 pub const NAME: &str = "guest";
 
-#[derive(Debug)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Identity {
     pub certificate: String,
-    key: PrivateKeyDer<'static>,
+    key: Secret,
 }
 
 impl Identity {
@@ -24,14 +26,15 @@ impl Identity {
     /// The system has no randomness.
     pub fn new() -> Result<Self> {
         let made = rcgen::generate_simple_self_signed([NAME.into()])?;
-        Ok(Self {
-            certificate: made.cert.pem(),
-            key: PrivateKeyDer::Pkcs8(made.signing_key.serialize_der().into()),
-        })
+        Ok(Self { certificate: made.cert.pem(), key: made.signing_key.serialize_pem().into() })
     }
 
     fn chain(&self) -> Result<Vec<CertificateDer<'static>>> {
-        Ok(vec![CertificateDer::from_pem_slice(self.certificate.as_bytes())?])
+        Ok(vec![decode(&self.certificate)?])
+    }
+
+    fn key(&self) -> Result<PrivateKeyDer<'static>> {
+        Ok(PrivateKeyDer::from_pem_slice(self.key.expose().as_bytes())?)
     }
 
     /// # Errors
@@ -42,7 +45,7 @@ impl Identity {
         let config = ServerConfig::builder_with_provider(provider())
             .with_safe_default_protocol_versions()?
             .with_client_cert_verifier(verifier);
-        Ok(Arc::new(config.with_single_cert(self.chain()?, self.key.clone_key())?))
+        Ok(Arc::new(config.with_single_cert(self.chain()?, self.key()?)?))
     }
 
     /// # Errors
@@ -51,7 +54,7 @@ impl Identity {
         let config = ClientConfig::builder_with_provider(provider())
             .with_safe_default_protocol_versions()?
             .with_root_certificates(trust(&[server])?);
-        Ok(Arc::new(config.with_client_auth_cert(self.chain()?, self.key.clone_key())?))
+        Ok(Arc::new(config.with_client_auth_cert(self.chain()?, self.key()?)?))
     }
 }
 
@@ -60,10 +63,14 @@ fn provider() -> Arc<CryptoProvider> {
     Arc::new(tokio_rustls::rustls::crypto::ring::default_provider())
 }
 
+pub(crate) fn decode(certificate: &str) -> Result<CertificateDer<'static>> {
+    Ok(CertificateDer::from_pem_slice(certificate.as_bytes())?)
+}
+
 fn trust(certificates: &[impl AsRef<str>]) -> Result<Arc<RootCertStore>> {
     let mut roots = RootCertStore::empty();
     for certificate in certificates {
-        roots.add(CertificateDer::from_pem_slice(certificate.as_ref().as_bytes())?)?;
+        roots.add(decode(certificate.as_ref())?)?;
     }
     Ok(Arc::new(roots))
 }

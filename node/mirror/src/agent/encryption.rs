@@ -1,0 +1,104 @@
+//! Decides whether a copy's connection is encrypted, and has systemd run [its tunnel](crate::tunnel).
+
+use std::collections::BTreeSet;
+use std::sync::mpsc::{self, Receiver, Sender};
+use std::time::{Duration, Instant};
+use std::{fs, io};
+
+use wolfpack_host::replace_file;
+use wolfpack_types::VersionRange;
+use wolfpack_types::mirror::Report;
+
+use super::{spawn, tool};
+use crate::marks::{self, DIRECTORY};
+use crate::tunnel::Orders;
+
+/// Between two attempts to start a tunnel that somebody may have stopped.
+const AGAIN: Duration = Duration::from_secs(30);
+const ENDING: &str = ".tunnel";
+
+/// `level`: the functional level. Below 6 the other node may have a release without tunnels.
+pub(super) fn is_encrypted(own: &Report, peer: Option<&Report>, level: u16) -> bool {
+    let Some(peer) = peer else { return true };
+    let is_switched_off = own.may_be_unencrypted && peer.may_be_unencrypted;
+    !is_switched_off && (peer.certificate.is_some() || level >= VersionRange::SIXTH)
+}
+
+/// A thread that has the tunnel follow the orders that it is sent; none end it. They must be sent only while the copies
+/// are apart. A failover must not wait for systemd.
+pub(super) fn starter(minor: u32) -> io::Result<Sender<Option<Orders>>> {
+    let (orders, inbox) = mpsc::channel();
+    spawn("tunnel", move || follow(minor, &inbox)).map(|_| orders)
+}
+
+fn follow(minor: u32, inbox: &Receiver<Option<Orders>>) {
+    let mut last: Option<(Option<Orders>, Instant)> = None;
+    let mut has_failed = false;
+    while let Ok(first) = inbox.recv() {
+        let orders = inbox.try_iter().last().unwrap_or(first);
+        let same_since = last.as_ref().filter(|(former, _)| *former == orders).map(|&(_, at)| at);
+        if same_since.is_some_and(|at| at.elapsed() < AGAIN) {
+            continue;
+        }
+        let done = match &orders {
+            None => stop(minor),
+            Some(_) if same_since.is_some() && !has_failed => systemctl("start", minor),
+            Some(orders) => restart(minor, orders),
+        };
+        has_failed =
+            done.inspect_err(|why| tracing::warn!("the tunnel of drbd{minor}: {why}")).is_err();
+        last = Some((orders, Instant::now()));
+    }
+}
+
+/// The unit names this file too.
+fn file(minor: u32) -> std::path::PathBuf {
+    format!("{DIRECTORY}/{minor}{ENDING}").into()
+}
+
+fn systemctl(verb: &str, minor: u32) -> Result<(), String> {
+    let unit = format!("wolfpack-mirror-tunnel@{minor}.service");
+    tool::run("systemctl", &["--no-block", verb, &unit]).map(drop)
+}
+
+fn restart(minor: u32, orders: &Orders) -> Result<(), String> {
+    let text = serde_json::to_vec(orders).map_err(|e| e.to_string())?;
+    replace_file(&file(minor), &text, 0o600).map_err(|e| e.to_string())?;
+    systemctl("restart", minor)
+}
+
+pub(super) fn stop(minor: u32) -> Result<(), String> {
+    if file(minor).exists() {
+        systemctl("stop", minor)?;
+    }
+    marks::remove(&file(minor)).map_err(|e| e.to_string())
+}
+
+/// The minors that have a tunnel.
+pub(super) fn tunnels() -> BTreeSet<u32> {
+    let all = fs::read_dir(DIRECTORY).into_iter().flatten().flatten();
+    all.filter_map(|file| file.file_name().to_str()?.strip_suffix(ENDING)?.parse().ok()).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_both_nodes_or_an_unfinished_upgrade_leave_it_unencrypted() {
+        let former = Report::default();
+        let usual = Report { certificate: Some("its own".into()), ..Report::default() };
+        let off = Report { may_be_unencrypted: true, ..usual.clone() };
+        for (own, peer, level, expected) in [
+            (&usual, None, 5, true),
+            (&usual, Some(&former), 5, false),
+            (&usual, Some(&former), 6, true),
+            (&usual, Some(&usual), 5, true),
+            (&usual, Some(&off), 6, true),
+            (&off, Some(&usual), 6, true),
+            (&off, Some(&off), 6, false),
+        ] {
+            assert_eq!(is_encrypted(own, peer, level), expected, "{own:?}, {peer:?}, {level}");
+        }
+    }
+}
