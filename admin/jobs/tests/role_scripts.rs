@@ -67,7 +67,7 @@ fn shellcheck_finds_nothing() {
                 _ => script.as_str().unwrap().into(),
             };
             if name == "reconfigure" {
-                given += &format!(" {given}").replace(' ', " former_");
+                given += &format!(" {GIVEN} {given}").replace(' ', " former_");
             }
             let given: String = format!("{GIVEN} {given}")
                 .split_whitespace()
@@ -148,6 +148,28 @@ fn mariadb_has_its_data_where_the_server_says() {
             let found = run(role, "detect", &scene).unwrap();
             assert_eq!(found.split(' ').next(), Some(&*format!("datadir={said}")));
         }
+    }
+}
+
+#[test]
+fn a_server_on_a_disk_listens_where_it_did_and_at_the_groups_address() {
+    let postgresql = "packages() { echo installed postgresql-17; }; alias dpkg-query=packages
+        pg_lsclusters() { echo 17 main 5432; }; setpriv() { echo \"$had\"; }";
+    let mariadb = "my_print_defaults() { printf '%s\\n' --datadir=/db \"--bind_address=$had\"; }
+        mariadbd() { echo 'mariadbd  Ver 11.8.2-MariaDB'; }";
+    let redis = "grep() { echo \"bind $had\"; }";
+    for (role, scene, had, listen) in [
+        ("postgresql", postgresql, "localhost, 10.1.0.1", Some("localhost,10.1.0.1,10.0.0.5")),
+        ("postgresql", postgresql, "", Some("10.0.0.5")),
+        ("postgresql", postgresql, "*", None),
+        ("mariadb", mariadb, "127.0.0.1,10.1.0.1", Some("127.0.0.1,10.0.0.5")),
+        ("mariadb", mariadb, "0.0.0.0", None),
+        ("redis", redis, "127.0.0.1 -::1 10.1.0.1", Some("127.0.0.1 -::1 -10.1.0.1 10.0.0.5")),
+        ("redis", redis, "* -::*", None),
+    ] {
+        let scene = format!("had='{had}' address=10.0.0.5 subnet=10.0.0.0/24\n{scene}");
+        let found = run(role, "detect", &scene).unwrap();
+        assert_eq!(found.split_once("listen=").map(|(_, value)| value), listen, "{role}");
     }
 }
 

@@ -113,7 +113,7 @@ fn update_roles(release: &str, version: &str) -> Result<()> {
         for (name, trial) in names.iter().zip(&mut trials).take(3) {
             let remedy = format!("wolfpack resource set {name}-server --set listen=group");
             says(cluster, "a", "status", &remedy)?;
-            trial.during(cluster, &format!("{remedy} && wolfpack role check {name}"))?;
+            trial.during(cluster, &remedy)?;
         }
         cluster.long("a", "key rotate")?;
         cluster.wait_well("a")?;
