@@ -3,7 +3,7 @@
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
-use std::net::{IpAddr, SocketAddr, TcpListener, TcpStream};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener, TcpStream};
 use std::ops::Range;
 use std::os::unix::net::UnixStream;
 use std::time::Duration;
@@ -17,6 +17,8 @@ use wolfpack_types::{NodeId, VersionRange};
 
 use crate::cluster::{Peer, View};
 
+/// Where the tunnel finds the server. It is the same on all nodes, whose servers' settings are compared.
+pub(crate) const SERVER: IpAddr = IpAddr::V4(Ipv4Addr::new(127, 77, 0, 254));
 /// Each keeper of a node takes the first one that is free.
 const PORTS: Range<u16> = 3348..3400;
 const KNOCK: Duration = Duration::from_millis(500);
@@ -67,7 +69,7 @@ impl<'a> Links<'a> {
         let (tunnels_port, listeners) = { PORTS }.find_map(take).with_context(|| {
             format!("no TCP port from {} to {} is free", PORTS.start, PORTS.end - 1)
         })?;
-        let tunnel = Tunnel::start(Identity::new()?, listeners, (own, port).into(), PATIENCE)?;
+        let tunnel = Tunnel::start(Identity::new()?, listeners, (SERVER, port).into(), PATIENCE)?;
         tunnel.route(setup.node, (own, tunnels_port).into());
         Ok(Self {
             setup,

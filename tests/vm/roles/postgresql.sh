@@ -1,4 +1,4 @@
-options() { echo "--mirror 128M --on a:vg0,b:vg0"; }
+options() { echo "--mirror 128M --on a:vg0,b:vg0 --from a"; }
 access() { echo clients=192.0.2.0/24 clients=10.77.0.0/24; }
 before() {
     systemctl start "postgresql@$(pg_lsclusters -h | awk '{ print $1 "-" $2 }')"

@@ -8,7 +8,6 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
 use wolfpack_replica::keeper::Server;
-use wolfpack_tunnel::stand_in;
 use wolfpack_types::api::{Reply, Request};
 use wolfpack_types::instances::ON_STANDBY;
 use wolfpack_types::kinds::{self, primary};
@@ -20,7 +19,7 @@ use wolfpack_types::{NodeId, VersionRange};
 use super::Driver;
 use crate::cluster::{Cluster, Peer};
 use crate::engine::Login;
-use crate::links::{End, answers};
+use crate::links::{End, SERVER, answers};
 use crate::process::{Stopwatch, random};
 
 /// Between two attempts to reach a port that is not in use.
@@ -128,7 +127,7 @@ impl Driver<'_> {
             std::fs::write(&file, "1").context(file)?;
         }
         let setup = self.site.setup;
-        let for_nodes = setup.unencrypted.values().copied().chain([stand_in(setup.node).into()]);
+        let for_nodes = setup.unencrypted.values().copied().chain([SERVER]);
         let all = wanted.clone().map(|wanted| wanted.into_iter().chain(for_nodes).collect());
         self.site.listens_at.replace(all);
         self.report.listens_at = wanted;
