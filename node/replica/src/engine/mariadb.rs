@@ -63,6 +63,8 @@ pub(super) struct Mariadb<'a> {
     waits: bool,
     /// It has applied the primary's log through a filter.
     has_gaps: bool,
+    /// Once that was asked: what leaves rows out of its log. Only a restart changes it.
+    log_filter: Option<Option<String>>,
     progress: Progress,
     /// Of a standby: its own writes, and the end of its log when it was last seen to have no more.
     unwritten: Option<(Vec<Mark>, String)>,
@@ -81,6 +83,7 @@ impl<'a> Mariadb<'a> {
             follows: false,
             waits: false,
             has_gaps: false,
+            log_filter: None,
             progress: Progress::default(),
             unwritten: None,
             emptied: None,
@@ -248,15 +251,20 @@ impl Engine for Mariadb<'_> {
     }
 
     fn look(&mut self, peers: &[Peer]) -> Result<Look> {
-        // The end of the log is read first, so that no write before it can be overlooked.
-        let question =
-            ["SHOW MASTER STATUS", STATE, gtid::STATE, progress::STATE, filters::STATE].join("; ");
+        // The end of the log is read first, so that no write before it can be overlooked. A primary is not
+        // asked for it again: while two commits wait for a standby, the second holds the log's lock.
+        let asks_log = !self.is_primary || self.log_filter.is_none();
+        let end = if asks_log { "SHOW MASTER STATUS" } else { "DO 0" };
+        let question = [end, STATE, gtid::STATE, progress::STATE, filters::STATE].join("; ");
         let mut state = self.sql(&question, LOOK)?;
         let is_read_only = field(&state, "standby") != "0";
         while self.follows && !self.is_primary && is_read_only && self.forget_upkeep(&state)? {
             state = self.sql(&question, LOOK)?;
         }
         self.mind_filters(&state)?;
+        if asks_log {
+            self.log_filter = Some(filters::find(&state, &filters::OF_LOG));
+        }
         // A person may have switched the wait off, or let it time out. The keeper then begins anew.
         let has_stopped_waiting = self.waits && field(&state, "waits") != "ON";
         let is_stalled = self.progress.is_stalled(&state);
@@ -264,7 +272,7 @@ impl Engine for Mariadb<'_> {
         // Any standby's acknowledgement counts, so of two neither is known to be good.
         let concern = match peers.len() > 1 || clients > 1 {
             true => Some("MariaDB can have only one standby".into()),
-            false if let Some(filter) = filters::find(&state, &filters::OF_LOG) => Some(format!(
+            false if let Some(Some(filter)) = &self.log_filter => Some(format!(
                 "with {filter} no standby has all its data: remove that, restart the server, and rebuild the standby"
             )),
             false if is_stalled => Some("its standby acknowledges no commits".into()),

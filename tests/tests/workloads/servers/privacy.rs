@@ -154,25 +154,46 @@ fn a_network_without_encryption_carries_the_replication_directly() -> Result<()>
     })
 }
 
+fn close(lab: &Lab, node: &str) -> Result<()> {
+    let rules = "table inet f { chain c { type filter hook input priority 0; \
+        iifname != lo tcp dport 3348 drop; }; }";
+    ensure!(lab.node(node).netns()?.command("nft")?.arg(rules).status()?.success());
+    Ok(())
+}
+
+/// The second commit that waits holds the lock of the binary log.
+#[test]
+fn mariadb_goes_on_alone_when_several_commits_wait_for_a_standby_that_is_cut_off() -> Result<()> {
+    on_stage(2, "/usr/bin/mariadb-backup", |stage| {
+        create(stage, MARIADB, MARIADB_REPLICA)?;
+        let lab = &stage.lab;
+        whole(lab)?;
+        close(lab, "a")?;
+        std::thread::scope(|scope| {
+            let write = |n| {
+                let text = format!("DO SLEEP({n} / 5); INSERT INTO t VALUES ({n})");
+                scope.spawn(move || mariadb_sql(lab, cluster_address(), &text))
+            };
+            let mut writers = [1, 2, 3].map(write).into_iter();
+            writers.try_for_each(|writer| writer.join().expect("it does not panic").map(drop))
+        })?;
+        says(lab, "status", "it does not reach TCP port 3348 of node a")
+    })
+}
+
 #[test]
 fn a_closed_port_is_named_and_nothing_goes_around_it() -> Result<()> {
     on_stage(2, "/usr/bin/redis-cli", |stage| {
         create(stage, REDIS, REDIS_REPLICA)?;
         let lab = &stage.lab;
         whole(lab)?;
-        let close = |node| {
-            let rules = "table inet f { chain c { type filter hook input priority 0; \
-                iifname != lo tcp dport 3348 drop; }; }";
-            ensure!(lab.node(node).netns()?.command("nft")?.arg(rules).status()?.success());
-            Ok(())
-        };
-        close("b")?;
+        close(lab, "b")?;
         says(
             lab,
             "status",
             "could not follow after a move, because it does not reach TCP port 3348",
         )?;
-        close("a")?;
+        close(lab, "a")?;
         says(lab, "status", "it does not reach TCP port 3348 of node a")?;
         let followers = redis(lab, cluster_address(), &["-a", "lab", "INFO", "replication"])?;
         ensure!(!followers.contains("ip=10."), "{followers}");
