@@ -21,7 +21,9 @@ impl Records<'_> {
         })?;
         Some(ErrorReply::new(
             ErrorKind::Invalid,
-            format!("the standby database on node '{node}' could no longer follow its primary"),
+            format!(
+                "the standby database on node '{node}' would be cut off from its primary by the upgrade"
+            ),
             format!(
                 "open TCP port {port} between the nodes, and wait until 'wolfpack status' no longer names it"
             ),
