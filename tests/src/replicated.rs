@@ -59,6 +59,22 @@ pub fn prepare(lab: &Lab, script: &str) -> Result<String> {
     Ok(dir)
 }
 
+/// For the private network, before the nodes start.
+///
+/// # Errors
+/// A configuration cannot be written.
+pub fn switch_encryption_off(lab: &Lab) -> Result<()> {
+    let name = "name = \"private\"\n";
+    for node in &lab.nodes {
+        let text = std::fs::read_to_string(node.config_file())?;
+        std::fs::write(
+            node.config_file(),
+            text.replace(name, &format!("{name}encrypt = false\n")),
+        )?;
+    }
+    Ok(())
+}
+
 /// Runs a command whose arguments have no blanks on the first node that has power.
 ///
 /// # Errors

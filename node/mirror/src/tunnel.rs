@@ -59,10 +59,9 @@ pub fn run() -> io::Result<()> {
         listen(address).map_err(|e| io::Error::other(format!("cannot listen on {address}: {e}")))
     };
     let listener = bind(if is_first { peer.inside() } else { own.address })?;
-    // When memory is short, the kernel frees it by writing to the mirror, and so waits for this process.
-    rustix::process::configure_io_flusher_behavior(true)?;
-    let as_used = MlockAllFlags::from_bits_retain(nix::libc::MCL_ONFAULT);
-    mlockall(MlockAllFlags::MCL_CURRENT | MlockAllFlags::MCL_FUTURE | as_used)?;
+    if let Err(e) = need_no_memory() {
+        eprintln!("the copies may lose their connection when memory is short: {e}");
+    }
     setgroups(&[])?;
     setgid(Gid::from_raw(NOBODY))?;
     setuid(Uid::from_raw(NOBODY))?;
@@ -79,7 +78,14 @@ pub fn run() -> io::Result<()> {
     }
 }
 
-/// Any other user could put himself between the two copies, by passing their challenges on.
+/// The kernel frees memory by writing to the mirror, and so may wait for this process.
+fn need_no_memory() -> io::Result<()> {
+    rustix::process::configure_io_flusher_behavior(true)?;
+    let as_used = MlockAllFlags::from_bits_retain(nix::libc::MCL_ONFAULT);
+    Ok(mlockall(MlockAllFlags::MCL_CURRENT | MlockAllFlags::MCL_FUTURE | as_used)?)
+}
+
+/// Any other user could get between the two copies, by passing their challenges on.
 fn is_of_root(client: SocketAddr) -> bool {
     fs::read_to_string("/proc/net/tcp").is_ok_and(|table| owner(&table, client) == Some(0))
 }

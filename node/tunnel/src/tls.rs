@@ -9,7 +9,7 @@ use tokio_rustls::rustls::crypto::CryptoProvider;
 use tokio_rustls::rustls::pki_types::pem::PemObject;
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use tokio_rustls::rustls::server::WebPkiClientVerifier;
-use tokio_rustls::rustls::{ClientConfig, RootCertStore, ServerConfig};
+use tokio_rustls::rustls::{CipherSuite, ClientConfig, RootCertStore, ServerConfig};
 use wolfpack_types::secrets::Secret;
 
 /// In every certificate. Released nodes expect this one.
@@ -60,7 +60,13 @@ impl Identity {
 
 #[expect(deprecated, reason = "the other one is built from half a million lines of C")]
 fn provider() -> Arc<CryptoProvider> {
-    Arc::new(tokio_rustls::rustls::crypto::ring::default_provider())
+    let mut provider = tokio_rustls::rustls::crypto::ring::default_provider();
+    // Virtual processors often hide the instructions for AES, without which ChaCha20 is the quicker cipher.
+    if !aes::hardware_accelerated() {
+        let chacha = CipherSuite::TLS13_CHACHA20_POLY1305_SHA256;
+        provider.cipher_suites.sort_by_key(|suite| suite.suite() != chacha);
+    }
+    Arc::new(provider)
 }
 
 pub(crate) fn decode(certificate: &str) -> Result<CertificateDer<'static>> {

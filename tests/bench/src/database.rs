@@ -23,6 +23,9 @@ pub(crate) struct Options {
     /// Pairs of runs
     #[arg(long, default_value_t = 20, value_parser = clap::value_parser!(u8).range(1..))]
     pairs: u8,
+    /// Switch encryption off for the network of the replication
+    #[arg(long)]
+    unencrypted: bool,
 }
 
 pub(crate) fn run(options: &Options) -> Result<()> {
@@ -32,6 +35,9 @@ pub(crate) fn run(options: &Options) -> Result<()> {
     let lab = LabOptions { binaries: Some(binaries), ..LabOptions::default() };
     let mut say = |_: &str| ();
     let mut stage = Stage::new(lab, &mut say)?;
+    if options.unencrypted {
+        replicated::switch_encryption_off(&stage.lab)?;
+    }
     replicated::create(&mut stage, POSTGRESQL, POSTGRESQL_REPLICA)?;
     measure(&stage.lab, options.pairs.into())
 }

@@ -75,10 +75,10 @@ pub fn says(cluster: &Cluster, node: &str, command: &str, words: &str) -> Result
 }
 
 /// Whether a capture of all networks has a text that the owner writes to the mirror meanwhile.
-pub fn is_overheard(cluster: &Cluster, owner: &str) -> Result<bool> {
+pub fn is_overheard(cluster: &Cluster, owner: &str, mount: &str) -> Result<bool> {
     const PLANTED: &str = "CARD-4711";
     let write =
-        format!("yes {PLANTED} | dd of={MOUNT}/planted bs=1k count=16 iflag=fullblock conv=fsync");
+        format!("yes {PLANTED} | dd of={mount}/planted bs=1k count=16 iflag=fullblock conv=fsync");
     let switch = &cluster.lab.switch;
     std::thread::scope(|scope| {
         let span = Duration::from_secs(10);

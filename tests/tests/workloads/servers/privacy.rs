@@ -9,7 +9,7 @@ use wolfpack_lab::intruder;
 use wolfpack_lab::lab::{Lab, cluster_address};
 use wolfpack_lab::network::Wire;
 use wolfpack_lab::replicated::{
-    POSTGRESQL, POSTGRESQL_REPLICA, bin, client, create, run, sql, whole,
+    POSTGRESQL, POSTGRESQL_REPLICA, bin, client, create, run, sql, switch_encryption_off, whole,
 };
 
 use super::{MARIADB, MARIADB_REPLICA, REDIS, REDIS_REPLICA, mariadb_sql};
@@ -139,14 +139,7 @@ fn redis_is_not_overheard_and_listens_only_for_its_group() -> Result<()> {
 #[test]
 fn a_network_without_encryption_carries_the_replication_directly() -> Result<()> {
     on_stage(2, &format!("{}/postgres", bin()), |stage| {
-        for node in &stage.lab.nodes {
-            let text = std::fs::read_to_string(node.config_file())?;
-            let name = "name = \"private\"\n";
-            std::fs::write(
-                node.config_file(),
-                text.replace(name, &format!("{name}encrypt = false\n")),
-            )?;
-        }
+        switch_encryption_off(&stage.lab)?;
         create(stage, POSTGRESQL, POSTGRESQL_REPLICA)?;
         whole(&stage.lab)?;
         ensure!(is_overheard(&stage.lab, in_postgresql)?);

@@ -8,7 +8,7 @@ use wolfpack_lab::network::Wire;
 use wolfpack_vmlab::cluster::{PATIENCE, WITNESS_HOST};
 use wolfpack_vmlab::commands::SETTINGS;
 use wolfpack_vmlab::guide::{act, run};
-use wolfpack_vmlab::mirror::says;
+use wolfpack_vmlab::mirror::{is_overheard, says};
 use wolfpack_vmlab::scenario::with_cluster;
 use wolfpack_vmlab::{Cluster, roles};
 
@@ -34,6 +34,7 @@ fn every_command_of_the_page_does_what_it_says() -> Result<()> {
                 }
             }
         }
+        ensure!(!is_overheard(cluster, "a", "/srv/wolfpack/shop")?, "the mirror is not encrypted");
         machines_own_tools(cluster)?;
         updates(cluster)?;
         removal(cluster)

@@ -153,7 +153,7 @@ fn a_mirror_grows_and_gets_another_machine() -> Result<()> {
     on_empty_cluster("mirror_replaced", options, |cluster| {
         let heard = set_up(cluster, "--size 32M --on a:/state/data.img,b:/state/data.img")?;
         heard.more(Some("a"))?;
-        ensure!(!is_overheard(cluster, "a")?, "the mirror is not encrypted");
+        ensure!(!is_overheard(cluster, "a", MOUNT)?, "the mirror is not encrypted");
         let log = cluster.lab.machine("a").sh("dmesg")?;
         ensure!(!log.contains("Began resync"), "new files were copied: {log}");
         let direct = cluster.lab.machine("b").sh("losetup -nO DIO -j /state/data.img")?;

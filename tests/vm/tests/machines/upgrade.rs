@@ -5,7 +5,9 @@ use anyhow::{Result, ensure};
 use wolfpack_lab::released::{FIFTH, FOURTH, SECOND, THIRD};
 use wolfpack_vmlab::Debian;
 use wolfpack_vmlab::cluster::GROUP;
-use wolfpack_vmlab::mirror::{is_overheard, options, power_on, set_up, volume_groups, whole};
+use wolfpack_vmlab::mirror::{
+    MOUNT, is_overheard, options, power_on, set_up, volume_groups, whole,
+};
 use wolfpack_vmlab::scenario::with_release;
 
 const NODES: [&str; 2] = ["a", "b"];
@@ -39,7 +41,7 @@ fn under_load(release: &str, version: &str) -> Result<()> {
         heard.more(Some("a"))?;
         whole(cluster, NODES)?;
 
-        ensure!(is_overheard(cluster, "a")?, "the capture misses what is sent in the clear");
+        ensure!(is_overheard(cluster, "a", MOUNT)?, "the capture misses what is sent in the clear");
 
         let package = cluster.share_todays_package()?;
         cluster.upgrade("b", &package)?;
@@ -52,7 +54,10 @@ fn under_load(release: &str, version: &str) -> Result<()> {
         whole(cluster, NODES)?;
 
         heard.more(Some("b"))?;
-        ensure!(!is_overheard(cluster, "b")?, "the mirror is not encrypted after the upgrade");
+        ensure!(
+            !is_overheard(cluster, "b", MOUNT)?,
+            "the mirror is not encrypted after the upgrade"
+        );
         let resynchronised = cluster.lab.machine("b").sh("dmesg | grep -o 'will sync [0-9]*'")?;
         let last = resynchronised.rsplit(' ').next().unwrap_or_default();
         ensure!(last.trim().parse::<u32>()? < 32 << 10, "it was copied in full: {resynchronised}");
@@ -63,7 +68,7 @@ fn under_load(release: &str, version: &str) -> Result<()> {
         power_on(cluster, &["b"])?;
         cluster.wait_members(&NODES)?;
         whole(cluster, NODES)?;
-        ensure!(!is_overheard(cluster, "a")?, "the mirror is not encrypted after a reboot");
+        ensure!(!is_overheard(cluster, "a", MOUNT)?, "the mirror is not encrypted after a reboot");
         heard.check(cluster)
     })
 }
