@@ -220,18 +220,21 @@ fn no_job_message_or_page_of_the_api_has_a_secret() -> Result<()> {
         run(
             lab,
             "notify add file --run",
-            &[&format!("tee -a {} /tmp/{PROPERTY}/none", messages.display())],
+            &[&format!("sh -c 'cat >> {}' {PROPERTY}", messages.display())],
         )?;
         run(lab, "notify add chat --webhook", &[&format!("http://localhost/{PROPERTY}")])?;
+        let command = format!("false {INPUT}");
+        let words = ["node", "update", "b", "--reboot", "never", "--command", &command];
+        let update = lab.wolfpack_raw("a", &words)?;
+        let said = String::from_utf8([update.stdout, update.stderr].concat())?;
+        let jobs = run(lab, "job list", &[])?;
+        ensure!(jobs.contains("node update"), "{said}");
+        ensure_none("the job", &(said + &jobs), &["MARKER"])?;
         run(lab, "group create web --preferred a", &[])?;
         let create = "resource create db --group web --type generic-application --set";
         let command = format!("command=/bin/false {PROPERTY}");
         run(lab, create, &[&command, "--set", &format!("environment=P={PROPERTY}")])?;
         run(lab, "group online web", &[])?;
-        let update =
-            run(lab, "node update b --reboot never --command", &[&format!("false {INPUT}")]);
-        ensure_none("the job", &format!("{update:?}"), &["MARKER"])?;
-        ensure!(run(lab, "job list", &[])?.contains("node update"), "{update:?}");
         let sent = wait_for("a message about the failure", PATIENCE, || {
             let sent = std::fs::read_to_string(&messages).unwrap_or_default();
             if sent.contains("'db'") || sent.contains("'web'") { Ok(sent) } else { Err(sent) }
