@@ -222,10 +222,11 @@ const OF_MARIADB: &[Chore] = &[
         Ok(())
     }),
     ("change settings", |site| {
-        site.ask(site.primary, "DROP USER wolfpack; SET GLOBAL sync_binlog = 0")?;
+        let login = "wolfpack@'127.77.0.0/255.255.255.0'";
+        site.ask(site.primary, &format!("DROP USER {login}; SET GLOBAL sync_binlog = 0"))?;
         // The audit has then written the login again.
         says(site.lab, "status", "it has sync_binlog=0")?;
-        ensure!(!site.ask(site.primary, "SHOW GRANTS FOR wolfpack")?.is_empty());
+        ensure!(!site.ask(site.primary, &format!("SHOW GRANTS FOR {login}"))?.is_empty());
         run(site.lab, "group move shop --wait").map(drop)
     }),
     ("write on the standby", |site| {
