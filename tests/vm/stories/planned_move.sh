@@ -55,7 +55,8 @@ a_failed_preparation_only_warns() {
 export REDISCLI_AUTH=secret
 set_password() { echo 'requirepass secret' >> /etc/redis/redis.conf; }
 is_well() { wolfpack status | grep -q 'all is well'; }
-create_database() { wolfpack role create "$1-replicated" web --address 10.77.0.50/24; eventually is_well; }
+# The stories reach the standby at the address of its node.
+create_database() { wolfpack role create "$1-replicated" web --address 10.77.0.50/24 --set listen=all; eventually is_well; }
 stays() { fails wolfpack group move web --to b --wait --force; eventually has_address; }
 has_key() { redis-cli -h 10.77.0.50 get key | says kept; }
 
