@@ -201,8 +201,10 @@ impl Plan<'_> {
         let can_try = self.moving.is_sixth()
             && !self.role.later().try_login.is_empty()
             && !self.role.lacks_address();
-        let other = self.role.nodes.get(1).filter(|_| can_try)?;
-        Some(Step::run(other, says, Script::Role(chore)))
+        if !can_try {
+            return None;
+        }
+        Some(Step::run(self.role.nodes.get(1)?, says, Script::Role(chore)))
     }
 
     /// `bytes`: of the data that is copied; none if the disk's own is kept.
