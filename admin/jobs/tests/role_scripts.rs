@@ -215,7 +215,7 @@ fn dovecot_names_its_own_mistakes() {
 
 #[test]
 #[ignore = "extended: needs Samba"]
-fn samba_gets_a_share_only_if_it_has_none() {
+fn samba_gets_a_share_only_if_it_has_none_and_its_users_are_named() {
     if !has("testparm") {
         return;
     }
@@ -235,15 +235,16 @@ fn samba_gets_a_share_only_if_it_has_none() {
             mkdir -p etc/samba usershares
             add() {{ printf '%s\n' "$@" >> etc/samba/smb.conf; }}
             add '[homes]' 'valid users = %S' '[printers]' 'path = /var/tmp' 'printable = yes'
-            add '[print$]' 'path = /var/lib/samba/printers' '[global]' "usershare path = $PWD/usershares"
+            add '[print$]' 'path = /var/lib/samba/printers' '[global]' 'server role = standalone' "usershare path = $PWD/usershares"
             testparm() {{ command testparm "$@" etc/samba/smb.conf; }}
             getent() {{ echo "boss:x:1000:1000::$home:"; }}
             net() {{ :; }}
-            trap 'cat etc/samba/smb.conf' EXIT
+            smbd() {{ echo "   CONFIGFILE: $PWD/etc/samba/smb.conf"; }}
             {more}"#
         );
-        let file = run("samba", "configure", &scene).unwrap();
-        assert_eq!(file.contains("[files]"), gets_one, "{more}");
+        let verify = |clients: &str| run("samba", "verify", &format!("{scene}\nclients={clients}"));
+        assert_eq!(verify("anna").is_ok(), gets_one, "{more}");
+        assert!(verify("").is_err_and(|why| why.contains("no share")) == gets_one, "{more}");
     }
 }
 

@@ -1,4 +1,4 @@
-options() { echo "--mirror 16M --on a:vg0,b:vg0"; }
+options() { echo "--mirror 16M --on a:vg0,b:vg0 --set clients=10.77.0.0/24"; }
 access() { echo clients=192.0.2.0/24 clients=10.77.0.0/24; }
 before() {
     systemctl start cups
