@@ -185,4 +185,12 @@ pub struct Answers {
     pub settings_refusal: Option<String>,
     /// Why an instruction to restart is not carried out.
     pub restart_refusal: Option<String>,
+    /// The [`login_mark`] of the password that its server has. None: it has no server, or is changing that.
+    pub login: Option<String>,
+}
+
+/// Tells one random password from the next, and leaves too much of it unknown to be guessed.
+#[must_use]
+pub fn login_mark(password: &str) -> String {
+    format!("{password:.6}")
 }

@@ -69,11 +69,13 @@ const TOOLS: [(&str, &str); 15] = [
 
 /// The journal's entries that are packed. Monitors, jobs, rehearsals and the notifier pass on what applications
 /// and scripts print, so of the guard's unit only the guard counts.
-const JOURNAL: [&str; 7] = [
+const JOURNAL: [&str; 8] = [
     "_CMDLINE=/usr/sbin/wolfpack-resmon --guard --config /etc/wolfpack/wolfpack.toml",
     "_SYSTEMD_UNIT=wolfpackd.service",
     "_SYSTEMD_UNIT=wolfpack-api.service",
     "_SYSTEMD_UNIT=wolfpack-mirror.service",
+    // The tunnels of mirrors, whose units have a number.
+    "SYSLOG_IDENTIFIER=wolfpack-mirror",
     "_SYSTEMD_UNIT=wolfpack-sentry.service",
     "UNIT=wolfpackd.service",
     "UNIT=wolfpack-guard.service",

@@ -5,6 +5,7 @@ use std::path::Path;
 
 use serde_json::json;
 use wolfpack_client::{ClientError, Service};
+use wolfpack_jobs::keeper;
 use wolfpack_netdrv::ClusterKey;
 use wolfpack_types::api::{Reply, Request};
 use wolfpack_types::tree::TreeOp;
@@ -14,12 +15,31 @@ use crate::args::RotateStep;
 use crate::exit::{Exit, Failure};
 use crate::output::Output;
 
-/// Deletes the passwords with which replicated databases log in to each other, so that their keepers make new ones.
-pub(crate) fn renew_passwords(service: &Service) -> Result<(), ClientError> {
-    // A keeper of 0.4.0 would keep the old one.
-    if service.level()? < VersionRange::SIXTH {
-        return Ok(());
-    }
+/// Has the replicated databases log in to each other with new passwords, and waits until all that run do.
+pub(crate) fn renew_passwords(service: &Service) -> Result<(), Failure> {
+    let renew = || {
+        // A keeper of 0.4.0 would keep the old one.
+        if service.level()? < VersionRange::SIXTH {
+            return Ok(Vec::new());
+        }
+        delete_passwords(service)?;
+        keeper::await_logins(service)
+    };
+    let why = match renew() {
+        Ok(late) if late.is_empty() => return Ok(()),
+        Ok(late) => format!("the former one still works for {}", late.join(", ")),
+        Err(e) => e.to_string(),
+    };
+    let what = format!("the key is changed, but not all databases' passwords: {why}");
+    Err(Failure::new(
+        Exit::Failed,
+        what,
+        "see 'wolfpack status', and run 'wolfpack key rotate' again",
+    ))
+}
+
+/// The keepers then make new ones.
+fn delete_passwords(service: &Service) -> Result<(), ClientError> {
     let mut after = None;
     loop {
         let list = Request::TreeList { key: replica::KEY.into(), recursive: false, after };

@@ -148,10 +148,7 @@ fn carry_out(session: &Session, output: &mut Output, command: &Command) -> Resul
             let request = Request::KeyRotate { without: without.clone() };
             // Three steps on all members.
             let reply = session.patient(Duration::from_secs(60)).ask(&request)?;
-            rotate::renew_passwords(&session.service()).map_err(|e| {
-                let what = format!("the key is changed, but not the databases' passwords: {e}");
-                Failure::new(Exit::Internal, what, "run 'wolfpack key rotate' again")
-            })?;
+            rotate::renew_passwords(&session.service())?;
             output.reply(&reply, || {
                 let mut done =
                     "all members use the new cluster key; machines that only have the old key are \

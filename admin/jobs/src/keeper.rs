@@ -6,7 +6,7 @@ use wolfpack_client::ClientError;
 use wolfpack_insight::Service;
 use wolfpack_types::NodeId;
 use wolfpack_types::api::{ClusterStatus, ResourceStatus};
-use wolfpack_types::kinds::replica::Options;
+use wolfpack_types::kinds::{self, replica::Options};
 use wolfpack_types::mirror::report_value;
 use wolfpack_types::objects::GroupState;
 use wolfpack_types::replica::{self, Answers, Instruction, Role, instruction_value};
@@ -18,6 +18,7 @@ use crate::stored;
 const PACE: Duration = Duration::from_millis(100);
 /// A keeper tests new settings within its next two looks at the cluster.
 const TEST: Duration = Duration::from_secs(10);
+const NEW_LOGIN: Duration = Duration::from_mins(1);
 
 pub(crate) struct Keeper<'a> {
     database: Replicated<'a>,
@@ -95,13 +96,7 @@ pub fn refused_settings(
     resource: &ResourceStatus,
 ) -> Result<Option<String>, ClientError> {
     let (s, group, began) = (service.summary()?, resource.group.as_str(), Instant::now());
-    let instances = s.groups.iter().filter(|g| g.name == group).flat_map(|g| &g.instances);
-    let running = instances.filter(|i| {
-        i.state == GroupState::Online
-            && i.replica.is_some_and(|r| matches!(r.role, Role::Primary | Role::Standby))
-    });
-    let keepers = running.flat_map(|i| Keeper::find(&s, group, &i.node));
-    for keeper in keepers.filter(|keeper| keeper.database.resource.id == resource.id) {
+    for keeper in running(&s, group).filter(|keeper| keeper.database.resource.id == resource.id) {
         let wanted =
             Options::read(&keeper.database.resource.properties).unwrap_or_default().settings;
         let mut answers = keeper.answers(service)?;
@@ -117,4 +112,42 @@ pub fn refused_settings(
         }
     }
     Ok(None)
+}
+
+/// Waits until all running servers have the password that the cluster has for their login. Returns those
+/// that still lack it after some time, in words.
+///
+/// # Errors
+/// The service does not answer.
+pub fn await_logins(service: &Service) -> Result<Vec<String>, ClientError> {
+    let began = Instant::now();
+    loop {
+        let s = service.summary()?;
+        let mut late = Vec::new();
+        for keeper in s.groups.iter().flat_map(|group| running(&s, &group.name)) {
+            let password: Option<String> = service.read(&keeper.key, replica::PASSWORD_VALUE)?;
+            let login = keeper.answers(service)?.login;
+            // An agent has no login.
+            let has_login = keeper.database.resource.kind == kinds::replica::NAME;
+            if has_login
+                && (login.is_none() || login != password.as_deref().map(replica::login_mark))
+            {
+                late.push(format!("'{}' on node {}", keeper.database.servers.name, keeper.node));
+            }
+        }
+        if late.is_empty() || began.elapsed() > NEW_LOGIN {
+            return Ok(late);
+        }
+        std::thread::sleep(PACE);
+    }
+}
+
+/// Those whose server runs.
+fn running<'a>(s: &'a ClusterStatus, group: &'a str) -> impl Iterator<Item = Keeper<'a>> {
+    let instances = s.groups.iter().filter(move |g| g.name == group).flat_map(|g| &g.instances);
+    let running = instances.filter(|i| {
+        i.state == GroupState::Online
+            && i.replica.is_some_and(|r| matches!(r.role, Role::Primary | Role::Standby))
+    });
+    running.flat_map(move |i| Keeper::find(s, group, &i.node))
 }

@@ -85,7 +85,10 @@ impl Database {
         let denied = self.not_granted(&claims).into_iter().next();
         self.take_back(undo);
         result?;
-        denied.filter(|_| once).map_or(Ok(()), |(_, why)| Err(why))
+        match denied {
+            Some((_, why)) if once => Err(why),
+            _ => Ok(()),
+        }
     }
 
     /// The same for one part of several, but for what only one resource may have: that is looked at when all
@@ -167,12 +170,14 @@ impl Database {
             return Err(refuse(format!("'{}' {UPGRADE_FIRST}", secrets::FILE_PREFIX)));
         }
         let below = |level| self.functional_level() < level && schema.is_built_in();
-        let third = kinds::of_third_level(&properties).filter(|_| below(VersionRange::THIRD));
-        let fourth = kinds::of_fourth_level(&schema.name, &properties)
-            .filter(|_| below(VersionRange::FOURTH));
-        let sixth =
-            kinds::of_sixth_level(&schema.name, &properties).filter(|_| below(VersionRange::SIXTH));
-        if let Some(new) = third.or(fourth).or(sixth) {
+        let new = [
+            (VersionRange::THIRD, kinds::of_third_level(&properties)),
+            (VersionRange::FOURTH, kinds::of_fourth_level(&schema.name, &properties)),
+            (VersionRange::SIXTH, kinds::of_sixth_level(&schema.name, &properties)),
+        ];
+        if let Some(new) =
+            new.into_iter().filter(|(level, _)| below(*level)).find_map(|(_, new)| new)
+        {
             return Err(refuse(format!("property '{new}' {UPGRADE_FIRST}")));
         }
         if self.functional_level() < VersionRange::THIRD

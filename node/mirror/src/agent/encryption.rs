@@ -1,15 +1,18 @@
 //! Decides whether a copy's connection is encrypted, and has systemd run [its tunnel](crate::tunnel).
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
 use std::sync::mpsc::{self, Receiver, Sender};
 use std::time::{Duration, Instant};
 use std::{fs, io};
 
-use wolfpack_host::replace_file;
+use wolfpack_host::{Program, replace_file, units};
 use wolfpack_types::VersionRange;
 use wolfpack_types::mirror::Report;
 
-use super::{spawn, tool};
+use super::spawn;
 use crate::marks::{self, DIRECTORY};
 use crate::tunnel::Orders;
 
@@ -24,14 +27,39 @@ pub(super) fn is_encrypted(own: &Report, peer: Option<&Report>, level: u16) -> b
     !is_switched_off && (peer.certificate.is_some() || level >= VersionRange::SIXTH)
 }
 
-/// A thread that has the tunnel follow the orders that it is sent; none end it. They must be sent only while the copies
-/// are apart. A failover must not wait for systemd.
-pub(super) fn starter(minor: u32) -> io::Result<Sender<Option<Orders>>> {
-    let (orders, inbox) = mpsc::channel();
-    spawn("tunnel", move || follow(minor, &inbox)).map(|_| orders)
+/// A thread that has the tunnel follow the orders that it is sent. A failover must not wait for systemd.
+pub(super) struct Starter {
+    orders: Sender<Option<Orders>>,
+    is_failing: Arc<AtomicBool>,
+    minor: u32,
 }
 
-fn follow(minor: u32, inbox: &Receiver<Option<Orders>>) {
+impl Starter {
+    pub(super) fn new(minor: u32) -> io::Result<Self> {
+        let (orders, inbox) = mpsc::channel();
+        let is_failing = Arc::<AtomicBool>::default();
+        let shared = Arc::clone(&is_failing);
+        spawn("tunnel", move || follow(minor, &inbox, &shared))?;
+        Ok(Self { orders, is_failing, minor })
+    }
+
+    /// None ends the tunnel. Only while the copies are apart.
+    pub(super) fn order(&self, orders: Option<Orders>) {
+        // The thread lives as long as this sender.
+        let _ = self.orders.send(orders);
+    }
+
+    /// It is news only while the copies are apart.
+    pub(super) fn trouble(&self) -> Option<String> {
+        let unit = unit(self.minor);
+        let what = format!(
+            "its tunnel does not start, so the copies stay apart: see 'journalctl -u {unit}'"
+        );
+        self.is_failing.load(Relaxed).then_some(what)
+    }
+}
+
+fn follow(minor: u32, inbox: &Receiver<Option<Orders>>, is_failing: &AtomicBool) {
     let mut last: Option<(Option<Orders>, Instant)> = None;
     let mut has_failed = false;
     while let Ok(first) = inbox.recv() {
@@ -40,9 +68,11 @@ fn follow(minor: u32, inbox: &Receiver<Option<Orders>>) {
         if same_since.is_some_and(|at| at.elapsed() < AGAIN) {
             continue;
         }
+        let is_repeated = orders.is_some() && same_since.is_some();
+        is_failing.store(is_repeated && !runs(minor), Relaxed);
         let done = match &orders {
             None => stop(minor),
-            Some(_) if same_since.is_some() && !has_failed => systemctl("start", minor),
+            Some(_) if is_repeated && !has_failed => systemctl("start", minor),
             Some(orders) => restart(minor, orders),
         };
         has_failed =
@@ -56,22 +86,33 @@ fn file(minor: u32) -> std::path::PathBuf {
     format!("{DIRECTORY}/{minor}{ENDING}").into()
 }
 
-fn systemctl(verb: &str, minor: u32) -> Result<(), String> {
-    let unit = format!("wolfpack-mirror-tunnel@{minor}.service");
-    tool::run("systemctl", &["--no-block", verb, &unit]).map(drop)
+fn unit(minor: u32) -> String {
+    format!("wolfpack-mirror-tunnel@{minor}.service")
 }
 
-fn restart(minor: u32, orders: &Orders) -> Result<(), String> {
-    let text = serde_json::to_vec(orders).map_err(|e| e.to_string())?;
-    replace_file(&file(minor), &text, 0o600).map_err(|e| e.to_string())?;
+/// A tunnel that fails is active for a moment at each of its restarts, so this looks twice.
+fn runs(minor: u32) -> bool {
+    let process = || units::show(&[&unit(minor)], &["MainPID"]).run().ok();
+    let first = process().filter(|shown| shown.trim() != "MainPID=0");
+    std::thread::sleep(Duration::from_millis(100));
+    first.is_some() && first == process()
+}
+
+fn systemctl(verb: &str, minor: u32) -> io::Result<()> {
+    let command = Program::isolated("systemctl").args(["--no-block", verb, &unit(minor)]);
+    command.run().map(drop).map_err(io::Error::other)
+}
+
+fn restart(minor: u32, orders: &Orders) -> io::Result<()> {
+    replace_file(&file(minor), &serde_json::to_vec(orders)?, 0o600)?;
     systemctl("restart", minor)
 }
 
-pub(super) fn stop(minor: u32) -> Result<(), String> {
+pub(super) fn stop(minor: u32) -> io::Result<()> {
     if file(minor).exists() {
         systemctl("stop", minor)?;
     }
-    marks::remove(&file(minor)).map_err(|e| e.to_string())
+    marks::remove(&file(minor))
 }
 
 /// The minors that have a tunnel.

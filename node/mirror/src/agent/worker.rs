@@ -67,7 +67,7 @@ pub(super) struct Worker {
     reporter: Sender<Report>,
     chores: Chores,
     identity: Identity,
-    tunnel: Sender<Option<Orders>>,
+    tunnel: encryption::Starter,
     /// The functional level. While it is not known, nothing is sent in the clear.
     level: u16,
     /// Who holds the mirror, or waits for it and is owed an answer.
@@ -105,7 +105,7 @@ impl Worker {
         let report = Report { id: copy.id, trouble: None, silent: false, certificate, ..known };
         Ok(Self {
             identity,
-            tunnel: encryption::starter(minor)?,
+            tunnel: encryption::Starter::new(minor)?,
             level: VersionRange::SIXTH,
             resource: marks::resource(name, minor),
             keeper: keeper(&mirror, own),
@@ -338,8 +338,7 @@ impl Worker {
         // A new tunnel would end the connection, and so freeze the primary.
         if self.stops_by.is_none() && status.as_ref().is_none_or(|s| s.device.peer_disk().is_none())
         {
-            // The thread lives as long as this sender.
-            let _ = self.tunnel.send(self.orders_for_tunnel());
+            self.tunnel.order(self.orders_for_tunnel());
         }
         let facts = Facts {
             standing: self.mirror.standing,
@@ -404,6 +403,9 @@ impl Worker {
         let sectors = self.larger_sectors().filter(|_| status.is_some());
         let sectors = sectors.map(|why| format!("{why}: smaller writes fail here"));
         self.reports.now.warnings = self.watch.warnings().into_iter().chain(sectors).collect();
+        if status.is_some_and(|s| s.device.peer_disk().is_none()) {
+            self.reports.now.warnings.extend(self.tunnel.trouble());
+        }
         // A node that has given up its lease has only the journal.
         let alarm = self.reports.alarm(beside);
         if let Some(what) = alarm.as_ref().filter(|_| alarm != self.alarm) {

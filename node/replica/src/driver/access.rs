@@ -12,7 +12,7 @@ use wolfpack_types::api::{Reply, Request};
 use wolfpack_types::instances::ON_STANDBY;
 use wolfpack_types::kinds::{self, primary};
 use wolfpack_types::record::{decode, set};
-use wolfpack_types::replica::{PASSWORD_VALUE, Record};
+use wolfpack_types::replica::{PASSWORD_VALUE, Record, login_mark};
 use wolfpack_types::tree::{Precondition, Transaction};
 use wolfpack_types::{NodeId, VersionRange};
 
@@ -97,6 +97,11 @@ impl Driver<'_> {
             self.access.login_is_due = !self.note(renewed);
         }
         Ok(())
+    }
+
+    pub(super) fn login_mark(&self) -> Option<String> {
+        let has_it = self.process.is_some() && !self.access.login_is_due;
+        has_it.then(|| login_mark(&self.site.login.borrow().password))
     }
 
     fn wanted_addresses(&mut self) -> Result<Addresses> {

@@ -32,6 +32,7 @@ impl Driver<'_> {
             && self.engine.keeps() == Keeps::Saved
             && record.is_some_and(|r| r.primary() == Some(self.site.setup.node))
             && self.site.notebook.page().note.is_final;
+        let login = self.login_mark();
         let (report, look) = (&mut self.report, &self.run.look);
         (report.shown.role, report.streams_from) = match self.server {
             Server::Stopped => (Role::Stopped, None),
@@ -46,7 +47,7 @@ impl Driver<'_> {
         report.failover_slots =
             if look.is_primary { look.failover_slots.clone() } else { Vec::new() };
         let restart_refusal = self.run.restart_refusal.clone();
-        report.answers = Answers { restart_refusal, ..look.answers.clone() };
+        report.answers = Answers { restart_refusal, login, ..look.answers.clone() };
         report.is_busy = report.shown.may_lose
             && look.is_primary
             && self.run.silence.as_ref().is_some_and(|(_, lasted)| *lasted >= LOOK);

@@ -67,7 +67,7 @@ fn rotate_and_move(lab: &Lab, plant: Plant) -> Result<String> {
     ensure!(!is_overheard(lab, plant)?);
     let former = password(lab)?;
     run(lab, "key rotate")?;
-    ensure!(eventually("a new password", || password(lab))? != former);
+    ensure!(password(lab)? != former);
     for node in ["b", "a"] {
         eventually("a move", || run(lab, &format!("group move shop --to {node} --wait")))?;
         ensure!(whole(lab)? == node);
