@@ -196,6 +196,18 @@ pub fn witness_remedy(waiting_for: &str) -> Option<(&str, &str)> {
     parts.filter(|(_, why)| why.contains("run 'wolfpack-witness "))
 }
 
+/// Why an attempt has failed at a witness that other nodes use: one without reservations, and one with them.
+pub const WITNESS_IN_USE: [&str; 2] = [
+    "nodes that this node cannot reach have gone on with it",
+    "another initiator holds and defends its reservation",
+];
+
+/// Whether the witness shows that other nodes run, so that a forced quorum would be a split brain.
+#[must_use]
+pub fn do_others_run(waiting_for: &str) -> bool {
+    WITNESS_IN_USE.iter().any(|evidence| waiting_for.contains(evidence))
+}
+
 /// The command in such a remedy by which a witness machine trusts its data again.
 #[must_use]
 pub fn witness_trust_command(waiting_for: &str) -> Option<&str> {

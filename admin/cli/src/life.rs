@@ -2,6 +2,7 @@
 //!
 //! Each command derives its plan from the present state, so it can be interrupted and repeated.
 
+mod farewell;
 mod leave;
 mod prepare;
 mod readdress;
@@ -49,7 +50,7 @@ fn await_quorum(session: &Session) -> Option<ClusterStatus> {
 }
 
 #[derive(clap::Args, Clone, Copy, Debug)]
-struct Consent {
+pub(crate) struct Consent {
     /// Carry the plan out without a question
     #[arg(long, short)]
     yes: bool,
@@ -60,7 +61,7 @@ struct Consent {
 
 impl Consent {
     /// Shows the plan, and returns whether it is to be carried out.
-    fn to(self, output: &mut Output, plan: &[String]) -> Result<bool, Failure> {
+    pub(crate) fn to(self, output: &mut Output, plan: &[String]) -> Result<bool, Failure> {
         let steps = plan.iter().zip(1..).map(|(step, number)| format!("\n{number:>4}. {step}"));
         let text = format!("Plan:{}", String::from_iter(steps));
         if self.dry_run {

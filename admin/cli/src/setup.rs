@@ -152,7 +152,7 @@ fn set_up<T>(
     if started.is_err() {
         output.progress("undoing the setup");
         stop();
-        places.remove();
+        places.remove()?;
     }
     started
 }

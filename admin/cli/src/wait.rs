@@ -239,6 +239,17 @@ mod tests {
     }
 
     #[test]
+    fn a_guess_is_no_answer() {
+        let mut guess = group(GroupState::Offline, "a", Wanted::Offline);
+        let Reply::Groups { groups } = &mut guess else { unreachable!() };
+        groups[0].unknown = Some("no quorum".into());
+        for goal in [Goal::Group("web".into(), Target::Offline), Goal::Drained("a".into())] {
+            let err = run(&goal, Duration::ZERO, vec![guess.clone()]).unwrap_err();
+            assert!(err.what.contains("no quorum"), "{}", err.what);
+        }
+    }
+
+    #[test]
     fn online_for_a_moment_is_not_online() {
         let goal = Goal::Group("web".into(), Target::Online);
         let [online, failed] =

@@ -155,6 +155,9 @@ impl Progress {
 }
 
 fn drain_progress(node: &str, groups: &[GroupStatus]) -> Progress {
+    if let Some(why) = groups.iter().find_map(|g| g.unknown.as_ref()) {
+        return Progress::Under(format!("unknown: {why}"));
+    }
     let names: Vec<&str> = running_on(node, groups).map(|g| g.name.as_str()).collect();
     if names.is_empty() {
         return Progress::There;
@@ -175,6 +178,9 @@ fn drain_progress(node: &str, groups: &[GroupStatus]) -> Progress {
 }
 
 fn group_progress(target: &Target, group: &GroupStatus) -> Progress {
+    if let Some(why) = &group.unknown {
+        return Progress::Under(format!("unknown: {why}"));
+    }
     let on = crate::instances::place(group).unwrap_or_else(|| "no node".into());
     let copied = guests::progress(group).map(|copied| format!(", {copied}")).unwrap_or_default();
     let state = format!("{} on {on}{copied}", group.state);
@@ -214,6 +220,9 @@ fn group_progress(target: &Target, group: &GroupStatus) -> Progress {
 }
 
 fn resource_progress(target: &Target, resource: &ResourceStatus) -> Progress {
+    if let Some(why) = &resource.unknown {
+        return Progress::Under(format!("unknown: {why}"));
+    }
     let on = resource.node.as_deref().unwrap_or("no node");
     let mut state = format!("{} on {on}", resource.state);
     if !resource.why.is_empty() {

@@ -16,6 +16,12 @@ pub(crate) fn in_words(s: &ClusterStatus) -> Option<String> {
             "waiting for its own address {ip}; if that has changed, run 'wolfpack cluster readdress {ip}=NEW'"
         ));
     }
+    if !s.quorum.has_quorum && s.waiting_for.as_deref().is_some_and(legacy::do_others_run) {
+        return Some(
+            "waiting for the other nodes, which have gone on with the witness; check the networks to them"
+                .into(),
+        );
+    }
     let (nodes, command) = if s.quorum.has_quorum { for_copy(s) } else { for_quorum(s) }?;
     let subject = if nodes.contains(',') { "nodes" } else { "node" };
     Some(clean(&format!("waiting for {subject} {nodes}; if certainly off for good, run {command}")))
@@ -77,6 +83,8 @@ mod tests {
             said.starts_with("waiting for node b;") && said.ends_with("force --dead b'"),
             "{said}"
         );
+        s.waiting_for = Some(format!("the last attempt failed: {}", legacy::WITNESS_IN_USE[0]));
+        assert!(!in_words(&s).unwrap().contains("force"));
         let refusal =
             "ballot 7.1: it waits (see 'x'), run 'wolfpack-witness trust demo --yes' there";
         s.waiting_for = Some(format!("the witness; the last attempt failed: {refusal}"));

@@ -15,7 +15,9 @@ use wolfpack_host::{Program, update_file};
 use wolfpack_insight::{Service, clock, instances};
 use wolfpack_types::api::ClusterStatus;
 use wolfpack_types::copies::MirrorStatus;
+use wolfpack_types::files::GroupFiles;
 use wolfpack_types::jobs::{NewJob, Order, Removal};
+use wolfpack_types::objects::Wanted;
 
 use crate::job::{Job, Step};
 use crate::machine::{self, Chore, Script};
@@ -44,7 +46,6 @@ pub fn check(s: &ClusterStatus, roles: &[Instance], node: &String) -> Result<(),
     let is_set =
         |policy: &BTreeMap<String, String>| policy.get(MAINTENANCE).is_some_and(|on| on == "yes");
     let is_held = is_set(&s.policy) || s.nodes.iter().any(|n| n.name == *node && is_set(&n.policy));
-    // The data of a group that is offline only stays where it is.
     for group in goal::wanted(s) {
         let mut resources = goal::resources(s, &group.name);
         if instances::nodes(group).into_iter().any(|place| place == node)
@@ -56,11 +57,19 @@ pub fn check(s: &ClusterStatus, roles: &[Instance], node: &String) -> Result<(),
                 group.name
             ));
         }
+    }
+    for group in &s.groups {
         let mut mirrors = s.mirrors.iter().filter(|m| m.group.as_ref() == Some(&group.name));
         let of_mirror =
             |m: &MirrorStatus| m.copies.iter().filter(|c| c.good).map(|c| &c.node).eq([node]);
         let replicas = group.instances.iter().filter(|i| i.replica.is_some_and(|r| r.good));
-        if mirrors.any(of_mirror) || replicas.map(|i| &i.node).eq([node]) {
+        // A drain copies the files of a group that runs.
+        let mut lists =
+            s.files.iter().filter(|l| l.id == group.id && group.wanted != Wanted::Online);
+        let of_files = |list: &GroupFiles| {
+            list.copies.iter().filter(|copy| list.is_current(copy)).map(|c| &c.node).eq([node])
+        };
+        if mirrors.any(of_mirror) || replicas.map(|i| &i.node).eq([node]) || lists.any(of_files) {
             return refuse(format!("it has the only up-to-date copy of group '{}'", group.name));
         }
     }
@@ -219,7 +228,8 @@ pub fn run(verb: &Verb, socket: &Path) -> io::Result<()> {
 
 #[cfg(test)]
 mod tests {
-    use wolfpack_types::api::NodeState;
+    use wolfpack_types::api::{NodeState, NodeStatus};
+    use wolfpack_types::files::Copy;
 
     use super::*;
     use crate::fixtures::status;
@@ -238,6 +248,25 @@ mod tests {
         s.policy.insert(MAINTENANCE.into(), "yes".into());
         assert!(check(&s, &roles, &a).unwrap_err().contains("maintenance"));
         s.policy.clear();
+        let mut stopped = s.clone();
+        stopped.groups[0].wanted = Wanted::Offline;
+        let copy = |node: &NodeStatus| Copy {
+            node: node.name.clone(),
+            has: Some(node.name.clone()),
+            is_pending: false,
+            report: None,
+        };
+        stopped.files = vec![GroupFiles {
+            group: s.groups[0].name.clone(),
+            id: s.groups[0].id.clone(),
+            paths: Vec::new(),
+            exceptions: Vec::new(),
+            newest: Some(a.clone()),
+            asked: 0,
+            choice: None,
+            copies: s.nodes.iter().map(copy).collect(),
+        }];
+        assert!(check(&stopped, &roles, &a).unwrap_err().contains("only up-to-date copy"));
         s.resources[0].policy.insert("possible_owners".into(), a.clone());
         assert!(check(&s, &roles, &a).unwrap_err().contains("only possible owner"));
     }

@@ -129,7 +129,7 @@ impl Script {
             Self::Update => include_str!("scripts/update.sh"),
             Self::Install => "put_in_force",
             Self::Leave => {
-                "systemd-run --quiet --collect --unit wolfpack-leave wolfpack node leave --yes"
+                "systemd-run --quiet --collect --unit wolfpack-leave --setenv=WOLFPACK_FAREWELL=yes wolfpack node leave --yes"
             }
             Self::Database(task) => &task.text(),
             Self::Guest(task) => &format!("guest_task {}", serde_json::json!(task)),

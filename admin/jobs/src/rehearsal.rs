@@ -25,7 +25,7 @@ pub(crate) enum Occasion {
     Drain(String),
     /// Of all groups. Findings only warn.
     Update,
-    /// Of this group. The drill judges the findings.
+    /// Of this group, which is about to move. Its files are copied, and the next step judges the findings.
     Drill(String),
 }
 
@@ -136,10 +136,20 @@ fn bars(evidence: &[Evidence]) -> impl Iterator<Item = String> {
 }
 
 fn propose(Rehearsal { group, report, .. }: &Rehearsal, job: &mut Job) {
-    let paths =
-        Vec::from_iter(report.iter().flat_map(|r| &r.proposed).map(|path| shell_word(path)));
-    if !paths.is_empty() {
-        job.say("The application has files that do not follow the group yet. To keep them equal on all nodes:");
+    // A renewal writes new files, and only the owner may make one.
+    let (of_certbot, others): (Vec<&String>, Vec<&String>) = report
+        .iter()
+        .flat_map(|r| &r.proposed)
+        .partition(|path| path.starts_with("/etc/letsencrypt"));
+    if of_certbot.is_empty() && others.is_empty() {
+        return;
+    }
+    job.say("The application has files that do not follow the group yet. To keep them equal on all nodes:");
+    if !of_certbot.is_empty() {
+        job.say(&format!("  wolfpack role add {group} certbot"));
+    }
+    if !others.is_empty() {
+        let paths: Vec<_> = others.iter().map(|path| shell_word(path)).collect();
         job.say(&format!("  wolfpack files add {group} {}", paths.join(" ")));
     }
 }

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use wolfpack_types::event::{EventId, EventKind, Severity};
 use wolfpack_types::heartbeat::{HeartbeatCommand, ProxyGrant};
+use wolfpack_types::legacy::WITNESS_IN_USE;
 use wolfpack_types::membership::{WitnessSpec, is_remote_witness};
 use wolfpack_types::peer::PeerMessage;
 use wolfpack_types::register::{
@@ -382,11 +383,9 @@ impl Core {
         }
         let text = match &why {
             RegisterFailure::Defended if self.witness_exclusion() == Some(Exclusion::None) => {
-                "nodes that this node cannot reach have gone on with it".to_owned()
+                WITNESS_IN_USE[0].to_owned()
             }
-            RegisterFailure::Defended => {
-                "another initiator holds and defends its reservation".to_owned()
-            }
+            RegisterFailure::Defended => WITNESS_IN_USE[1].to_owned(),
             RegisterFailure::Outbid { .. } => "a higher ballot was promised there".to_owned(),
             RegisterFailure::Io(e) | RegisterFailure::Corrupt(e) => e.clone(),
         };

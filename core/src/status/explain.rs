@@ -225,6 +225,10 @@ fn absent(facts: &Facts<'_>, table: &VoteTable, lines: &mut Vec<String>) {
     } else {
         format!("The return of one of these is enough: {}.", enough.join(", "))
     });
+    if wolfpack_types::legacy::do_others_run(waits) {
+        lines.push("The witness shows that other nodes have gone on without this one.".into());
+        return;
+    }
     let dead: Vec<String> = missing.iter().map(|&n| facts.name(n)).collect();
     lines.push(format!(
         "If you are certain that all of them are switched off, 'wolfpack quorum force --dead {}' \

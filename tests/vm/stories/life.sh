@@ -110,7 +110,7 @@ take_inventory() { inventory > /root/inventory; sync; }
 only_data_and_listed_files_differ() {
     inventory | diff /root/inventory - | awk '/^[<>]/ { print $NF }' | sort -u |
         grep -Ev '^/var/www/|^/(etc|var/lib)/redis|\.before-wolfpack|^/etc/(passwd|group|g?shadow)-?$' |
-        grep -Ev '^/etc/postgresql/17/main/(postgresql|pg_hba|pg_ctl|start)\.conf$' |
+        grep -Ev '^/etc/postgresql/17/main/(postgresql|pg_hba|pg_ctl|start)\.conf$|/zz-wolfpack\.conf$|^/etc/sysctl\.d/60-.*-addresses\.conf$' |
         grep -Ev '\.wants/(nginx|redis-server|postgresql)|^/etc/rc.\.d/|/redis\.service$' |
         fails grep .
 }

@@ -84,7 +84,7 @@ pub(crate) fn join(
     crate::local::write_key(&places.key, &cluster_key)?;
     // Last: with it the machine is a node.
     if let Err(e) = write_secret(&places.config, &config) {
-        places.remove();
+        places.remove()?;
         let advice = "free some space, then run the same command again within five minutes; later, create \
              another token ('wolfpack node token')";
         return Err(Failure { advice: advice.into(), ..e });
@@ -149,7 +149,7 @@ fn leave(
     drop(connect(token)?);
     output.progress(&format!("leaving cluster '{cluster}'"));
     units::stop();
-    places.remove();
+    places.remove()?;
     places.must_be_new()
 }
 

@@ -4,7 +4,8 @@ use std::time::{Duration, Instant};
 
 use clap::Args;
 use serde_json::json;
-use wolfpack_host::Program;
+use wolfpack_client::ClientError;
+use wolfpack_host::{Program, load_config};
 use wolfpack_jobs::departure::{self, OwnRoles};
 use wolfpack_jobs::role::Instance;
 use wolfpack_jobs::stored::{self, Jobs};
@@ -14,7 +15,7 @@ use wolfpack_types::jobs::{Order, Removal};
 use wolfpack_types::membership::is_remote_witness;
 use wolfpack_types::objects::Wanted;
 
-use super::{Consent, as_this_node};
+use super::{Consent, as_this_node, farewell};
 use crate::exit::{Exit, Failure};
 use crate::output::Output;
 use crate::session::Session;
@@ -93,7 +94,16 @@ impl Leave {
             |name: &String| !session.is_afar() && status.as_ref().is_ok_and(|s| s.node == *name);
         match self.name.as_ref().filter(|name| !is_own(name)) {
             Some(node) => self.other(session, output, &status?, node),
-            None => self.own(session, output, status.ok().as_ref()),
+            None => {
+                let config = load_config(&Places::default().config);
+                let left = self.own(session, output, status.ok().as_ref());
+                if let Ok(config) = config
+                    && farewell::is_awaited()
+                {
+                    farewell::answer(&farewell::addresses(&config, &config.name), left.is_ok());
+                }
+                left
+            }
         }
     }
 
@@ -121,9 +131,12 @@ impl Leave {
             return output.local(&json!({ "reply": "left", "node": node }), &text);
         }
         if !is_member(s, node) {
-            let advice = "evict it if 'wolfpack status' lists it, and run \
+            let advice = "start it. If it is gone, run 'wolfpack node remove NAME' instead, and \
                  'wolfpack node leave' on the machine if it returns";
-            return Err(refusal(format!("node '{}' is not a member", node.escape_debug()), advice));
+            return Err(refusal(
+                format!("node '{}' is down or unknown", node.escape_debug()),
+                advice,
+            ));
         }
         check_level(s)?;
         let mut plan = Self::check(session, s, node)?;
@@ -132,7 +145,7 @@ impl Leave {
             return Ok(());
         }
         drain(session, output, node)?;
-        send_away(session, output, node)?;
+        send_away(session, output, s, node)??;
         let text = format!(
             "node '{node}' has left; 'journalctl -u wolfpack-leave' there says where its data is"
         );
@@ -183,14 +196,20 @@ impl Leave {
                 await_that("a job is still under way", "see 'wolfpack job show'", is_idle)?;
                 drain(session, output, &s.node)?;
             }
-            session.ask(&Request::NodeEvict { node: s.node.clone() })?;
+            match session.ask(&Request::NodeEvict { node: s.node.clone() }) {
+                // The eviction can end the service before it answers.
+                Err(e) if !matches!(e.exit, Exit::InDoubt | Exit::NotRunning) => return Err(e),
+                _ => {}
+            }
         }
         if !self.force && (member.is_some() || is_evicted) {
             // It stays while the others need its vote or its database.
-            let has_ended =
-                || session.ask(&Request::ClusterSummary).is_err_and(|e| e.exit == Exit::NotRunning);
+            let has_ended = || {
+                matches!(session.service().summary(), Err(ClientError::NotRunning { .. }))
+                    && units::exit_status() == EVICTED_STATUS
+            };
             await_that(
-                "the other nodes still need this one",
+                "this node's service has not ended by its eviction; the other nodes may still need it",
                 "see 'wolfpack status', and repeat the command",
                 has_ended,
             )?;
@@ -223,19 +242,32 @@ fn drain(session: &Session, output: &mut Output, node: &str) -> Result<(), Failu
     )
 }
 
-/// Has another node run `node leave`, and waits until the cluster does without it.
-fn send_away(session: &Session, output: &mut Output, node: &String) -> Result<(), Failure> {
+/// Has another node run `node leave`, and waits until the cluster does without it. The inner error: its
+/// machine is not known to be cleared.
+fn send_away(
+    session: &Session,
+    output: &mut Output,
+    s: &ClusterStatus,
+    node: &String,
+) -> Result<Result<(), Failure>, Failure> {
     output.progress(&format!("node {node} leaves"));
+    // A node of 0.4.0 does not answer, and only a node knows where to ask.
+    let can_ask = s.protocol >= VersionRange::SIXTH && !session.is_afar();
+    let config = load_config(&Places::default().config).ok().filter(|_| can_ask);
     job::silently(session, Order::NodeLeave { node: node.clone() }, false)?;
-    await_that(
-        &format!("node '{node}' has not left"),
-        "see 'journalctl -u wolfpack-leave' there",
-        || {
-            let is_out =
-                |s: &ClusterStatus| !is_member(s, node) && present(s).all(|other| other != node);
-            session.service().summary().is_ok_and(|s| s.quorum.has_quorum && is_out(&s))
-        },
-    )
+    let advice = "see 'journalctl -u wolfpack-leave' there, and run 'wolfpack node leave' on it";
+    await_that(&format!("node '{node}' has not left"), advice, || {
+        let is_out =
+            |s: &ClusterStatus| !is_member(s, node) && present(s).all(|other| other != node);
+        session.service().summary().is_ok_and(|s| s.quorum.has_quorum && is_out(&s))
+    })?;
+    let Some(config) = config else { return Ok(Ok(())) };
+    let (exit, what) = match farewell::ask(&farewell::addresses(&config, node), EXIT) {
+        Some(true) => return Ok(Ok(())),
+        Some(false) => (Exit::Failed, "could not clear its machine"),
+        None => (Exit::InDoubt, "has not confirmed that its machine is cleared"),
+    };
+    Ok(Err(Failure::new(exit, format!("node '{node}' has left, but {what}"), advice)))
 }
 
 /// The machine's copy of its roles is all that is left once its service has stopped.
@@ -255,8 +287,7 @@ fn clear(output: &mut Output, is_forced: bool) -> Result<(), Failure> {
         Failure::new(Exit::Failed, e.to_string(), "correct that, and repeat the command")
     })?;
     said.lines().for_each(|line| output.progress(line));
-    Places::default().remove();
-    Ok(())
+    Places::default().remove()
 }
 
 impl Dissolve {
@@ -279,7 +310,10 @@ impl Dissolve {
         }
         let others = Vec::from_iter(present(&s).filter(|node| **node != s.node));
         if let Some(node) = others.iter().find(|node| !is_member(&s, node)) {
-            return Err(refusal(format!("node '{node}' is down"), "start it, or evict it"));
+            return Err(refusal(
+                format!("node '{node}' is down"),
+                "start it, or run 'wolfpack node remove NAME'",
+            ));
         }
         if !others.is_empty() {
             check_level(&s)?;
@@ -318,9 +352,18 @@ impl Dissolve {
             output
                 .as_part(|output| change_and_wait(session, output, &request, Some(MOVE), &goal))?;
         }
-        others.into_iter().try_for_each(|node| send_away(session, output, node))?;
+        let mut uncleared = Vec::new();
+        for node in others {
+            uncleared.extend(send_away(session, output, &s, node)?.err());
+        }
         keep_roles(session)?;
         clear(output, false)?;
+        if let Some(first) = uncleared.first() {
+            let all: Vec<&str> = uncleared.iter().map(|failure| &*failure.what).collect();
+            let what =
+                format!("the cluster has ended, and this machine is cleared; {}", all.join("; "));
+            return Err(Failure { what, ..first.clone() });
+        }
         output.local(&json!({ "reply": "dissolved" }), &remains(&s))
     }
 }

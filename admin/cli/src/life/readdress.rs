@@ -12,7 +12,7 @@ use serde_json::json;
 use wolfpack_host::{load_config, read_config, replace_file};
 use wolfpack_insight::overview;
 use wolfpack_jobs::stored;
-use wolfpack_types::api::{ClusterStatus, Reply, Request};
+use wolfpack_types::api::{ClusterStatus, NodeState, NodeStatus, Reply, Request};
 use wolfpack_types::config::{Config, joined_path};
 use wolfpack_types::mirror::asked::Line;
 use wolfpack_types::objects::Node;
@@ -157,6 +157,7 @@ impl Readdress {
         let path = Places::default().config;
         let mut config = load_config(&path).map_err(|e| invalid(e, ""))?;
         let (nodes, mut plan) = self.nodes(&config)?;
+        let former = config.clone();
         nodes.iter().for_each(|node| config.readdress(node));
         let joined = config.joined_text();
         let text = read_config(&path).map_err(|e| invalid(e, ""))?;
@@ -182,7 +183,10 @@ impl Readdress {
         plan.extend(
             restarts.then(|| format!("restart node {}; its groups move away first", next.name)),
         );
-        status.iter().try_for_each(|s| check_free(s, &next))?;
+        if let Some(status) = &status {
+            check_free(status, &next)?;
+            self.check_absent(status, &former)?;
+        }
         if !self.consent.to(output, &plan)? {
             return Ok(());
         }
@@ -222,6 +226,32 @@ impl Readdress {
             &json!({ "reply": "readdressed", "next": open }),
             &format!("the new addresses are recorded{text}"),
         )
+    }
+
+    /// A node that is down learns the new addresses from a member that it still knows, or by the same
+    /// command, for which its service asks when its own address has changed.
+    fn check_absent(&self, s: &ClusterStatus, former: &Config) -> Result<(), Failure> {
+        let addresses = |name: &String| {
+            let node = former.nodes.values().filter(|node| node.name == *name);
+            node.flat_map(|node| node.addresses.values().copied()).collect::<Vec<IpAddr>>()
+        };
+        let members = s.view.iter().flat_map(|view| &view.members);
+        if members.flat_map(addresses).any(|ip| self.moved(ip) == ip) {
+            return Ok(());
+        }
+        let mut absent = s.nodes.iter().filter(|node| node.state == NodeState::Down);
+        match absent.find(|node| !addresses(&node.name).into_iter().any(|ip| self.concerns(ip))) {
+            Some(NodeStatus { name, .. }) => Err(Failure::new(
+                Exit::Busy,
+                format!(
+                    "node '{name}' is down, and would know no address of any other node afterwards"
+                ),
+                format!(
+                    "start it first; if it is gone for good, run 'wolfpack node remove {name}'"
+                ),
+            )),
+            None => Ok(()),
+        }
     }
 
     fn record(&self, session: &Session, s: &ClusterStatus, nodes: &[Node]) -> Result<(), Failure> {

@@ -72,18 +72,27 @@ impl Places {
     }
 
     /// Removes database, cluster key and configuration, in this order.
-    pub(crate) fn remove(&self) {
-        for entry in fs::read_dir(&self.state).into_iter().flatten().flatten() {
-            if !OF_THE_MACHINE.iter().any(|own| entry.file_name() == *own) {
-                let path = entry.path();
-                let _ = fs::remove_file(&path).or_else(|_| fs::remove_dir_all(&path));
+    pub(crate) fn remove(&self) -> Result<(), Failure> {
+        let state = fs::read_dir(&self.state).into_iter().flatten().flatten();
+        let state =
+            state.filter(|entry| OF_THE_MACHINE.iter().all(|own| entry.file_name() != *own));
+        let beside = ["joined.toml", "disks"].map(|name| self.config.with_file_name(name));
+        let last = [self.key.clone(), self.config.clone()];
+        for path in state.map(|entry| entry.path()).chain(beside).chain(last) {
+            let Ok(about) = path.symlink_metadata() else { continue };
+            let removed =
+                if about.is_dir() { fs::remove_dir_all(&path) } else { fs::remove_file(&path) };
+            // A mount point stays, but is empty now.
+            if let Some(e) = removed.err().filter(|e| e.kind() != io::ErrorKind::ResourceBusy) {
+                let what = format!("cannot delete {}: {e}", path.display());
+                return Err(Failure::new(
+                    Exit::Failed,
+                    what,
+                    "correct that, and repeat the command",
+                ));
             }
         }
-        let beside = |name: &str| self.config.with_file_name(name);
-        for path in [&beside("joined.toml"), &beside("disks"), &self.key, &self.config] {
-            // What was not written cannot be removed.
-            let _ = fs::remove_file(path);
-        }
+        Ok(())
     }
 }
 
@@ -155,7 +164,7 @@ mod tests {
         assert!(e.what.contains("record") && e.advice.contains("mv "), "{e:?}");
         write_secret(&places.config, "node").unwrap();
         assert!(places.must_be_new().unwrap_err().what.contains("w.toml"));
-        places.remove();
+        places.remove().unwrap();
         places.must_be_new().unwrap();
         assert!(places.state.join("lost+found").exists());
         assert_eq!(own_key(&places).unwrap().public(), key, "the machine is the same one");

@@ -76,6 +76,11 @@ fn lines(items: impl IntoIterator<Item = impl AsRef<str>>) -> String {
     items.into_iter().fold(String::new(), |text, item| text + item.as_ref() + "\n")
 }
 
+/// The service that this file of a role has run on the owner only.
+fn guarded_service(path: &str) -> Option<&str> {
+    path.strip_prefix("/etc/systemd/system/")?.strip_suffix(".d/wolfpack-owner.conf")
+}
+
 fn of_order(scope: &Instance, job: &Job, s: &ClusterStatus) -> Variables {
     let address = |role: &Instance| role.values.get("address").cloned().unwrap_or_default();
     let mut all = Variables::new();
@@ -157,6 +162,7 @@ fn of_role(role: &Instance, job: &Job, s: &ClusterStatus) -> Variables {
         ("ENABLED", lines(enabled)),
         ("ACTIVE", lines(were("active"))),
         ("PLAIN_UNITS", lines(role.plain_units())),
+        ("JOB_UNITS", lines(role.files.keys().filter_map(|path| guarded_service(path)))),
         ("DATA", lines(&role.data)),
         ("CONFIGURATION", lines(role.configuration())),
         ("REPLICATED", lines(&role.replicated)),

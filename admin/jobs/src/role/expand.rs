@@ -396,10 +396,14 @@ impl RoleFile {
 
 impl Instance {
     /// Takes today's `prepare` and `leave` where those edit as the owner: 0.3.0 has stored some that
-    /// write as root through the application's links.
+    /// write as root through the application's links. A replicated database always gets today's, because
+    /// that of 0.4.0 drops its settings.
     pub(crate) fn renew_scripts(&mut self) {
         self.parts.iter_mut().for_each(Self::renew_scripts);
         let Ok(file) = super::file::find(&self.role) else { return };
+        if let Some(later) = self.later.as_mut().filter(|_| !self.replicated.is_empty()) {
+            later.leave = file.script.later().leave;
+        }
         let stored = self.later.as_mut().map(|later| (&mut later.leave, file.script.later().leave));
         for (stored, current) in
             stored.into_iter().chain([(&mut self.scripts.prepare, file.script.prepare)])

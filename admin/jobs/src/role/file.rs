@@ -171,6 +171,9 @@ impl Scripts {
         let Self {
             prepare, restore, configure, confirm, convert, leave, left, reconfigure, ..
         } = self;
+        if leave.contains("plain_addresses") {
+            leave.insert_str(0, include_str!("../scripts/plain.sh"));
+        }
         for script in [prepare, restore, configure, confirm, convert, leave, left, reconfigure] {
             if script.contains("as_owner") {
                 script.insert_str(0, include_str!("../scripts/owner.sh"));

@@ -2,6 +2,7 @@
 
 use wolfpack_types::api::{ClusterStatus, NodeState, Request};
 use wolfpack_types::jobs::{NewRole, Removal};
+use wolfpack_types::kinds::replica::Options;
 use wolfpack_types::objects::GroupState;
 use wolfpack_types::replica::Role;
 
@@ -9,6 +10,8 @@ use super::moving::Moving;
 use super::{CHECKPOINTS, Instance, change, check_members, guest};
 use crate::goal::{Goal, resources};
 use crate::job::{Action, Duty, Job, Step};
+use crate::rehearsal::Occasion;
+use crate::replicas::Replicated;
 
 /// `s` must have the policies.
 pub(crate) fn open(
@@ -51,6 +54,7 @@ pub(crate) fn open(
             ));
         }
     }
+    note_servers(s, &mut role);
     job.role = Some(role);
     job.plan(match order.to {
         Some(_) if whole.is_guest => guest::move_out(s, &whole, order)?,
@@ -58,6 +62,15 @@ pub(crate) fn open(
         None => removal(s, &whole),
     });
     Ok(())
+}
+
+/// The script `leave` runs when the servers' resource is gone, and needs what `resource set` has given it.
+fn note_servers(s: &ClusterStatus, role: &mut Instance) {
+    let Ok(database) = Replicated::find(s, role.group_name(s)) else { return };
+    let Ok(options) = Options::read(&database.resource.properties) else { return };
+    let listen = if options.listens_for_group { "group" } else { "all" };
+    role.values.insert("listen".into(), listen.into());
+    role.values.insert("WOLFPACK_SETTINGS".into(), options.setting_lines());
 }
 
 fn remove_part(
@@ -98,6 +111,9 @@ fn move_out(s: &ClusterStatus, role: &Instance, order: &Removal) -> Vec<Step> {
     let arrived = Goal::Arrived { group: group.clone(), node: node.clone() };
     let mut steps = Vec::new();
     if role.group(s).is_some_and(|g| g.owner.as_ref() != Some(&node)) {
+        if s.files.iter().any(|list| list.group == group) {
+            steps.extend(Occasion::Drill(group.clone()).step(s));
+        }
         let request =
             Request::GroupMove { group: group.clone(), to: Some(node.clone()), force: false };
         steps.push(Step::change(

@@ -70,12 +70,33 @@ release_units() {
     done
 }
 
+# Has a file for each service whose timers were disabled here, with their names.
+DISABLED_TIMERS=/var/backups/wolfpack/disabled-timers
+
+# Without its condition, the job of such a service would run on every node.
+disable_timers() {
+    for service; do
+        timers=$(systemctl show -P TriggeredBy -- "$service" | tr ' ' '\n')
+        [ -n "$timers" ] || continue
+        (umask 077; mkdir -p $DISABLED_TIMERS)
+        printf '%s\n' "$timers" > "$DISABLED_TIMERS/$service"
+        disable_units $timers
+        systemctl stop -- $timers
+    done
+}
+
+# The services of the role whose timers this node had to disable when it left the group.
+with_disabled_timers() {
+    for service in $WOLFPACK_JOB_UNITS; do [ ! -e "$DISABLED_TIMERS/$service" ] || echo "$service"; done
+}
+
 # Without its start guard, a unit would start at boot on outdated data, and beside the real one.
 release_node() {
     for unit in $(activators) $WOLFPACK_UNITS; do
         # One that still runs is a plain server's, after a 'role create' that was undone.
         [ -n "$WOLFPACK_RUNS_ON" ] || systemctl --quiet is-active -- "$unit" || disable_units "$unit"
     done
+    [ -n "$WOLFPACK_RUNS_ON" ] || disable_timers $WOLFPACK_JOB_UNITS
     release_units
     reload_units
 }

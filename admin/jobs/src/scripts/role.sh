@@ -106,10 +106,20 @@ start_plain() {
     reload_units
     start_units $(enabled_among $(activators)) $WOLFPACK_PLAIN_UNITS
     said=$(hook "$WOLFPACK_LEFT" 2>&1) || remark "warning: $(printf '%s\n' "$said" | tail -n 1)"
-    [ -n "$WOLFPACK_ENDING_ADDRESS" ] || return 0
-    for file in $(grep -rlsE "^[^#]*if-owner +'?$WOLFPACK_GROUP'?( |$)" /etc/crontab /etc/cron.d /etc/cron.daily /var/spool/cron /etc/systemd/system); do
-        remark "warning: the job in $file fails until you take 'wolfpack if-owner' out of it"
+    [ -z "$WOLFPACK_ENDING_ADDRESS" ] || release_jobs
+}
+
+# The group is gone, so its guards would keep these jobs from running. On the other nodes they still do.
+release_jobs() {
+    guard="[^ =+]*wolfpack +if-owner( +--may-overlap)? +'?$WOLFPACK_GROUP'?( +--may-overlap)?"
+    for file in $(grep -RlsE "^[^#]*$guard( |\$)" /etc/crontab /etc/cron.d /etc/cron.hourly /etc/cron.daily \
+        /etc/cron.weekly /etc/cron.monthly /var/spool/cron /etc/systemd/system | xargs -r -d '\n' realpath | sort -u); do
+        kept=/var/backups/wolfpack/${WOLFPACK_BEGAN%??????}
+        (umask 077; mkdir -p "$kept"; cp -p --parents "$file" "$kept")
+        sed -Ei -e "/^Exec[A-Za-z]*=[+]?$guard *\$/d" -e "s/$guard +--( +|\$)//" -e "s/$guard( |\$)/true\\3/" "$file"
+        remark "The job in $file now runs without 'wolfpack if-owner', on this node only."
     done
+    reload_units
 }
 
 convert() {

@@ -12,6 +12,7 @@ mod guest;
 mod guest_life;
 mod interrupted;
 mod lab;
+mod leaving;
 mod life;
 mod major_upgrade;
 mod many_units;
