@@ -486,6 +486,9 @@ pub enum Request {
     GroupChooseFiles {
         group: String,
         keep: String,
+        /// Instead, the owner `keep` goes back to a former state.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        restore: Option<crate::files::Restore>,
     },
 }
 

@@ -23,6 +23,8 @@ pub const DIRECTORY: &str = "files";
 pub const SWITCHING: &str = "switching";
 /// For so long a node keeps what a copy has replaced or deleted.
 pub const KEPT_DAYS: u64 = 7;
+/// Where it keeps the versions that no other node had. Wolfpack never deletes them.
+pub const BACKUPS: &str = "/var/backups/wolfpack/files";
 
 /// Has each node's certificate, and a subkey for each group with a list, by its identity.
 pub const KEY: &str = "ClusterFiles";
@@ -122,7 +124,7 @@ pub struct GroupFiles {
     pub newest: Option<String>,
     /// The number of the last request for a rehearsal, which begins with a copy.
     pub asked: u64,
-    /// The answer to a conflict, until the next request for a rehearsal.
+    /// The answer to a conflict or the order of a restore, until the next request for a rehearsal.
     pub choice: Option<Choice>,
     /// The copies on the members that may own the group.
     pub copies: Vec<Copy>,
@@ -154,6 +156,8 @@ pub struct Report {
     pub bytes: u64,
     /// The listed paths that do not exist.
     pub missing: Vec<PathBuf>,
+    /// The listed paths that cannot be read.
+    pub unread: Vec<PathBuf>,
     /// The other file systems below the listed paths, which are left out.
     pub mounts: Vec<PathBuf>,
     /// The directory with what the last copy has replaced or deleted.
@@ -165,6 +169,37 @@ pub struct Report {
     /// Why the role's test had no answer about the last change.
     pub untested: Option<String>,
     pub findings: Vec<Drift>,
+    /// A sentence about the changes on this idle node that a copy has taken back within the last hour.
+    pub undone: Option<String>,
+    /// The owner's answer, if the last request was for a former state.
+    pub restoration: Option<Restoration>,
+}
+
+/// Asks the owner for the state that it had at a time.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "FilesRestore")]
+pub struct Restore {
+    /// Microseconds since 1970.
+    pub time_us: u64,
+    /// It only says what would change.
+    pub is_trial: bool,
+    /// It leaves a file as it is if no node has kept the former version.
+    pub skips_lost: bool,
+}
+
+/// What a former state changes in the present one.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+#[schemars(rename = "FilesRestoration")]
+pub struct Restoration {
+    /// A line for each of the first paths that change.
+    pub changes: Vec<String>,
+    /// The number of all of them.
+    pub count: u64,
+    /// The first files whose former version no node has delivered.
+    pub lost: Vec<String>,
+    pub lost_count: u64,
+    pub failure: Option<String>,
 }
 
 /// An administrator's answer to a conflict.
@@ -173,8 +208,11 @@ pub struct Report {
 pub struct Choice {
     /// The node whose changes win.
     pub keep: String,
-    /// The state of each node then. The choice covers no later edit.
+    /// The state of each node then. A node that was down is not concerned.
     pub states: BTreeMap<String, String>,
+    /// The owner, which is `keep`, goes back to a former state. No conflict ends.
+    #[serde(default)]
+    pub restore: Option<Restore>,
 }
 
 impl GroupFiles {

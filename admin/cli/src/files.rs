@@ -1,5 +1,9 @@
 //! `wolfpack files`: a group's list of files, and the copies on its possible owners.
 
+mod restore;
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -7,8 +11,8 @@ use clap::Subcommand;
 use serde_json::json;
 use wolfpack_insight::rehearsals;
 use wolfpack_types::api::{ClusterStatus, Request};
-use wolfpack_types::files::{self, Copy, EXCEPTIONS, GroupFiles, PATHS};
-use wolfpack_types::rehearsal::DriftCode;
+use wolfpack_types::files::{self, Copy, EXCEPTIONS, GroupFiles, PATHS, Report};
+use wolfpack_types::rehearsal::{Drift, DriftCode};
 
 use crate::exit::{Exit, Failure};
 use crate::output::Output;
@@ -48,10 +52,12 @@ pub(crate) enum Files {
     Sync {
         group: String,
         /// End a conflict: the owner discards the other nodes' changes, and any other node gives its
-        /// changes to the owner
+        /// changes to the owner, also those that a copy has taken back within the last hour
         #[arg(long, value_name = "NODE")]
         from: Option<String>,
     },
+    /// Put back the files that the group had at a time, on all nodes; shows the difference first
+    Restore(restore::Asked),
 }
 
 pub(crate) fn run(session: &Session, output: &mut Output, command: &Files) -> Result<(), Failure> {
@@ -88,6 +94,7 @@ pub(crate) fn run(session: &Session, output: &mut Output, command: &Files) -> Re
             Ok(())
         }),
         Files::Sync { group, from } => synchronize(session, output, group, from.clone()),
+        Files::Restore(asked) => asked.run(session, output),
     }
 }
 
@@ -122,12 +129,41 @@ fn edit(
     excluded.sort();
     excluded.dedup();
     let paths = files::list(list.iter().map(String::as_str));
-    let set = [(PATHS.into(), paths), (EXCEPTIONS.into(), excluded.join(";"))].into();
-    session.ask(&Request::GroupSet { group: group.into(), set, expect })?;
-    match list.is_empty() {
-        true => show(&session.service().summary()?, Some(group), output),
-        false => synchronize(session, output, group, None),
+    let set: BTreeMap<String, String> =
+        [(PATHS.into(), paths), (EXCEPTIONS.into(), excluded.join(";"))].into();
+    session.ask(&Request::GroupSet {
+        group: group.into(),
+        set: set.clone(),
+        expect: expect.clone(),
+    })?;
+    if list.is_empty() {
+        return show(&session.service().summary()?, Some(group), output);
     }
+    let s = await_answers(session, group, &Request::GroupRehearse { group: group.into() })?;
+    let former = expect.get(PATHS).map_or("", String::as_str);
+    let Some(why) = refusal(&s, group, former) else { return conclude(&s, group, output) };
+    let back = set.keys().map(|name| (name.clone(), expect.get(name).cloned().unwrap_or_default()));
+    let expect = [(PATHS.into(), set[PATHS].clone())].into();
+    session.ask(&Request::GroupSet { group: group.into(), set: back.collect(), expect })?;
+    await_answers(session, group, &Request::GroupRehearse { group: group.into() })?;
+    Err(Failure::new(Exit::Failed, clean(&why), "the list is as it was"))
+}
+
+/// Why the owner cannot offer a path that the `former` list lacked.
+fn refusal(s: &ClusterStatus, group: &str, former: &str) -> Option<String> {
+    let list = s.files.iter().find(|list| list.group == group)?;
+    let is_new = |path: &PathBuf| files::items(former).all(|known| Path::new(known) != path);
+    let (_, report) = owners_report(s, list).filter(|_| list.paths.iter().any(is_new))?;
+    let is_unread = report.unread.iter().any(is_new);
+    let mut stale = report.findings.iter().filter(|finding| finding.code == DriftCode::FilesStale);
+    stale.find(|finding| is_unread || finding.bars).map(|finding| finding.what.clone())
+}
+
+/// None: the owner has not answered the last request.
+fn owners_report<'a>(s: &ClusterStatus, list: &'a GroupFiles) -> Option<(&'a String, &'a Report)> {
+    let owner = s.groups.iter().find(|group| group.id == list.id)?.owner.as_ref()?;
+    let copy = list.copies.iter().find(|copy| copy.node == *owner)?;
+    Some((&copy.node, copy.report.as_ref().filter(|report| report.answers == Some(list.asked))?))
 }
 
 fn await_answers(
@@ -152,27 +188,38 @@ pub(crate) fn synchronize(
     group: &str,
     keep: Option<String>,
 ) -> Result<(), Failure> {
-    // A choice covers the states that the nodes have reported, so they report their last edits first.
+    // The nodes find their last edits first.
     let mut s = await_answers(session, group, &Request::GroupRehearse { group: group.into() })?;
     if let Some(keep) = keep {
         s = await_answers(
             session,
             group,
-            &Request::GroupChooseFiles { group: group.into(), keep },
+            &Request::GroupChooseFiles { group: group.into(), keep, restore: None },
         )?;
     }
-    let Some(list) = s.files.iter().find(|list| list.group == group) else {
+    conclude(&s, group, output)
+}
+
+fn list_of<'a>(s: &'a ClusterStatus, group: &str) -> Result<&'a GroupFiles, Failure> {
+    s.files.iter().find(|list| list.group == group).ok_or_else(|| {
         let advice = format!("wolfpack files add {group} PATH");
-        return Err(Failure::new(
-            Exit::Invalid,
-            format!("group '{group}' has no list of files"),
-            advice,
-        ));
-    };
+        Failure::new(Exit::Invalid, format!("group '{group}' has no list of files"), advice)
+    })
+}
+
+fn conclude(s: &ClusterStatus, group: &str, output: &mut Output) -> Result<(), Failure> {
+    check_copies(list_of(s, group)?)?;
+    show(s, Some(group), output)
+}
+
+/// Fails unless every member has every path.
+fn check_copies(list: &GroupFiles) -> Result<(), Failure> {
     let Some(copy) = list.copies.iter().find(|copy| state(list, copy) != "current") else {
-        return show(&s, Some(group), output);
+        return Ok(());
     };
-    Err(match list.findings().find(|finding| finding.code != DriftCode::DataStays) {
+    let is_trouble =
+        |finding: &&Drift| matches!(finding.code, DriftCode::FilesStale | DriftCode::FilesConflict);
+    Err(match list.findings().find(is_trouble) {
         Some(finding) => Failure::new(Exit::Failed, clean(&finding.what), clean(&finding.remedy)),
         None => {
             let what = format!("node '{}' has not copied the files", copy.node);
@@ -191,10 +238,12 @@ fn state(list: &GroupFiles, copy: &Copy) -> &'static str {
         "conflict"
     } else if copy.is_pending || copy.report.as_ref().is_some_and(|report| report.is_copying) {
         "copying"
-    } else if list.is_current(copy) {
-        "current"
-    } else {
+    } else if !list.is_current(copy) {
         "stale"
+    } else if has(DriftCode::FilesStale) {
+        "incomplete"
+    } else {
+        "current"
     }
 }
 
@@ -232,6 +281,7 @@ fn describe(s: &ClusterStatus, list: &GroupFiles) -> String {
         notes.extend(
             report.untested.map(|why| format!("node '{node}' could not test its last copy: {why}")),
         );
+        notes.extend(report.undone);
         notes.extend(report.kept.map(|kept| {
             format!("node '{node}' keeps what its last copy has replaced or deleted in {kept}")
         }));

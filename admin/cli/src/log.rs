@@ -12,7 +12,6 @@ use crate::clock;
 use crate::events::event_id;
 use crate::exit::{Exit, Failure};
 use crate::incident::{Incident, Stage, incidents};
-use crate::moment;
 use crate::output::Output;
 use crate::screen::{Screen, Tint};
 use crate::session::Session;
@@ -26,10 +25,10 @@ const BEFORE_NEW: u32 = 20;
 #[derive(ClapArgs, Clone, Debug)]
 pub(crate) struct Log {
     /// From this time on: '2026-11-20 18:23', '18:23' (UTC), or 90s, 10m, 2h, 3d ago
-    #[arg(long, value_name = "TIME", value_parser = time)]
+    #[arg(long, value_name = "TIME", value_parser = crate::why::time)]
     since: Option<u64>,
     /// Until this time
-    #[arg(long, value_name = "TIME", value_parser = time)]
+    #[arg(long, value_name = "TIME", value_parser = crate::why::time)]
     until: Option<u64>,
     /// Only of this group
     #[arg(long, value_name = "GROUP")]
@@ -62,10 +61,6 @@ pub(crate) struct Log {
     /// newest; NODE:NUMBER is the one that contains this event
     #[arg(long, value_name = "N", num_args = 0..=1, default_missing_value = "1")]
     incident: Option<String>,
-}
-
-fn time(text: &str) -> Result<u64, String> {
-    moment::parse(text, clock::now_us())
 }
 
 impl Log {

@@ -58,7 +58,7 @@ impl Why {
     }
 }
 
-fn time(text: &str) -> Result<u64, String> {
+pub(crate) fn time(text: &str) -> Result<u64, String> {
     moment::parse(text, clock::now_us())
 }
 

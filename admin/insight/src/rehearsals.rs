@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use wolfpack_client::ClientError;
 use wolfpack_types::api::{ClusterStatus, Request};
+use wolfpack_types::files::Copy;
 use wolfpack_types::objects::{GroupState, ResourceState};
 use wolfpack_types::programs::{FILES, REHEARSAL};
 use wolfpack_types::rehearsal::{Drift, DriftCode, Rehearsal, Report};
@@ -62,6 +63,16 @@ pub(crate) fn problems(s: &ClusterStatus) -> Vec<Problem> {
     for list in &s.files {
         let open = list.findings().filter(|drift| !drift.is_wanted(&list.group, &s.silences));
         all.extend(open.map(|drift| problem(&list.group, drift)));
+        for Copy { node, report, .. } in &list.copies {
+            let Some(undone) = report.as_ref().and_then(|r| r.undone.as_ref()) else { continue };
+            let group = &list.group;
+            let advice = format!(
+                "edit on the owner. To have these changes after all, run 'wolfpack files sync {group} --from {node}'; \
+                 exclude what a program writes there"
+            );
+            let what = format!("for group '{group}', {undone}");
+            all.push(Code::FilesUndone.warning(&[group, node], what, advice));
+        }
     }
     // Several standbys may miss the same address of the owner.
     let mut named = BTreeSet::new();

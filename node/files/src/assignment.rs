@@ -4,7 +4,8 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
 use wolfpack_jobs::role::Instance;
-use wolfpack_types::api::{ClusterStatus, ResourceStatus};
+use wolfpack_types::VersionRange;
+use wolfpack_types::api::{ClusterStatus, NodeState, ResourceStatus};
 use wolfpack_types::checkpoints;
 use wolfpack_types::config::{Config, Role};
 use wolfpack_types::files::{Choice, GroupFiles, PORT_OFFSET};
@@ -29,7 +30,16 @@ pub(crate) struct Assignment {
     pub(crate) newest: Option<String>,
     /// The number of the request to answer. None: the owner has to answer first.
     pub(crate) asked: Option<u64>,
-    /// With the node whose files it keeps.
+    /// A node is still copying for that request.
+    pub(crate) is_awaited: bool,
+    /// An idle node has the state that the owner has published.
+    pub(crate) is_copied: bool,
+    pub(crate) is_paused: bool,
+    /// A node may have 0.4.0.
+    pub(crate) is_first_format: bool,
+    /// All nodes that have a copy, this one too.
+    pub(crate) copies: Vec<Peer>,
+    /// While this node has not answered it. With the node whose files it keeps.
     pub(crate) choice: Option<(Choice, Peer)>,
     pub(crate) test: Option<Test>,
     /// The units that run for the group on every node.
@@ -98,6 +108,10 @@ impl Assignment {
         let needed = resources.iter().filter(|resource| group.needs.contains(&resource.group));
         let services = needed.filter(|resource| resource.kind == generic_service::NAME);
         let units = services.flat_map(|resource| generic_service::read(&resource.properties));
+        let is_for_this_node = |choice: &Choice| {
+            choice.states.contains_key(&s.node)
+                && list.copies.iter().any(|copy| copy.node == s.node && copy.is_pending)
+        };
         Some(Self {
             group: group.name.clone(),
             node: s.node.clone(),
@@ -105,7 +119,12 @@ impl Assignment {
             owner: peer(config, owner),
             newest: list.newest.clone(),
             asked: (*owner == s.node || !is_pending).then_some(list.asked),
-            choice: list.choice.clone().map(|choice| {
+            is_awaited: list.copies.iter().any(|copy| copy.is_pending),
+            is_copied: list.copies.iter().any(|copy| copy.node != *owner && list.is_current(copy)),
+            is_paused: s.nodes.iter().any(|n| n.name == s.node && n.state == NodeState::Paused),
+            is_first_format: s.protocol < VersionRange::SIXTH,
+            copies: list.copies.iter().map(|copy| peer(config, &copy.node)).collect(),
+            choice: list.choice.clone().filter(is_for_this_node).map(|choice| {
                 let keep = peer(config, &choice.keep);
                 (choice, keep)
             }),

@@ -5,6 +5,7 @@ use std::ffi::{OsStr, OsString};
 use std::fs::{File, Metadata, Permissions};
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::{MetadataExt, PermissionsExt, fchown};
+use std::path::Path;
 
 use anyhow::{Context, Result, anyhow};
 use nix::unistd::{Group, User};
@@ -13,6 +14,7 @@ use rustix::fs::{XattrFlags, fgetxattr, flistxattr, flistxattr_query, fremovexat
 use rustix::io::Errno;
 
 use crate::manifest::Attributes;
+use crate::nofollow;
 
 /// The kernel's limit for a value, and for the list of names.
 const EXTENDED_BYTES_MAX: usize = 64 << 10;
@@ -65,9 +67,9 @@ impl Accounts {
         Ok(number)
     }
 
-    /// A number that has no name on the owner may have one here. It stays the owner's number.
+    /// A number may have no name on the owner, or several names here. It keeps the owner's.
     fn name_like(&mut self, kind: Kind, number: u32, former: Option<&String>) -> Result<String> {
-        match former.filter(|former| former.parse() == Ok(number)) {
+        match former.filter(|former| self.number(kind, former).is_ok_and(|its| its == number)) {
             Some(former) => Ok(former.clone()),
             None => self.name(kind, number),
         }
@@ -76,6 +78,22 @@ impl Accounts {
     pub(crate) fn owner(&mut self, attributes: &Attributes) -> Result<(u32, u32)> {
         let user = self.number(Kind::User, &attributes.user)?;
         Ok((user, self.number(Kind::Group, &attributes.group)?))
+    }
+
+    /// Fails if the node lacks a user or group that they name.
+    pub(crate) fn check(&mut self, attributes: &Attributes) -> Result<()> {
+        self.owner(attributes)?;
+        for (name, value) in &attributes.extended {
+            if name.as_bytes().starts_with(ACL) {
+                self.acl_with_numbers(str::from_utf8(value)?)?;
+            }
+        }
+        Ok(())
+    }
+
+    pub(crate) fn of_directory(&mut self, path: &Path) -> Result<Attributes> {
+        let directory = nofollow::open_directory(path)?;
+        self.read(Some(&directory), &directory.metadata()?, None)
     }
 
     /// `file`: None for a link, which has only an owner.

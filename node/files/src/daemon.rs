@@ -21,8 +21,8 @@ use wolfpack_types::tree::{TreeOp, TreeValue};
 
 use crate::assignment::{Assignment, peer};
 use crate::group::{Handle, Outcome, Surroundings};
-use crate::replica::Store;
 use crate::server::Server;
+use crate::store::Store;
 
 /// Between two polls of the cluster: no watch reports a new owner.
 const POLL: Duration = Duration::from_secs(2);
@@ -56,7 +56,7 @@ struct Daemon<'a> {
 /// The configuration cannot be read, or a thread has died. It returns in no other case.
 pub fn run(config_file: &Path) -> Result<()> {
     let config = load_config(config_file)?;
-    let store = Store::new(&config.state_dir);
+    let store = Store::open(&config.state_dir, files::BACKUPS.as_ref())?;
     // Starts wait for this, so it needs no cluster. After a failure the group's thread repeats it.
     if let Err(e) = store.recover(None) {
         eprintln!("{e:#}");

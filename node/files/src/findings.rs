@@ -4,28 +4,62 @@ use std::collections::{BTreeMap, VecDeque};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
+use wolfpack_types::files::{BACKUPS, Restoration};
 use wolfpack_types::rehearsal::{Drift, DriftCode};
 use wolfpack_types::text::shell_word;
 
 use crate::assignment::Assignment;
-use crate::manifest::{Manifest, Name};
+use crate::manifest::{Attributes, Entry, Head, Manifest, Mark, Name};
+use crate::replica::Staged;
 use crate::schedules::Unguarded;
 
+/// The report is in the cluster database.
+const RESTORED_MAX: usize = 40;
 const SHOWN_MAX: usize = 3;
 /// A directory holds data if it has changed in so many minutes of the window. A person's work has pauses.
 const BUSY_MINUTES: usize = 20;
 const WINDOW: Duration = Duration::from_mins(30);
 const DIRECTORIES_MAX: usize = 10_000;
 
-fn in_words(changed: &Manifest, names: &[Name]) -> String {
-    let shown = names.iter().take(SHOWN_MAX).map(|name| {
-        let how = if changed.entries.contains_key(name) { "" } else { " (deleted)" };
-        format!("{:.120}{how}", name.0.to_string_lossy())
+/// Each path comes with whether it exists.
+fn in_words<'a>(paths: impl Iterator<Item = (&'a Name, bool)>) -> String {
+    let all: Vec<(&Name, bool)> = paths.collect();
+    let shown = all.iter().take(SHOWN_MAX).map(|(name, exists)| {
+        format!("{:.120}{}", name.to_string_lossy(), if *exists { "" } else { " (deleted)" })
     });
     let paths = Vec::from_iter(shown).join(", ");
-    match names.len().saturating_sub(SHOWN_MAX) {
+    match all.len().saturating_sub(SHOWN_MAX) {
         0 => paths,
         more => format!("{paths} and {more} more"),
+    }
+}
+
+/// What a former state changes in the present one.
+pub(crate) fn restoration(own: &Manifest, Staged { course, switched }: &Staged) -> Restoration {
+    let rights = |a: &Attributes| format!("{}:{} {:o}", a.user, a.group, a.mode);
+    let line = |(name, new): &(Name, Option<Entry>)| {
+        let path = format!("{:.200}", name.to_string_lossy());
+        match (own.get(name), new) {
+            (_, None) => format!("delete   {path}"),
+            (None, Some(_)) => format!("add      {path}"),
+            (Some(old), Some(new)) if old.content != new.content => format!("replace  {path}"),
+            (Some(old), Some(new)) => {
+                format!(
+                    "set      {path}: {} to {}",
+                    rights(&old.attributes),
+                    rights(&new.attributes)
+                )
+            }
+        }
+    };
+    let changes = &course.delta.entries;
+    let lost = switched.missed.iter().map(|name| format!("{:.200}", name.to_string_lossy()));
+    Restoration {
+        changes: changes.iter().take(RESTORED_MAX).map(line).collect(),
+        count: changes.len() as u64,
+        lost: lost.take(SHOWN_MAX).collect(),
+        lost_count: switched.missed.len() as u64,
+        ..Restoration::default()
     }
 }
 
@@ -63,32 +97,75 @@ impl Assignment {
         Drift { bars: true, ..self.finding(DriftCode::FilesStale, what, remedy) }
     }
 
-    /// The owner has made these changes while it was idle.
-    pub(crate) fn undecided(&self, theirs: &Manifest, names: &[Name], is_behind: bool) -> Drift {
+    /// None: this idle node has no change that waits for a person.
+    pub(crate) fn conflict(&self, own: &Manifest) -> Option<Drift> {
         let Self { node, group, .. } = self;
         let owner = &self.owner.name;
-        let what = format!(
-            "node '{node}' takes no files, because the owner '{owner}' has changes from its time as an idle node: {}",
-            in_words(theirs, names)
-        );
-        let remedy = format!(
-            "undo them by 'wolfpack files sync {group} --from {node}', or keep them by 'wolfpack files sync {group} --from {owner}'"
-        );
-        Drift { bars: is_behind, ..self.finding(DriftCode::FilesConflict, what, remedy) }
-    }
-
-    /// `is_behind`: the node lacks changes of the owner too.
-    pub(crate) fn conflict(&self, own: &Manifest, names: &[Name], is_behind: bool) -> Drift {
-        let Self { node, group, .. } = self;
-        let owner = &self.owner.name;
-        let paths = in_words(own, names);
-        let what = format!(
-            "node '{node}' has changes that the owner '{owner}' lacks, and takes no files from it: {paths}"
-        );
+        own.head.marked(Mark::Disputed).next()?;
+        let paths = in_words(own.head.marked(Mark::Disputed).map(|n| (n, own.get(n).is_some())));
+        let what = format!("node '{node}' has changes that the owner '{owner}' lacks: {paths}");
         let remedy = format!(
             "keep them by 'wolfpack files sync {group} --from {node}', or discard them by 'wolfpack files sync {group} --from {owner}'"
         );
-        Drift { bars: is_behind, ..self.finding(DriftCode::FilesConflict, what, remedy) }
+        Some(self.finding(DriftCode::FilesConflict, what, remedy))
+    }
+
+    /// `backup`: where their files are now.
+    pub(crate) fn undone(
+        &self,
+        all: &BTreeMap<Name, Option<Entry>>,
+        backup: Option<&Path>,
+    ) -> String {
+        let paths = in_words(all.iter().map(|(name, entry)| (name, entry.is_some())));
+        let place = backup.map_or_else(|| Path::new(BACKUPS).join(&self.group), Into::into);
+        format!(
+            "changes on the idle node '{}' gave way to the owner's files: {paths}. The node keeps its versions in {}",
+            self.node,
+            place.display()
+        )
+    }
+
+    /// A program on this idle node changes the path all the time.
+    pub(crate) fn written_here(&self, path: &Path) -> Drift {
+        let path = path.to_string_lossy();
+        let what = format!(
+            "a program on the idle node '{}' keeps changing {path:.200}, so that path is not copied",
+            self.node
+        );
+        let remedy = format!(
+            "leave it out by 'wolfpack files exclude {} {}'",
+            self.group,
+            shell_word(&path)
+        );
+        Drift {
+            thing: format!("path {path:.200}"),
+            ..self.finding(DriftCode::FilesConflict, what, remedy)
+        }
+    }
+
+    /// The other paths are copied.
+    fn uncopied(&self, path: &Path, why: &str) -> Drift {
+        let path = path.to_string_lossy();
+        let what = format!("{path:.200} is not copied: {why}");
+        Drift { thing: format!("path {path:.200}"), what, bars: false, ..self.stale("") }
+    }
+
+    pub(crate) fn unread(&self, head: &Head) -> Option<Drift> {
+        let (path, why) = head.unread.first_key_value()?;
+        Some(self.uncopied(path, &format!("node '{}' cannot read it: {why:.300}", self.node)))
+    }
+
+    /// None: no mount on this idle node hides a change of the owner.
+    pub(crate) fn hidden(&self, head: &Head) -> Option<Drift> {
+        let path = head.unseen.keys().find(|path| head.is_mounted_over(path))?;
+        Some(self.uncopied(
+            path,
+            &format!("a mount hides it on node '{}'; unmount or exclude that", self.node),
+        ))
+    }
+
+    pub(crate) fn missed(&self, path: &Path) -> Drift {
+        self.uncopied(path, &format!("node '{}' does not deliver it", self.owner.name))
     }
 
     /// This idle node has a listed job that is not guarded.
@@ -146,7 +223,7 @@ pub(crate) struct Activity(BTreeMap<PathBuf, VecDeque<Instant>>);
 impl Activity {
     /// Returns a directory that changes all the time.
     pub(crate) fn note(&mut self, changed: &[Name], now: Instant) -> Option<&Path> {
-        for directory in changed.iter().filter_map(|name| name.0.parent()) {
+        for directory in changed.iter().filter_map(|name| name.parent()) {
             if self.0.len() < DIRECTORIES_MAX || self.0.contains_key(directory) {
                 let times = self.0.entry(directory.into()).or_default();
                 if times.back().is_none_or(|last| now - *last >= Duration::from_mins(1)) {
@@ -184,7 +261,7 @@ mod tests {
         let found = |step: u64, count: u64| {
             let mut activity = Activity::default();
             (0..count).any(|n| {
-                let name = Name(format!("/srv/uploads/{n}").into());
+                let name = Name::new(format!("/srv/uploads/{n}"));
                 activity.note(&[name], began + Duration::from_secs(n * step)).is_some()
             })
         };

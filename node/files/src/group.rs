@@ -14,28 +14,36 @@ use anyhow::{Context, Result, bail, ensure};
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use wolfpack_client::Service;
 use wolfpack_host::lock;
-use wolfpack_types::files::Report;
+use wolfpack_types::files::{Report, Restoration, Restore};
 use wolfpack_types::rehearsal::Drift;
 
 use crate::assignment::{Assignment, Peer};
-use crate::findings::{Activity, without_quotations};
-use crate::manifest::{Course, Entry, Manifest, Name};
+use crate::findings::{self, Activity};
+use crate::gate::{ClusterGate, Refused};
+use crate::manifest::{Mark, Name, State};
 use crate::reload::reload;
-use crate::replica::{Change, Gate, Replica, Store};
-use crate::sandbox::{Sandbox, Verdict};
+use crate::replica::{Occasion, Replica, Staged, Switched};
+use crate::scanner::{REST, Role};
 use crate::schedules::View;
 use crate::server::Server;
+use crate::store::Store;
 use crate::wire::Source;
 
-/// A change is read when no further one has come for so long, but no later than [`SETTLE_MAX`].
-const QUIET: Duration = Duration::from_millis(500);
-const SETTLE_MAX: Duration = Duration::from_secs(3);
-/// Files that change during their copy fail the first attempts, which is no news.
+/// Files that change during their copy fail the first attempt, which is no news.
 const ATTEMPTS: u32 = 3;
 const RETRY_MIN: Duration = Duration::from_millis(250);
 const RETRY_MAX: Duration = Duration::from_secs(30);
 /// No watch reports a mount.
 const MOUNTS_PERIOD: Duration = Duration::from_secs(4);
+/// A switchover follows its copy within this time, and needs the idle node to be current then. So an
+/// owner whose files never rest announces no further state for so long, and at most for the maximum.
+const SWITCHOVER: Duration = Duration::from_secs(6);
+const SWITCHOVER_MAX: Duration = Duration::from_mins(1);
+/// For so long `status` names a stray change that was taken back, and `files sync --from` gets it.
+const UNDONE: Duration = Duration::from_hours(1);
+/// A scan finds a package's last change within this time.
+const AFTER_PACKAGES: Duration = Duration::from_secs(5);
+const UNREAD_MAX: usize = 20;
 
 /// What the threads of all groups use.
 pub(crate) struct Surroundings {
@@ -48,12 +56,10 @@ pub(crate) struct Surroundings {
 }
 
 impl Surroundings {
-    fn confirm_owner(&self, assignment: &Assignment) -> Result<()> {
-        let s = self.service.summary()?;
-        let group = s.groups.iter().find(|group| group.name == assignment.group);
-        let owner = group.and_then(|group| group.owner.as_ref());
-        ensure!(owner == Some(&assignment.owner.name), "the group has moved meanwhile");
-        Ok(())
+    fn connect(&self, id: &str, assignment: &Assignment, peer: &Peer) -> Result<Source> {
+        let stream = self.server.connect(&peer.name, &peer.addresses);
+        let opened = stream.and_then(|stream| Source::open(stream, id, assignment.is_first_format));
+        opened.with_context(|| format!("node '{}' gives none", peer.name))
     }
 }
 
@@ -100,6 +106,11 @@ impl Handle {
             outcome: Outcome::default(),
             activity: Activity::default(),
             must_reload,
+            named: None,
+            missed: BTreeSet::new(),
+            undone_at: None,
+            changed_at: [None; 2],
+            switchover: None,
         };
         let thread = thread::Builder::new().spawn(move || worker.run(&rung))?;
         Ok(Self { shared, thread, bell })
@@ -124,16 +135,23 @@ struct Worker {
     activity: Activity,
     /// The instances have not loaded the last copy yet.
     must_reload: bool,
+    /// The state that the report names, and whether it does so as 0.4.0 did.
+    named: Option<(State, bool)>,
+    /// The files that the owner has not delivered in the last copy.
+    missed: BTreeSet<Name>,
+    /// When a copy has last taken a stray change back.
+    undone_at: Option<Instant>,
+    /// The last two times at which the owner has found changes.
+    changed_at: [Option<Instant>; 2],
+    /// When the owner has answered the last request, and when a node has last been copying for it.
+    switchover: Option<(Instant, Instant)>,
 }
 
-/// The staged files are refused, for the reason in this clause.
-#[derive(Debug)]
-struct Refused(String);
-
-impl std::fmt::Display for Refused {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "it keeps its last good ones, because the new ones {}", self.0)
-    }
+/// dpkg has this file while it runs.
+fn are_packages_changing() -> bool {
+    let written = fs::metadata("/var/lib/dpkg/status").and_then(|about| about.modified());
+    Path::new("/var/lib/dpkg/updates/tmp.i").exists()
+        || written.is_ok_and(|at| at.elapsed().is_ok_and(|age| age < AFTER_PACKAGES))
 }
 
 impl Worker {
@@ -149,12 +167,13 @@ impl Worker {
             if assignment.asked.is_some() && assignment.asked != asked {
                 asked = assignment.asked;
                 failures = 0;
-                self.replica.iter_mut().for_each(|r| r.tree.hurry());
+                if let Some(replica) = self.replica.as_mut().filter(|_| assignment.is_owner()) {
+                    replica.scanner.hurry();
+                }
             }
             let began = Instant::now();
-            let result = self.round(&assignment);
+            let result = self.round(&assignment, failures > 0);
             if result.is_err() {
-                // The round may have read an edit, which the next one would take for compared.
                 self.outcome.has = None;
             }
             failures = match &result {
@@ -167,14 +186,26 @@ impl Worker {
             }
             let pause = (RETRY_MIN * 2_u32.pow(failures.min(8))).min(RETRY_MAX);
             let cost = if failures > ATTEMPTS { began.elapsed() * 10 } else { Duration::ZERO };
-            let retry = match failures {
-                0 => self.must_reload.then_some(RETRY_MAX),
-                _ => Some(pause.max(cost)),
-            };
-            if !self.wait(bell, retry.map(|pause| Instant::now() + pause)) {
+            let retry =
+                if failures == 0 { self.next_look(&assignment) } else { Some(pause.max(cost)) };
+            if !self.wait(bell, retry.map(|pause| Instant::now() + pause), failures > 0) {
                 lock(&self.around.server.offers).remove(&self.id);
                 return;
             }
+        }
+    }
+
+    /// After how long a round is due though nothing changes.
+    fn next_look(&self, assignment: &Assignment) -> Option<Duration> {
+        let Outcome { has, report, .. } = &self.outcome;
+        if assignment.is_owner() && has.as_ref() != Some(&report.state) {
+            Some(SWITCHOVER / 6)
+        } else if !assignment.is_owner() && self.replica.as_ref()?.must_compare {
+            Some(REST / 4)
+        } else if self.must_reload || self.undone_at.is_some() {
+            Some(RETRY_MAX)
+        } else {
+            None
         }
     }
 
@@ -193,176 +224,284 @@ impl Worker {
         (self.around.wake)();
     }
 
-    /// Waits for a new assignment, a change of files, or the time for a retry or a scan. False: the
-    /// group has no list any more.
-    fn wait(&mut self, mut bell: &UnixStream, retry: Option<Instant>) -> bool {
-        let scan = self.replica.as_ref().map(|replica| replica.tree.next_scan);
-        let mut until = retry.or(scan).unwrap_or_else(Instant::now);
-        let mut latest = None;
+    /// Waits for a new assignment, or the time for a retry or a scan. After a failure, only a change of
+    /// files makes a scan due. False: the group has no list any more.
+    fn wait(
+        &mut self,
+        mut bell: &UnixStream,
+        retry: Option<Instant>,
+        mut is_failing: bool,
+    ) -> bool {
         loop {
-            let watch = self.replica.iter().map(|replica| replica.tree.watch.as_fd());
+            let scan = self.replica.as_ref().map(|replica| replica.scanner.next_scan());
+            let until = match (retry, scan) {
+                (Some(retry), Some(scan)) if !is_failing => retry.min(scan),
+                _ => retry.or(scan).unwrap_or_else(Instant::now),
+            };
+            let left = until.saturating_duration_since(Instant::now());
+            if left.is_zero() {
+                return true;
+            }
+            let watch = self.replica.iter().map(|replica| replica.scanner.watch.as_fd());
             let all = watch.chain([bell.as_fd()]).map(|fd| PollFd::new(fd, PollFlags::POLLIN));
-            let left = until.saturating_duration_since(Instant::now()) + Duration::from_millis(1);
-            let left = left.min(MOUNTS_PERIOD);
+            let left = (left + Duration::from_millis(1)).min(MOUNTS_PERIOD);
             // An interruption only repeats the loop.
             let _ = poll(&mut Vec::from_iter(all), left.try_into().unwrap_or(PollTimeout::MAX));
             match bell.read(&mut [0; 256]) {
                 Err(e) if e.kind() == ErrorKind::WouldBlock => {}
                 rung => return rung.is_ok_and(|length| length > 0),
             }
-            if self.replica.as_mut().is_some_and(|replica| replica.tree.has_events()) {
-                let now = Instant::now();
-                until = (now + QUIET).min(*latest.get_or_insert(now + SETTLE_MAX));
-            }
-            if until <= Instant::now() {
-                return true;
-            }
+            is_failing &=
+                !self.replica.as_mut().is_some_and(|replica| replica.scanner.has_events());
             // Events of a busy log come in batches then.
             thread::sleep(Duration::from_millis(50));
         }
     }
 
-    fn round(&mut self, assignment: &Assignment) -> Result<Vec<Drift>> {
-        let mut changed = self.refresh(assignment)?;
-        if !assignment.is_owner() {
-            self.activity = Activity::default();
-            // The edits of a conflict are not loaded.
-            let finding = self.follow(assignment, !changed.is_empty())?;
-            let finding = finding.or_else(|| self.reload(assignment));
-            // It came before the list did, or with an earlier release.
-            let view = View { layers: vec![Path::new("/")], removed: BTreeSet::new() };
-            let job = view.unguarded(&|path| assignment.scope.covers(path))?;
-            let job = job.map(|job| assignment.runs_everywhere(&job));
-            return Ok(Vec::from_iter(finding.into_iter().chain(job)));
-        }
-        if let Some((choice, keep)) = &assignment.choice
-            && choice.states.get(&assignment.node) == Some(&self.outcome.report.state)
-        {
-            if choice.keep == assignment.node {
-                self.replica()?.end_dispute()?;
-                self.refresh(assignment)?;
-            } else {
-                self.take(assignment, keep, choice.states.get(&keep.name))?;
-            }
-        }
-        self.outcome.has = Some(self.outcome.report.state.clone());
-        self.activity.retain(|path| assignment.scope.covers(path));
-        changed.extend(self.replica()?.tree.watch.unfinished.keys().cloned().map(Name));
-        let busy = self.activity.note(&changed, Instant::now());
-        let data = busy.map(|directory| assignment.data(directory));
-        Ok(Vec::from_iter(self.reload(assignment).into_iter().chain(data)))
+    fn round(&mut self, assignment: &Assignment, is_repeated: bool) -> Result<Vec<Drift>> {
+        let is_asked =
+            assignment.asked.is_some() && assignment.asked != self.outcome.report.answers;
+        let edited = self.refresh(assignment)?;
+        let mut findings = if assignment.is_owner() {
+            self.lead(assignment, is_asked, edited)?
+        } else {
+            self.follow(assignment, is_asked, is_repeated)?
+        };
+        findings.extend(self.reload(assignment));
+        let manifest = self.replica()?.manifest();
+        findings.extend(assignment.unread(&manifest.read().head));
+        Ok(findings)
     }
 
-    /// Brings manifest, offer and report up to date.
+    /// Brings manifest, offer and report up to date. Returns the paths that were edited.
     fn refresh(&mut self, assignment: &Assignment) -> Result<Vec<Name>> {
-        let scope = &assignment.scope;
-        let replica = match self.replica.take() {
+        let Assignment { group, scope, .. } = assignment;
+        let replica = match self.replica.take().filter(|replica| replica.served.group == *group) {
             Some(replica) => replica,
-            None => Replica::open(self.around.store.clone(), &self.id, scope)?,
+            None => Replica::open(self.around.store.clone(), &self.id, group, scope)?,
         };
         let replica = self.replica.insert(replica);
-        let changed = replica.refresh(scope, assignment.is_owner());
-        let manifest = &replica.tree.manifest;
-        let offer = changed.as_ref().map(|_| Arc::clone(manifest)).map_err(|e| format!("{e:#}"));
-        let former = lock(&self.around.server.offers).insert(self.id.clone(), offer);
-        if !matches!(former, Some(Ok(former)) if Arc::ptr_eq(&former, manifest)) {
-            let report = &mut self.outcome.report;
-            report.state = manifest.digest(true);
-            report.files = manifest.entries.len() as u64;
-            report.bytes = manifest.entries.values().map(Entry::bytes).sum();
-            let missing =
-                scope.roots.iter().filter(|root| !manifest.entries.contains_key(&***root));
-            report.missing = missing.filter(|root| scope.covers(root)).cloned().collect();
-            report.mounts = manifest.mounts.iter().map(|point| point.0.clone()).collect();
-            report.is_polled = replica.tree.watch.is_incomplete;
+        let role = if assignment.is_owner() {
+            Role::Owner
+        } else if assignment.is_paused || are_packages_changing() {
+            Role::Serviced
+        } else {
+            Role::Idle
+        };
+        let edited = replica.refresh(scope, role);
+        let offer = edited.as_ref().map(|_| Arc::clone(&replica.served));
+        lock(&self.around.server.offers)
+            .insert(self.id.clone(), offer.map_err(|e| format!("{e:#}")));
+        let manifest = replica.served.manifest.read();
+        let report = &mut self.outcome.report;
+        let named = Some((manifest.state(), assignment.is_first_format));
+        if std::mem::replace(&mut self.named, named) != named {
+            report.state = if assignment.is_first_format {
+                manifest.digest(true)
+            } else {
+                format!("{:032x}", manifest.state())
+            };
         }
-        changed
-    }
-
-    fn ask(&self, assignment: &Assignment, peer: &Peer) -> Result<(Source, Manifest)> {
-        let stream = self.around.server.connect(&peer.name, &peer.addresses);
-        let opened = stream.and_then(|stream| Source::open(stream, &self.id));
-        let (source, theirs) =
-            opened.with_context(|| format!("node '{}' gives none", peer.name))?;
-        ensure!(theirs.scope == assignment.scope, "node '{}' has another list", peer.name);
-        Ok((source, theirs))
+        report.files = manifest.entries().len() as u64;
+        report.bytes = manifest.bytes();
+        let head = &manifest.head;
+        let missing = scope.roots.iter().filter(|root| manifest.get(root).is_none());
+        let is_absent = |root: &&PathBuf| scope.covers(root) && head.unread_at(root).is_none();
+        report.missing = missing.filter(is_absent).cloned().collect();
+        let unread = scope.roots.iter().filter(|root| head.unread.contains_key(&***root));
+        report.unread = unread.take(UNREAD_MAX).cloned().collect();
+        report.mounts = head.mounts.iter().map(|point| point.to_path_buf()).collect();
+        report.is_polled = replica.scanner.watch.is_incomplete;
+        edited
     }
 
     fn replica(&mut self) -> Result<&mut Replica> {
         self.replica.as_mut().context("the files were not read")
     }
 
-    fn follow(&mut self, assignment: &Assignment, has_changed: bool) -> Result<Option<Drift>> {
-        let Outcome { has, report, .. } = &self.outcome;
-        let is_settled = !has_changed && has.is_some() && report.findings.is_empty();
-        if assignment.newest.as_ref() == Some(&report.state)
-            || is_settled && *has == assignment.newest
-        {
-            self.outcome.has.clone_from(&assignment.newest);
-            return Ok(None);
-        }
-        let (source, theirs) = self.ask(assignment, &assignment.owner)?;
-        let is_overruled = assignment.choice.as_ref().is_some_and(|(choice, _)| {
-            choice.keep == assignment.owner.name
-                && choice.states.get(&assignment.node) == Some(&self.outcome.report.state)
-        });
-        let around = Arc::clone(&self.around);
-        let replica = self.replica()?;
-        let mut result = Manifest::clone(&replica.tree.manifest);
-        let mut finding = None;
-        match result.meet(&theirs, is_overruled) {
-            Course::Follow(names) if names.is_empty() => replica.record(Arc::new(result))?,
-            Course::Follow(names) => {
-                self.switch(assignment, Change { source, theirs: &theirs, names, result })?;
-            }
-            Course::Stay { conflicts, undecided, is_behind } => {
-                // This node may have become the owner, and then its edits are no conflict.
-                around.confirm_owner(assignment)?;
-                finding = Some(match conflicts.is_empty() {
-                    true => assignment.undecided(&theirs, &undecided, is_behind),
-                    false => assignment.conflict(&result, &conflicts, is_behind),
-                });
-                replica.record(Arc::new(result))?;
-            }
-        }
-        let has_changed = !self.refresh(assignment)?.is_empty();
-        ensure!(!has_changed, "the node's own files have changed during the copy");
-        let is_behind = finding.as_ref().is_some_and(|conflict| conflict.bars);
-        self.outcome.has = (!is_behind).then(|| theirs.digest(true));
-        Ok(finding)
-    }
-
-    /// The owner takes an idle node's changes, if that node still has the state that was chosen.
-    fn take(
+    /// The owner's round.
+    fn lead(
         &mut self,
         assignment: &Assignment,
-        peer: &Peer,
-        chosen: Option<&String>,
-    ) -> Result<()> {
-        let (source, theirs) = self.ask(assignment, peer)?;
-        let tree = &self.replica()?.tree;
-        let mut result = Manifest::clone(&tree.manifest);
-        let found = theirs.compare(&result);
-        let names = [found.conflicts, result.disputed_among(&found.behind)].concat();
-        let names = result.with_directories(&theirs, &names);
-        if chosen == Some(&theirs.digest(true)) && !names.is_empty() {
-            result.take(&theirs, &names, tree.writer);
-            self.switch(assignment, Change { source, theirs: &theirs, names, result })?;
-            self.refresh(assignment)?;
+        is_asked: bool,
+        mut edited: Vec<Name>,
+    ) -> Result<Vec<Drift>> {
+        self.forget_undone()?;
+        if let Some((choice, keep)) = assignment.choice.as_ref().filter(|_| is_asked) {
+            match choice.restore {
+                Some(restore) if keep.name == assignment.node => {
+                    let mut restoration = Restoration::default();
+                    let done = self.restore(assignment, restore, &mut restoration);
+                    restoration.failure = done.err().map(|e| format!("{:.600}", format!("{e:#}")));
+                    self.outcome.report.restoration = Some(restoration);
+                    self.replica()?.stage.clear()?;
+                }
+                None if keep.name != assignment.node => self.take(assignment, keep)?,
+                _ => {}
+            }
+        } else if is_asked {
+            self.outcome.report.restoration = None;
         }
+        let now = Instant::now();
+        if !edited.is_empty() {
+            self.changed_at = [self.changed_at[1], Some(now)];
+        }
+        if is_asked {
+            self.switchover = Some((now, now));
+        } else if let Some((_, copying)) =
+            self.switchover.as_mut().filter(|_| assignment.is_awaited)
+        {
+            *copying = now;
+        }
+        let is_restless = self.changed_at[0].is_some_and(|at| now - at < REST);
+        let may_switch = self.switchover.is_some_and(|(asked, copying)| {
+            now - copying < SWITCHOVER && now - asked < SWITCHOVER_MAX
+        });
+        if is_asked || !is_restless || !may_switch || self.outcome.has.is_none() {
+            self.outcome.has = Some(self.outcome.report.state.clone());
+        }
+        self.activity.retain(|path| assignment.scope.covers(path));
+        edited.extend(self.replica()?.scanner.watch.unfinished.keys().map(Name::new));
+        let busy = self.activity.note(&edited, now);
+        Ok(Vec::from_iter(busy.map(|directory| assignment.data(directory))))
+    }
+
+    /// An idle node's round.
+    fn follow(
+        &mut self,
+        assignment: &Assignment,
+        is_asked: bool,
+        is_repeated: bool,
+    ) -> Result<Vec<Drift>> {
+        self.activity = Activity::default();
+        self.switchover = None;
+        self.outcome.report.restoration = None;
+        let choice = assignment.choice.as_ref().map(|(choice, _)| choice);
+        let choice = choice.filter(|choice| is_asked && choice.restore.is_none());
+        let is_overruled = choice.is_some_and(|choice| choice.keep == assignment.owner.name);
+        let Self { around, id, outcome, replica: Some(replica), .. } = self else {
+            bail!("the files were not read")
+        };
+        let manifest = replica.manifest();
+        let mut findings = Vec::new();
+        if assignment.newest.as_ref() == Some(&outcome.report.state)
+            && manifest.read().head.marks.values().all(|mark| *mark == Mark::Busy)
+        {
+            replica.must_compare = false;
+        } else if replica.must_compare
+            || is_overruled
+            || outcome.has.is_none()
+            || outcome.has != assignment.newest
+        {
+            let around = Arc::clone(around);
+            let mut owner = around.connect(id, assignment, &assignment.owner)?;
+            let mut gate = ClusterGate::new(&around, assignment);
+            let undone = lock(&replica.served.undone).clone();
+            let occasion = Occasion { is_asked, is_overruled, is_repeated };
+            let switched = replica.follow(&mut owner, occasion, &mut gate)?;
+            let lately = lock(&replica.served.undone).clone();
+            if lately.is_empty() {
+                self.forget_undone()?;
+            } else if lately != undone {
+                let words = assignment.undone(&lately, switched.backup.as_deref());
+                eprintln!("group '{}': {words}", assignment.group);
+                self.outcome.report.undone = Some(words);
+                self.undone_at = Some(Instant::now());
+            }
+            findings.extend(
+                self.missed.intersection(&switched.missed).next().map(|n| assignment.missed(n)),
+            );
+            self.missed.clone_from(&switched.missed);
+            self.note(assignment, &switched, gate)?;
+        }
+        if choice.is_some() || self.undone_at.is_some_and(|at| at.elapsed() > UNDONE) {
+            self.forget_undone()?;
+        }
+        self.outcome.has.clone_from(&assignment.newest);
+        let scanner = &self.replica()?.scanner;
+        findings.extend(assignment.conflict(&manifest.read()));
+        findings.extend(assignment.hidden(&manifest.read().head));
+        let busy = manifest.read().head.marked(Mark::Busy).cloned().collect::<Vec<Name>>();
+        let busy = busy.iter().find(|name| scanner.is_under_way(name, Mark::Busy));
+        findings.extend(busy.map(|name| assignment.written_here(name)));
+        // It came before the list did, or with an earlier release.
+        let view = View { layers: vec![Path::new("/")], removed: BTreeSet::new() };
+        let job = view.unguarded(&|path| assignment.scope.covers(path))?;
+        findings.extend(job.map(|job| assignment.runs_everywhere(&job)));
+        Ok(findings)
+    }
+
+    fn forget_undone(&mut self) -> Result<()> {
+        lock(&self.replica()?.served.undone).clear();
+        self.undone_at = None;
+        self.outcome.report.undone = None;
         Ok(())
     }
 
-    fn switch(&mut self, assignment: &Assignment, change: Change<'_>) -> Result<()> {
+    /// The owner takes an idle node's changes.
+    fn take(&mut self, assignment: &Assignment, peer: &Peer) -> Result<()> {
+        let mut idle = self.around.connect(&self.id, assignment, peer)?;
+        let staged = self.replica()?.stage_changes_of(&mut idle)?;
+        if let Some(name) = staged.switched.missed.first() {
+            bail!("node '{}' has not delivered {}", peer.name, name.display());
+        }
+        self.adopt(assignment, staged, false)
+    }
+
+    /// The owner goes back to a former state, or only describes that.
+    fn restore(
+        &mut self,
+        assignment: &Assignment,
+        restore: Restore,
+        told: &mut Restoration,
+    ) -> Result<()> {
+        let (around, id) = (Arc::clone(&self.around), self.id.clone());
+        // What a node that cannot be reached has kept counts as lost.
+        let nodes = assignment.copies.iter().flat_map(|peer| around.connect(&id, assignment, peer));
+        let replica = self.replica()?;
+        let staged = replica.stage_past(restore.time_us, assignment.is_copied, nodes)?;
+        *told = findings::restoration(&replica.manifest().read(), &staged);
+        if !restore.skips_lost && told.lost_count > 0 {
+            return Ok(());
+        }
+        self.adopt(assignment, staged, restore.is_trial)
+    }
+
+    /// All of it or nothing. A trial ends after the test.
+    fn adopt(&mut self, assignment: &Assignment, staged: Staged, is_trial: bool) -> Result<()> {
+        if let Some(why) = staged.switched.troubles.values().next() {
+            bail!("{why}");
+        }
         let around = Arc::clone(&self.around);
-        let mut gate = ClusterGate { around: &around, assignment, untested: None };
-        let count = change.names.len();
-        let kept = self.replica()?.switch(&assignment.group, change, &mut gate)?;
-        self.outcome.report.kept = kept.map(|path| path.to_string_lossy().into());
-        eprintln!("group '{}': {count} paths have changed", assignment.group);
-        self.outcome.report.untested = gate.untested;
-        self.must_reload = true;
-        Ok(())
+        let mut gate = ClusterGate::new(&around, assignment);
+        self.replica()?.test(&staged.course, &mut gate)?;
+        if is_trial {
+            return Ok(());
+        }
+        let switched = self.replica()?.switch(staged, &mut gate)?;
+        self.note(assignment, &switched, gate)
+    }
+
+    /// Fails if the copy had to leave a path as it was.
+    fn note(
+        &mut self,
+        assignment: &Assignment,
+        switched: &Switched,
+        gate: ClusterGate<'_>,
+    ) -> Result<()> {
+        if switched.count > 0 {
+            let kept = switched.backup.as_ref().or(switched.kept.as_ref());
+            self.outcome.report.kept = kept.map(|path| path.to_string_lossy().into());
+            self.outcome.report.untested = gate.untested;
+            self.must_reload = true;
+            eprintln!("group '{}': {} paths have changed", assignment.group, switched.count);
+        }
+        self.refresh(assignment)?;
+        let Some(why) = switched.troubles.values().next() else { return Ok(()) };
+        // The other paths have changed, and the next good round may be far.
+        self.reload(assignment);
+        ensure!(switched.troubles.len() > 1, "{why}");
+        bail!("{why}; {} more paths cannot be taken", switched.troubles.len() - 1)
     }
 
     fn reload(&mut self, assignment: &Assignment) -> Option<Drift> {
@@ -373,69 +512,5 @@ impl Worker {
             self.outcome.has = None;
         }
         finding
-    }
-}
-
-struct ClusterGate<'a> {
-    around: &'a Surroundings,
-    assignment: &'a Assignment,
-    untested: Option<String>,
-}
-
-impl ClusterGate<'_> {
-    fn check_schedules(&self, stage: &Path, changed: &[&Name], removed: &[&Name]) -> Result<()> {
-        let changed = BTreeSet::from_iter(changed.iter().map(|name| &*name.0));
-        let removed = removed.iter().map(|name| &*name.0).collect();
-        let view = View { layers: vec![stage, Path::new("/")], removed };
-        if let Some(job) = view.unguarded(&|path| changed.contains(path))? {
-            let remedy = job.remedy(&self.assignment.group);
-            bail!(Refused(format!("would run {} on every node: {remedy}", job.name())));
-        }
-        Ok(())
-    }
-}
-
-impl Gate for ClusterGate<'_> {
-    fn test(&mut self, stage: &Path, changed: &[&Name], removed: &[&Name]) -> Result<()> {
-        self.check_schedules(stage, changed, removed)?;
-        let Some(test) = &self.assignment.test else { return Ok(()) };
-        let roots = &self.assignment.scope.roots;
-        let removed = Vec::from_iter(removed.iter().map(|name| &*name.0));
-        let mut directories = BTreeSet::new();
-        for root in roots.iter().filter(|root| changed.iter().any(|name| name.0.starts_with(root)))
-        {
-            let staged = crate::nofollow::below(stage, root);
-            let is_directory = |path: &Path| path.symlink_metadata().is_ok_and(|a| a.is_dir());
-            let mut places = root.ancestors().skip(usize::from(!is_directory(&staged)));
-            let wanted = places.clone().next().unwrap_or(root);
-            match places.find(|path| is_directory(path)) {
-                Some(found) if !self.around.state_dir.starts_with(found) => {
-                    directories.insert(found);
-                }
-                // An overlay cannot lie on a directory that contains the stage. The next attempt has
-                // a directory of its own for it.
-                _ if !wanted.exists() => fs::create_dir_all(wanted)?,
-                _ => {}
-            }
-        }
-        let mut sandbox = Sandbox::new(test)?;
-        for directory in &directories {
-            if directory.ancestors().skip(1).all(|above| !directories.contains(above)) {
-                sandbox.overlay(directory, stage, &removed)?;
-            }
-        }
-        let verdict = sandbox.run(&roots.iter().cloned().collect(), &[]);
-        match verdict.context("the new ones cannot be tested")? {
-            Verdict::Passed => {}
-            Verdict::Unknown(why) => self.untested = Some(without_quotations(&why)),
-            Verdict::Failed(why) => {
-                bail!(Refused(format!("fail the test: {}", without_quotations(&why))))
-            }
-        }
-        Ok(())
-    }
-
-    fn confirm(&mut self) -> Result<()> {
-        self.around.confirm_owner(self.assignment)
     }
 }

@@ -4,31 +4,61 @@
 //! last change, and a manifest has a vector clock of all changes that it includes. So two nodes can
 //! tell for each difference which of them knows more, without wall clocks, and without records of
 //! deleted files: a node that lacks an entry whose dot it has seen has deleted it.
+//!
+//! A manifest changes only by a [`Delta`], so an edit costs the same among many files as among few.
 
 use std::borrow::Borrow;
-use std::collections::{BTreeMap, BTreeSet};
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ffi::OsString;
-use std::path::{Path, PathBuf};
+use std::ops::{Bound, Deref};
+use std::path::Path;
+use std::sync::Arc;
 
-use ring::digest::{Context, SHA256};
-use serde::{Deserialize, Serialize};
+use ring::digest::{self, Context, SHA256};
+use serde::{Deserialize, Serialize, Serializer};
 
-use crate::scope::{Filter, Scope};
+use crate::scope::Scope;
+
+/// A node that has missed more changed paths than this compares all paths.
+const RECENT_MAX: usize = 20_000;
+/// So many different sets of attributes in a row are shared in memory.
+const SHARED_MAX: usize = 16;
 
 /// An absolute path, which need not be UTF-8. A directory sorts directly before its content.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
-#[serde(from = "OsString", into = "OsString")]
-pub(crate) struct Name(pub(crate) PathBuf);
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Deserialize)]
+#[serde(from = "OsString")]
+pub(crate) struct Name(Arc<Path>);
 
-impl From<OsString> for Name {
-    fn from(text: OsString) -> Self {
-        Self(text.into())
+impl Name {
+    pub(crate) fn new(path: impl AsRef<Path>) -> Self {
+        Self(path.as_ref().into())
     }
 }
 
-impl From<Name> for OsString {
-    fn from(name: Name) -> Self {
-        name.0.into()
+impl From<OsString> for Name {
+    fn from(text: OsString) -> Self {
+        Self::new(text)
+    }
+}
+
+impl Serialize for Name {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        self.0.as_os_str().serialize(serializer)
+    }
+}
+
+impl Deref for Name {
+    type Target = Path;
+
+    fn deref(&self) -> &Path {
+        &self.0
+    }
+}
+
+impl AsRef<Path> for Name {
+    fn as_ref(&self) -> &Path {
+        &self.0
     }
 }
 
@@ -55,6 +85,39 @@ pub(crate) struct Attributes {
     pub(crate) extended: Vec<(OsString, Vec<u8>)>,
 }
 
+/// Most files have the attributes of their neighbours, and own copies would double a manifest.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Deserialize)]
+#[serde(from = "Attributes")]
+pub(crate) struct SharedAttributes(Arc<Attributes>);
+
+impl From<Attributes> for SharedAttributes {
+    fn from(attributes: Attributes) -> Self {
+        thread_local!(static LAST: RefCell<VecDeque<Arc<Attributes>>> = RefCell::default());
+        LAST.with_borrow_mut(|last| {
+            if let Some(known) = last.iter().find(|known| ***known == attributes) {
+                return Self(Arc::clone(known));
+            }
+            last.truncate(SHARED_MAX - 1);
+            last.push_front(Arc::new(attributes));
+            Self(Arc::clone(&last[0]))
+        })
+    }
+}
+
+impl Serialize for SharedAttributes {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        Attributes::serialize(&self.0, serializer)
+    }
+}
+
+impl Deref for SharedAttributes {
+    type Target = Attributes;
+
+    fn deref(&self) -> &Attributes {
+        &self.0
+    }
+}
+
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) enum Content {
     Directory,
@@ -62,10 +125,19 @@ pub(crate) enum Content {
     Link(OsString),
 }
 
+impl Content {
+    pub(crate) const fn bytes(&self) -> u64 {
+        match self {
+            Self::File { bytes, .. } => *bytes,
+            _ => 0,
+        }
+    }
+}
+
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct Entry {
     pub(crate) content: Content,
-    pub(crate) attributes: Attributes,
+    pub(crate) attributes: SharedAttributes,
     /// Of a file, in seconds and nanoseconds. It travels, but is never a conflict.
     pub(crate) modified: (i64, i64),
     /// None: an idle node had the entry before its path began to travel.
@@ -84,303 +156,197 @@ impl Entry {
     }
 
     pub(crate) const fn bytes(&self) -> u64 {
-        match self.content {
-            Content::File { bytes, .. } => bytes,
-            _ => 0,
-        }
+        self.content.bytes()
+    }
+
+    /// Its share of a [`State`].
+    fn term(&self, name: &Name) -> State {
+        let fields = (name, &self.content, &self.attributes, self.modified, self.dot);
+        let bytes = postcard::to_vec(&fields).expect("a vector takes any length");
+        let sum = digest::digest(&SHA256, &bytes);
+        State::from_be_bytes(*sum.as_ref().first_chunk().expect("SHA-256 has 32 bytes"))
     }
 }
 
+/// Whether a path has the same thing in both cases, or nothing in both.
+pub(crate) fn are_alike(one: Option<&Entry>, other: Option<&Entry>) -> bool {
+    match (one, other) {
+        (Some(one), Some(other)) => one.is_like(other),
+        _ => one.is_none() && other.is_none(),
+    }
+}
+
+/// Names all entries. It is the sum of their digests, so it follows an edit without the others.
+pub(crate) type State = u128;
+
+/// What paths have or get, in order. None: nothing.
+pub(crate) type Changes = Vec<(Name, Option<Entry>)>;
+
+pub(crate) fn position(changes: &Changes, path: &Path) -> Option<usize> {
+    changes.binary_search_by(|(name, _)| (**name).cmp(path)).ok()
+}
+
+/// What is known of a change that the node has made itself. One without a mark was meant.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub(crate) enum Mark {
+    /// It was made while the node was idle and in service.
+    Stray,
+    /// A program changes the path all the time.
+    Busy,
+    /// The owner has another version, and a person has to choose.
+    Disputed,
+}
+
+/// All of a manifest but its entries.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
-pub(crate) struct Manifest {
+pub(crate) struct Head {
     pub(crate) scope: Scope,
     /// Other file systems below the roots. No node looks into them, or touches these paths.
     pub(crate) mounts: Vec<Name>,
     /// The mount points at or above the roots. What vanishes with one of them was not deleted.
     pub(crate) volumes: Vec<Name>,
-    /// The paths of a conflict that the node had while it was idle. Becoming the owner decides nothing.
-    pub(crate) disputed: BTreeSet<Name>,
     /// The directories above the roots, for a node that lacks them.
     pub(crate) parents: BTreeMap<Name, Attributes>,
-    pub(crate) entries: BTreeMap<Name, Entry>,
     /// The highest number of each writer.
     pub(crate) clock: BTreeMap<u64, u64>,
+    /// The changes that the clock includes, though the node has not taken them.
+    pub(crate) unseen: BTreeMap<Name, Dot>,
+    pub(crate) marks: BTreeMap<Name, Mark>,
+    /// The paths that cannot be read, and why. They keep their last entries.
+    pub(crate) unread: BTreeMap<Name, String>,
+    /// What the next scan finds may be an owner's work.
+    pub(crate) is_owner: bool,
 }
 
-/// The paths at which two manifests differ, in order.
-#[derive(Debug, Default)]
-pub(crate) struct Differences {
-    /// Changed here, and the other node does not know of that.
-    pub(crate) conflicts: Vec<Name>,
-    /// Changed there.
-    pub(crate) behind: Vec<Name>,
-}
-
-/// What an idle node does about the owner's files.
-pub(crate) enum Course {
-    /// It takes these paths from the owner.
-    Follow(Vec<Name>),
-    /// It keeps its files until a person decides.
-    Stay {
-        conflicts: Vec<Name>,
-        /// The owner brought these along from a conflict of its own.
-        undecided: Vec<Name>,
-        /// It also lacks a change that is not in dispute.
-        is_behind: bool,
-    },
-}
-
-impl Manifest {
-    fn has_seen(&self, dot: Dot) -> bool {
+impl Head {
+    pub(crate) fn has_seen(&self, path: &Path, dot: Dot) -> bool {
         self.clock.get(&dot.writer).is_some_and(|highest| *highest >= dot.number)
+            && self.unseen.get(path) != Some(&dot)
     }
 
     pub(crate) fn next_dot(&self, writer: u64) -> Dot {
         Dot { writer, number: self.clock.get(&writer).map_or(1, |highest| highest + 1) }
     }
 
-    fn hides(&self, path: &Path) -> bool {
-        self.mounts.iter().any(|mount| path.starts_with(&mount.0))
+    pub(crate) fn is_mounted_over(&self, path: &Path) -> bool {
+        self.mounts.iter().any(|mount| path.starts_with(mount))
     }
 
-    fn has_root_of(&self, path: &Path) -> bool {
-        let mut roots = self.scope.roots.iter();
-        roots.any(|root| path.starts_with(root) && self.entries.contains_key(&**root))
+    /// This path or one above it, and why it cannot be read.
+    pub(crate) fn unread_at(&self, path: &Path) -> Option<(&Name, &String)> {
+        if self.unread.is_empty() {
+            return None;
+        }
+        path.ancestors().find_map(|above| self.unread.get_key_value(above))
     }
 
-    /// Whether the scan has looked at this path. `filter` is that of the scope.
-    pub(crate) fn has_scanned(&self, filter: &Filter, path: &Path) -> bool {
-        filter.covers(path) && !self.hides(path)
+    pub(crate) fn marked(&self, wanted: Mark) -> impl Iterator<Item = &Name> {
+        self.marks.iter().filter(move |(_, mark)| **mark == wanted).map(|(name, _)| name)
+    }
+}
+
+/// Leads from one manifest to the next. Applying it twice does no harm.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Delta {
+    pub(crate) head: Head,
+    pub(crate) entries: Changes,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Manifest {
+    pub(crate) head: Head,
+    entries: BTreeMap<Name, Entry>,
+    state: State,
+    bytes: u64,
+    /// The last states, each with the paths that changed next.
+    recent: VecDeque<(State, Vec<Name>)>,
+}
+
+impl Manifest {
+    pub(crate) const fn entries(&self) -> &BTreeMap<Name, Entry> {
+        &self.entries
     }
 
-    /// Names the state. With `is_exact`, times, history and the place of the first root count too.
+    pub(crate) fn get(&self, path: &Path) -> Option<&Entry> {
+        self.entries.get(path)
+    }
+
+    /// The path itself, and all below it.
+    pub(crate) fn below<'a>(
+        &'a self,
+        top: &'a Path,
+    ) -> impl Iterator<Item = (&'a Name, &'a Entry)> {
+        let from = self.entries.range::<Path, _>((Bound::Included(top), Bound::Unbounded));
+        from.take_while(move |(name, _)| name.starts_with(top))
+    }
+
+    pub(crate) const fn state(&self) -> State {
+        self.state
+    }
+
+    pub(crate) const fn bytes(&self) -> u64 {
+        self.bytes
+    }
+
+    pub(crate) fn apply(&mut self, Delta { head, entries }: Delta) {
+        let before = self.state;
+        let mut changed = Vec::new();
+        for (name, new) in &entries {
+            let [old, new] = [self.entries.get(name), new.as_ref()]
+                .map(|entry| entry.map_or((0, 0), |entry| (entry.term(name), entry.bytes())));
+            if old != new {
+                self.state = self.state.wrapping_sub(old.0).wrapping_add(new.0);
+                self.bytes = self.bytes - old.1 + new.1;
+                changed.push(name.clone());
+            }
+        }
+        if entries.len() > self.entries.len() {
+            // Built at once, the tree has full nodes, and takes half of the memory.
+            for (name, _) in &entries {
+                self.entries.remove(name);
+            }
+            let present = entries.into_iter().filter_map(|(name, entry)| Some((name, entry?)));
+            self.entries.append(&mut present.collect());
+        } else {
+            for (name, entry) in entries {
+                match entry {
+                    Some(entry) => self.entries.insert(name, entry),
+                    None => self.entries.remove(&name),
+                };
+            }
+        }
+        self.head = head;
+        if !changed.is_empty() {
+            self.recent.push_back((before, changed));
+        }
+        let mut count: usize = self.recent.iter().map(|(_, names)| names.len()).sum();
+        while count > RECENT_MAX {
+            count -= self.recent.pop_front().map_or(0, |(_, names)| names.len());
+        }
+    }
+
+    /// None: the manifest did not have this state lately.
+    pub(crate) fn changed_since(&self, state: State) -> Option<BTreeSet<Name>> {
+        if state == self.state {
+            return Some(BTreeSet::new());
+        }
+        let first = self.recent.iter().rposition(|(before, _)| *before == state)?;
+        Some(self.recent.range(first..).flat_map(|(_, names)| names.iter().cloned()).collect())
+    }
+
+    /// Reads all entries. With `is_exact`, times, history and the place of the first root count too.
     pub(crate) fn digest(&self, is_exact: bool) -> String {
         let mut sum = Context::new(&SHA256);
         let mut buffer = Vec::new();
+        let root = if is_exact { None } else { self.head.scope.roots.first() };
         for (name, entry) in &self.entries {
             let history = is_exact.then_some((entry.modified, entry.dot));
-            let root = self.scope.roots.first().filter(|_| !is_exact);
-            let path = root.and_then(|root| name.0.strip_prefix(root).ok()).unwrap_or(&name.0);
+            let path = root.and_then(|root| name.strip_prefix(root).ok()).unwrap_or(name);
             let fields = (path.as_os_str(), &entry.content, &entry.attributes, history);
             buffer.clear();
             postcard::to_extend(&fields, &mut buffer).expect("a vector takes any length");
             sum.update(&buffer);
         }
         sum.finish().as_ref()[..12].iter().map(|byte| format!("{byte:02x}")).collect()
-    }
-
-    /// Both must have the same scope.
-    pub(crate) fn compare(&self, theirs: &Self) -> Differences {
-        let mut found = Differences::default();
-        for (name, own) in self.entries.iter().filter(|(name, _)| !theirs.hides(&name.0)) {
-            match theirs.entries.get(name) {
-                Some(other) if own.is_like(other) && own.modified == other.modified => {}
-                Some(other) if own.is_like(other) => found.behind.push(name.clone()),
-                // The list names a path that only this node has.
-                None if own.dot.is_none()
-                    && !own.is_directory()
-                    && !theirs.has_root_of(&name.0) =>
-                {
-                    found.conflicts.push(name.clone());
-                }
-                _ if own.dot.is_none_or(|dot| theirs.has_seen(dot)) => {
-                    found.behind.push(name.clone());
-                }
-                _ => found.conflicts.push(name.clone()),
-            }
-        }
-        for (name, other) in &theirs.entries {
-            if self.entries.contains_key(name) || self.hides(&name.0) {
-                continue;
-            }
-            match other.dot.is_some_and(|dot| self.has_seen(dot)) {
-                true => found.conflicts.push(name.clone()),
-                false => found.behind.push(name.clone()),
-            }
-        }
-        found.conflicts.sort();
-        found.behind.sort();
-        found
-    }
-
-    pub(crate) fn disputed_among(&self, names: &[Name]) -> Vec<Name> {
-        names.iter().filter(|name| self.disputed.contains(*name)).cloned().collect()
-    }
-
-    fn has_alike(&self, theirs: &Self, name: &Name) -> bool {
-        let both = self.entries.get(name).zip(theirs.entries.get(name));
-        both.is_some_and(|(own, other)| own.is_like(other))
-    }
-
-    /// Whether the other node has changed one of these paths since this node has last followed.
-    fn misses_a_change(&self, theirs: &Self, names: &[Name]) -> bool {
-        let mut dots = names.iter().filter_map(|name| theirs.entries.get(name)?.dot);
-        dots.any(|dot| !self.has_seen(dot))
-    }
-
-    /// An edit that both nodes have made alike, or that was taken back, is no longer this node's.
-    pub(crate) fn adopt_equal(&mut self, theirs: &Self) {
-        for (name, own) in &mut self.entries {
-            if let Some(other) = theirs.entries.get(name).filter(|other| own.is_like(other)) {
-                own.dot = other.dot;
-            }
-        }
-    }
-
-    fn copy(&mut self, theirs: &Self, names: &[Name], dot: Option<Dot>) {
-        for name in names {
-            match theirs.entries.get(name) {
-                Some(entry) => {
-                    let entry = Entry { dot: dot.or(entry.dot), stamp: None, ..entry.clone() };
-                    self.entries.insert(name.clone(), entry)
-                }
-                None => self.entries.remove(name),
-            };
-        }
-    }
-
-    /// Becomes equal to the owner. `names`: all differences.
-    pub(crate) fn follow(&mut self, owner: &Self, names: &[Name]) {
-        self.copy(owner, names, None);
-        self.adopt_equal(owner);
-        self.disputed.clear();
-        for (&writer, &number) in &owner.clock {
-            let highest = self.clock.entry(writer).or_default();
-            *highest = number.max(*highest);
-        }
-    }
-
-    /// Decides an idle node's course, and becomes the manifest that it has afterwards.
-    /// `is_overruled`: a person has chosen the owner's files.
-    pub(crate) fn meet(&mut self, owner: &Self, is_overruled: bool) -> Course {
-        let Differences { conflicts, behind } = self.compare(owner);
-        let mut undecided = owner.disputed_among(&behind);
-        // An edit that was taken back has left only its time.
-        undecided.retain(|name| !self.has_alike(owner, name));
-        if is_overruled || conflicts.is_empty() && undecided.is_empty() {
-            let mut names = [behind, conflicts].concat();
-            names.sort();
-            self.follow(owner, &names);
-            return Course::Follow(names);
-        }
-        let is_behind = behind.len() > undecided.len() || self.misses_a_change(owner, &conflicts);
-        self.adopt_equal(owner);
-        self.disputed = conflicts.iter().cloned().collect();
-        Course::Stay { conflicts, undecided, is_behind }
-    }
-
-    /// The owner takes these paths from an idle node, as a change of its own.
-    pub(crate) fn take(&mut self, theirs: &Self, names: &[Name], writer: u64) {
-        let dot = self.next_dot(writer);
-        self.copy(theirs, names, Some(dot));
-        self.clock.insert(writer, dot.number);
-        self.disputed.clear();
-    }
-
-    /// These paths, and the directories above them that only the other node has.
-    pub(crate) fn with_directories(&self, theirs: &Self, names: &[Name]) -> Vec<Name> {
-        let wanted = names.iter().filter(|name| theirs.entries.contains_key(*name));
-        let above = wanted.flat_map(|name| name.0.ancestors().skip(1)).filter(|path| {
-            theirs.entries.contains_key(*path)
-                && !self.entries.get(*path).is_some_and(Entry::is_directory)
-        });
-        let mut all = Vec::from_iter(above.map(|path| Name(path.into())).chain(names.to_vec()));
-        all.sort();
-        all.dedup();
-        all
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use proptest::prelude::*;
-    use proptest::test_runner::{Config, RngSeed};
-
-    use super::*;
-
-    /// A node whose files are links. Each target is written only once.
-    #[derive(Default)]
-    struct Node {
-        manifest: Manifest,
-        /// The model: the edits that the node has made or received.
-        known: Vec<usize>,
-        /// The last of them for each path, deletions too.
-        last: BTreeMap<Name, usize>,
-    }
-
-    impl Node {
-        fn edit(&mut self, writer: u64, name: Name, edit: usize, is_deletion: bool) {
-            let dot = self.manifest.next_dot(writer);
-            if !is_deletion {
-                let entry = Entry {
-                    content: Content::Link(edit.to_string().into()),
-                    attributes: Attributes::default(),
-                    modified: (0, 0),
-                    dot: Some(dot),
-                    stamp: None,
-                };
-                self.manifest.entries.insert(name.clone(), entry);
-            } else if self.manifest.entries.remove(&name).is_none() {
-                return;
-            }
-            self.manifest.clock.insert(writer, dot.number);
-            self.known.push(edit);
-            self.last.insert(name, edit);
-        }
-    }
-
-    #[test]
-    fn an_edit_that_was_taken_back_before_a_failover_is_no_dispute() {
-        let name = Name("/config".into());
-        let [mut first, mut second]: [Node; 2] = Default::default();
-        first.edit(1, name.clone(), 10, false);
-        second.manifest.meet(&first.manifest, false);
-        second.edit(2, name.clone(), 20, false);
-        assert!(matches!(second.manifest.meet(&first.manifest, false), Course::Stay { .. }));
-
-        second.edit(2, name.clone(), 10, false);
-        second.manifest.entries.get_mut(&name).unwrap().modified = (1, 0);
-        assert!(matches!(first.manifest.meet(&second.manifest, false), Course::Follow(_)));
-    }
-
-    proptest! {
-        #![proptest_config(Config { rng_seed: RngSeed::Fixed(89), failure_persistence: None, ..Config::default() })]
-
-        /// Any node may edit, and any may be the owner that another follows.
-        #[test]
-        fn no_file_is_replaced_by_a_node_that_has_not_seen_it(
-            steps in prop::collection::vec((0..3_usize, 0..3_usize, 0..4_u8), 0..40),
-        ) {
-            let mut nodes: [Node; 3] = Default::default();
-            let mut disputes: [Vec<Name>; 3] = Default::default();
-            for (edit, (one, other, action)) in steps.into_iter().enumerate() {
-                if action < 2 {
-                    let name = Name(format!("/{other}").into());
-                    nodes[one].edit(one as u64, name, edit, action == 0);
-                    continue;
-                }
-                let Ok([idle, owner]) = nodes.get_disjoint_mut([one, other]) else { continue };
-                let before = idle.manifest.clone();
-                let names = match idle.manifest.meet(&owner.manifest, false) {
-                    Course::Follow(names) => names,
-                    Course::Stay { conflicts, .. } => {
-                        let has_own_edit = idle.known.iter().any(|edit| !owner.known.contains(edit));
-                        prop_assert!(has_own_edit || conflicts.is_empty(), "a false conflict");
-                        prop_assert_eq!(idle.manifest.digest(true), before.digest(true));
-                        disputes[one] = conflicts;
-                        continue;
-                    }
-                };
-                disputes[one].clear();
-                for name in &names {
-                    prop_assert!(!disputes[other].contains(name), "a failover has decided {name:?}");
-                    let is_replaced = before.entries.contains_key(name);
-                    prop_assert!(!is_replaced || owner.known.contains(&idle.last[name]), "{name:?} is lost");
-                }
-                prop_assert_eq!(idle.manifest.digest(true), owner.manifest.digest(true));
-                idle.known.extend(&owner.known);
-                idle.last.extend(owner.last.clone());
-            }
-        }
     }
 }

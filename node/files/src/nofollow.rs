@@ -3,7 +3,7 @@
 
 use std::ffi::OsStr;
 use std::fs::File;
-use std::io;
+use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
 use rustix::fs::{CWD, Mode, OFlags, ResolveFlags, openat2};
@@ -26,6 +26,14 @@ pub(crate) fn open_directory(path: &Path) -> io::Result<File> {
     open_with(path, OFlags::RDONLY | OFlags::DIRECTORY)
 }
 
+/// None: the path has vanished.
+pub(crate) fn if_present<T>(result: io::Result<T>) -> io::Result<Option<T>> {
+    match result {
+        Err(e) if matches!(e.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => Ok(None),
+        result => result.map(Some),
+    }
+}
+
 /// The place of an absolute path within a directory that stands for `/`.
 pub(crate) fn below(top: &Path, path: &Path) -> PathBuf {
     top.join(path.strip_prefix("/").unwrap_or(path))
@@ -39,7 +47,7 @@ impl Parent {
     /// The directory of a path, and its name there.
     pub(crate) fn of<'a>(&mut self, path: &'a Path) -> io::Result<(&File, &'a OsStr)> {
         let (directory, name) =
-            path.parent().zip(path.file_name()).ok_or(io::ErrorKind::InvalidInput)?;
+            path.parent().zip(path.file_name()).ok_or(ErrorKind::InvalidInput)?;
         let open = match self.0.take() {
             Some(open) if open.0.as_os_str() == directory.as_os_str() => open,
             _ => (directory.into(), open_directory(directory)?),

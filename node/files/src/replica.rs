@@ -1,122 +1,29 @@
-//! This node's copy of one group's files, and what it stores about them (docs/format.md).
+//! This node's copy of one group's files: reads it, and changes it to what another node or the history has.
 
-use std::fs::{self, DirBuilder, File};
-use std::os::unix::fs::DirBuilderExt;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
-use std::time::{Duration, Instant, SystemTime};
+use std::sync::{Arc, Mutex};
 
-use anyhow::{Context, Result, bail, ensure};
-use rustix::fs::{Access, access, syncfs};
-use serde::Serialize;
-use serde::de::DeserializeOwned;
-use wolfpack_host::{Program, replace_file};
-use wolfpack_types::files::{DIRECTORY, KEPT_DAYS, SWITCHING};
+use anyhow::{Result, bail, ensure};
+use rustix::fs::{AtFlags, CWD, StatxAttributes, StatxFlags, statx};
+use wolfpack_host::lock;
 
-use crate::manifest::{Manifest, Name};
+use crate::attributes::Accounts;
+use crate::course::{Course, Terms};
+use crate::index::{Index, SharedManifest};
+use crate::kept::Former;
+use crate::manifest::{Changes, Entry, Manifest, Mark, Name, State, are_alike, position};
+use crate::scanner::{Role, Scan, Scanner};
 use crate::scope::Scope;
-use crate::stage::{Stage, check_room};
+use crate::stage::{Layout, Stage, check_room};
+use crate::store::Store;
 use crate::switch::{self, Journal, Step};
-use crate::tree::{Tree, if_present};
-use crate::wire::Source;
+use crate::wire::{Served, Source, Version};
 
-const FORMAT: u16 = 1;
-const GROUPS: &str = "groups";
-const KEPT: &str = "kept";
-/// Ends the name of a directory with a node's own files from before its first copy. It never expires.
-const FIRST: &str = "-first";
-/// A change below the path is in force only after the command.
-const ACTIVATION: [(&str, &[&str]); 2] = [
-    ("/etc/systemd", &["systemctl", "daemon-reload"]),
-    ("/usr/local/share/ca-certificates", &["update-ca-certificates"]),
-];
-
-/// The program's part of the state directory.
-#[derive(Clone, Debug)]
-pub(crate) struct Store(PathBuf);
-
-fn write(path: &Path, content: &impl Serialize) -> Result<()> {
-    let bytes = postcard::to_vec(&(FORMAT, content))?;
-    replace_file(path, &bytes, 0o600).with_context(|| format!("cannot write {}", path.display()))
-}
-
-fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Option<T> {
-    let (format, rest) = postcard::take_from_bytes::<u16>(bytes).ok()?;
-    postcard::from_bytes(rest).ok().filter(|_| format == FORMAT)
-}
-
-fn children(directory: &Path) -> Result<Vec<(String, PathBuf)>> {
-    let mut all = Vec::new();
-    for child in if_present(fs::read_dir(directory))?.into_iter().flatten() {
-        let child = child?;
-        all.push((child.file_name().to_string_lossy().into(), child.path()));
-    }
-    Ok(all)
-}
-
-impl Store {
-    pub(crate) fn new(state_dir: &Path) -> Self {
-        Self(state_dir.join(DIRECTORY))
-    }
-
-    fn of(&self, id: &str) -> PathBuf {
-        self.0.join(GROUPS).join(id)
-    }
-
-    /// Completes the switches that a crash has interrupted: of one group, or of all.
-    pub(crate) fn recover(&self, only: Option<&str>) -> Result<bool> {
-        let mut has_switched = false;
-        for (name, path) in children(&self.0.join(SWITCHING))? {
-            let id = name.split('.').next().unwrap_or_default();
-            if only.is_none_or(|only| only == id) {
-                let damaged = || format!("{} is damaged, or of a later release", path.display());
-                let mut journal = decode(&fs::read(&path)?).with_context(damaged)?;
-                self.complete(id, &mut journal, &path)?;
-                has_switched = true;
-            }
-        }
-        Ok(has_switched)
-    }
-
-    fn complete(&self, id: &str, journal: &mut Journal, file: &Path) -> Result<()> {
-        journal.apply(&self.of(id).join("stage"))?;
-        write(&self.of(id).join("index"), &journal.manifest)?;
-        for (top, command) in ACTIVATION {
-            if journal.steps.iter().any(|(name, _)| name.0.starts_with(top))
-                && let Err(e) = Program::isolated(command[0]).args(&command[1..]).run()
-            {
-                // The rehearsal compares units and authorities, and names what is not in force.
-                eprintln!("{e}");
-            }
-        }
-        self.drop_journal(file)
-    }
-
-    /// Durably: a journal that came back would undo later edits.
-    fn drop_journal(&self, file: &Path) -> Result<()> {
-        fs::remove_file(file)?;
-        Ok(File::open(self.0.join(SWITCHING))?.sync_all()?)
-    }
-
-    /// Deletes the records of groups without a list, and what has been kept long enough.
-    pub(crate) fn prune(&self, has_list: impl Fn(&str) -> bool) -> Result<()> {
-        let switching = children(&self.0.join(SWITCHING))?;
-        for (id, path) in children(&self.0.join(GROUPS))? {
-            if !has_list(&id) && switching.iter().all(|(name, _)| !name.starts_with(&id)) {
-                fs::remove_dir_all(path)?;
-            }
-        }
-        for (_, group) in children(&self.0.join(KEPT))? {
-            for (name, path) in children(&group)? {
-                let age = fs::metadata(&path)?.modified()?.elapsed().unwrap_or_default();
-                if age > Duration::from_hours(24 * KEPT_DAYS) && !name.ends_with(FIRST) {
-                    fs::remove_dir_all(path)?;
-                }
-            }
-        }
-        Ok(())
-    }
-}
+/// A node that differs from the owner at more paths compares all paths.
+const OPEN_MAX: usize = 20_000;
+/// Such a file is left out if it alone lacks room. If only all files together do, none is copied.
+const LARGE_BYTES: u64 = 4 << 20;
 
 /// What a switch asks of its surroundings.
 pub(crate) trait Gate {
@@ -126,153 +33,386 @@ pub(crate) trait Gate {
     fn confirm(&mut self) -> Result<()>;
 }
 
-/// One copy from another node.
-pub(crate) struct Change<'a> {
-    pub(crate) source: Source,
-    pub(crate) theirs: &'a Manifest,
-    /// The paths that get the other node's entries, in order.
-    pub(crate) names: Vec<Name>,
-    /// This node's manifest afterwards.
-    pub(crate) result: Manifest,
+/// Why an idle node follows the owner now.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Occasion {
+    /// A command or a switchover waits, so stray changes get no more time.
+    pub(crate) is_asked: bool,
+    /// A person has chosen the owner's files.
+    pub(crate) is_overruled: bool,
+    /// Files have changed during the last attempt. This one takes such files as they come.
+    pub(crate) is_repeated: bool,
+}
+
+/// What a copy has done.
+#[derive(Debug, Default)]
+pub(crate) struct Switched {
+    /// The number of paths with another content or other attributes.
+    pub(crate) count: usize,
+    /// With the files that it has replaced.
+    pub(crate) kept: Option<PathBuf>,
+    /// With those of them that no other node had.
+    pub(crate) backup: Option<PathBuf>,
+    /// The files that no source has delivered.
+    pub(crate) missed: BTreeSet<Name>,
+    /// The paths that this node cannot take, and why.
+    pub(crate) troubles: BTreeMap<Name, String>,
+}
+
+/// A course whose files are on the stage.
+pub(crate) struct Staged {
+    pub(crate) course: Course,
+    pub(crate) switched: Switched,
 }
 
 pub(crate) struct Replica {
     store: Store,
     id: String,
-    pub(crate) tree: Tree,
-    stage: Stage,
-    /// A dot must be durable before another node sees it.
-    is_saved: bool,
+    index: Index,
+    pub(crate) stage: Stage,
+    pub(crate) scanner: Scanner,
+    pub(crate) served: Arc<Served>,
+    /// A state that the owner may know, and that this node has except at the `open` paths.
+    base: Option<State>,
+    open: BTreeSet<Name>,
+    /// The node has changed since it has last followed the owner, or has left a path for later.
+    pub(crate) must_compare: bool,
 }
 
 impl Replica {
-    pub(crate) fn open(store: Store, id: &str, scope: &Scope) -> Result<Self> {
-        for directory in [store.of(id), store.0.join(SWITCHING)] {
-            DirBuilder::new().recursive(true).mode(0o700).create(directory)?;
-        }
+    pub(crate) fn open(store: Store, id: &str, group: &str, scope: &Scope) -> Result<Self> {
         store.recover(Some(id))?;
-        let mut tree = Tree::new()?;
-        if let Some(bytes) = if_present(fs::read(store.of(id).join("index")))? {
-            // Without its history, each file counts as this node's own edit, and none is overwritten.
-            let unknown = || Manifest { scope: scope.clone(), ..Manifest::default() };
-            tree.manifest = Arc::new(decode(&bytes).unwrap_or_else(unknown));
-        }
-        let stage = Stage::new(store.of(id).join("stage"));
-        Ok(Self { store, id: id.into(), tree, stage, is_saved: false })
+        let index = store.index(id, scope)?;
+        store.kept.begin(group, false)?;
+        let (manifest, kept) = (index.manifest.clone(), Arc::clone(&store.kept));
+        let base = Some(manifest.read().state());
+        Ok(Self {
+            id: id.into(),
+            index,
+            stage: Stage::new(store.stage(id)),
+            scanner: Scanner::new()?,
+            served: Arc::new(Served {
+                group: group.into(),
+                manifest,
+                kept,
+                undone: Mutex::default(),
+            }),
+            store,
+            base,
+            open: BTreeSet::new(),
+            must_compare: true,
+        })
     }
 
-    /// Returns the paths that have changed since the last call.
-    pub(crate) fn refresh(&mut self, scope: &Scope, is_owner: bool) -> Result<Vec<Name>> {
+    pub(crate) fn manifest(&self) -> SharedManifest {
+        self.index.manifest.clone()
+    }
+
+    /// Returns the paths that were edited since the last call.
+    pub(crate) fn refresh(&mut self, scope: &Scope, role: Role) -> Result<Vec<Name>> {
         if self.store.recover(Some(&self.id))? {
-            *self = Self::open(self.store.clone(), &self.id, scope)?;
+            *self = Self::open(self.store.clone(), &self.id, &self.served.group, scope)?;
         }
-        self.is_saved &= self.tree.manifest.scope == *scope;
-        let volumes = self.tree.manifest.volumes.clone();
-        let changed = self.tree.refresh(scope, is_owner)?;
-        self.is_saved &= changed.is_empty() && self.tree.manifest.volumes == volumes;
+        let scan = self.scanner.scan(&self.index.manifest.read(), scope, role)?;
+        let edited = scan.map(|scan| self.record(scan)).transpose();
+        self.scanner.watch.is_all_dirty |= edited.is_err();
+        if role == Role::Owner {
+            self.base = Some(self.index.manifest.read().state());
+            self.open.clear();
+        }
+        Ok(edited?.unwrap_or_default())
+    }
+
+    fn record(&mut self, Scan { delta, edited }: Scan) -> Result<Vec<Name>> {
         // A file that a power cut took back would count as a newer edit, and replace its copies.
-        switch::flush(scope, &changed)?;
-        if !self.is_saved {
-            self.record(Arc::clone(&self.tree.manifest))?;
+        switch::flush(&delta.head.scope, &delta.entries)?;
+        let manifest = self.manifest();
+        let own = manifest.read();
+        let former = |name: &Name| Former {
+            name: name.clone(),
+            entry: own.get(name).cloned(),
+            is_unique: false,
+        };
+        let formers: Vec<Former> = edited.iter().map(former).collect();
+        if !formers.is_empty() {
+            self.store.kept.enter(self.store.kept.record(
+                &self.served.group,
+                &formers,
+                false,
+            )?)?;
         }
-        Ok(changed)
-    }
-
-    /// Takes a manifest that describes the same files.
-    pub(crate) fn record(&mut self, manifest: Arc<Manifest>) -> Result<()> {
-        write(&self.store.of(&self.id).join("index"), &*manifest)?;
-        self.tree.manifest = manifest;
-        self.is_saved = true;
-        Ok(())
-    }
-
-    pub(crate) fn end_dispute(&mut self) -> Result<()> {
-        if self.tree.manifest.disputed.is_empty() {
-            return Ok(());
+        let is_resized =
+            (&own.head.scope, &own.head.mounts) != (&delta.head.scope, &delta.head.mounts);
+        let differing = delta.entries.iter().filter(|(name, new)| {
+            let (old, new) = (own.get(name), new.as_ref());
+            !are_alike(old, new) || old.map(|e| e.modified) != new.map(|e| e.modified)
+        });
+        for (name, _) in differing.take(OPEN_MAX + 1) {
+            self.open.insert(name.clone());
+            self.must_compare = true;
         }
-        let mut manifest = Manifest::clone(&self.tree.manifest);
-        manifest.disputed.clear();
-        self.record(Arc::new(manifest))
+        self.must_compare |= is_resized || own.head.unread != delta.head.unread;
+        if is_resized || self.open.len() > OPEN_MAX {
+            self.base = None;
+            self.open.clear();
+        }
+        drop(own);
+        self.index.commit(delta).map(|()| edited)
     }
 
-    /// Stages, tests and switches. After an error the node has its former files, unless the journal exists.
-    /// Returns the directory with what was replaced or deleted.
-    pub(crate) fn switch(
+    /// An idle node takes the owner's changes, and takes its own stray ones back.
+    pub(crate) fn follow(
         &mut self,
-        group: &str,
-        Change { mut source, theirs, names, result }: Change<'_>,
+        owner: &mut Source,
+        occasion: Occasion,
         gate: &mut dyn Gate,
-    ) -> Result<Option<PathBuf>> {
-        let own = Arc::clone(&self.tree.manifest);
-        let steps = switch::plan(&own, theirs, &names);
-        let with = |wanted: &[Step]| {
-            let all = steps.iter().filter(|(_, step)| wanted.contains(step));
-            std::collections::BTreeSet::from_iter(all.map(|(name, _)| name))
+    ) -> Result<Switched> {
+        let manifest = self.manifest();
+        let own = manifest.read();
+        let roots = own.head.scope.roots.iter().map(Name::new);
+        let marked = own.head.marks.keys().chain(own.head.unseen.keys());
+        let mut also: Vec<Name> = self.open.iter().chain(marked).cloned().chain(roots).collect();
+        // A deleted directory has stayed for the sake of its content, which may go now.
+        let above = self.open.iter().flat_map(|name| name.ancestors().skip(1));
+        also.extend(
+            above.filter(|path| own.get(path).is_some_and(|e| e.dot.is_none())).map(Name::new),
+        );
+        let offer = owner.offer(self.base, also)?;
+        ensure!(offer.head.scope == own.head.scope, "the owner has another list");
+        let state = offer.state;
+        let busy: BTreeSet<Name> = offer.head.marked(Mark::Busy).cloned().collect();
+        let is_first = offer.head.clock.keys().all(|writer| !own.head.clock.contains_key(writer));
+        let has_strays = own.head.marked(Mark::Stray).next().is_some();
+        let terms = Terms {
+            is_overruled: occasion.is_overruled,
+            has_room: !has_strays || self.store.kept.has_room_for_strays(&self.served.group)?,
+            is_under_way: &|name, mark| {
+                (mark == Mark::Busy || !occasion.is_asked) && self.scanner.is_under_way(name, mark)
+            },
         };
-        let changed = Vec::from_iter(with(&[Step::Put, Step::Unlink, Step::RemoveDirectory]));
-        let mut removed = Vec::from_iter(with(&[Step::Unlink, Step::RemoveDirectory]));
-        removed.retain(|name| !theirs.entries.contains_key(*name));
-        self.check_roots(theirs, &changed)?;
-        self.stage.fill(&mut source, theirs, &changed)?;
-        drop(source);
-        if !changed.is_empty() {
-            gate.test(&self.stage.root, &changed, &removed)?;
+        let course = Course::follow(&own, offer, &terms);
+        if course.delta.head.marked(Mark::Disputed).next().is_some() {
+            // This node may have become the owner, and then its edits are no conflict.
+            gate.confirm()?;
         }
-        if !self.tree.refresh(&own.scope, false)?.is_empty() {
-            self.is_saved = false;
-            bail!("the node's own files have changed during the copy");
-        }
-        let replaced = changed.iter().filter_map(|name| own.entries.get_key_value(*name));
-        let replaced = Vec::from_iter(replaced.filter(|(_, entry)| !entry.is_directory()));
-        let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
-        let is_first = replaced.iter().any(|(_, entry)| entry.dot.is_none());
-        let name = format!("{}.{:06}", now.as_secs(), now.subsec_micros());
-        let kept =
-            self.store.0.join(KEPT).join(group).join(name + if is_first { FIRST } else { "" });
-        let file = self.store.0.join(SWITCHING).join(format!("{}.{group}", self.id));
-        let mut commit = |journal: &Journal| -> Result<()> {
-            switch::keep(replaced.iter().map(|(name, _)| *name), &kept)?;
-            syncfs(File::open(&self.store.0)?)?;
-            let draft = self.store.of(&self.id).join("journal");
-            write(&draft, journal)?;
-            fs::rename(draft, &file)?;
-            // A start that follows this answer waits for the journal.
-            let confirmed = gate.confirm();
-            if confirmed.is_err() {
-                self.store.drop_journal(&file)?;
+        drop(own);
+        let mut inexact = Vec::new();
+        let mut staged = self.stage_course(course, |stage, changes, layout| {
+            stage.fetch(owner, Version::Offered, changes, layout)?;
+            inexact = layout.missing.iter().map(|&at| changes[at].0.clone()).collect();
+            // The next attempt finds a whole deployment, where this one would mix two.
+            if let Some(name) = inexact.iter().find(|name| !busy.contains(*name))
+                && !occasion.is_repeated
+            {
+                bail!("{} has changed while it was copied", name.display());
             }
-            confirmed
-        };
-        let mut journal = Journal { steps: steps.clone(), manifest: result };
-        if let Err(e) = commit(&journal) {
-            if_present(fs::remove_dir_all(&kept))?;
-            return Err(e);
+            stage.fetch(owner, Version::Latest, changes, layout)
+        })?;
+        staged.switched.missed.retain(|name| !busy.contains(name));
+        self.test(&staged.course, gate)?;
+        self.scanner.has_events();
+        let is_replaced = |path: &&PathBuf| position(&staged.course.delta.entries, path).is_some();
+        if let Some(path) = self.scanner.watch.dirty.keys().find(is_replaced)
+            && !occasion.is_repeated
+        {
+            bail!("{} has changed on this node during the copy", path.display());
         }
-        File::open(self.store.0.join(SWITCHING))?.sync_all()?;
-        self.store.complete(&self.id, &mut journal, &file)?;
-        self.tree.manifest = Arc::new(journal.manifest);
-        self.tree.next_scan = Instant::now();
-        self.stage.clear()?;
-        Ok((!replaced.is_empty()).then_some(kept))
+        let undone = std::mem::take(&mut staged.course.undone);
+        let open = std::mem::take(&mut staged.course.open);
+        let (base, former_open) = (self.base.take(), std::mem::replace(&mut self.open, open));
+        let switched = self.switch(staged, gate).inspect_err(|_| {
+            self.base = base;
+            self.open.extend(former_open);
+        })?;
+        self.open.extend(inexact);
+        self.base = state;
+        let own = manifest.read();
+        self.must_compare = !switched.missed.is_empty()
+            || !switched.troubles.is_empty()
+            || own
+                .head
+                .marks
+                .iter()
+                .any(|(n, mark)| *mark != Mark::Disputed && self.open.contains(n));
+        let mut lately = lock(&self.served.undone);
+        lately.extend(undone);
+        // The owner has made the same change, as under Ansible.
+        lately.retain(|name, entry| !are_alike(own.get(name), entry.as_ref()));
+        if is_first {
+            self.store.kept.begin(&self.served.group, true)?;
+        }
+        Ok(switched)
     }
 
-    /// A switch that has begun must not fail for a reason that was known before.
-    fn check_roots(&self, theirs: &Manifest, changed: &[&Name]) -> Result<()> {
-        for root in &theirs.scope.roots {
-            let below = Vec::from_iter(changed.iter().filter(|name| name.0.starts_with(root)));
-            let Some(directory) = root.ancestors().find(|path| path.is_dir() && !path.is_symlink())
-            else {
-                continue;
-            };
-            if !below.is_empty() {
-                let writable = access(directory, Access::WRITE_OK);
-                ensure!(writable.is_ok(), "{} is read-only", directory.display());
-                let entries = below.iter().filter_map(|name| theirs.entries.get(**name));
-                check_room(directory, entries.map(crate::manifest::Entry::bytes).sum())?;
+    /// The owner stages an idle node's own changes, also those that a copy has just taken back.
+    pub(crate) fn stage_changes_of(&mut self, idle: &mut Source) -> Result<Staged> {
+        let offer = idle.offer(None, Vec::new())?;
+        let mut wanted = idle.undone()?;
+        let manifest = self.manifest();
+        let own = manifest.read();
+        ensure!(offer.head.scope == own.head.scope, "that node has another list");
+        for name in offer.head.marked(Mark::Disputed).chain(offer.head.marked(Mark::Stray)) {
+            wanted.insert(name.clone(), offer.get(name).cloned());
+        }
+        let added: Vec<Name> =
+            wanted.iter().filter(|(_, e)| e.is_some()).map(|w| w.0.clone()).collect();
+        for above in added.iter().flat_map(|name| name.ancestors().skip(1)) {
+            if let Some(entry) = offer.get(above)
+                && !own.get(above).is_some_and(Entry::is_directory)
+            {
+                wanted.entry(Name::new(above)).or_insert_with(|| Some(entry.clone()));
             }
         }
-        Ok(())
+        let mut course = Course::adopt(&own, wanted, self.scanner.writer);
+        course.unique = course.delta.entries.iter().map(|(name, _)| name.clone()).collect();
+        course.parents = offer.head.parents;
+        drop(own);
+        self.stage_course(course, |stage, changes, layout| {
+            stage.fetch(idle, Version::Kept, changes, layout)
+        })
     }
+
+    /// The owner stages the state that it had at a time, with the files that any of the nodes has kept.
+    /// `is_copied`: another node has the present state.
+    pub(crate) fn stage_past(
+        &mut self,
+        time_us: u64,
+        is_copied: bool,
+        nodes: impl Iterator<Item = Source>,
+    ) -> Result<Staged> {
+        let wanted = self.store.kept.state_at(&self.served.group, time_us)?;
+        let manifest = self.manifest();
+        let own = manifest.read();
+        let mut course = Course::adopt(&own, wanted, self.scanner.writer);
+        if !is_copied {
+            course.unique = course.delta.entries.iter().map(|(name, _)| name.clone()).collect();
+        }
+        drop(own);
+        let mut staged = self.stage_course(course, |stage, changes, layout| {
+            for mut node in nodes {
+                stage.fetch(&mut node, Version::Kept, changes, layout)?;
+            }
+            Ok(())
+        })?;
+        // No node has every version of a busy file, and its program writes the next one at once.
+        let own = manifest.read();
+        staged.switched.missed.retain(|name| own.head.marks.get(name) != Some(&Mark::Busy));
+        Ok(staged)
+    }
+
+    /// Leaves out the paths that cannot be taken, and the files that `fetch` does not get.
+    fn stage_course(
+        &mut self,
+        mut course: Course,
+        fetch: impl FnOnce(&mut Stage, &mut Changes, &mut Layout) -> Result<()>,
+    ) -> Result<Staged> {
+        self.store.settle(&self.id)?;
+        let own = self.index.manifest.read();
+        let mut troubles = obstacles(&own, &course.delta.entries);
+        for (name, new) in &course.delta.entries {
+            let bytes = new.as_ref().map_or(0, Entry::bytes);
+            if bytes >= LARGE_BYTES && !are_alike(own.get(name), new.as_ref()) {
+                self.store.kept.make_room(bytes)?;
+                let places = [&*self.stage.root, name.parent().unwrap_or(name)];
+                if let Err(e) = places.iter().try_for_each(|place| check_room(place, bytes)) {
+                    troubles.insert(name.clone(), format!("{} does not fit: {e}", name.display()));
+                }
+            }
+        }
+        course.withhold(&own, &troubles.keys().cloned().collect());
+        let changes = &mut course.delta.entries;
+        let mut layout = self.stage.lay_out(&own, changes)?;
+        let bytes = layout.bytes(changes);
+        self.store.kept.make_room(bytes)?;
+        check_room(&self.stage.root, bytes)?;
+        fetch(&mut self.stage, changes, &mut layout)?;
+        self.stage.complete(&own, changes, &layout)?;
+        let missed = layout.missing.iter().map(|&at| changes[at].0.clone()).collect();
+        course.withhold(&own, &missed);
+        Ok(Staged { course, switched: Switched { missed, troubles, ..Switched::default() } })
+    }
+
+    pub(crate) fn test(&self, course: &Course, gate: &mut dyn Gate) -> Result<()> {
+        let own = self.index.manifest.read();
+        let all = course.delta.entries.iter();
+        let changed = all.filter(|(name, new)| !are_alike(own.get(name), new.as_ref()));
+        let removed: Vec<&Name> = changed.clone().filter(|c| c.1.is_none()).map(|c| &c.0).collect();
+        let changed: Vec<&Name> = changed.map(|(name, _)| name).collect();
+        if changed.is_empty() { Ok(()) } else { gate.test(&self.stage.root, &changed, &removed) }
+    }
+
+    /// After an error the node has its former files, unless the journal exists.
+    pub(crate) fn switch(&mut self, staged: Staged, gate: &mut dyn Gate) -> Result<Switched> {
+        let Staged { course: Course { delta, parents, unique, .. }, mut switched } = staged;
+        let manifest = self.manifest();
+        let own = manifest.read();
+        let steps: Vec<(Name, Step)> = switch::plan(&own, &parents, &delta.entries);
+        let changed =
+            delta.entries.iter().filter(|(name, new)| !are_alike(own.get(name), new.as_ref()));
+        let former = |(name, _): &(Name, Option<Entry>)| Former {
+            name: name.clone(),
+            entry: own.get(name).cloned(),
+            is_unique: unique.contains(name),
+        };
+        let formers: Vec<Former> = changed.map(former).collect();
+        let is_news = !delta.entries.is_empty() || delta.head != own.head;
+        drop(own);
+        if steps.is_empty() {
+            return if is_news {
+                self.index.commit(delta).map(|()| switched)
+            } else {
+                Ok(switched)
+            };
+        }
+        switched.count = formers.len();
+        let Self { store, id, served, .. } = self;
+        let change = store.kept.record(&served.group, &formers, true)?;
+        drop(formers);
+        self.stage.forget();
+        let journal = Journal::prepare(id, &self.stage.root, change.clone(), steps, delta)?;
+        let file = store.commit(id, &served.group, &journal)?;
+        // A start that follows this answer waits for the journal.
+        if let Err(e) = gate.confirm() {
+            return store.close(id, &journal, &file).and(Err(e));
+        }
+        for (name, why) in store.complete(id, journal, &file, &mut self.index)? {
+            switched.troubles.extend(why.map(|why| (name.clone(), why)));
+            self.open.insert(name);
+        }
+        switched.kept = Some(store.kept.directory(&change)).filter(|kept| kept.exists());
+        switched.backup = store.kept.backup(&change);
+        Ok(switched)
+    }
+}
+
+/// The paths that this node cannot give these entries, and why. The test must not count on them.
+fn obstacles(own: &Manifest, changes: &Changes) -> BTreeMap<Name, String> {
+    let is_fixed = |path: &Path| {
+        let about = statx(CWD, path, AtFlags::SYMLINK_NOFOLLOW, StatxFlags::empty());
+        let fixed = StatxAttributes::IMMUTABLE | StatxAttributes::APPEND;
+        about.is_ok_and(|about| about.stx_attributes.intersects(fixed))
+    };
+    let mut accounts = Accounts::default();
+    let mut found = BTreeMap::new();
+    for (name, new) in changes.iter().filter(|(name, new)| !are_alike(own.get(name), new.as_ref()))
+    {
+        // A file that cannot be read can still be replaced.
+        let unread = own.head.unread_at(name).filter(|(unread, _)| {
+            *unread != name || own.head.scope.roots.iter().any(|root| **root == **name)
+        });
+        let mut known = name.ancestors().take(2).filter(|path| own.get(path).is_some());
+        let why = if let Some((unread, why)) = unread {
+            format!("cannot read {}: {why}", unread.display())
+        } else if let Some(fixed) = known.find(|path| is_fixed(path)) {
+            format!("{} is immutable or append-only; see 'lsattr -d'", fixed.display())
+        } else if let Some(Err(e)) = new.as_ref().map(|new| accounts.check(&new.attributes)) {
+            format!("{}: {e:#}", name.display())
+        } else {
+            continue;
+        };
+        found.insert(name.clone(), why);
+    }
+    found
 }
 
 #[cfg(test)]

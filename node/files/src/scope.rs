@@ -7,6 +7,8 @@ use serde::{Deserialize, Serialize};
 
 /// Ends the names of what Wolfpack has set aside on one node.
 pub(crate) const SET_ASIDE: &str = ".before-wolfpack";
+/// It has the node's keys, and what copies have kept.
+const OWN_BACKUPS: &str = "/var/backups/wolfpack";
 
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct Scope {
@@ -37,7 +39,8 @@ impl Scope {
 
     pub(crate) fn filter(&self) -> Filter {
         let mut filter = Filter { roots: self.roots.clone(), ..Filter::default() };
-        for text in self.exceptions.iter().chain([&format!("*{SET_ASIDE}*")]) {
+        let own = [format!("*{SET_ASIDE}*"), OWN_BACKUPS.into()];
+        for text in self.exceptions.iter().chain(&own) {
             let list = if text.starts_with('/') { &mut filter.paths } else { &mut filter.names };
             // What is no pattern stands for itself.
             list.extend(Pattern::new(text).or_else(|_| Pattern::new(&Pattern::escape(text))));
@@ -78,7 +81,7 @@ mod tests {
     #[test]
     fn exceptions_are_names_paths_or_patterns() {
         let mut scope = Scope {
-            roots: vec!["/srv/app".into(), "/disk/etc".into()],
+            roots: vec!["/srv/app".into(), "/disk/etc".into(), "/var/backups".into()],
             exceptions: ["*.log", "app", "/srv/app/*/cache", "a[b"].map(Into::into).into(),
         };
         scope.except("/disk".as_ref());
@@ -95,6 +98,7 @@ mod tests {
             "/srv/app/[x]",
             "/srv/app/.before-wolfpack/www",
             "/disk/etc/a",
+            "/var/backups/wolfpack/files",
         ] {
             assert!(!scope.covers(path.as_ref()), "{path}");
         }

@@ -13,8 +13,7 @@ use rustls::{ClientConnection, ConnectionCommon, ServerConnection, StreamOwned};
 use wolfpack_host::{Stranger, Strangers, lock};
 use wolfpack_tunnel::tls::{Identity, NAME};
 
-use crate::manifest::Manifest;
-use crate::wire::{self, Stream};
+use crate::wire::{self, Served, Stream};
 
 const CONNECT: Duration = Duration::from_secs(2);
 const HANDSHAKE: Duration = Duration::from_secs(5);
@@ -25,8 +24,8 @@ pub(crate) struct Server {
     pub(crate) identity: Identity,
     /// Those of the members, by name.
     pub(crate) certificates: Mutex<BTreeMap<String, String>>,
-    /// By the identity of the group: this node's manifest, or why there is none.
-    pub(crate) offers: Mutex<BTreeMap<String, Result<Arc<Manifest>, String>>>,
+    /// By the identity of the group: what this node has of it, or why it has nothing.
+    pub(crate) offers: Mutex<BTreeMap<String, Result<Arc<Served>, String>>>,
     listening: Mutex<BTreeSet<SocketAddr>>,
     strangers: Strangers,
 }
@@ -118,6 +117,8 @@ impl Server {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::replica::Replica;
+    use crate::store::Store;
     use crate::wire::Source;
 
     #[test]
@@ -128,11 +129,16 @@ mod tests {
             *lock(&server.certificates) =
                 members.map(|(name, s)| (name.into(), s.identity.certificate.clone())).into();
         }
-        lock(&a.offers).insert("web".into(), Ok(Arc::default()));
+        let top = tempfile::tempdir().unwrap();
+        let store = Store::open(top.path(), top.path()).unwrap();
+        let replica = Replica::open(store, "web", "web", &Default::default()).unwrap();
+        lock(&a.offers).insert("web".into(), Ok(replica.served));
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let address = listener.local_addr().unwrap();
         thread::spawn(move || a.accept(&listener));
-        let ask = |client: &Server, node| Source::open(client.connect(node, &[address])?, "web");
+        let ask = |client: &Server, node| {
+            Source::open(client.connect(node, &[address])?, "web", false)?.offer(None, vec![])
+        };
         let _silent = [(); 100].map(|()| TcpStream::connect(address).unwrap());
         assert!(ask(&b, "a").is_ok());
         assert!(ask(&outsider, "a").is_err());

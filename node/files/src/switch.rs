@@ -1,254 +1,445 @@
 //! Replaces this node's files by a staged state, with a redo log.
 //!
-//! The stage and the replaced files are durable before the [`Journal`] is written. Until then the
-//! node has the former state. From then on [`Journal::apply`] can be repeated until it succeeds, and
-//! no resource of the group starts before the journal is gone. So an application sees one state or
-//! the other, wherever a power cut falls.
+//! The stage is durable before the [`Journal`] is written. Until then the node has the former state.
+//! From then on [`Journal::apply`] can be repeated until it succeeds, and no resource of the group
+//! starts before the journal is gone. So an application sees one state or the other, wherever a power
+//! cut falls.
+//!
+//! No step overwrites or deletes a file: it exchanges or moves it. So whatever a path has at that
+//! moment is kept, also if it was saved after the last scan.
 
-use std::collections::BTreeSet;
-use std::ffi::OsStr;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ffi::{OsStr, OsString};
 use std::fs::{self, DirBuilder, File};
-use std::io;
-use std::os::unix::fs::{DirBuilderExt, MetadataExt, lchown, symlink};
+use std::io::{self, ErrorKind};
+use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
 use rustix::fs::{
-    AtFlags, CWD, Mode, OFlags, chownat, linkat, mkdirat, openat, renameat, symlinkat, syncfs,
-    unlinkat,
+    AtFlags, CWD, FileType, Mode, RenameFlags, StatxFlags, mkdirat, renameat, renameat_with,
+    statat, statx, syncfs, unlinkat,
 };
 use rustix::io::Errno;
 use serde::{Deserialize, Serialize};
 
 use crate::attributes::Accounts;
-use crate::manifest::{Attributes, Content, Entry, Manifest, Name};
-use crate::nofollow::{self, Parent, below};
+use crate::kept::{Change, Kept};
+use crate::manifest::{
+    Attributes, Changes, Delta, Entry, Manifest, Name, SharedAttributes, position,
+};
+use crate::mover::{Mover, list};
+use crate::nofollow::{self, Parent, below, if_present};
 use crate::scope::{SET_ASIDE, Scope};
-use crate::stage::set_modified;
-use crate::tree::{if_present, stamp};
+use crate::stage::{check_room, set_modified};
+use crate::walk::{Kind, Reader, modified, stamp};
 
 const FLUSHED_SINGLY_MAX: usize = 100;
+/// In a [`Side`].
+const NEW: &str = "new";
+const OLD: &str = "old";
 
 /// What is done at one path.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) enum Step {
-    /// The directory is above a root. It is made only if it is missing.
-    Provide(Attributes),
-    /// The path gets what the new manifest has, from the stage.
-    Put,
+    /// It gets these attributes, and is made if it is missing.
+    Directory(SharedAttributes),
+    /// The path gets the staged file or link, or the staged directory with all in it. A repetition knows
+    /// that by its inode from the former one, which an exchange leaves in its place.
+    Put {
+        inode: u64,
+    },
     /// Only the file's time changes.
-    Touch,
-    Unlink,
+    Touch((i64, i64)),
+    Remove,
     /// A directory that still has exceptions in it stays.
     RemoveDirectory,
 }
 
-#[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct Journal {
-    /// In the order in which they are taken.
-    pub(crate) steps: Vec<(Name, Step)>,
-    /// This node's manifest afterwards.
-    pub(crate) manifest: Manifest,
-}
-
-/// The steps that give these paths, which are in order, the entries of the other node.
-pub(crate) fn plan(own: &Manifest, theirs: &Manifest, names: &[Name]) -> Vec<(Name, Step)> {
+/// The steps that make these changes. `parents`: the directories above the roots.
+pub(crate) fn plan(
+    own: &Manifest,
+    parents: &BTreeMap<Name, Attributes>,
+    changes: &Changes,
+) -> Vec<(Name, Step)> {
     let mut steps = Vec::new();
-    for name in names.iter().rev() {
-        let Some(old) = own.entries.get(name) else { continue };
-        if theirs.entries.get(name).is_none_or(|new| new.is_directory() != old.is_directory()) {
-            let step = if old.is_directory() { Step::RemoveDirectory } else { Step::Unlink };
-            steps.push((name.clone(), step));
+    for (name, new) in changes.iter().rev() {
+        let Some(old) = own.get(name) else { continue };
+        if old.is_directory() && !new.as_ref().is_some_and(Entry::is_directory) {
+            steps.push((name.clone(), Step::RemoveDirectory));
+        } else if new.is_none() {
+            steps.push((name.clone(), Step::Remove));
         }
     }
-    for (name, attributes) in &theirs.parents {
-        if !own.parents.contains_key(name) && names.iter().any(|n| n.0.starts_with(&name.0)) {
-            steps.push((name.clone(), Step::Provide(attributes.clone())));
+    for (above, attributes) in parents {
+        if !own.head.parents.contains_key(above)
+            && changes.iter().any(|(name, new)| new.is_some() && name.starts_with(above))
+        {
+            steps.push((above.clone(), Step::Directory(attributes.clone().into())));
         }
     }
-    for name in names {
-        let Some(new) = theirs.entries.get(name) else { continue };
-        let is_like = own.entries.get(name).is_some_and(|old| old.is_like(new));
-        steps.push((name.clone(), if is_like { Step::Touch } else { Step::Put }));
+    let mut put: Option<&Name> = None;
+    for (name, new) in changes {
+        let Some(new) = new else { continue };
+        if put.is_some_and(|above| name.starts_with(above)) {
+            continue;
+        }
+        let step = match own.get(name) {
+            Some(old) if old.is_like(new) && old.modified == new.modified => continue,
+            Some(old) if old.is_like(new) => Step::Touch(new.modified),
+            Some(old) if old.is_directory() && new.is_directory() => {
+                Step::Directory(new.attributes.clone())
+            }
+            _ => {
+                put = Some(name);
+                Step::Put { inode: 0 }
+            }
+        };
+        steps.push((name.clone(), step));
     }
     steps
 }
 
-/// Keeps the files and links that the steps replace or delete, in a directory that stands for `/`.
-pub(crate) fn keep<'a>(names: impl Iterator<Item = &'a Name>, kept: &Path) -> Result<()> {
-    let mut parent = Parent::default();
-    for Name(path) in names {
-        let place = below(kept, path);
-        let mut keep = || -> io::Result<()> {
-            DirBuilder::new().recursive(true).mode(0o700).create(place.with_file_name(""))?;
-            let (directory, name) = parent.of(path)?;
-            match linkat(directory, name, CWD, &place, AtFlags::empty()) {
-                Err(Errno::XDEV | Errno::MLINK) => copy_aside(path, &place),
-                linked => Ok(linked?),
-            }
-        };
-        keep().with_context(|| format!("cannot keep {}", path.display()))?;
-    }
-    Ok(())
-}
-
-fn copy_aside(path: &Path, place: &Path) -> io::Result<()> {
-    let about = fs::symlink_metadata(path)?;
-    if about.is_symlink() {
-        symlink(fs::read_link(path)?, place)?;
-    } else {
-        let mut copy = File::create_new(place)?;
-        io::copy(&mut nofollow::open(path)?, &mut copy)?;
-        copy.set_permissions(about.permissions())?;
-        copy.set_modified(about.modified()?)?;
-    }
-    lchown(place, Some(about.uid()), Some(about.gid()))
-}
-
-impl Journal {
-    /// Takes all steps, also those that an interrupted call has taken. They are durable on return.
-    pub(crate) fn apply(&mut self, stage: &Path) -> Result<()> {
-        let mut target = Target { stage, parent: Parent::default(), accounts: Accounts::default() };
-        for (Name(path), step) in &self.steps {
-            let entry = self.manifest.entries.get(&**path);
-            let failure = || format!("cannot replace {}", path.display());
-            let leftover = target.take(path, step, entry).with_context(failure)?;
-            if let Some(leftover) = leftover {
-                self.manifest.entries.insert(Name(path.clone()), leftover);
-            } else if let Some(entry) = self.manifest.entries.get_mut(&**path) {
-                // A directory changes with its content, and is cheap to read again.
-                let about = fs::symlink_metadata(path).ok().filter(|about| !about.is_dir());
-                entry.stamp = about.as_ref().map(stamp);
-            }
-        }
-        flush_all(&self.manifest.scope)
-    }
-}
-
-fn flush_all(scope: &Scope) -> Result<()> {
-    for root in &scope.roots {
-        let mut all = root.ancestors().flat_map(nofollow::open_directory);
-        all.next().iter().try_for_each(syncfs)?;
-    }
-    Ok(())
-}
-
 /// Makes the changes at these paths durable. For a few, it spares the rest of their file system.
-pub(crate) fn flush(scope: &Scope, changed: &[Name]) -> Result<()> {
+pub(crate) fn flush(scope: &Scope, changed: &Changes) -> Result<()> {
     if changed.len() > FLUSHED_SINGLY_MAX {
-        return flush_all(scope);
+        let tops = scope.roots.iter().filter_map(|root| Some((volume(root).ok()?.0, root)));
+        for root in BTreeMap::from_iter(tops).into_values() {
+            root.ancestors().flat_map(nofollow::open_directory).take(1).try_for_each(syncfs)?;
+        }
+        return Ok(());
     }
-    let paths = BTreeSet::from_iter(changed.iter().flat_map(|name| name.0.ancestors().take(2)));
+    let paths = BTreeSet::from_iter(changed.iter().flat_map(|(name, _)| name.ancestors().take(2)));
     // Links and deletions are in their directories.
     for file in paths.into_iter().flat_map(nofollow::open) {
         match file.sync_all() {
-            Err(e) if e.kind() != io::ErrorKind::InvalidInput => return Err(e.into()),
+            Err(e) if e.kind() != ErrorKind::InvalidInput => return Err(e.into()),
             _ => {}
         }
     }
     Ok(())
 }
 
-struct Target<'a> {
-    stage: &'a Path,
-    parent: Parent,
+/// Files can be renamed only where this is the same: the mount, and the device or subvolume.
+type Volume = (u64, u32, u32);
+
+/// That of this directory, or of the nearest one above that exists, and which one that is.
+fn volume(path: &Path) -> Result<(Volume, &Path)> {
+    let mut all = path.ancestors().filter_map(|above| {
+        let about = statx(CWD, above, AtFlags::SYMLINK_NOFOLLOW, StatxFlags::MNT_ID).ok()?;
+        let is_directory = FileType::from_raw_mode(about.stx_mode.into()).is_dir();
+        is_directory
+            .then_some(((about.stx_mnt_id, about.stx_dev_major, about.stx_dev_minor), above))
+    });
+    all.next().context("no file system")
+}
+
+/// Holds the new and the former files of a volume other than the stage's, for the time of a switch.
+#[derive(Debug, Serialize, Deserialize)]
+struct Side {
+    /// The top of that volume.
+    top: Name,
+    directory: Name,
+}
+
+impl Side {
+    fn make(top: &Path, group: &str) -> Result<Self> {
+        let directory = Name::new(top.join(format!("{SET_ASIDE}-{group}")));
+        // An attempt has ended before its journal.
+        if_present(fs::remove_dir_all(&directory))?;
+        let made = DirBuilder::new().mode(0o700).create(&directory);
+        made.with_context(|| format!("cannot write in {}", top.display()))?;
+        Ok(Self { top: Name::new(top), directory })
+    }
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Journal {
+    pub(crate) change: Change,
+    sides: Vec<Side>,
+    /// In the order in which they are taken, each with the number of its side.
+    pub(crate) steps: Vec<(Name, Step, Option<usize>)>,
+    /// What becomes of the manifest.
+    pub(crate) delta: Delta,
+}
+
+impl Journal {
+    /// Brings each staged file to the volume of its path, durably. `id`: that of the group.
+    pub(crate) fn prepare(
+        id: &str,
+        stage: &Path,
+        change: Change,
+        steps: Vec<(Name, Step)>,
+        delta: Delta,
+    ) -> Result<Self> {
+        let mut journal = Self { change, sides: Vec::new(), steps: Vec::new(), delta };
+        let (home, _) = volume(stage)?;
+        let mut known: BTreeMap<PathBuf, Option<usize>> = BTreeMap::new();
+        for (name, step) in steps {
+            let directory = name.parent().unwrap_or(&name);
+            if !known.contains_key(directory) {
+                known.insert(directory.into(), journal.side_for(directory, home, id)?);
+            }
+            let side = known[directory];
+            journal.steps.push((name, step, side));
+        }
+        for (number, side) in journal.sides.iter().enumerate() {
+            let mut staged = Vec::new();
+            for (name, step, at) in &journal.steps {
+                if matches!(step, Step::Put { .. }) && *at == Some(number) {
+                    staged.extend(list(stage, name)?);
+                }
+            }
+            let sizes = staged.iter().flat_map(|(path, _)| below(stage, path).symlink_metadata());
+            check_room(&side.top, sizes.map(|about| about.len()).sum())?;
+            let mut mover = Mover::new(stage, &side.directory.join(NEW));
+            staged.iter().try_for_each(|(path, kind)| mover.carry(path, *kind))?;
+            mover.finish()?;
+        }
+        for (name, step, side) in &mut journal.steps {
+            if let Step::Put { inode } = step {
+                let top =
+                    side.map_or_else(|| stage.into(), |at| journal.sides[at].directory.join(NEW));
+                *inode = below(&top, name).symlink_metadata()?.ino();
+            }
+        }
+        journal.flush(stage)?;
+        Ok(journal)
+    }
+
+    fn side_for(&mut self, directory: &Path, home: Volume, id: &str) -> Result<Option<usize>> {
+        let (own, nearest) = volume(directory)?;
+        if own == home {
+            return Ok(None);
+        }
+        let is_on_it = |above: &&Path| volume(above).is_ok_and(|(other, _)| other == own);
+        let top = nearest.ancestors().take_while(is_on_it).last().unwrap_or(nearest);
+        if let Some(known) = self.sides.iter().position(|side| *side.top == *top) {
+            return Ok(Some(known));
+        }
+        self.sides.push(Side::make(top, id)?);
+        Ok(Some(self.sides.len() - 1))
+    }
+
+    fn flush(&self, stage: &Path) -> Result<()> {
+        for top in self.sides.iter().map(|side| &*side.top).chain(stage.parent()) {
+            syncfs(File::open(top)?)?;
+        }
+        Ok(())
+    }
+
+    /// Takes all steps, also those that an interrupted call has taken. They are durable on return.
+    /// Returns the paths that have to stay as they are, and why.
+    pub(crate) fn apply(&mut self, stage: &Path, kept: &Kept) -> Result<BTreeMap<Name, String>> {
+        let mut home = Target::new(stage.into(), kept.directory(&self.change));
+        let directories = self.sides.iter().map(|side| &side.directory);
+        let mut sides: Vec<Target> =
+            directories.map(|at| Target::new(at.join(NEW), at.join(OLD))).collect();
+        let mut troubles = BTreeMap::new();
+        for (name, step, side) in &self.steps {
+            let target = side.map_or(&mut home, |at| &mut sides[at]);
+            let new = position(&self.delta.entries, name).map(|at| &mut self.delta.entries[at].1);
+            match target.take(name, step, new) {
+                Ok(()) => {}
+                Err(Failure::OfThePath(e)) => {
+                    troubles
+                        .insert(name.clone(), format!("cannot replace {}: {e}", name.display()));
+                }
+                Err(Failure::OfTheSwitch(e)) => {
+                    return Err(e.context(format!("cannot replace {}", name.display())));
+                }
+            }
+        }
+        for (name, entry) in &mut self.delta.entries {
+            if let Some(entry) = entry.as_mut().filter(|e| e.stamp.is_none() && !e.is_directory())
+                && let Ok(about) = name.symlink_metadata()
+                && about.is_file()
+                && (about.len(), modified(&about)) == (entry.bytes(), entry.modified)
+            {
+                entry.stamp = Some(stamp(&about));
+            }
+        }
+        self.flush(stage)?;
+        Ok(troubles)
+    }
+
+    /// After the switch, or instead of it: brings the former files to their lasting places.
+    pub(crate) fn settle(&self, kept: &Kept) -> Result<()> {
+        kept.rescue(&self.change, &kept.directory(&self.change))?;
+        for Side { directory, .. } in &self.sides {
+            kept.rescue(&self.change, &directory.join(OLD))?;
+            kept.collect(&self.change, &directory.join(OLD))?;
+            if_present(fs::remove_dir_all(directory))?;
+        }
+        kept.enter(self.change.clone())
+    }
+}
+
+enum Failure {
+    /// The path is as it was, and the other steps go on.
+    OfThePath(io::Error),
+    /// The journal stays.
+    OfTheSwitch(anyhow::Error),
+}
+
+impl From<io::Error> for Failure {
+    fn from(e: io::Error) -> Self {
+        let of_the_disk = [Errno::IO, Errno::NOSPC, Errno::DQUOT, Errno::ROFS];
+        if Errno::from_io_error(&e).is_some_and(|errno| of_the_disk.contains(&errno)) {
+            return Self::OfTheSwitch(e.into());
+        }
+        Self::OfThePath(e)
+    }
+}
+
+impl From<Errno> for Failure {
+    fn from(errno: Errno) -> Self {
+        io::Error::from(errno).into()
+    }
+}
+
+/// A directory, and a name in it.
+type Place<'a> = (&'a File, &'a OsStr);
+
+/// Fails with `EXIST` if something is there.
+fn rename_to_vacancy(from: Place<'_>, to: Place<'_>) -> Result<(), Errno> {
+    match renameat_with(from.0, from.1, to.0, to.1, RenameFlags::NOREPLACE) {
+        // NFS and ZFS before 2.2 have no such flags.
+        Err(Errno::INVAL) => match statat(to.0, to.1, AtFlags::SYMLINK_NOFOLLOW) {
+            Err(Errno::NOENT) => renameat(from.0, from.1, to.0, to.1),
+            found => found.and(Err(Errno::EXIST)),
+        },
+        renamed => renamed,
+    }
+}
+
+fn set_aside(name: &OsStr) -> io::Result<OsString> {
+    let mut aside = name.to_owned();
+    aside.push(format!("{SET_ASIDE}-{:x}", getrandom::u32()?));
+    Ok(aside)
+}
+
+/// The paths of one volume.
+struct Target {
+    new: PathBuf,
+    old: PathBuf,
+    /// Gives the directories in `old` the attributes of the real ones.
+    skeleton: Mover,
     accounts: Accounts,
 }
 
-impl Target<'_> {
-    /// Returns the entry of a directory that could not be removed.
-    fn take(&mut self, path: &Path, step: &Step, new: Option<&Entry>) -> Result<Option<Entry>> {
-        match (step, new) {
-            (Step::Provide(attributes), _) => self.make_directory(path, attributes)?,
-            (Step::Put, Some(new)) if new.is_directory() => {
-                self.make_directory(path, &new.attributes)?;
-            }
-            (Step::Put, Some(new)) => self.put(path, new)?,
-            (Step::Touch, Some(new)) => {
-                if let Some(file) = if_present(nofollow::open(path))? {
-                    set_modified(&file, new.modified)?;
+impl Target {
+    fn new(new: PathBuf, old: PathBuf) -> Self {
+        let skeleton = Mover::new("/".as_ref(), &old);
+        Self { new, old, skeleton, accounts: Accounts::default() }
+    }
+
+    /// `new`: the path's next entry.
+    fn take(
+        &mut self,
+        path: &Path,
+        step: &Step,
+        new: Option<&mut Option<Entry>>,
+    ) -> Result<(), Failure> {
+        let mut parent = Parent::default();
+        let real = parent.of(path);
+        match step {
+            Step::Directory(attributes) => {
+                let real = real?;
+                match mkdirat(real.0, real.1, Mode::RWXU) {
+                    Err(Errno::EXIST) => self.provide(path)?,
+                    made => made?,
                 }
+                let set = self.accounts.set(&nofollow::open_directory(path)?, attributes);
+                Ok(set.map_err(io::Error::other)?)
             }
-            (Step::Put | Step::Touch, None) => anyhow::bail!("the journal lacks its entry"),
-            (Step::Unlink | Step::RemoveDirectory, _) => return self.remove(path, step, new),
-        }
-        Ok(None)
-    }
-
-    fn remove(&mut self, path: &Path, step: &Step, new: Option<&Entry>) -> Result<Option<Entry>> {
-        // In a repetition, a directory above may be gone, or be the file or link that replaces it.
-        let (directory, name) = match if_present(self.parent.of(path)) {
-            Ok(Some(found)) => found,
-            Err(e) if e.raw_os_error().is_some() => return Err(e.into()),
-            _ => return Ok(None),
-        };
-        let flags = if *step == Step::Unlink { AtFlags::empty() } else { AtFlags::REMOVEDIR };
-        match unlinkat(directory, name, flags) {
-            Ok(()) | Err(Errno::NOENT | Errno::ISDIR | Errno::NOTDIR) => Ok(None),
-            Err(Errno::NOTEMPTY) if new.is_some() => {
-                let mut aside = name.to_owned();
-                aside.push(format!("{SET_ASIDE}-{:x}", getrandom::u32()?));
-                renameat(directory, name, directory, aside)?;
-                Ok(None)
+            Step::Put { inode } => self.put(path, real, *inode),
+            Step::Touch(time) => {
+                Ok(set_modified(&nofollow::open(path)?, *time).map_err(io::Error::other)?)
             }
-            Err(Errno::NOTEMPTY) => {
-                let left = nofollow::open_directory(path)?;
-                let attributes = self.accounts.read(Some(&left), &left.metadata()?, None)?;
-                let content = Content::Directory;
-                Ok(Some(Entry { content, attributes, modified: (0, 0), dot: None, stamp: None }))
+            // In a repetition, a directory above may be gone, or be the file or link that replaces it.
+            Step::Remove | Step::RemoveDirectory => match real {
+                Err(e) if e.raw_os_error().is_none() => Ok(()),
+                real => match if_present(real)? {
+                    None => Ok(()),
+                    Some(real) if *step == Step::Remove => self.remove(path, real),
+                    Some(real) => self.remove_directory(path, real, new),
+                },
+            },
+        }
+    }
+
+    fn provide(&mut self, directory: &Path) -> Result<(), Failure> {
+        self.skeleton.provide(directory).map_err(Failure::OfTheSwitch)
+    }
+
+    /// Moves what is at `from` among the former files, as that of `path`.
+    fn keep(&mut self, from: Place<'_>, path: &Path) -> Result<(), Failure> {
+        path.parent().into_iter().try_for_each(|above| self.provide(above))?;
+        let (place, mut parent) = (below(&self.old, path), Parent::default());
+        let to = parent.of(&place)?;
+        match rename_to_vacancy(from, to) {
+            Err(Errno::EXIST) => Ok(rename_to_vacancy(from, (to.0, &set_aside(to.1)?))?),
+            moved => Ok(moved?),
+        }
+    }
+
+    fn put(&mut self, path: &Path, real: io::Result<Place<'_>>, inode: u64) -> Result<(), Failure> {
+        let (place, mut parent) = (below(&self.new, path), Parent::default());
+        // An interrupted call has taken the whole step.
+        let Some(about) = if_present(place.symlink_metadata())? else { return Ok(()) };
+        let staged = parent.of(&place)?;
+        if about.ino() == inode {
+            let real = real?;
+            match rename_to_vacancy(staged, real) {
+                Err(Errno::EXIST) => {}
+                moved => return Ok(moved?),
             }
-            Err(e) => Err(e.into()),
+            match renameat_with(staged.0, staged.1, real.0, real.1, RenameFlags::EXCHANGE) {
+                Err(Errno::INVAL) => {
+                    self.keep(real, path)?;
+                    return Ok(rename_to_vacancy(staged, real)?);
+                }
+                exchanged => exchanged?,
+            }
         }
+        // The stage has the former file now, and must not be cleared.
+        self.keep(staged, path).map_err(|failure| match failure {
+            Failure::OfThePath(e) => Failure::OfTheSwitch(e.into()),
+            failure => failure,
+        })
     }
 
-    fn make_directory(&mut self, path: &Path, attributes: &Attributes) -> Result<()> {
-        // The directory that was open may have been removed.
-        self.parent = Parent::default();
-        let (directory, name) = self.parent.of(path)?;
-        match mkdirat(directory, name, Mode::RWXU) {
-            Ok(()) | Err(Errno::EXIST) => {}
-            Err(e) => return Err(e.into()),
+    fn remove(&mut self, path: &Path, real: Place<'_>) -> Result<(), Failure> {
+        let is_done = below(&self.old, path).symlink_metadata().is_ok();
+        let found = if_present(path.symlink_metadata())?;
+        if is_done || found.is_none_or(|about| about.is_dir()) {
+            return Ok(());
         }
-        self.accounts.set(&nofollow::open_directory(path)?, attributes)
+        self.keep(real, path)
     }
 
-    fn put(&mut self, path: &Path, new: &Entry) -> Result<()> {
-        let staged = below(self.stage, path);
-        let (directory, name) = self.parent.of(path)?;
-        match renameat(CWD, &staged, directory, name) {
-            // An interrupted call has moved it.
-            Ok(()) | Err(Errno::NOENT) => return Ok(()),
-            Err(Errno::XDEV) => {}
-            Err(e) => return Err(e.into()),
+    fn remove_directory(
+        &mut self,
+        path: &Path,
+        real: Place<'_>,
+        new: Option<&mut Option<Entry>>,
+    ) -> Result<(), Failure> {
+        if !if_present(path.symlink_metadata())?.is_some_and(|about| about.is_dir()) {
+            return Ok(());
         }
-        // On another file system the stage keeps its file, so a repetition copies it again.
-        let temporary = PathBuf::from(format!("{SET_ASIDE}-new"));
-        match unlinkat(directory, &temporary, AtFlags::empty()) {
-            Ok(()) | Err(Errno::NOENT) => {}
-            Err(e) => return Err(e.into()),
+        self.provide(path)?;
+        match (unlinkat(real.0, real.1, AtFlags::REMOVEDIR), new) {
+            (Err(Errno::NOTEMPTY | Errno::BUSY), Some(new @ None)) => {
+                *new =
+                    Reader::new().entry(path, Kind::Directory, None).map_err(io::Error::other)?;
+                Ok(())
+            }
+            (Err(Errno::NOTEMPTY), Some(_)) => {
+                Ok(renameat(real.0, real.1, real.0, set_aside(real.1)?)?)
+            }
+            (Err(Errno::NOTEMPTY), None) => Ok(()),
+            (removed, _) => Ok(removed?),
         }
-        copy_in(&staged, directory, temporary.as_os_str(), new, &mut self.accounts)?;
-        Ok(renameat(directory, &temporary, directory, name)?)
     }
-}
-
-fn copy_in(
-    staged: &Path,
-    directory: &File,
-    name: &OsStr,
-    entry: &Entry,
-    accounts: &mut Accounts,
-) -> Result<()> {
-    if let Content::Link(target) = &entry.content {
-        let (user, group) = accounts.owner(&entry.attributes)?;
-        symlinkat(target, directory, name)?;
-        let user = Some(rustix::fs::Uid::from_raw(user));
-        let group = Some(rustix::fs::Gid::from_raw(group));
-        return Ok(chownat(directory, name, user, group, AtFlags::SYMLINK_NOFOLLOW)?);
-    }
-    let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL | OFlags::CLOEXEC;
-    let mut file = File::from(openat(directory, name, flags, Mode::RUSR | Mode::WUSR)?);
-    io::copy(&mut File::open(staged)?, &mut file)?;
-    accounts.set(&file, &entry.attributes)?;
-    set_modified(&file, entry.modified)
 }

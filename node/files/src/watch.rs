@@ -1,6 +1,6 @@
-//! Notices that something in a scope may have changed, so that an idle tree costs nothing.
+//! Notices which paths of a scope may have changed, so that a scan reads only those.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd};
 use std::path::{Path, PathBuf};
@@ -17,12 +17,23 @@ const CONTENT: Flags = Flags::IN_MODIFY.union(Flags::IN_ATTRIB).union(Flags::IN_
 pub(crate) const WRITE_PAUSE: Duration = Duration::from_secs(5);
 const WRITE_MAX: Duration = Duration::from_mins(10);
 
+/// How much of a directory may have changed.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(crate) enum Depth {
+    Attributes,
+    All,
+}
+
 #[derive(Debug)]
 pub(crate) struct Watch {
     inotify: Inotify,
     directories: HashMap<WatchDescriptor, PathBuf>,
-    /// Those of the last scan that this one has not met yet.
+    /// Those of the last whole scan that this one has not met yet.
     former: HashMap<WatchDescriptor, PathBuf>,
+    /// The paths that the next scan has to read.
+    pub(crate) dirty: BTreeMap<PathBuf, Depth>,
+    /// Any path may have changed.
+    pub(crate) is_all_dirty: bool,
     /// The files that were written and not closed yet, with the times of their first and last write.
     pub(crate) unfinished: HashMap<PathBuf, (Instant, Instant)>,
     /// The kernel's limit has refused a watch.
@@ -35,16 +46,16 @@ impl Watch {
             inotify: Inotify::init(InitFlags::IN_NONBLOCK | InitFlags::IN_CLOEXEC)?,
             directories: HashMap::new(),
             former: HashMap::new(),
+            dirty: BTreeMap::new(),
+            is_all_dirty: true,
             unfinished: HashMap::new(),
             is_incomplete: false,
         })
     }
 
-    pub(crate) fn begin_scan(&mut self) {
+    pub(crate) fn begin_whole_scan(&mut self) {
         self.former.extend(self.directories.drain());
         self.is_incomplete = false;
-        self.unfinished
-            .retain(|_, (first, last)| first.elapsed() < WRITE_MAX && last.elapsed() < WRITE_PAUSE);
     }
 
     /// Must precede the reading of the directory.
@@ -61,11 +72,19 @@ impl Watch {
         }
     }
 
-    pub(crate) fn end_scan(&mut self) {
+    pub(crate) fn end_whole_scan(&mut self) {
         for (watch, _) in self.former.drain() {
             // The kernel has dropped those of deleted directories.
             let _ = self.inotify.rm_watch(watch);
         }
+    }
+
+    /// Has the next scan read the files that are open for writing: all, or those that count as complete.
+    pub(crate) fn finish(&mut self, is_for_all: bool) {
+        let finished = self.unfinished.extract_if(|_, (first, last)| {
+            is_for_all || first.elapsed() >= WRITE_MAX || last.elapsed() >= WRITE_PAUSE
+        });
+        self.dirty.extend(finished.map(|(path, _)| (path, Depth::All)));
     }
 
     /// Takes the events that wait, up to a limit: a busy directory always has more.
@@ -73,18 +92,35 @@ impl Watch {
         let now = Instant::now();
         let mut is_changed = false;
         for event in std::iter::from_fn(|| self.inotify.read_events().ok()).take(1000).flatten() {
-            is_changed |= event.mask.contains(Flags::IN_Q_OVERFLOW);
-            let Some(directory) = self.directories.get(&event.wd) else { continue };
-            let path = directory.join(event.name.unwrap_or_default());
-            if !filter.covers(&path) && !filter.leads_to_a_root(&path) {
+            if event.mask.contains(Flags::IN_IGNORED) {
+                self.directories.remove(&event.wd);
+            }
+            let directory = self.directories.get(&event.wd);
+            let path = directory.map(|directory| match &event.name {
+                Some(name) => directory.join(name),
+                None => directory.clone(),
+            });
+            let Some(path) = path else {
+                let is_overflow = event.mask.contains(Flags::IN_Q_OVERFLOW);
+                self.is_all_dirty |= is_overflow;
+                is_changed |= is_overflow;
+                continue;
+            };
+            if !filter.covers(&path) {
+                let is_above = filter.leads_to_a_root(&path);
+                self.is_all_dirty |= is_above;
+                is_changed |= is_above;
                 continue;
             }
             is_changed = true;
-            if event.mask.contains(Flags::IN_MODIFY) {
-                self.unfinished.entry(path).or_insert((now, now)).1 = now;
+            if event.mask.contains(Flags::IN_MODIFY) && !event.mask.contains(Flags::IN_ISDIR) {
+                self.unfinished.entry(path.clone()).or_insert((now, now)).1 = now;
             } else if !event.mask.contains(Flags::IN_ATTRIB) {
                 self.unfinished.remove(&path);
             }
+            let depth = if event.mask.intersects(NAMES) { Depth::All } else { Depth::Attributes };
+            let known = self.dirty.entry(path).or_insert(depth);
+            *known = depth.max(*known);
         }
         is_changed
     }

@@ -88,26 +88,22 @@ edits_while_the_owner_cannot_be_asked() {
     echo unseen > /srv/shop/current/code
     eventually warns 'files-stale/web/b.*port 3347'
     nft delete table inet cut
-    eventually warns files-conflict/web/b
-    wolfpack files sync web --from a
+    eventually warns files-undone/web/b
     has 3 /srv/shop/current/code
+    grep -rx unseen /var/backups/wolfpack/files/web
+    wolfpack files sync web --from a
+    eventually is_well
 }
 
 edits_on_the_idle_node() {
-    echo 4 > /srv/shop/current/code
-    eventually warns 'files-conflict/web/b.*/srv/shop/releases/2/code'
-    echo unreported > /srv/shop/last
-    wolfpack files sync web --from a
-    has 3 /srv/shop/current/code
-    grep -rx 4 /var/lib/wolfpack/files/kept/web
     echo 5 > /srv/shop/current/code
     rm /srv/shop/secret
-    eventually warns files-conflict/web/b
+    wolfpack files sync web | says 'gave way.*/srv/shop/releases/2/code, /srv/shop/secret .deleted'
+    has 3 /srv/shop/current/code
 }
 
 both_changes_are_kept() {
     echo new > /srv/shop/later
-    fails wolfpack files sync web | says "from b"
     wolfpack files sync web --from b
     has 5 /srv/shop/current/code
     has new /srv/shop/later
@@ -230,17 +226,69 @@ loses_a_volume() {
 deletes_by_accident() {
     has kept /srv/volume/page
     rm -r /srv/own
-    eventually warns 'files-conflict/web/b.*/srv/own .deleted'
+    eventually has own /srv/own/page
+    wolfpack files sync web --from a
 }
 
-a_drain_decides_no_conflict() {
-    wolfpack node pause a --drain --wait
-    wolfpack node resume a
-    eventually warns 'files-conflict/web/a.*as an idle node'
-    wolfpack files sync web --from a
-    has own /srv/own/page
+a_path_below_a_link_is_not_listed() {
+    ln -s shop /srv/link
+    fails wolfpack files add web /srv/link/releases | says 'symbolic link' 'list is as it was'
+    wolfpack files list web | fails grep /srv/link
+}
+
+# Its directory is missing on the other node, and lies beside the state directory.
+lists_a_new_directory() {
+    install -d -o shop /var/lib/shop
+    wolfpack files add web /var/lib/shop
+}
+
+is_updated_while_paused() {
+    wolfpack node pause b
+    echo updated > /srv/own/page
+    chattr +i /srv/shop/secret
+    eventually warns 'files-conflict/web/b.*/srv/own/page'
+    wolfpack node resume b
+}
+
+other_paths_still_flow() {
+    echo 3 > /srv/shop/current/code
+    echo new > /srv/shop/secret
+    fails wolfpack files sync web | says 'secret is immutable'
+    echo updated > /srv/own/page
+}
+
+has_all_but_one_path() {
+    has 3 /srv/shop/current/code
+    chattr -i /srv/shop/secret
+    wolfpack files sync web
+    has new /srv/shop/secret
     eventually is_well
-    wolfpack group move web --to a --wait
+}
+
+a_busy_file_holds_up_no_switchover() {
+    systemd-run -q --unit busy sh -c 'while date +%N > /srv/shop/state.new; do mv /srv/shop/state.new /srv/shop/state; sleep 0.02; done'
+    sleep 8
+    echo 4 > /srv/shop/current/code
+    wolfpack group move web --to b --wait
+    systemctl stop busy
+    wolfpack files sync web --from b
+}
+
+undoes_a_deletion() {
+    local before time
+    has 4 /srv/shop/current/code
+    listing() { find /srv/shop/ -path '*/state*' -prune -o -printf '%p %y %m %u %l\n' | sort; getfacl -Rp /srv/shop/releases; }
+    before=$(listing)
+    sleep 1
+    time=$(date -u +%T)
+    rm -r /srv/shop/releases /srv/shop/current /srv/shop/secret
+    wolfpack files sync web
+    fails wolfpack files restore web --at 3d | says 'goes back only'
+    fails wolfpack files restore web --at "$time" | says 'add +/srv/shop/releases/2/code' 'add --yes'
+    lacks /srv/shop/secret
+    wolfpack files restore web --at "$time" --yes
+    [ "$(listing)" = "$before" ]
+    has 4 /srv/shop/current/code
 }
 
 a_change_restarts_all_instances() {

@@ -120,7 +120,7 @@ a_renewal_reaches_the_next_owner() {
 }
 
 the_proxy_gets_a_disk() {
-    grep -r 'only here' /var/lib/wolfpack/files/kept
+    grep -r 'only here' /var/backups/wolfpack/files
     wolfpack role add web mariadb --disk lab --from b
     move a
     curl -fsSk https://10.77.0.60/ | says shop

@@ -70,6 +70,7 @@ codes! {
     PartlyRehearsed "partly-rehearsed/GROUP/NODE/THING" ["role check GROUP"];
     FilesStale "files-stale/GROUP/NODE/THING" ["files list GROUP", "files sync GROUP"];
     FilesConflict "files-conflict/GROUP/NODE/THING" ["files list GROUP"];
+    FilesUndone "files-undone/GROUP/NODE" ["files list GROUP"];
     DrillFailed "drill-failed/GROUP/NODE/THING" ["why group GROUP"];
     DoorOpen "door-open/GROUP/NODE/THING" ["role check GROUP"];
     Unrehearsed "unrehearsed/GROUP/NODE" ["role check GROUP"];

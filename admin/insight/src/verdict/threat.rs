@@ -74,6 +74,7 @@ pub(super) fn of(
         | Code::GroupMisplaced
         | Code::Unrehearsed
         | Code::DoorOpen
+        | Code::FilesUndone
         | Code::CopySetAside
         | Code::ServerDown
         | Code::ReceiverFailing

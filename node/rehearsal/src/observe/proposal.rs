@@ -10,10 +10,14 @@ use crate::needs::{Kind, Thing, aspect};
 /// The directory of a deployment has few entries.
 const NEIGHBOURS_MAX: usize = 100;
 
+/// Whether a directory is the application's, and so may travel whole.
+fn is_own(directory: &Path, is_packaged: impl Fn(&Path) -> bool) -> bool {
+    directory.components().count() > 2 && !is_packaged(directory)
+}
+
 /// The directory that has both a release and a link to it, such as `current`.
 fn releases_of(real: &Path, is_packaged: impl Fn(&Path) -> bool) -> Option<&Path> {
-    let is_own = |above: &&Path| above.components().count() > 2 && !is_packaged(above);
-    real.ancestors().skip(1).filter(is_own).find(|above| {
+    real.ancestors().skip(1).filter(|above| is_own(above, &is_packaged)).find(|above| {
         let children = above.read_dir().into_iter().flatten().flatten().take(NEIGHBOURS_MAX);
         let links = children.map(|child| child.path()).filter(|child| child.is_symlink());
         let mut targets = links.flat_map(|link| link.canonicalize());
@@ -36,7 +40,13 @@ impl Observer<'_> {
             let beside = link.with_file_name("").canonicalize().unwrap_or_default();
             paths.push(beside.join(link.file_name().unwrap_or_default()));
         }
-        paths.push(real);
+        // A renewal or a new release points the link at a neighbour of its present target.
+        match real.parent() {
+            Some(home) if path.is_symlink() && is_own(home, |path| self.is_packaged(path)) => {
+                paths.push(home.into());
+            }
+            _ => paths.push(real),
+        }
         let names = paths.iter().filter_map(|path| path.to_str());
         let names = names.filter(|name| !name.contains(';') && files::check_path(name).is_ok());
         files::items(&files::list(names)).map(Into::into).collect()

@@ -2,7 +2,7 @@
 
 use wolfpack_types::api::{ClusterStatus, refused};
 use wolfpack_types::files::{
-    self, CHOICE_VALUE, Choice, Copy, EXCEPTIONS, GroupFiles, NEWEST_VALUE, PATHS, Report,
+    self, CHOICE_VALUE, Choice, Copy, EXCEPTIONS, GroupFiles, NEWEST_VALUE, PATHS, Report, Restore,
 };
 use wolfpack_types::programs::FILES;
 use wolfpack_types::record::{if_readable, set};
@@ -12,12 +12,18 @@ use wolfpack_types::tree::TreeValue;
 use super::{Change, Records, invalid};
 
 impl Records<'_> {
-    pub(super) fn choose_files(&self, group: &str, keep: &str, entropy: u128) -> Change {
+    pub(super) fn choose_files(
+        &self,
+        group: &str,
+        keep: &str,
+        restore: Option<Restore>,
+        entropy: u128,
+    ) -> Change {
         let id = self.database.group_by_name(group).map_err(|e| refused(&e))?.id;
         let list = self.files_of(group);
         let list = list.ok_or_else(|| invalid(format!("group '{group}' has no list of files")))?;
         let states = list.copies.into_iter().filter_map(|c| Some((c.node, c.report?.state)));
-        let choice = Choice { keep: keep.into(), states: states.collect() };
+        let choice = Choice { keep: keep.into(), states: states.collect(), restore };
         if !choice.states.contains_key(keep) {
             return Err(invalid(format!(
                 "node '{keep:.100}' is down, or has no copy of the files of group '{group}'"

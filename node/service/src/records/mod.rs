@@ -51,7 +51,9 @@ impl<'a> Records<'a> {
                 self.instruct(group, node, *instruction)
             }
             Request::GroupRehearse { group } => self.rehearse(group, entropy),
-            Request::GroupChooseFiles { group, keep } => self.choose_files(group, keep, entropy),
+            Request::GroupChooseFiles { group, keep, restore } => {
+                self.choose_files(group, keep, *restore, entropy)
+            }
             Request::NotifyAdd { name, channel, options, replace } => {
                 self.add_receiver(name, channel, options, *replace)
             }

@@ -59,7 +59,7 @@ fn only_a_tested_state_travels_and_no_edit_is_lost() -> Result<()> {
 }
 
 #[test]
-fn an_accident_on_one_node_spares_the_other() -> Result<()> {
+fn the_trouble_of_one_path_spares_the_others_and_can_be_undone() -> Result<()> {
     with_site("files-accidents", |cluster| {
         play(
             cluster,
@@ -67,7 +67,12 @@ fn an_accident_on_one_node_spares_the_other() -> Result<()> {
                 ("b", "has_a_path_of_its_own"),
                 ("a", "loses_a_volume"),
                 ("b", "deletes_by_accident"),
-                ("a", "a_drain_decides_no_conflict"),
+                ("a", "a_path_below_a_link_is_not_listed; lists_a_new_directory"),
+                ("b", "is_updated_while_paused"),
+                ("a", "other_paths_still_flow"),
+                ("b", "has_all_but_one_path"),
+                ("a", "a_busy_file_holds_up_no_switchover"),
+                ("b", "undoes_a_deletion"),
             ],
         )
     })
