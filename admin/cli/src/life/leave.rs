@@ -255,17 +255,18 @@ fn send_away(
     let can_ask = s.protocol >= VersionRange::SIXTH && !session.is_afar();
     let config = load_config(&Places::default().config).ok().filter(|_| can_ask);
     job::silently(session, Order::NodeLeave { node: node.clone() }, false)?;
+    // First, because that machine listens only for a moment.
+    let answer = config.map(|config| farewell::ask(&farewell::addresses(&config, node), EXIT));
     let advice = "see 'journalctl -u wolfpack-leave' there, and run 'wolfpack node leave' on it";
     await_that(&format!("node '{node}' has not left"), advice, || {
         let is_out =
             |s: &ClusterStatus| !is_member(s, node) && present(s).all(|other| other != node);
         session.service().summary().is_ok_and(|s| s.quorum.has_quorum && is_out(&s))
     })?;
-    let Some(config) = config else { return Ok(Ok(())) };
-    let (exit, what) = match farewell::ask(&farewell::addresses(&config, node), EXIT) {
-        Some(true) => return Ok(Ok(())),
-        Some(false) => (Exit::Failed, "could not clear its machine"),
-        None => (Exit::InDoubt, "has not confirmed that its machine is cleared"),
+    let (exit, what) = match answer {
+        None | Some(Some(true)) => return Ok(Ok(())),
+        Some(Some(false)) => (Exit::Failed, "could not clear its machine"),
+        Some(None) => (Exit::InDoubt, "has not confirmed that its machine is cleared"),
     };
     Ok(Err(Failure::new(exit, format!("node '{node}' has left, but {what}"), advice)))
 }
