@@ -153,7 +153,10 @@ fn edit(
 fn refusal(s: &ClusterStatus, group: &str, former: &str) -> Option<String> {
     let list = s.files.iter().find(|list| list.group == group)?;
     let is_new = |path: &PathBuf| files::items(former).all(|known| Path::new(known) != path);
-    let (_, report) = owners_report(s, list).filter(|_| list.paths.iter().any(is_new))?;
+    if !list.paths.iter().any(is_new) {
+        return None;
+    }
+    let (_, report) = owners_report(s, list)?;
     let is_unread = report.unread.iter().any(is_new);
     let mut stale = report.findings.iter().filter(|finding| finding.code == DriftCode::FilesStale);
     stale.find(|finding| is_unread || finding.bars).map(|finding| finding.what.clone())

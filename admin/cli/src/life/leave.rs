@@ -253,7 +253,7 @@ fn send_away(
     output.progress(&format!("node {node} leaves"));
     // A node of 0.4.0 does not answer, and only a node knows where to ask.
     let can_ask = s.protocol >= VersionRange::SIXTH && !session.is_afar();
-    let config = load_config(&Places::default().config).ok().filter(|_| can_ask);
+    let config = if can_ask { load_config(&Places::default().config).ok() } else { None };
     job::silently(session, Order::NodeLeave { node: node.clone() }, false)?;
     // First, because that machine listens only for a moment.
     let answer = config.map(|config| farewell::ask(&farewell::addresses(&config, node), EXIT));

@@ -401,7 +401,9 @@ impl Instance {
     pub(crate) fn renew_scripts(&mut self) {
         self.parts.iter_mut().for_each(Self::renew_scripts);
         let Ok(file) = super::file::find(&self.role) else { return };
-        if let Some(later) = self.later.as_mut().filter(|_| !self.replicated.is_empty()) {
+        if let Some(later) = &mut self.later
+            && !self.replicated.is_empty()
+        {
             later.leave = file.script.later().leave;
         }
         let stored = self.later.as_mut().map(|later| (&mut later.leave, file.script.later().leave));
