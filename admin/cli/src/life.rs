@@ -2,7 +2,6 @@
 //!
 //! Each command derives its plan from the present state, so it can be interrupted and repeated.
 
-mod farewell;
 mod leave;
 mod prepare;
 mod readdress;

@@ -4,14 +4,14 @@
 //! The machine may have been evicted while it was off, so it keeps a copy of its roles.
 
 use std::collections::BTreeMap;
-use std::fs;
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
+use std::{env, fs};
 
 use serde::{Deserialize, Serialize};
 use wolfpack_client::ClientError;
-use wolfpack_host::{Program, update_file};
+use wolfpack_host::{Program, load_config, update_file};
 use wolfpack_insight::{Service, clock, instances};
 use wolfpack_types::api::ClusterStatus;
 use wolfpack_types::copies::MirrorStatus;
@@ -19,15 +19,20 @@ use wolfpack_types::files::GroupFiles;
 use wolfpack_types::jobs::{NewJob, Order, Removal};
 use wolfpack_types::objects::Wanted;
 
-use crate::job::{Job, Step};
+use crate::farewell::{self, Answer};
+use crate::goal;
+use crate::housekeeping::CONFIG;
+use crate::job::{Action, Job, Step};
 use crate::machine::{self, Chore, Script};
 use crate::own_copy::{self, HOLDER};
 use crate::role::{self, Instance};
-use crate::{goal, stored};
+use crate::stored::{self, Jobs, Record};
 
 const MAINTENANCE: &str = "maintenance";
 /// For a script, which renames directories and reloads systemd.
 const PATIENCE: Duration = Duration::from_mins(10);
+/// For a node without groups.
+const CLEARING: Duration = Duration::from_mins(2);
 
 /// Checks that the cluster can do without a node. `s` must have the policies.
 ///
@@ -81,7 +86,7 @@ pub fn check(s: &ClusterStatus, roles: &[Instance], node: &String) -> Result<(),
     }
 }
 
-/// The node takes the other steps by itself, because a job would need it as a member to the end.
+/// The node clears its machine by itself, because a step would need it as a member to the end.
 pub(crate) fn open(
     s: &ClusterStatus,
     roles: &[Instance],
@@ -90,8 +95,55 @@ pub(crate) fn open(
 ) -> Result<(), String> {
     role::check_members(s, std::slice::from_ref(node))?;
     check(s, roles, node)?;
-    job.plan(vec![Step::run(node, "start 'wolfpack node leave'", Script::Leave)]);
+    let mut staying = [&s.node].into_iter().chain(s.nodes.iter().map(|n| &n.name));
+    let asker = staying.find(|other| *other != node && role::is_member(s, other)).unwrap_or(node);
+    let random = getrandom::u64().map_err(|e| format!("no random number: {e}"))?;
+    job.receipt = Some(format!("{random:016x}"));
+    job.plan(vec![
+        Step::run(node, "move its groups to other nodes", Script::Drain),
+        Step::run(node, "start 'wolfpack node leave'", Script::Leave),
+        Step::run(asker, format!("wait until node {node} is cleared"), Script::AwaitLeave),
+    ]);
     Ok(())
+}
+
+/// The job that waits for a node to leave.
+#[derive(Debug)]
+pub struct Awaited {
+    pub node: String,
+    pub receipt: String,
+    /// The node's own last step has ended.
+    pub is_asking: bool,
+}
+
+impl Awaited {
+    /// # Errors
+    /// The service does not answer.
+    pub fn find(service: &Service) -> Result<Option<Self>, ClientError> {
+        let Some((number, NewJob { order: Order::NodeLeave { node }, .. })) =
+            Jobs::read(service)?.current
+        else {
+            return Ok(None);
+        };
+        let Some(Record { job, .. }) = Record::read(service, number)? else { return Ok(None) };
+        let is_asking =
+            job.steps.front().is_some_and(|step| step.action == Action::Run(Script::AwaitLeave));
+        Ok(job.receipt.map(|receipt| Self { node, receipt, is_asking }))
+    }
+}
+
+fn await_clearing() -> io::Result<()> {
+    let node = env::var("WOLFPACK_LEAVING").map_err(io::Error::other)?;
+    let receipt = env::var("WOLFPACK_RECEIPT").map_err(io::Error::other)?;
+    let config = load_config(CONFIG.as_ref()).map_err(io::Error::other)?;
+    let what = match farewell::ask(&farewell::addresses(&config, &node), &receipt, CLEARING) {
+        Answer::Cleared => return Ok(()),
+        Answer::Failed => "could not clear its machine",
+        Answer::Silence => "has not confirmed that its machine is cleared",
+    };
+    Err(io::Error::other(format!(
+        "node '{node}' {what}: see 'journalctl -u wolfpack-leave' there, and run 'wolfpack node leave' on it"
+    )))
 }
 
 /// The roles for which this machine is prepared.
@@ -194,11 +246,13 @@ fn whereabouts(role: &Instance, is_forced: bool) -> String {
     text
 }
 
-/// Serves the package's script and `wolfpack node leave`.
+/// Serves the package's script, `wolfpack node leave` and its job.
 #[derive(clap::Subcommand, Debug)]
 pub enum Verb {
     /// Fails, with advice, if this machine has roles.
     Check,
+    /// Fails unless the leaving node confirms that its machine is cleared.
+    Await,
     Release {
         #[arg(long)]
         force: bool,
@@ -208,11 +262,15 @@ pub enum Verb {
 /// # Errors
 /// The machine has roles, or cannot be released from one.
 pub fn run(verb: &Verb, socket: &Path) -> io::Result<()> {
-    let own = OwnRoles::find(&Service::new(socket, Duration::from_secs(15)))?;
+    let find = || OwnRoles::find(&Service::new(socket, Duration::from_secs(15)));
     match verb {
-        Verb::Release { force } => own.release(*force).map_err(io::Error::other),
-        Verb::Check if own.roles.is_empty() => Ok(()),
+        Verb::Await => await_clearing(),
+        Verb::Release { force } => find()?.release(*force).map_err(io::Error::other),
         Verb::Check => {
+            let own = find()?;
+            if own.roles.is_empty() {
+                return Ok(());
+            }
             // A forced removal may come next, when the service no longer answers.
             own.keep()?;
             Err(io::Error::other(format!(

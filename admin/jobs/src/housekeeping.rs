@@ -11,7 +11,7 @@ use wolfpack_insight::Service;
 use crate::departure::OwnRoles;
 use crate::stored::Jobs;
 
-const CONFIG: &str = "/etc/wolfpack/wolfpack.toml";
+pub(crate) const CONFIG: &str = "/etc/wolfpack/wolfpack.toml";
 /// Without a job, only a restore or the deletion of a resource changes anything.
 const PERIOD: Duration = Duration::from_hours(1);
 /// So long a resource must have been gone, because an administrator may restore the database.

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, VecDeque};
 use serde::{Deserialize, Serialize};
 use wolfpack_insight::clean;
 use wolfpack_types::api::Request;
-use wolfpack_types::jobs::{NewJob, Summary};
+use wolfpack_types::jobs::{NewJob, Order, Summary};
 use wolfpack_types::replica::Instruction;
 
 use crate::drill::{Drill, Stage};
@@ -61,6 +61,9 @@ pub struct Job {
     pub(crate) conversion: Option<Conversion>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) drill: Option<Drill>,
+    /// What a leaving node answers once its machine is cleared.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) receipt: Option<String>,
     /// From when its plan is under way.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) summary: Option<Summary>,
@@ -216,6 +219,7 @@ impl Job {
             detection: None,
             conversion: None,
             drill: None,
+            receipt: None,
             summary: None,
             facts: BTreeMap::new(),
         }
@@ -240,6 +244,11 @@ impl Job {
             (true, false) => "done",
             (true, true) => "failed",
         }
+    }
+
+    /// Whether this node is to run the application as a plain server.
+    pub(crate) fn hands_over_to(&self, node: &String) -> bool {
+        matches!(&self.asked.order, Order::RoleRemove(removal) if removal.to.as_ref() == Some(node))
     }
 
     /// Marks the files that the job makes.
@@ -342,7 +351,7 @@ impl Job {
 
 #[cfg(test)]
 pub(crate) mod tests {
-    use wolfpack_types::jobs::{NodeUpdate, Order};
+    use wolfpack_types::jobs::NodeUpdate;
 
     use super::*;
 

@@ -13,6 +13,7 @@
 
 pub mod departure;
 pub mod drill;
+pub mod farewell;
 #[cfg(test)]
 #[path = "../../insight/src/fixtures.rs"]
 #[expect(dead_code, reason = "these tests need only the status")]

@@ -47,6 +47,9 @@ pub(crate) enum Script {
     Guest(GuestTask),
     /// From functional level 5.
     Leave,
+    /// These two need functional level 6.
+    Drain,
+    AwaitLeave,
 }
 
 /// The tasks of `wolfpack-guests job`.
@@ -128,9 +131,11 @@ impl Script {
             Self::Download => include_str!("scripts/download.sh"),
             Self::Update => include_str!("scripts/update.sh"),
             Self::Install => "put_in_force",
+            Self::Drain => r#"wolfpack node drain --wait=3600 -- "$WOLFPACK_NODE""#,
             Self::Leave => {
-                "systemd-run --quiet --collect --unit wolfpack-leave --setenv=WOLFPACK_FAREWELL=yes wolfpack node leave --yes"
+                "systemd-run --quiet --collect --unit wolfpack-leave wolfpack node leave --yes"
             }
+            Self::AwaitLeave => r#""$WOLFPACK_JOBS" departure await"#,
             Self::Database(task) => &task.text(),
             Self::Guest(task) => &format!("guest_task {}", serde_json::json!(task)),
             Self::Role(chore) => &[include_str!("scripts/role.sh"), chore.function()].concat(),
@@ -175,12 +180,18 @@ impl Script {
             | Self::FinishCopy
             | Self::CopyImage
             | Self::Download
+            | Self::Drain
             | Self::Guest(GuestTask::Describe | GuestTask::Copy | GuestTask::Stop)
             | Self::Role(Chore::CopyOut) => true,
             Self::Database(task) => task.may_be_killed(),
             _ => false,
         }
     }
+}
+
+/// Stands for `/`.
+fn kept_files(job: &Job) -> String {
+    format!("{EDITED}/{}", job.began_s())
 }
 
 pub(crate) fn boot() -> String {
@@ -222,13 +233,24 @@ pub(crate) fn set_up(
     roles: &[Instance],
 ) -> Result<BTreeMap<String, String>, String> {
     let scope = script.scope(job, &s.node);
+    let is_inherited = script == Script::Release
+        && job.hands_over_to(&s.node)
+        && scope.as_ref().is_some_and(Instance::leaves_by_its_files);
     for (path, content) in scope.iter().flat_map(|role| &role.files) {
-        change_file(script, job, path, content).map_err(|e| format!("{path}: {e}"))?;
+        change_file(script, job, path, content, is_inherited)
+            .map_err(|e| format!("{path}: {e}"))?;
     }
     environment::of(script, job, s, roles, scope)
 }
 
-fn change_file(script: Script, job: &Job, name: &str, content: &str) -> io::Result<()> {
+/// `is_inherited`: the file is kept even if nobody has edited it.
+fn change_file(
+    script: Script,
+    job: &Job,
+    name: &str,
+    content: &str,
+    is_inherited: bool,
+) -> io::Result<()> {
     let path = Path::new(name);
     let writes =
         matches!(script, Script::Prepare | Script::Install | Script::Role(Chore::InstallFormer));
@@ -255,10 +277,10 @@ fn change_file(script: Script, job: &Job, name: &str, content: &str) -> io::Resu
     if writes && found.is_some() && matches!(recorded[..], [new, old] if new == old) {
         return Ok(());
     }
-    if let Some(edited) =
-        found.as_ref().filter(|found| recorded.iter().all(|text| text.as_bytes() != *found))
+    if let Some(edited) = &found
+        && (is_inherited || recorded.iter().all(|text| text.as_bytes() != edited))
     {
-        let kept = PathBuf::from(format!("{EDITED}/{}{name}", job.began_s()));
+        let kept = PathBuf::from(kept_files(job) + name);
         fs::create_dir_all(kept.with_file_name(""))?;
         replace_file(&kept, edited, 0o600)?;
     }

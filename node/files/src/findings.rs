@@ -164,6 +164,16 @@ impl Assignment {
         ))
     }
 
+    pub(crate) fn without_history(&self, state_dir: &Path) -> Drift {
+        let what = format!(
+            "node '{}' keeps no former versions for 'files restore', because the file system of {} is almost full",
+            self.node,
+            state_dir.display()
+        );
+        let remedy = "make room there".into();
+        Drift { thing: "history".into(), ..self.finding(DriftCode::FilesStale, what, remedy) }
+    }
+
     pub(crate) fn missed(&self, path: &Path) -> Drift {
         self.uncopied(path, &format!("node '{}' does not deliver it", self.owner.name))
     }

@@ -106,6 +106,7 @@ impl Handle {
             outcome: Outcome::default(),
             activity: Activity::default(),
             must_reload,
+            lacks_room: false,
             named: None,
             missed: BTreeSet::new(),
             undone_at: None,
@@ -135,6 +136,8 @@ struct Worker {
     activity: Activity,
     /// The instances have not loaded the last copy yet.
     must_reload: bool,
+    /// The history has no room, which no event ends.
+    lacks_room: bool,
     /// The state that the report names, and whether it does so as 0.4.0 did.
     named: Option<(State, bool)>,
     /// The files that the owner has not delivered in the last copy.
@@ -202,7 +205,7 @@ impl Worker {
             Some(SWITCHOVER / 6)
         } else if !assignment.is_owner() && self.replica.as_ref()?.must_compare {
             Some(REST / 4)
-        } else if self.must_reload || self.undone_at.is_some() {
+        } else if self.must_reload || self.lacks_room || self.undone_at.is_some() {
             Some(RETRY_MAX)
         } else {
             None
@@ -270,6 +273,10 @@ impl Worker {
         findings.extend(self.reload(assignment));
         let manifest = self.replica()?.manifest();
         findings.extend(assignment.unread(&manifest.read().head));
+        self.lacks_room = !self.around.store.kept.has_room(0)?;
+        if self.lacks_room {
+            findings.push(assignment.without_history(&self.around.state_dir));
+        }
         Ok(findings)
     }
 

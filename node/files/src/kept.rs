@@ -250,7 +250,7 @@ impl Kept {
         mover.finish()
     }
 
-    fn has_room(&self, bytes: u64) -> Result<bool> {
+    pub(crate) fn has_room(&self, bytes: u64) -> Result<bool> {
         let (free, all) = room(&self.top)?;
         Ok(free >= bytes + ROOM_BYTES_MAX.min(all / SHARE))
     }

@@ -17,8 +17,8 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
 use rustix::fs::{
-    AtFlags, CWD, FileType, Mode, RenameFlags, StatxFlags, mkdirat, renameat, renameat_with,
-    statat, statx, syncfs, unlinkat,
+    AtFlags, CWD, FileType, IFlags, Mode, RenameFlags, StatxFlags, ioctl_getflags, mkdirat,
+    renameat, renameat_with, statat, statx, syncfs, unlinkat,
 };
 use rustix::io::Errno;
 use serde::{Deserialize, Serialize};
@@ -120,16 +120,30 @@ pub(crate) fn flush(scope: &Scope, changed: &Changes) -> Result<()> {
     Ok(())
 }
 
-/// Files can be renamed only where this is the same: the mount, and the device or subvolume.
-type Volume = (u64, u32, u32);
+/// Files can be renamed only where this is the same.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Volume {
+    mount: u64,
+    /// Or the subvolume.
+    device: (u32, u32),
+    /// A directory under a project quota takes only files of its project.
+    has_project: bool,
+}
 
 /// That of this directory, or of the nearest one above that exists, and which one that is.
 fn volume(path: &Path) -> Result<(Volume, &Path)> {
     let mut all = path.ancestors().filter_map(|above| {
         let about = statx(CWD, above, AtFlags::SYMLINK_NOFOLLOW, StatxFlags::MNT_ID).ok()?;
-        let is_directory = FileType::from_raw_mode(about.stx_mode.into()).is_dir();
-        is_directory
-            .then_some(((about.stx_mnt_id, about.stx_dev_major, about.stx_dev_minor), above))
+        if !FileType::from_raw_mode(about.stx_mode.into()).is_dir() {
+            return None;
+        }
+        let flags = File::open(above).and_then(|directory| Ok(ioctl_getflags(directory)?));
+        let volume = Volume {
+            mount: about.stx_mnt_id,
+            device: (about.stx_dev_major, about.stx_dev_minor),
+            has_project: flags.is_ok_and(|flags| flags.contains(IFlags::PROJECT_INHERIT)),
+        };
+        Some((volume, above))
     });
     all.next().context("no file system")
 }
@@ -209,7 +223,7 @@ impl Journal {
 
     fn side_for(&mut self, directory: &Path, home: Volume, id: &str) -> Result<Option<usize>> {
         let (own, nearest) = volume(directory)?;
-        if own == home {
+        if own == home && !own.has_project {
             return Ok(None);
         }
         let is_on_it = |above: &&Path| volume(above).is_ok_and(|(other, _)| other == own);

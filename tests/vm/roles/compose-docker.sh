@@ -32,3 +32,11 @@ END
 before() {
     (project; docker-compose down)
 }
+# The job's anonymous volume has the starts in the group too, and the unit repeats it at a boot.
+afterwards() {
+    starts=$(docker inspect -f '{{range .Mounts}}{{.Source}}{{end}}' "$(docker ps -aqf name=init)")/starts
+    [ "$(wc -l < "$starts")" -ge 4 ]
+    docker ps -q | xargs docker stop
+    systemctl start compose-compose-docker
+    [ "$(docker ps -q | wc -l)" = 2 ]
+}

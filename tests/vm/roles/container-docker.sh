@@ -27,3 +27,4 @@ get() {
     curl -fsS "http://$ip:84/numbers"
 }
 refusals() { :; }
+afterwards() { docker inspect -f '{{.HostConfig.RestartPolicy.Name}}' container-docker | grep -x always; }

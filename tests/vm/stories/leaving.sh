@@ -4,6 +4,7 @@
 SITE=10.77.0.50
 DATABASE=10.77.0.60
 CACHE=10.77.0.70
+BOX=10.77.0.80
 OWN=10.77.0.1
 CONFIGURATION=/etc/postgresql/17/main
 JOBS='timer cron listed-cron'
@@ -21,6 +22,9 @@ install_applications() {
     echo 'requirepass secret' >> /etc/redis/redis.conf
     mv $CONFIGURATION/pg_hba.conf /etc/postgresql/access.conf
     ln -s ../../access.conf $CONFIGURATION/pg_hba.conf
+    printf '%s\n' '[storage]' 'driver = "vfs"' 'runroot = "/run/containers"' 'graphroot = "/var/lib/containers"' > /etc/containers/storage.conf
+    install -D /bin/busybox /tmp/image/bin/httpd
+    tar -C /tmp/image -c . | podman import -q --change 'VOLUME /declared' - localhost/lab
     systemctl enable -q --now nginx postgresql redis-server cron bills.timer echo.socket
     systemctl restart postgresql@17-main redis-server
 }
@@ -37,6 +41,14 @@ create_groups() {
     echo '* * * * * root wolfpack if-owner web -- /usr/local/bin/note listed-cron' > /etc/cron.d/listed
     wolfpack files add web /etc/cron.d/listed /var/www/html
     wolfpack group move web --to b --wait
+    wolfpack role create container box --address $BOX/24 --disk lab --from a --set image=localhost/lab --set check=tcp:84 \
+        --set 'options=--stop-signal=KILL --pids-limit=0 -e WORD=secret' --set 'command=/bin/httpd -f -p 84 -h /declared'
+    wolfpack group move box --to b --wait
+}
+
+change_on_the_owner() {
+    echo deployment > /var/www/html/last
+    echo upload > /srv/docker-volumes/box/container.declared/last
 }
 
 has_left() { [ ! -e /etc/wolfpack/cluster.key ] && [ ! -e /etc/wolfpack/wolfpack.toml ]; }
@@ -52,11 +64,13 @@ serves_everything() {
     # The private network has never reached the databases.
     { listeners 5432; listeners 6379; } | fails grep -E '^(0\.0\.0\.0|\*|\[::\]|10\.88\.)'
     curl -fs $OWN/last | says deployment
+    eventually curl -fs $OWN:84/last | says upload
+    podman inspect box | says WORD=secret
     greets
     eventually has_run
 }
 
 serves_nothing() {
-    ss -Hltn | fails grep -E ':(80|5432|6379|7007) '
+    ss -Hltn | fails grep -E ':(80|84|5432|6379|7007) '
     [ ! -e /run/ran ]
 }

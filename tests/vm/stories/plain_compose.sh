@@ -99,7 +99,11 @@ stop_and_crash() {
 }
 
 move_out() {
+    sed -i 's/echo three/echo four/' /srv/app/compose.yaml
     wolfpack role remove app --to b --yes
+    address=10.77.0.2 eventually serves version three
+    docker inspect -f '{{.HostConfig.RestartPolicy.Name}} {{.State.Running}}' web | says 'unless-stopped true'
+    systemctl is-enabled compose-app
     docker run --rm -v shared:/data localhost/lab cat /data/note | says kept
     docker run --rm -v app_data:/data localhost/lab cat /data/version | says three
 }

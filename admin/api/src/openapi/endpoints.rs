@@ -51,7 +51,7 @@ pub(super) static ENDPOINTS: &[(&str, &str, Shape, Shape)] = &[
     ),
     (
         "POST /v1/cluster/shutdown",
-        "Take all groups offline, and stop the cluster service on all nodes",
+        "Begin to stop all groups and nodes; the answer does not wait for that",
         Nothing,
         Done,
     ),
@@ -382,7 +382,7 @@ pub(super) static ENDPOINTS: &[(&str, &str, Shape, Shape)] = &[
     ("POST /v1/updates", "Update one node after the other", One(of::<NodeUpdate>), Job),
     (
         "POST /v1/nodes/{node}/leave",
-        "Have a running node leave, and become a plain machine",
+        "Have a running node leave, and become a plain machine; follow the job on another node",
         Nothing,
         Job,
     ),

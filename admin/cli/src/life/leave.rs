@@ -6,7 +6,8 @@ use clap::Args;
 use serde_json::json;
 use wolfpack_client::ClientError;
 use wolfpack_host::{Program, load_config};
-use wolfpack_jobs::departure::{self, OwnRoles};
+use wolfpack_jobs::departure::{self, Awaited, OwnRoles};
+use wolfpack_jobs::farewell;
 use wolfpack_jobs::role::Instance;
 use wolfpack_jobs::stored::{self, Jobs};
 use wolfpack_types::VersionRange;
@@ -15,7 +16,7 @@ use wolfpack_types::jobs::{Order, Removal};
 use wolfpack_types::membership::is_remote_witness;
 use wolfpack_types::objects::Wanted;
 
-use super::{Consent, as_this_node, farewell};
+use super::{Consent, as_this_node};
 use crate::exit::{Exit, Failure};
 use crate::output::Output;
 use crate::session::Session;
@@ -79,7 +80,7 @@ fn await_that(what: &str, advice: &str, mut is_done: impl FnMut() -> bool) -> Re
 }
 
 fn check_level(s: &ClusterStatus) -> Result<(), Failure> {
-    if s.protocol >= VersionRange::FIFTH {
+    if s.protocol >= VersionRange::SIXTH {
         return Ok(());
     }
     let advice =
@@ -96,11 +97,13 @@ impl Leave {
             Some(node) => self.other(session, output, &status?, node),
             None => {
                 let config = load_config(&Places::default().config);
-                let left = self.own(session, output, status.ok().as_ref());
+                let mut receipt = None;
+                let left = self.own(session, output, status.ok().as_ref(), &mut receipt);
                 if let Ok(config) = config
-                    && farewell::is_awaited()
+                    && let Some(receipt) = receipt
                 {
-                    farewell::answer(&farewell::addresses(&config, &config.name), left.is_ok());
+                    let own = farewell::addresses(&config, &config.name);
+                    farewell::answer(&own, left.is_ok().then_some(&receipt));
                 }
                 left
             }
@@ -138,6 +141,10 @@ impl Leave {
                 advice,
             ));
         }
+        if *node == s.node {
+            let what = format!("node '{node}' cannot report its own end");
+            return Err(refusal(what, "connect to another node"));
+        }
         check_level(s)?;
         let mut plan = Self::check(session, s, node)?;
         plan.push(clearing(node));
@@ -145,18 +152,20 @@ impl Leave {
             return Ok(());
         }
         drain(session, output, node)?;
-        send_away(session, output, s, node)??;
+        send_away(session, output, node)??;
         let text = format!(
             "node '{node}' has left; 'journalctl -u wolfpack-leave' there says where its data is"
         );
         output.local(&json!({ "reply": "left", "node": node }), &text)
     }
 
+    /// `receipt`: becomes that of the job which waits for this command, if there is one.
     fn own(
         &self,
         session: &Session,
         output: &mut Output,
         status: Option<&ClusterStatus>,
+        receipt: &mut Option<String>,
     ) -> Result<(), Failure> {
         if session.is_afar() {
             return Err(Failure::new(
@@ -191,9 +200,14 @@ impl Leave {
         keep_roles(session)?;
         if let Some(s) = member {
             if !self.force {
-                let is_idle =
-                    || Jobs::read(&session.service()).is_ok_and(|jobs| jobs.current.is_none());
-                await_that("a job is still under way", "see 'wolfpack job show'", is_idle)?;
+                let may_go = || match Awaited::find(&session.service()) {
+                    Ok(Some(job)) if job.node == s.node && job.is_asking => {
+                        *receipt = Some(job.receipt);
+                        true
+                    }
+                    _ => Jobs::read(&session.service()).is_ok_and(|jobs| jobs.current.is_none()),
+                };
+                await_that("a job is still under way", "see 'wolfpack job show'", may_go)?;
                 drain(session, output, &s.node)?;
             }
             match session.ask(&Request::NodeEvict { node: s.node.clone() }) {
@@ -247,28 +261,23 @@ fn drain(session: &Session, output: &mut Output, node: &str) -> Result<(), Failu
 fn send_away(
     session: &Session,
     output: &mut Output,
-    s: &ClusterStatus,
     node: &String,
 ) -> Result<Result<(), Failure>, Failure> {
     output.progress(&format!("node {node} leaves"));
-    // A node of 0.4.0 does not answer, and only a node knows where to ask.
-    let can_ask = s.protocol >= VersionRange::SIXTH && !session.is_afar();
-    let config = if can_ask { load_config(&Places::default().config).ok() } else { None };
-    job::silently(session, Order::NodeLeave { node: node.clone() }, false)?;
-    // First, because that machine listens only for a moment.
-    let answer = config.map(|config| farewell::ask(&farewell::addresses(&config, node), EXIT));
-    let advice = "see 'journalctl -u wolfpack-leave' there, and run 'wolfpack node leave' on it";
-    await_that(&format!("node '{node}' has not left"), advice, || {
-        let is_out =
-            |s: &ClusterStatus| !is_member(s, node) && present(s).all(|other| other != node);
-        session.service().summary().is_ok_and(|s| s.quorum.has_quorum && is_out(&s))
-    })?;
-    let (exit, what) = match answer {
-        None | Some(Some(true)) => return Ok(Ok(())),
-        Some(Some(false)) => (Exit::Failed, "could not clear its machine"),
-        Some(None) => (Exit::InDoubt, "has not confirmed that its machine is cleared"),
+    let cleared = job::silently(session, Order::NodeLeave { node: node.clone() }, false);
+    let is_out = || {
+        session.service().summary().is_ok_and(|s| {
+            s.quorum.has_quorum && !is_member(&s, node) && present(&s).all(|other| other != node)
+        })
     };
-    Ok(Err(Failure::new(exit, format!("node '{node}' has left, but {what}"), advice)))
+    match cleared {
+        Err(failure) if is_out() => Ok(Err(Failure { exit: Exit::InDoubt, ..failure })),
+        Err(failure) => Err(failure),
+        Ok(()) => {
+            let what = format!("node '{node}' is cleared, but this node has no quorum without it");
+            await_that(&what, "see 'wolfpack status'", is_out).map(Ok)
+        }
+    }
 }
 
 /// The machine's copy of its roles is all that is left once its service has stopped.
@@ -355,7 +364,7 @@ impl Dissolve {
         }
         let mut uncleared = Vec::new();
         for node in others {
-            uncleared.extend(send_away(session, output, &s, node)?.err());
+            uncleared.extend(send_away(session, output, node)?.err());
         }
         keep_roles(session)?;
         clear(output, false)?;

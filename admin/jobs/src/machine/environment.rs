@@ -28,6 +28,7 @@ pub(super) fn of(
         ("NODE", s.node.clone()),
         ("JOBS", program.to_string_lossy().trim_end_matches(" (deleted)").into()),
         ("BEGAN", job.began_us.to_string()),
+        ("KEPT", super::kept_files(job)),
     ];
     let mut environment = BTreeMap::new();
     if let Order::NodeUpdate(order) = &job.asked.order {
@@ -47,6 +48,9 @@ pub(super) fn of(
             all.push(("CONVERT", text));
             environment = values;
         }
+    } else if let Order::NodeLeave { node } = &job.asked.order {
+        all.push(("LEAVING", node.clone()));
+        all.extend(job.receipt.clone().map(|receipt| ("RECEIPT", receipt)));
     } else if matches!(script, Script::Database(_)) {
         all.extend(task::variables(job, s)?);
     } else if let Some((role, scope)) = job.role.as_ref().zip(scope) {
@@ -87,7 +91,7 @@ fn of_order(scope: &Instance, job: &Job, s: &ClusterStatus) -> Variables {
     if matches!(&job.asked.order, Order::RoleRemove(r) if r.part.is_none() && !r.keep_address) {
         all.push(("ENDING_ADDRESS", address(scope)));
     }
-    if matches!(&job.asked.order, Order::RoleRemove(r) if r.to.as_ref() == Some(&s.node)) {
+    if job.hands_over_to(&s.node) {
         all.push(("RUNS_ON", "yes".into()));
     }
     let Some(wish) = role::wish(&job.asked.order) else { return all };

@@ -396,13 +396,13 @@ impl RoleFile {
 
 impl Instance {
     /// Takes today's `prepare` and `leave` where those edit as the owner: 0.3.0 has stored some that
-    /// write as root through the application's links. A replicated database always gets today's, because
-    /// that of 0.4.0 drops its settings.
+    /// write as root through the application's links. Replicated databases and containers always get
+    /// today's `leave`, because that of 0.4.0 drops settings, and starts no container.
     pub(crate) fn renew_scripts(&mut self) {
         self.parts.iter_mut().for_each(Self::renew_scripts);
         let Ok(file) = super::file::find(&self.role) else { return };
         if let Some(later) = &mut self.later
-            && !self.replicated.is_empty()
+            && (!self.replicated.is_empty() || file.script.later().leave.contains("WOLFPACK_KEPT"))
         {
             later.leave = file.script.later().leave;
         }

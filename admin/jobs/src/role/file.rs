@@ -174,6 +174,9 @@ impl Scripts {
         if leave.contains("plain_addresses") {
             leave.insert_str(0, include_str!("../scripts/plain.sh"));
         }
+        if leave.contains("keep_containers") {
+            leave.insert_str(0, include_str!("../scripts/plain-containers.sh"));
+        }
         for script in [prepare, restore, configure, confirm, convert, leave, left, reconfigure] {
             if script.contains("as_owner") {
                 script.insert_str(0, include_str!("../scripts/owner.sh"));

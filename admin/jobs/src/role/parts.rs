@@ -123,6 +123,11 @@ impl Instance {
         self.of_today(|scripts| scripts.left)
     }
 
+    /// Its script `leave` makes a plain server's files of the role's own.
+    pub(crate) fn leaves_by_its_files(&self) -> bool {
+        self.later().leave.contains("WOLFPACK_KEPT")
+    }
+
     /// The script that names what a release before 0.5.0 has opened. It needs the values of [`Self::whole`].
     #[must_use]
     pub fn doors(&self) -> String {

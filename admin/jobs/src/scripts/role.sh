@@ -114,8 +114,7 @@ release_jobs() {
     guard="[^ =+]*wolfpack +if-owner( +--may-overlap)? +'?$WOLFPACK_GROUP'?( +--may-overlap)?"
     for file in $(grep -RlsE "^[^#]*$guard( |\$)" /etc/crontab /etc/cron.d /etc/cron.hourly /etc/cron.daily \
         /etc/cron.weekly /etc/cron.monthly /var/spool/cron /etc/systemd/system | xargs -r -d '\n' realpath | sort -u); do
-        kept=/var/backups/wolfpack/${WOLFPACK_BEGAN%??????}
-        (umask 077; mkdir -p "$kept"; cp -p --parents "$file" "$kept")
+        (umask 077; mkdir -p "$WOLFPACK_KEPT"; cp -p --parents "$file" "$WOLFPACK_KEPT")
         sed -Ei -e "/^Exec[A-Za-z]*=[+]?$guard *\$/d" -e "s/$guard +--( +|\$)//" -e "s/$guard( |\$)/true\\3/" "$file"
         remark "The job in $file now runs without 'wolfpack if-owner', on this node only."
     done

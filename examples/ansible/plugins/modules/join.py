@@ -5,7 +5,7 @@ DOCUMENTATION = r"""
 module: join
 short_description: Add this machine to a cluster, or take it out
 description:
-  - A machine that belongs to a cluster stays as it is.
+  - A machine that belongs to a cluster stays as it is. The task fails if its service does not answer.
 options:
   state:
     description: With C(absent), the node's groups move away, and it becomes a plain machine.
@@ -51,6 +51,11 @@ def main() -> None:
     elif not is_member():
         options = flags(name=node.params["node"], network=node.params["networks"])
         node.change("join the cluster", "node", "join", "-", *options, secret=node.params["token"])
+    else:
+        # A removed node, or a join that has failed, leaves a configuration too.
+        status = node.ask("status")
+        if not status["name"] or any(n["name"] == status["node"] and n["state"] == "evicted" for n in status["nodes"]):
+            node.fail("this machine is configured as a node, but is in no cluster; see 'wolfpack status'")
     node.exit()
 
 

@@ -18,7 +18,7 @@ impl Records<'_> {
     pub(super) fn start_job(&self, job: &NewJob) -> Change {
         match job.order {
             Order::Drill(_) => self.needs_level(VersionRange::FIFTH, "a drill")?,
-            Order::NodeLeave { .. } => self.needs_level(VersionRange::FIFTH, "this command")?,
+            Order::NodeLeave { .. } => self.needs_level(VersionRange::SIXTH, "this command")?,
             _ => {}
         }
         let is_of_third = match &job.order {

@@ -209,11 +209,7 @@ pub fn play(name: &str, options: ClusterOptions) -> Result<()> {
             cluster.shown("b", &format!("wolfpack role check {name}"))?;
         }
         let removal = format!("wolfpack role remove {name} --to a --keep-address --yes");
-        // The units of containers end with their role.
-        match ["compose", "container"].iter().any(|role| name.starts_with(role)) {
-            true => cluster.shown("a", &removal)?,
-            false => trial.during(cluster, &removal)?,
-        };
+        trial.during(cluster, &removal)?;
         cluster.shown("a", &format!("set -e\n{}\nafterwards", trial.functions))?;
         verdict::judge(&cluster.address.breaches())
     })

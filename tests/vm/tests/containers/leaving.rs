@@ -3,12 +3,14 @@
 
 use anyhow::Result;
 use wolfpack_vmlab::mirror::power_on;
+use wolfpack_vmlab::role_disk::RoleDisk;
 use wolfpack_vmlab::scenario::with_cluster;
 use wolfpack_vmlab::{Cluster, ClusterOptions, Debian, guide, roles};
 
 fn machines() -> ClusterOptions {
     let mut options = roles::containers(Debian::Thirteen);
-    options.lab.packages = vec!["cron", "nginx", "postgresql", "redis-server"];
+    options.lab.packages =
+        vec!["busybox-static", "cron", "nginx", "podman", "postgresql", "redis-server"];
     options
 }
 
@@ -19,7 +21,7 @@ fn dissolve(cluster: &mut Cluster) -> Result<()> {
         &[
             ("a b", "install_applications"),
             ("a", "create_groups"),
-            ("b", "echo deployment > /var/www/html/last; wolfpack cluster dissolve --to a --yes"),
+            ("b", "change_on_the_owner; wolfpack cluster dissolve --to a --yes"),
             ("a b", "has_left; dpkg --purge wolfpack; sync"),
         ],
     )?;
@@ -33,6 +35,7 @@ fn dissolve(cluster: &mut Cluster) -> Result<()> {
 #[test]
 fn with_a_witness() -> Result<()> {
     with_cluster("leaving", machines(), |cluster| {
+        let _disk = RoleDisk::attach(&mut cluster.lab)?;
         cluster.make_with_witness()?;
         dissolve(cluster)
     })
@@ -41,6 +44,7 @@ fn with_a_witness() -> Result<()> {
 #[test]
 fn without_a_witness() -> Result<()> {
     with_cluster("leaving-pair", machines(), |cluster| {
+        let _disk = RoleDisk::attach(&mut cluster.lab)?;
         cluster.install_with_witness()?;
         let [a, b] = ["a", "b"].map(|node| cluster.lab.machine(node));
         a.sh("wolfpack cluster create pair --network public")?;

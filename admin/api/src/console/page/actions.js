@@ -189,6 +189,8 @@ export const whole = {
       "All groups go offline, and the cluster service stops on all nodes. This console then shows nothing.",
       "To start it again, run 'systemctl start wolfpackd' on each node.",
     ],
+    outcome:
+      "The shutdown has begun. This console cannot tell its end from a fault: before you cut the power, run 'wolfpack cluster shutdown --yes --wait' on a node.",
   }),
 };
 

@@ -98,7 +98,7 @@ function confirm(screen, action) {
         told("");
         done = await change(step.method, step.path, step === action ? body() : step.body, told);
       }
-      say(note("info", done.what ? `Done: ${done.what}.` : "Done."));
+      say(note("info", action.outcome ?? (done.what ? `Done: ${done.what}.` : "Done.")));
       if (action.leads) location.hash = action.leads;
     } catch (problem) {
       say(refusal(problem));

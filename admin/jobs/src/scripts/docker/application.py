@@ -54,6 +54,10 @@ def is_within(path: str | Path, tops: list[str]) -> bool:
     return any(Path(path).resolve().is_relative_to(Path(top).resolve()) for top in tops)
 
 
+def anonymous_key(service: str, target: str) -> str:
+    return service + re.sub("[^a-zA-Z0-9/-]", lambda c: f"_{ord(c[0]):x}", target).replace("/", ".")
+
+
 @dataclass
 class Service:
     image: str
@@ -88,6 +92,14 @@ class Application(ABC):
     @abstractmethod
     def start(self, parent: str, anonymous: dict[str, list[str]]) -> None:
         """Starts the containers in this slice, with these further volumes for each service."""
+
+    @abstractmethod
+    def create_plain(self) -> None:
+        """Creates the containers with Docker's own volumes, unless they exist."""
+
+    @abstractmethod
+    def start_plain(self) -> None:
+        """Starts those, now and at each boot."""
 
     def choose(self, _is_by_hand: bool) -> None:
         """Reads what is to start. The argument: a person has just started that."""
@@ -126,28 +138,28 @@ class Application(ABC):
         name = f"wolfpack_{self.group}_{key}_{hashlib.sha256(device.encode()).hexdigest()[:8]}"
         return name, {"type": "none", "o": "bind", "device": device}
 
-    def place_volumes(self) -> dict[str, list[str]]:
-        """Refuses what would not move. Gives keys to anonymous volumes, and returns their mounts."""
-        anonymous: dict[str, list[str]] = {name: [] for name in self.services}
-        staying: set[str] = set()
-        for name, service in self.services.items():
-            declared = describe("image", service.image)[0]["Config"].get("Volumes") or {}
-            targets = {mount.target for mount in service.mounts}
-            service.mounts += [m for m in map(Mount.parse, declared) if m.target not in targets]
-            for mount in service.mounts:
-                if mount.kind == "bind" and not (mount.read_only or self.may_write(mount.source)):
-                    staying.add(mount.source)
-                if mount.kind == "volume" and not mount.source:
-                    path = re.sub("[^a-zA-Z0-9/-]", lambda c: f"_{ord(c[0]):x}", mount.target)
-                    mount.source = name + path.replace("/", ".")
-                    self.volumes[mount.source] = ""
-                    anonymous[name].append(f"{mount.source}:{mount.target}")
+    def refuse_staying(self) -> None:
+        mounts = [mount for service in self.services.values() for mount in service.mounts]
+        staying = {m.source for m in mounts if m.kind == "bind" and not (m.read_only or self.may_write(m.source))}
         if staying:
             paths = ",".join(sorted(staying))
             raise Fault(
                 f"{paths} would not move, and is on no NAS: mount that, take it along by --with directory "
                 f"--set directory.data={shlex.quote(paths)}, or let each node have its own by {with_local(paths)}"
             )
+
+    def place_volumes(self) -> dict[str, list[str]]:
+        """Gives keys to anonymous volumes, and returns their mounts."""
+        anonymous: dict[str, list[str]] = {name: [] for name in self.services}
+        for name, service in self.services.items():
+            declared = describe("image", service.image)[0]["Config"].get("Volumes") or {}
+            targets = {mount.target for mount in service.mounts}
+            service.mounts += [m for m in map(Mount.parse, declared) if m.target not in targets]
+            for mount in service.mounts:
+                if mount.kind == "volume" and not mount.source:
+                    mount.source = anonymous_key(name, mount.target)
+                    self.volumes[mount.source] = ""
+                    anonymous[name].append(f"{mount.source}:{mount.target}")
         return anonymous
 
     def refuse_former_containers(self) -> None:
@@ -246,6 +258,7 @@ class Application(ABC):
             raise Fault(f"images are missing: pull or build {', '.join(missing)} on every node")
         sources = [m.source for service in self.services.values() for m in service.mounts if m.kind == "bind"]
         self.refuse_socket(sources)
+        self.refuse_staying()
         self.place_volumes()
         self.print_nas(sources)
         for image, found in images.items():
@@ -286,21 +299,50 @@ class Application(ABC):
     def unlink(self) -> None:
         unlink_all(check_daemon(), self.store)
 
+    def give_back(self, key: str, directory: str) -> None:
+        """The volume's old data stays beside the newest."""
+        if has_files(self.store / key):
+            call("mv", "-T", "--backup=numbered", str(self.store / key), directory)
+
+    def give_back_named(self) -> None:
+        self.unlink()
+        for key, name in self.volumes.items():
+            if name and has_files(self.store / key):
+                call("docker", "volume", "create", *(f"--label={label}" for label in self.volume_labels(key)), name)
+                self.give_back(key, describe("volume", name)[0]["Mountpoint"])
+
+    def drop_records(self) -> None:
+        for record in self.store.glob(f"{RECORD}*"):
+            record.unlink()
+
     def leave(self) -> None:
-        """Gives Docker's own named volumes the newest data, and keeps their old data beside it."""
+        """Undoes a move-in after which the containers have written."""
         if not has_files(self.store):
             return
         self.read()
-        self.unlink()
-        for record in self.store.glob(f"{RECORD}*"):
-            record.unlink()
-        for key, name in self.volumes.items():
-            if name and has_files(self.store / key):
-                call("docker", "volume", "create", name)
-                place = describe("volume", name)[0]["Mountpoint"]
-                call("mv", "-T", "--backup=numbered", str(self.store / key), place)
+        self.give_back_named()
+        self.drop_records()
         if has_files(self.store):
             print(f"The anonymous volumes are in {self.store}.")
+
+    def hand_over(self) -> None:
+        """Runs the application as plain Docker would, with the newest data. It can be repeated."""
+        # The group's end is no restart, which would apply edited files.
+        (self.store / f"{RECORD}stopped").unlink(missing_ok=True)
+        self.choose(False)
+        self.remove()
+        self.give_back_named()
+        provide_networks(self.networks, self.store / f"{RECORD}networks")
+        self.create_plain()
+        for container in containers():
+            if service := self.service_of(container):
+                for mount in (m for m in container["Mounts"] if m["Type"] == "volume"):
+                    if mount["Name"] not in self.volumes.values():
+                        self.give_back(anonymous_key(service, mount["Destination"]), mount["Source"])
+        call("sync", "-f", str(check_daemon()))
+        call("systemctl", "enable", "--quiet", "docker.service")
+        self.start_plain()
+        self.drop_records()
 
     def run(self) -> None:
         """The main process of the unit."""
@@ -333,6 +375,7 @@ class Application(ABC):
         for name, service in self.services.items():
             if not digest(service.image):
                 self.fetch(name)
+        self.refuse_staying()
         anonymous = self.place_volumes()
         for key, name in self.volumes.items():
             place = self.store / key

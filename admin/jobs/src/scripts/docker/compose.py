@@ -90,12 +90,15 @@ class Compose(Application):
                 return [file, *[other for other in overrides if other.exists()][:1]]
         raise Fault(f"{self.home} has no {named or 'compose file'}: add --set file=")
 
-    def compose(self, *words: str) -> str:
+    def command(self) -> list[str]:
         options = self.replay or [f"--file={file}" for file in self.files]
         options = options + [f"--profile={profile}" for profile in self.profiles]
         options += [f"--project-name={self.project}"] if self.project else []
+        return self.program + options
+
+    def compose(self, *words: str) -> str:
         os.chdir(self.home)
-        return call(*self.program, *options, *words)
+        return call(*self.command(), *words)
 
     def configuration(self, *options: str) -> tuple[str, Any]:
         """As Compose prints it, and parsed."""
@@ -306,6 +309,26 @@ class Compose(Application):
         else:
             self.compose(*up, "--detach")
         self.record_applied()
+
+    def create_plain(self) -> None:
+        self.compose("up", "--no-start", "--no-recreate")
+
+    def start_plain(self) -> None:
+        self.compose("up", "--detach", "--no-recreate")
+        print(f"Docker runs the project {self.project} of {self.home}, also after a boot.")
+        if all(service.restart in ("always", "unless-stopped", "any") for service in self.services.values()):
+            return
+        self.replay = []
+        words = " ".join(json.dumps(word, ensure_ascii=False).replace("$", "$$") for word in self.command())
+        unit = Path(f"/etc/systemd/system/compose-{self.group}.service")
+        text = (
+            "[Unit]\nWants=docker.service\nAfter=docker.service\n"
+            f"[Service]\nType=oneshot\nWorkingDirectory={self.home}\nExecStart={words} up --detach --no-recreate\n"
+            "[Install]\nWantedBy=multi-user.target\n"
+        )
+        unit.write_text(text.replace("%", "%%"))
+        call("systemctl", "enable", "--quiet", unit.name)
+        print(f"The unit {unit.name} does that for the services without 'restart'.")
 
     def record_applied(self) -> None:
         applied = "text", "project", "directory", "profiles", "added_profiles"

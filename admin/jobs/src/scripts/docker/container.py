@@ -19,10 +19,12 @@ class Container(Application):
         self.given = ["--volume", f"{self.home}:{volume}", *given]
         self.image, *self.command = words[end + 1 :]
         self.options: list[str] = []
+        # The named volumes, as NAME:TARGET.
+        self.named: list[str] = []
 
     def read(self) -> None:
         service = self.services["container"] = Service(self.image, [], "no")
-        self.options = []
+        self.options, self.named = [], []
         networks = re.findall(r"(?:^|\0)--net(?:work)?[=\0]([\w.-]+)(?=\0|$)", "\0".join(self.given))
         self.networks = [name for name in networks if name != "default"]
         words = iter(self.given)
@@ -47,7 +49,7 @@ class Container(Application):
                     self.options += [option, value]
                 elif mount.source:
                     self.volumes[mount.source] = mount.source
-                    self.options.append(self.on_disk(value))
+                    self.named.append(value)
 
     def on_disk(self, mount: str) -> str:
         key, rest = mount.split(":", 1)
@@ -57,10 +59,26 @@ class Container(Application):
         is_own = self.group in (container["Name"].lstrip("/"), label(container, GROUP_LABEL))
         return "container" if is_own else None
 
+    def own_options(self) -> list[str]:
+        has_network = any(word.startswith(("--net", "--publish", "-p", "-P")) for word in self.options)
+        return [f"--name={self.group}"] + ([] if has_network else ["--network=host"])
+
+    def create_plain(self) -> None:
+        if describe("container", self.group):
+            return
+        service = self.services["container"]
+        unnamed = [mount.target for mount in service.mounts if mount.kind == "volume" and not mount.source]
+        # The cluster has restarted it under any policy.
+        policy = "always" if service.restart == "always" else "unless-stopped"
+        options = [*self.own_options(), f"--restart={policy}", *(f"--volume={v}" for v in self.named + unnamed)]
+        call("docker", "create", *options, *self.options, self.image, *self.command)
+
+    def start_plain(self) -> None:
+        call("docker", "start", self.group)
+        print(f"Docker runs the container {self.group}, also after a boot.")
+
     def start(self, parent: str, anonymous: dict[str, list[str]]) -> None:
-        options = [f"--name={self.group}", *map(self.on_disk, anonymous["container"])]
-        if not any(word.startswith(("--net", "--publish", "-p", "-P")) for word in self.options):
-            options.append("--network=host")
+        options = [*self.own_options(), *map(self.on_disk, self.named + anonymous["container"])]
         options += [*self.options, f"--cgroup-parent={parent}", f"--label={GROUP_LABEL}={self.group}"]
         made = call("docker", "create", *options, self.image, *self.command).strip()
         # Docker takes a stray word for the image, and all that follows for its command.

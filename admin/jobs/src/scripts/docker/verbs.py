@@ -18,7 +18,7 @@ def main(verb: str, group: str, role: str, *words: str) -> None:
     if verb == "stop" and daemon_state() != "active":
         return
     app = Compose(group, *words) if role == "compose" else Container(group, *words)
-    verbs = app.inspect, app.link, app.unlink, app.configure, app.leave, app.run, app.stop
+    verbs = app.inspect, app.link, app.unlink, app.configure, app.leave, app.hand_over, app.run, app.stop
     {known.__name__: known for known in verbs}[verb]()
 
 
