@@ -160,11 +160,6 @@ impl Events {
 }
 
 impl Core {
-    /// For simulations: an event waits so long before it goes to the other nodes.
-    pub fn hold_events(&mut self, age: std::time::Duration) {
-        self.events.sync.age = age;
-    }
-
     /// Logs what happened.
     pub(crate) fn event(&mut self, severity: Severity, kind: EventKind, text: String) {
         let now = self.events.now;

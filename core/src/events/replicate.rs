@@ -84,8 +84,6 @@ pub(crate) struct Replicator {
     /// What waits is sent now: somebody has come who asks another for what it missed, and that one
     /// does not have it yet.
     hurry: bool,
-    /// [`BATCH_AGE`], but in simulations.
-    pub(super) age: Duration,
     /// No batch before this.
     pause: Instant,
     /// Nothing was sent for a while: when the others are told once more how far it was.
@@ -123,7 +121,6 @@ impl Replicator {
             sent: 0,
             waiting: (0, 0, None),
             hurry: false,
-            age: BATCH_AGE,
             pause: now,
             reminder: None,
             gaps: BTreeMap::new(),
@@ -163,7 +160,7 @@ impl Replicator {
     /// When to call [`Self::tick`] at the latest.
     pub(crate) fn next_deadline(&self) -> Option<Instant> {
         let batch = self.waiting.2.filter(|_| !self.members.is_empty()).map(|since| {
-            let due = if self.full() || self.hurry { since } else { since + self.age };
+            let due = if self.full() || self.hurry { since } else { since + BATCH_AGE };
             due.max(self.pause)
         });
         [batch, self.fetches.next_deadline(), self.reminder].into_iter().flatten().min()
@@ -212,7 +209,7 @@ impl Replicator {
         for fetch in self.fetches.expired(now) {
             self.fetch(now, fetch);
         }
-        let due = |since: Instant| self.full() || self.hurry || now >= since + self.age;
+        let due = |since: Instant| self.full() || self.hurry || now >= since + BATCH_AGE;
         if self.waiting.2.is_some_and(due) && now >= self.pause && !self.members.is_empty() {
             self.send_batch(now);
         }

@@ -167,10 +167,6 @@ impl World {
                 let set = pairs(properties);
                 self.ask(&Request::ClusterSet { set, expect: BTreeMap::new() }).unwrap();
             }
-            ["level", level] => {
-                let update = crate::level::first(level.parse().expect("a number"));
-                update.into_iter().for_each(|update| self.apply(update).unwrap());
-            }
             ["lacks", node, ref disks @ ..] => self.says(node, MISSING_VALUE, disks),
             ["doubts", node, group] => self.says(node, DOUBTS_VALUE, &[&format!("{group} a file")]),
             ["short", node, ref of @ ..] => self.says(node, SHORT_VALUE, of),
@@ -192,6 +188,7 @@ impl World {
         let ids: Vec<NodeId> = nodes.iter().map(|n| n.id).collect();
         let model: Cluster = cluster(2).cluster.expect("a cluster");
         self.apply(Update::CreateCluster { cluster: model, nodes }).unwrap();
+        self.apply(crate::level::first(wolfpack_types::VersionRange::OWN.max).unwrap()).unwrap();
         ids.into_iter().for_each(|id| self.joins(id));
     }
 
@@ -665,7 +662,6 @@ pub(super) fn run(text: &str) -> String {
             "random ",
             "time ",
             "cluster ",
-            "level ",
             "lacks ",
             "doubts ",
         ];

@@ -416,12 +416,11 @@ impl Cluster {
         }
         self.log_in(id);
         let (now, params) = (self.now, self.params.clone());
-        let rules = without(&self.rules, params.unknown_rules(id));
         let node = &mut self.nodes[id.index()];
         node.starting = false;
         let (base, last) = (node.store.base(), node.store.last().1);
         let recordings = &mut self.recordings;
-        let who = node.start(now, &mut self.dice, &params, &rules, recordings);
+        let who = node.start(now, &mut self.dice, &params, &self.rules, recordings);
         self.tally.restarts += 1;
         self.say(who, || format!("starts; its log ends at {last}"));
         let store = &self.nodes[id.index()].store;

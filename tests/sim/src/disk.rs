@@ -28,6 +28,13 @@ impl Cluster {
         }
         instance.note_deadline(Part::Register);
         for output in outputs {
+            match &output {
+                RegisterOutput::Disk { op: DiskOp::Write { lba, data }, .. } => {
+                    self.story.mix(*lba);
+                    self.story.mix_bytes(data);
+                }
+                other => self.story.mix_bytes(format!("{other:?}").as_bytes()),
+            }
             match output {
                 RegisterOutput::Disk { id, op } => self.submit(who, id, op),
                 RegisterOutput::Event(event) => {

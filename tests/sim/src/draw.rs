@@ -16,7 +16,7 @@ use wolfpack_types::pair::OwnerLoss;
 use wolfpack_types::properties::outside::Outside;
 use wolfpack_types::register::Exclusion;
 use wolfpack_types::times::Profile;
-use wolfpack_types::{NodeId, Rule, Times, VersionRange, micros, nanos};
+use wolfpack_types::{Times, VersionRange, micros, nanos};
 
 use crate::node::CLUSTER;
 
@@ -119,7 +119,7 @@ pub const PASSING_FROM: u64 = 1 << 52;
 /// Of the seeds from here on, two in three have short leases too.
 pub const SHORT_FROM: u64 = 1 << 53;
 
-/// From this seed on, some clusters are [mixed](Params::mixed), and some have functional level 3.
+/// From this seed on, some clusters are [mixed](Params::mixed), and some have functional level 5.
 pub const MIXED_FROM: u64 = 1 << 54;
 
 /// From this seed on, nodes also see that their cables are pulled.
@@ -296,7 +296,7 @@ impl Params {
             (params.mixed, params.groups) = (true, 2);
         }
         if seed >= MIXED_FROM && dice.permille(150) {
-            params.level = VersionRange::THIRD;
+            params.level = VersionRange::FIFTH;
         }
         params
     }
@@ -304,21 +304,6 @@ impl Params {
     /// Whether programs write to the tree and read it, whose answers are judged.
     pub(crate) const fn has_clients(&self) -> bool {
         self.seed >= UNPLUGGED_FROM && self.seed & CLIENTS_BIT != 0 && self.seed % 4 < 2
-    }
-
-    /// In every fifth seed, every other node is of release 0.3.0, which lacks the rules for splits.
-    pub(crate) fn unknown_rules(&self, node: NodeId) -> &'static [Rule] {
-        let is_older = self.seed >= UNPLUGGED_FROM
-            && self.seed % 5 == 1
-            && self.seed % 2 == u64::from(node.get() % 2);
-        let of_splits = &[
-            Rule::DeafIsLost,
-            Rule::CutOffGoesLast,
-            Rule::SlowDefence,
-            Rule::SlowChallenge,
-            Rule::DefendsForLease,
-        ];
-        if is_older { of_splits } else { &[] }
     }
 
     fn of(

@@ -233,8 +233,8 @@ impl Node {
                 ids().filter(|&n| n != self.id).map(|n| (n, vec!["agent".into()])).collect()
             }),
             versions: wolfpack_types::VersionRange {
+                min: wolfpack_types::VersionRange::FIFTH,
                 max: params.level,
-                ..wolfpack_types::VersionRange::OWN
             },
         };
         let header = Header {
@@ -249,10 +249,6 @@ impl Node {
         // A recording does not know it.
         if let Some(bytes) = params.copies_above.filter(|_| !recordings.wanted) {
             core.copy_databases_above(bytes);
-        }
-        // As nodes of the first release do: with other messages the early seeds would be other histories.
-        if params.seed < crate::draw::AWAY_FROM && !recordings.wanted {
-            core.hold_events(Duration::from_secs(2));
         }
         self.machine.attach(me);
         self.instance = Some(Instance {

@@ -1,5 +1,5 @@
-//! The story of a run: what happened, in words, and a digest of everything for the check that the
-//! same seed gives the same run.
+//! The story of a run: what happened, in words, and a digest of all events and outputs. Equal digests
+//! show that a seed gives the same run, also after a change of the code.
 
 use std::fmt::Write as _;
 
@@ -48,6 +48,10 @@ impl Story {
     pub const fn mix(&mut self, number: u64) {
         let mixed = (self.digest ^ number).wrapping_mul(0x9e37_79b9_7f4a_7c15);
         self.digest = mixed.rotate_left(31);
+    }
+
+    pub fn mix_bytes(&mut self, bytes: &[u8]) {
+        self.mix(crc32c::crc32c(bytes).into());
     }
 
     /// Of everything so far.

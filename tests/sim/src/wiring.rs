@@ -3,10 +3,11 @@
 //!
 //! It decides nothing. Before an output takes effect the oracle is told of it.
 
-use wolfpack_core::flight::Draft;
+use wolfpack_core::flight::{self, Draft};
 use wolfpack_core::{Input as CoreInput, Output as CoreOutput};
 use wolfpack_diskarb::register::Input as RegisterInput;
 use wolfpack_heartbeat::{Input as DetectorInput, Output as DetectorOutput};
+use wolfpack_types::codec::encode;
 use wolfpack_types::event::Proof;
 use wolfpack_types::heartbeat::{Heartbeat, HeartbeatCommand, HeartbeatNotice};
 use wolfpack_types::monitor::MonitorCommand;
@@ -250,6 +251,7 @@ impl Cluster {
         }
         self.look(who);
         for output in outputs {
+            self.story.mix(flight::digest(&output).into());
             self.core_output(who, output);
             // What comes after Exit is not carried out.
             if self.violation().is_some() || self.instance(who.node) != Some(who) {
@@ -415,9 +417,13 @@ impl Cluster {
         {
             match output {
                 DetectorOutput::Transmit { network, to, heartbeat } => {
+                    self.story.mix_bytes(&encode(&(network, to, &heartbeat)));
                     self.transmit(who, network, to, heartbeat);
                 }
-                DetectorOutput::Notice(notice) => self.notice(who, notice),
+                DetectorOutput::Notice(notice) => {
+                    self.story.mix_bytes(&encode(&notice));
+                    self.notice(who, notice);
+                }
             }
         }
         self.rewake(who.node);
@@ -454,7 +460,7 @@ impl Cluster {
         if self.network.corrupt == 0 || !self.dice.permille(self.network.corrupt) {
             return false;
         }
-        let mut bytes = wolfpack_types::codec::encode(sent);
+        let mut bytes = encode(sent);
         for _ in 0..self.dice.range(1, 4) {
             let at = self.dice.index(bytes.len());
             bytes[at] ^= 1 << self.dice.range(0, 7);

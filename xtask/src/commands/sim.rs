@@ -20,24 +20,28 @@ pub(crate) struct Options {
     minutes: Option<u64>,
 }
 
-/// Builds the simulator and runs the seeds, also of mirrored disks, the directed scenes, and a crash at every point
+/// Builds the simulator and runs the seeds, also of pairs and mirrored disks, the directed scenes, and a crash at every point
 /// at which something becomes durable.
 ///
 /// # Errors
 /// A violation, or a build that fails.
 pub(crate) fn run(options: &Options) -> Result<()> {
-    let mut steps = Steps::new(4);
+    let mut steps = Steps::new(5);
     let first = options.first.map_or_else(first_seed, Ok)?;
-    let seeds = seeds(first, options.seeds);
     let sim = ["run", "--release", "-p", "wolfpack-sim", "--"];
     let minutes = options.minutes.map(|m| m.to_string());
-    let mut arguments = [&sim[..], &["--seeds", &seeds]].concat();
-    if let Some(minutes) = &minutes {
-        arguments.extend(["--minutes", minutes]);
+    for (title, first, world) in [
+        ("simulator", first, None),
+        ("two nodes without a witness", first.saturating_add(TO_PAIRS), None),
+        ("mirrored disks", first, Some("--mirror")),
+    ] {
+        let seeds = seeds(first, options.seeds);
+        let mut arguments = [&sim[..], &["--seeds", &seeds], world.as_slice()].concat();
+        if let Some(minutes) = &minutes {
+            arguments.extend(["--minutes", minutes]);
+        }
+        steps.run(&format!("{title}, seeds {seeds}"), "cargo", &arguments)?;
     }
-    steps.run(&format!("simulator, seeds {seeds}"), "cargo", &arguments)?;
-    let mirrors = [&arguments[..], &["--mirror"]].concat();
-    steps.run(&format!("mirrored disks, seeds {seeds}"), "cargo", &mirrors)?;
     steps.run("directed scenes", "cargo", &[&sim[..], &["--scenes"]].concat())?;
     let crashes = [&sim[..], &["--crash-points"]].concat();
     steps.run("a power cut at every persistence point", "cargo", &crashes)

@@ -6,7 +6,6 @@ use wolfpack_types::event::{Event, EventKind, Severity};
 use super::*;
 
 /// Longer than the pause between two batches, so that both can be told apart.
-const AGE: Duration = Duration::from_secs(2);
 
 fn n(node: u8) -> NodeId {
     NodeId::new(node).unwrap()
@@ -26,10 +25,7 @@ fn event(node: u8, number: u64) -> StampedEvent {
 }
 
 fn machine(node: u8, inc: u64, recent: &[StampedEvent]) -> Replicator {
-    Replicator {
-        age: AGE,
-        ..Replicator::new(instance(node, inc), (1..=3).map(n), recent, Instant::ZERO)
-    }
+    Replicator::new(instance(node, inc), (1..=3).map(n), recent, Instant::ZERO)
 }
 
 fn outputs(machine: &mut Replicator) -> Vec<ReplicationOutput> {
@@ -68,9 +64,9 @@ fn a_batch_goes_when_it_is_old_or_full_and_one_at_a_time() {
 
     a.logged(seconds(40), &event(1, 2));
     a.view(seconds(40), n(1), [instance(1, 1), instance(2, 1)]);
-    let old = seconds(40) + AGE;
+    let old = seconds(40) + BATCH_AGE;
     assert_eq!(a.next_deadline(), Some(old), "who goes is no reason to hurry");
-    a.tick(seconds(41));
+    a.tick(seconds(40) + BATCH_AGE / 2);
     assert!(outputs(&mut a).is_empty(), "neither old nor full");
     a.tick(old);
     assert_eq!(batches(outputs(&mut a))[0].1.events, [event(1, 2)]);
@@ -99,7 +95,7 @@ fn a_batch_goes_when_it_is_old_or_full_and_one_at_a_time() {
     assert_eq!(first[0].number, 4);
     assert_eq!(second[0].number, 4 + first.len() as u64);
     // The rest is neither full nor old: it waits until it is old.
-    assert_eq!(a.next_deadline(), Some(second_at + AGE));
+    assert_eq!(a.next_deadline(), Some(second_at + BATCH_AGE));
 }
 
 #[test]
