@@ -11,6 +11,7 @@ import shlex
 import shutil
 from contextlib import suppress
 from functools import cached_property
+from graphlib import TopologicalSorter
 from pathlib import Path
 from typing import Any
 
@@ -311,7 +312,16 @@ class Compose(Application):
         self.record_applied()
 
     def create_plain(self) -> None:
-        self.compose("up", "--no-start", "--no-recreate")
+        # One by one, because version 1 would wait until a dependency is healthy or has finished.
+        for name in TopologicalSorter({name: self.needs(name) for name in self.services}).static_order():
+            self.compose("up", "--no-start", "--no-recreate", "--no-deps", name)
+
+    def needs(self, service: str) -> set[str]:
+        given = self.model["services"][service]
+        shared = [given.get(space, "") for space in ("network_mode", "pid", "ipc")]
+        words = [*given.get("depends_on", []), *given.get("links", []), *given.get("volumes_from", [])]
+        words += [word for word in shared if word.startswith("service:")]
+        return {word.removeprefix("service:").split(":")[0] for word in words} & self.services.keys()
 
     def start_plain(self) -> None:
         self.compose("up", "--detach", "--no-recreate")
