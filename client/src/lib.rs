@@ -147,7 +147,9 @@ impl Client {
         let line = self.lines.read().map_err(|e| ClientError::io(&self.path, e))?;
         let line = line.ok_or_else(|| ClientError::Closed { path: self.path.clone() })?;
         let mut reply = reply_from_json(&line).map_err(|e| ClientError::garbled(&self.path, e))?;
-        wolfpack_types::legacy::complete(&mut reply);
+        if let Reply::Event(stamped) = &mut reply {
+            wolfpack_types::stored::complete_event(&mut stamped.event);
+        }
         Ok(reply)
     }
 }

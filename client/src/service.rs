@@ -102,11 +102,7 @@ impl Service {
     /// # Errors
     /// As [`Client::request`].
     pub fn summary(&self) -> Result<ClusterStatus, ClientError> {
-        match status(&mut self.connect()?, &Request::ClusterSummary) {
-            // A service of the first release does not know the verb.
-            Err(ClientError::Refused(_)) => self.status(),
-            answer => answer,
-        }
+        status(&mut self.connect()?, &Request::ClusterSummary)
     }
 
     /// # Errors

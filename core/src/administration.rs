@@ -28,9 +28,7 @@ use wolfpack_types::schema::{TypeSchema, ValueKind};
 use wolfpack_types::tree::{Transaction, TreeOp};
 use wolfpack_types::update::{Object, PropertyChange, Refusal, Update};
 use wolfpack_types::values;
-use wolfpack_types::{
-    GroupId, Guid, NodeId, ResourceId, Seq, VersionRange, balance, guest, legacy, replica,
-};
+use wolfpack_types::{GroupId, Guid, NodeId, ResourceId, Seq, balance, guest, replica, stored};
 
 use crate::database::Database;
 use crate::level::changes_level;
@@ -278,7 +276,7 @@ fn delete_resource(
     parts.push(Update::DeleteResource(id));
     let group = database.groups.get(&resource.group);
     if let Some(group) =
-        group.filter(|g| g.failed.as_ref().is_some_and(|w| legacy::blames(w, name)))
+        group.filter(|g| g.failed.as_ref().is_some_and(|w| stored::blames(w, name)))
     {
         parts.push(Update::RetryGroup { group: group.id, since: group.owned_since });
     }
@@ -354,16 +352,7 @@ fn add_type(database: &Database, schema: &TypeSchema) -> Result<Update, Refusal>
         })?;
     }
     let mut registration = schema.registration();
-    // Lockers that do not know them would decide otherwise.
-    if database.functional_level() >= VersionRange::SECOND {
-        registration.ops.extend([schema.unique_value(), schema.traits_value()]);
-    } else if !schema.traits.is_none() {
-        return Err(Refusal::Invalid(format!(
-            "resource type '{}' has flags that need a newer protocol version: install this \
-             release on all nodes, then run 'wolfpack cluster upgrade'",
-            schema.name
-        )));
-    }
+    registration.ops.extend([schema.unique_value(), schema.traits_value()]);
     Ok(Update::Tree(registration))
 }
 

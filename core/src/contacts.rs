@@ -146,7 +146,7 @@ impl Core {
             if before == gone {
                 continue;
             }
-            // Without a contact it is a member's word on evictions. Nodes of the first release skip that.
+            // Without a contact it is a member's word on evictions.
             let say = |&id: &NodeId| Node {
                 evicted: gone.contains(&id),
                 ..Node::new(id, self.name(id).to_owned())

@@ -40,7 +40,7 @@ use wolfpack_types::monitor::Obstacle;
 use wolfpack_types::objects::{Group, Wanted};
 use wolfpack_types::policy::{Choice, Decision, Rejection};
 use wolfpack_types::update::Update;
-use wolfpack_types::{GroupId, Instant, NodeId, NodeInc, Rule, Rules, VersionRange, View};
+use wolfpack_types::{GroupId, Instant, NodeId, NodeInc, Rule, Rules, View};
 
 use crate::database::instances::node_of_instance;
 use crate::database::{Database, failover_period_ms};
@@ -443,26 +443,14 @@ impl Trouble<'_> {
     }
 
     /// Records in a decision that the resource could not run on the node that it leaves, if so.
-    fn note(
-        &self,
-        database: &Database,
-        nodes: &Nodes<'_>,
-        group: &Group,
-        from: NodeId,
-        decision: &mut Decision,
-    ) {
+    fn note(&self, nodes: &Nodes<'_>, group: &Group, from: NodeId, decision: &mut Decision) {
         let unable = !self.ran || self.unfit || self.is_outside(nodes, group, from);
         let here = decision.rejected.iter_mut().find(|(node, _)| *node == from);
-        if let Some((_, why)) = here.filter(|_| unable && knows_unfit(database)) {
+        if unable && let Some((_, why)) = here {
             let counts = self.counts(nodes, group, from);
             *why = Rejection::Unfit { resource: self.resource.to_owned(), counts };
         }
     }
-}
-
-/// Releases of the first version count every move, and cannot read why else one was made.
-fn knows_unfit(database: &Database) -> bool {
-    database.functional_level() >= VersionRange::SECOND
 }
 
 /// Decides it, by the failover threshold (where none is set: the number of the other nodes, at least
@@ -483,8 +471,7 @@ pub(crate) fn after_failure(
     if trouble.blocked == Some(Obstacle::Everywhere) {
         return AfterFailure::Stay("it would fail on every other node too".into());
     }
-    let known = knows_unfit(database);
-    let counts = !known || trouble.counts(nodes, group, from);
+    let counts = trouble.counts(nodes, group, from);
     let others = database.active_nodes().count().saturating_sub(1).max(1);
     let threshold = group.policy.failover_threshold.map_or(others, |n| n as usize);
     let period = failover_period_ms(group);
@@ -497,14 +484,14 @@ pub(crate) fn after_failure(
             group.policy.failover_period_hours
         ));
     }
-    let need = if known && !trouble.ran { Need::Unfit { from } } else { Need::Failure { from } };
+    let need = if trouble.ran { Need::Failure { from } } else { Need::Unfit { from } };
     let rejected = match nodes.choose(group, need, random) {
         Ok((to, mut decision)) if to != from => {
             // What a node lacks may be old news, so a first failover tries it all the same.
             let hopeless = trouble.retried || trouble.is_outside(nodes, group, from);
             let lacks = nodes.misses(group, to).filter(|_| hopeless);
             let Some(lacks) = lacks.or_else(|| nodes.cuts_off(group, to)) else {
-                trouble.note(database, nodes, group, from, &mut decision);
+                trouble.note(nodes, group, from, &mut decision);
                 return AfterFailure::Move(to, decision);
             };
             let why = |(node, why)| (node, nodes.hinders(group, node).unwrap_or(why));

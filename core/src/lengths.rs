@@ -7,7 +7,7 @@ use std::time::Duration;
 use wolfpack_types::heartbeat::HeartbeatCommand;
 use wolfpack_types::lease::Length;
 use wolfpack_types::objects::Wanted;
-use wolfpack_types::{Instant, NodeId, Times, VersionRange};
+use wolfpack_types::{Instant, NodeId, Times};
 
 use crate::Output;
 use crate::context::Context;
@@ -111,13 +111,9 @@ impl Lengths {
 
 fn allowed(cx: &Context<'_>) -> Length {
     let (me, database) = (cx.config.me, cx.database);
-    if database.functional_level() < VersionRange::THIRD {
+    // Without the database, a node does not know what it will have to run.
+    if database.cluster.is_none() {
         return Length::Long;
-    }
-    // Earlier releases start agents at the detection, and half a second of silence must not switch a machine off.
-    let is_fenced = !cx.config.fencing.is_empty() || database.is_fenced(me.node);
-    if is_fenced && database.functional_level() < VersionRange::FOURTH {
-        return Length::Fencing;
     }
     let mine =
         database.groups.values().filter(|g| g.owner == Some(me) && g.wanted == Wanted::Online);

@@ -3,23 +3,37 @@
 //! raises it once all nodes support a newer version; this cannot be undone.
 //!
 //! Anything that a later protocol version adds may be written or sent only from that level on.
+//!
+//! A database below the oldest level of this release runs by the rules of that level. Until the leader has
+//! stored it, a node speaks only its newest version, which keeps it apart from all nodes of earlier releases.
 
+use wolfpack_types::stored::predates_oldest_level;
 use wolfpack_types::tree::{Precondition, Transaction, TreeOp, TreeValue};
 use wolfpack_types::update::Update;
-use wolfpack_types::version::{LEVEL_KEY, LEVEL_VALUE};
-use wolfpack_types::{NodeId, VersionRange};
+use wolfpack_types::version::{self, LEVEL_KEY, LEVEL_VALUE};
+use wolfpack_types::{Instant, NodeId, VersionRange, View};
 
 use crate::database::Database;
 use crate::{Core, ExitReason};
 
 impl Database {
-    /// What the cluster speaks: the first version until it was raised.
     pub fn functional_level(&self) -> u16 {
-        match self.content(LEVEL_KEY, LEVEL_VALUE) {
-            // More than any release speaks is refused like the version after the next.
-            Some(TreeValue::Dword(level)) => u16::try_from(*level).unwrap_or(u16::MAX),
-            _ => VersionRange::FIRST,
-        }
+        version::level(self.content(LEVEL_KEY, LEVEL_VALUE))
+    }
+
+    /// A release before 0.4.0 could still open it, and would misread what this one writes.
+    pub(crate) fn predates_oldest_level(&self) -> bool {
+        self.cluster.is_some() && predates_oldest_level(self.content(LEVEL_KEY, LEVEL_VALUE))
+    }
+
+    /// Of two that ask at the same time, one is refused.
+    fn raise_level(&self, level: u16) -> Update {
+        let (key, name) = (LEVEL_KEY.to_owned(), LEVEL_VALUE.to_owned());
+        let unchanged = match self.content(&key, &name) {
+            Some(value) => Precondition::ValueEquals { key, name, value: value.clone() },
+            None => Precondition::ValueAbsent { key, name },
+        };
+        set(level, vec![unchanged])
     }
 }
 
@@ -33,9 +47,9 @@ pub(crate) fn changes_level(op: &TreeOp) -> bool {
         }
 }
 
-/// The update that gives a new cluster its level; none where that is the first version.
-pub(crate) fn first(level: u16) -> Option<Update> {
-    (level > VersionRange::FIRST).then(|| set(level, Vec::new()))
+/// The update that gives a new cluster its level.
+pub(crate) fn first(level: u16) -> Update {
+    set(level, Vec::new())
 }
 
 fn set(level: u16, preconditions: Vec<Precondition>) -> Update {
@@ -48,7 +62,21 @@ impl Core {
     /// What this node speaks in this cluster: nothing below its level.
     pub(crate) fn spoken(&self) -> VersionRange {
         let own = self.config.versions;
-        VersionRange { min: own.min.max(self.database.functional_level()), max: own.max }
+        if self.database.predates_oldest_level() {
+            return VersionRange { min: own.max, ..own };
+        }
+        VersionRange { min: own.min.max(self.database.functional_level()), ..own }
+    }
+
+    /// The leader stores the level by whose rules the cluster runs already.
+    pub(crate) fn store_oldest_level(&mut self, now: Instant) {
+        let leader = self.membership.installed.as_ref().map(View::leader);
+        if leader == Some(self.config.me.node) && self.database.predates_oldest_level() {
+            let update = self.database.raise_level(VersionRange::FIFTH);
+            if !self.has_asked_for(&update) {
+                self.submit(now, update, None);
+            }
+        }
     }
 
     /// The database was replaced: one of a cluster that speaks more than this release is not used.
@@ -92,13 +120,6 @@ impl Core {
                 held.join(", ")
             ));
         }
-        let (key, name) = (LEVEL_KEY.to_owned(), LEVEL_VALUE.to_owned());
-        // Two who ask at the same time: one is told.
-        let unchanged = if self.database.content(&key, &name).is_some() {
-            Precondition::ValueEquals { key, name, value: TreeValue::Dword(level.into()) }
-        } else {
-            Precondition::ValueAbsent { key, name }
-        };
-        Ok(set(possible, vec![unchanged]))
+        Ok(self.database.raise_level(possible))
     }
 }

@@ -50,7 +50,7 @@ use wolfpack_types::policy::RestartAction;
 use wolfpack_types::properties::{outside, resolved};
 use wolfpack_types::schema::{Origin, TypeSchema};
 use wolfpack_types::update::Update;
-use wolfpack_types::{GroupId, Instant, NodeId, NodeInc, ResourceId, Rules, Seq, legacy};
+use wolfpack_types::{GroupId, Instant, NodeId, NodeInc, ResourceId, Rules, Seq};
 
 use crate::database::instances::{counterpart, node_of_instance};
 use crate::database::{Change, Database};
@@ -458,9 +458,7 @@ impl ResourceManager {
             MonitorEvent::Remark { resource, trouble, text } => {
                 self.on_remark(*resource, *trouble, text);
             }
-            MonitorEvent::Concern { resource, what } => {
-                self.on_concerns(*resource, &legacy::concerns(what.as_deref().unwrap_or_default()));
-            }
+            MonitorEvent::Retired(never) => match *never {},
             MonitorEvent::Concerns { resource, all } => self.on_concerns(*resource, all),
             MonitorEvent::Adopted { resource, properties } => {
                 self.on_adopted(here, *resource, properties)

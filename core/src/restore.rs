@@ -17,7 +17,7 @@ use wolfpack_types::mirror::Good;
 use wolfpack_types::objects::Node;
 use wolfpack_types::store::Snapshot;
 use wolfpack_types::update::Refusal;
-use wolfpack_types::{Ballot, Instant, NodeId, Seq, VersionRange};
+use wolfpack_types::{Ballot, Instant, NodeId, Seq};
 
 use crate::Core;
 use crate::database::Database;
@@ -85,11 +85,6 @@ impl Core {
         let Some(view) = self.membership.installed.as_ref().filter(|_| self.leave.is_none()) else {
             return Err("no cluster runs on this node: omit --stop-cluster".into());
         };
-        if self.functional_level() < VersionRange::SECOND {
-            return Err(
-                "--stop-cluster needs functional level 2: run 'wolfpack cluster upgrade'".into()
-            );
-        }
         for (node, name) in &self.config.nodes {
             match (view.members.contains_key(node), dead.contains(node)) {
                 (true, true) => return Err(format!("node '{name}' is running, so it is not dead")),

@@ -25,11 +25,11 @@ use wolfpack_types::api::{
     ServiceState, ViewStatus,
 };
 use wolfpack_types::condition::ConcernKind;
+use wolfpack_types::condition::STOPPED_ON_REQUEST;
 use wolfpack_types::copies::STAYS;
 use wolfpack_types::forecast::DecisionStatus;
 use wolfpack_types::heartbeat::Reach;
 use wolfpack_types::instances::is_instance;
-use wolfpack_types::legacy::STOPPED_ON_REQUEST;
 use wolfpack_types::membership::{QuorumType, Stage};
 use wolfpack_types::objects::{Group, GroupState, Node, Resource, ResourceState, Wanted};
 use wolfpack_types::pair::PairStatus;

@@ -88,8 +88,8 @@ groups:
           summary: "A resource of group {{ $labels.group }} has failed"
           description: "'wolfpack why group {{ $labels.group }}' has the cause."
       - alert: WolfpackProblems
-        # Only those that are neither acknowledged nor muted. The second part is for nodes of 0.2.0.
-        expr: (max by (job) (wolfpack_problem{severity!="info"}) or max by (job) (wolfpack_problems)) > 0
+        # Only those that are neither acknowledged nor muted.
+        expr: max by (job) (wolfpack_problem{severity!="info"}) > 0
         for: 10m
         labels: { severity: warning }
         annotations:

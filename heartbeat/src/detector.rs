@@ -18,7 +18,7 @@ use wolfpack_types::heartbeat::{
 };
 use wolfpack_types::lease::Length;
 use wolfpack_types::networks::{NetworkFigures, NetworkRows};
-use wolfpack_types::{Instant, NetworkId, NodeId, NodeInc, NodeSet, Rule, VersionRange};
+use wolfpack_types::{Instant, NetworkId, NodeId, NodeInc, NodeSet, Rule};
 
 use crate::figures::DelayWatch;
 use crate::lease::Lease;
@@ -548,8 +548,7 @@ impl Detector {
             let at = if short { received.before(self.config.times.short_gain()) } else { received };
             *last = if self.config.rules.holds(Rule::LongestGrant) { at.max(*last) } else { at };
         }
-        let understood =
-            peer.instance.as_ref().is_some_and(|i| i.standing.versions.max >= VersionRange::THIRD);
+        let was_heard = peer.instance.is_some();
         if self.length.is_short() && self.config.rules.holds(Rule::ShortGrant) {
             self.lease.asked_short(self.now);
         }
@@ -569,7 +568,7 @@ impl Detector {
             networks: self.networks,
             echo: path.figures.echo(self.now),
             grants: grant.into_iter().collect(),
-            length: if understood { self.length } else { Length::Long },
+            length: if was_heard { self.length } else { Length::Long },
         };
         self.outputs.push_back(Output::Transmit { network, to, heartbeat });
     }

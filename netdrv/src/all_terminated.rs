@@ -5,26 +5,16 @@
 //! incarnation; there is no body.
 //!
 //! A forged message could start a group that still runs elsewhere, so it is authenticated with the
-//! keys of the pair of nodes ([`seal_for`]). The first release instead sends one datagram to all
-//! peers, under a key that every holder of the cluster key has ([`seal`]). A guard cannot know
-//! which release receives it, and sends both forms. The *receiver* decides which to accept by the
-//! cluster's functional level, which it takes from its own database and never from a datagram.
+//! keys of the pair of nodes.
 
 use wolfpack_types::security::PublicKey;
 use wolfpack_types::{Incarnation, NodeId, NodeInc};
 
 use crate::handshake::pair_key;
-use crate::key::{Generation, Key, derive};
+use crate::key::{Generation, Key};
 use crate::packet::{Datagram, Header, Kind, NETWORK_ANY, Protection, cluster_tag, sign};
 use crate::seal::MacKey;
 use crate::{ClusterKey, NodeKey};
-
-/// The datagram as the first release understands it: the same one to the cluster port of every peer on
-/// every network, several times.
-#[must_use]
-pub fn seal(key: &ClusterKey, who: NodeInc) -> Vec<u8> {
-    write(key, who, None, &guard_keys(key))
-}
 
 /// The datagram for one peer. `own` and `theirs` are the keys of the nodes, as far as they have any. None:
 /// their key is none.
@@ -38,20 +28,12 @@ pub fn seal_for(
     let own = own.cloned().unwrap_or_else(|| NodeKey::derived(key, who.node));
     let theirs = theirs.unwrap_or_else(|| NodeKey::derived(key, to).public());
     let shared = own.agree(&theirs)?;
-    Some(write(key, who, Some(to), &pair_keys(key, (who.node, to), &shared)))
-}
-
-fn write(
-    key: &ClusterKey,
-    who: NodeInc,
-    to: Option<NodeId>,
-    keys: &[(Generation, MacKey)],
-) -> Vec<u8> {
+    let keys = pair_keys(key, (who.node, to), &shared);
     let (generation, guard) = &keys[0];
     let header = Header {
         kind: Kind::AllTerminated,
         from: who.node,
-        to,
+        to: Some(to),
         network: NETWORK_ANY,
         protection: Protection::Mac,
         session: *generation,
@@ -60,13 +42,7 @@ fn write(
     };
     let mut bytes = Vec::new();
     sign(&mut bytes, &header, &[], guard);
-    bytes
-}
-
-/// The keys under which guards speak to all; first the one in use.
-pub(crate) fn guard_keys(key: &ClusterKey) -> Vec<(Generation, MacKey)> {
-    let guard = |key| MacKey::new(&derive(key, &[b"wolfpack guard"]));
-    key.generations().map(|(generation, key)| (generation, guard(key))).collect()
+    Some(bytes)
 }
 
 /// The keys under which the guards of two nodes speak to the other node; first the one in use.

@@ -153,21 +153,14 @@ impl Dissector {
         let _ = write!(text, "\n  incarnation {inc} has stopped completely");
         let Some(key) = &self.cluster else { return };
         let header = &datagram.header;
-        let keys = header.to.map_or_else(
-            || Some(all_terminated::guard_keys(key)),
-            |to| {
-                let own = NodeKey::derived(key, header.from);
-                let shared = own.agree(&NodeKey::derived(key, to).public())?;
-                Some(all_terminated::pair_keys(key, (header.from, to), &shared))
-            },
-        );
+        let Some(to) = header.to else { return };
+        let shared = NodeKey::derived(key, header.from).agree(&NodeKey::derived(key, to).public());
+        let keys = shared.map(|shared| all_terminated::pair_keys(key, (header.from, to), &shared));
         let good = keys.is_some_and(|keys| all_terminated::open(datagram, &keys).is_some());
-        text.push_str(match (good, header.to) {
-            (true, _) => "; authentic",
-            (false, None) => "; not authentic under this key",
-            (false, Some(_)) => {
-                "; authentic only if these nodes have their own keys, which this key cannot verify"
-            }
+        text.push_str(if good {
+            "; authentic"
+        } else {
+            "; authentic only if these nodes have their own keys, which this key cannot verify"
         });
     }
 
@@ -290,10 +283,11 @@ mod tests {
     fn the_guards_word_is_told_and_checked() {
         let key = ClusterKey::from_bytes([5; 32]);
         let who = NodeInc::new(NodeId::new(3).unwrap(), Incarnation(9));
-        let bytes = all_terminated::seal(&key, who);
+        let bytes =
+            all_terminated::seal_for(&key, who, None, (NodeId::new(1).unwrap(), None)).unwrap();
         let mut without = Dissector::new();
         let text = without.describe(&bytes);
-        assert!(text.contains("all terminated from node 3 to all"), "{text}");
+        assert!(text.contains("all terminated from node 3 to node 1"), "{text}");
         assert!(text.contains("incarnation 9") && !text.contains("authentic"), "{text}");
         let mut with = Dissector::new();
         with.set_cluster_key(key);
@@ -301,7 +295,7 @@ mod tests {
         let mut other = Dissector::new();
         other.set_cluster_key(ClusterKey::from_bytes([6; 32]));
         let text = other.describe(&bytes);
-        assert!(text.contains("another cluster") && text.contains("not authentic"), "{text}");
+        assert!(text.contains("another cluster") && text.contains("cannot verify"), "{text}");
     }
 
     #[test]

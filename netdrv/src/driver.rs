@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::net::IpAddr;
-use std::sync::atomic::{AtomicBool, AtomicU16, AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
 use std::thread::JoinHandle;
 use std::time::Duration;
@@ -14,7 +14,7 @@ use wolfpack_host::boottime;
 use wolfpack_types::heartbeat::HeartbeatCommand;
 use wolfpack_types::peer::Class;
 use wolfpack_types::security::PublicKey;
-use wolfpack_types::{Incarnation, Instant, NetworkId, NodeId, NodeInc, VersionRange};
+use wolfpack_types::{Incarnation, Instant, NetworkId, NodeId, NodeInc};
 
 use crate::event_loop::Loop;
 use crate::inbox::Inbox;
@@ -31,7 +31,6 @@ pub(crate) enum Command {
     Heartbeat(HeartbeatCommand),
     Send { to: NodeInc, class: Class, bytes: Vec<u8> },
     Keys(ClusterKey),
-    Level(u16),
     Expel { node: NodeId, expelled: bool },
     ExpelInstance(NodeInc),
     Meet(NewPeer),
@@ -106,8 +105,6 @@ pub struct Driver {
     corked: AtomicBool,
     /// Something was given meanwhile.
     owes_wake: AtomicBool,
-    /// As it was told last.
-    level: AtomicU16,
     thread: Option<JoinHandle<()>>,
 }
 
@@ -190,8 +187,7 @@ pub fn start_with_bell(
     };
     outcome.recv().unwrap_or_else(|_| died())?;
     let (corked, owes_wake) = (AtomicBool::new(false), AtomicBool::new(false));
-    let level = AtomicU16::new(VersionRange::FIRST);
-    Ok(Driver { shared, commands, corked, owes_wake, level, thread: Some(thread) })
+    Ok(Driver { shared, commands, corked, owes_wake, thread: Some(thread) })
 }
 
 /// What the configuration file's parser cannot know to be wrong.
@@ -269,14 +265,6 @@ impl Driver {
     /// the one in use, while traffic goes on.
     pub fn set_keys(&self, key: ClusterKey) {
         self.give(Command::Keys(key));
-    }
-
-    /// What the cluster speaks (its functional level): from the second version on, the guard of a node is
-    /// believed only under the keys of that node and this one.
-    pub fn set_level(&self, level: u16) {
-        if self.level.swap(level, Ordering::AcqRel) != level {
-            self.give(Command::Level(level));
-        }
     }
 
     /// Whether everything that comes from this node is to be refused (it was evicted). Instances of it

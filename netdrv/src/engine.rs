@@ -13,15 +13,14 @@ use wolfpack_heartbeat::{Detector, DetectorConfig, Input, Output as DetectorOutp
 use wolfpack_types::event::Proof;
 use wolfpack_types::heartbeat::{Heartbeat, HeartbeatCommand, HeartbeatNotice};
 use wolfpack_types::peer::Class;
-use wolfpack_types::{Instant, NetworkId, NodeId, NodeInc, VersionRange};
+use wolfpack_types::{Instant, NetworkId, NodeId, NodeInc};
 
 use crate::drops::Drops;
-use crate::key::{Generation, Key};
+use crate::key::Key;
 use crate::packet::{self, BODY_BYTES_MAX, Datagram, FormError, Header, Kind, VERSION};
-use crate::seal::MacKey;
 use crate::session::{Opened, Sessions};
 use crate::stream::Stream;
-use crate::{ClusterKey, DriverConfig, DriverEvent, DropReason, NewPeer, all_terminated};
+use crate::{ClusterKey, DriverConfig, DriverEvent, DropReason, NewPeer};
 
 /// One thing for the loop to do.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -111,10 +110,6 @@ pub(crate) struct Engine {
     /// The longest datagrams of paths that do not take the usual length.
     limits: BTreeMap<(NodeId, NetworkId), usize>,
     sessions: Sessions,
-    /// Under which guards speak to all.
-    guards: Vec<(Generation, MacKey)>,
-    /// What the cluster speaks.
-    level: u16,
     detector: Detector,
     streams: Streams,
     /// Paths that the failure detector takes for up.
@@ -159,8 +154,6 @@ impl Engine {
             priorities: config.networks.iter().map(|n| (n.id, n.priority)).collect(),
             limits: BTreeMap::new(),
             sessions: Sessions::new(config.me, &config.key, &config.security, seed, &paths, now),
-            guards: all_terminated::guard_keys(&config.key),
-            level: VersionRange::FIRST,
             detector: Detector::new(detector, now),
             streams: Streams::default(),
             up: BTreeSet::new(),
@@ -300,14 +293,10 @@ impl Engine {
         let who = match datagram.header.to {
             Some(to) if to != self.me.node => return Err(DropReason::Misdirected),
             Some(_) => self.sessions.open_all_terminated(datagram),
-            None => all_terminated::open(datagram, &self.guards),
+            // A guard of 0.4.0 sends this form too, which proves only that somebody has the cluster key.
+            None => return Ok(()),
         };
         let who = who.ok_or(forged)?;
-        if datagram.header.to.is_none() && self.level >= VersionRange::SECOND {
-            // Guards say it for nodes of the first release too. It proves no more than that somebody has the
-            // cluster key.
-            return Ok(());
-        }
         if !self.paths.contains_key(&who.node) {
             // Also the end of an earlier instance of this node, coming back to it.
             return Err(DropReason::UnknownSender);
@@ -376,12 +365,6 @@ impl Engine {
     /// Other generations of the cluster key; sessions are replaced one by one.
     pub(crate) fn set_keys(&mut self, key: &ClusterKey) {
         self.sessions.set_keys(key);
-        self.guards = all_terminated::guard_keys(key);
-    }
-
-    /// What the cluster speaks, by this node's own database.
-    pub(crate) fn set_level(&mut self, level: u16) {
-        self.level = level;
     }
 
     /// Random bytes of this moment: what is drawn in this turn is made of them too.

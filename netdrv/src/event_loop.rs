@@ -328,7 +328,6 @@ impl Loop {
                 Command::Heartbeat(command) => self.engine.command(boottime(), command),
                 Command::Send { to, class, bytes } => self.engine.send(to, class, bytes),
                 Command::Keys(key) => self.engine.set_keys(&key),
-                Command::Level(level) => self.engine.set_level(level),
                 Command::ExpelInstance(who) => self.engine.expel_instance(who),
                 Command::Expel { node, expelled } => self.engine.expel(node, expelled),
                 Command::Meet(peer) => {

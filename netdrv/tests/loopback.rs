@@ -305,15 +305,19 @@ fn captured_datagrams_are_refused_when_they_come_again(event_loop: EventLoop) {
     );
 }
 
+fn guards_word(key: &ClusterKey) -> Vec<u8> {
+    all_terminated::seal_for(key, instance(2, 1), None, (node(1), None)).unwrap()
+}
+
 fn the_guards_word_makes_a_peer_unreachable_at_once(event_loop: EventLoop) {
     let loopback = Loopback::new(event_loop);
     let (one, _two) = pair(&loopback);
     let target = SocketAddr::new(loopback.address(NETS[1], 1), loopback.port);
     let guard = UdpSocket::bind((loopback.address(NETS[1], 2), 0)).unwrap();
-    let forged = all_terminated::seal(&ClusterKey::from_bytes([9; 32]), instance(2, 1));
+    let forged = guards_word(&ClusterKey::from_bytes([9; 32]));
     guard.send_to(&forged, target).unwrap();
     assert_eq!(one.until_dropped(|_| true).0, DropReason::WrongKey(node(2)));
-    let word = all_terminated::seal(&key(), instance(2, 1));
+    let word = guards_word(&key());
     for _ in 0..3 {
         guard.send_to(&word, target).unwrap();
     }
@@ -453,8 +457,8 @@ fn a_flood_of_garbage_makes_nobody_suspected(event_loop: EventLoop) {
     let (one, two) = pair(&loopback);
     let target = SocketAddr::new(loopback.address(NETS[0], 1), loopback.port);
     // Of another cluster; of this one, but from an address that no peer has; of nobody.
-    let other = all_terminated::seal(&ClusterKey::from_bytes([9; 32]), instance(2, 1));
-    let mut stranger = all_terminated::seal(&key(), instance(2, 1));
+    let other = guards_word(&ClusterKey::from_bytes([9; 32]));
+    let mut stranger = guards_word(&key());
     stranger[5] = 2;
     let kinds = [other, stranger, b"nothing that has a meaning, and longer than a header".to_vec()];
     let stop = AtomicU64::new(0);

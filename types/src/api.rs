@@ -386,7 +386,6 @@ pub enum Request {
         rate_bytes: Option<u64>,
         /// [`crate::mirror::Plan::wait_s`]; 0: for ever.
         wait_s: Option<u64>,
-        /// From functional level 5 on.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         line: Option<Line>,
     },

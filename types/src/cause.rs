@@ -49,16 +49,16 @@ pub enum Cause {
     NoGoodCopy {
         disk: String,
     },
-    /// The network of one of its addresses did not work on this node. From functional level 3 on.
+    /// The network of one of its addresses did not work on this node.
     NetworkLost {
         node: NodeId,
         network: String,
     },
-    /// The instance of this group, which it needs, could not serve it. From functional level 3 on.
+    /// The instance of this group, which it needs, could not serve it.
     NoInstance {
         group: String,
     },
-    /// It follows the standby of this group. From functional level 3 on.
+    /// It follows the standby of this group.
     Standby {
         group: String,
     },

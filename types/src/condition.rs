@@ -12,9 +12,12 @@ pub const STAYS_UP: Duration = Duration::from_mins(2);
 /// The default restart period.
 pub const PROBATION_MAX: Duration = Duration::from_mins(15);
 
+/// The concern of a unit that a person or a tool has stopped. Nodes of 0.4.0 know it only by these words.
+pub const STOPPED_ON_REQUEST: &str = "it was stopped from outside the cluster, and stays stopped";
+
 const REASON_BYTES_MAX: usize = 1024;
-pub(crate) const NOT_ENDED: &str = "it cannot be ended: ";
-pub(crate) const IGNORED: &str = "failed during maintenance: ";
+const NOT_ENDED: &str = "it cannot be ended: ";
+const IGNORED: &str = "failed during maintenance: ";
 
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct Condition {
@@ -69,6 +72,13 @@ pub enum ConcernKind {
     CutOff,
 }
 
+impl Concern {
+    #[must_use]
+    pub fn is_requested_stop(&self) -> bool {
+        self.what == STOPPED_ON_REQUEST
+    }
+}
+
 impl ConcernKind {
     #[must_use]
     pub fn is_among(self, all: &[Concern]) -> bool {
@@ -106,7 +116,7 @@ impl Resource {
     #[must_use]
     pub fn is_stopped_on_request(&self) -> bool {
         self.state == ResourceState::Online
-            && self.condition.concerns.iter().any(crate::legacy::is_requested_stop)
+            && self.condition.concerns.iter().any(Concern::is_requested_stop)
     }
 
     #[must_use]

@@ -9,14 +9,13 @@ use crate::schema::{PropertyError, PropertySchema, ValueKind, optional, typed};
 use crate::secrets::Secret;
 
 pub const CHECK: &str = "check";
-/// Before a check: it asks only whether the application lives. It needs functional level 4.
+/// Before a check: it asks only whether the application lives.
 pub const ALIVE: &str = "alive:";
 /// Begins the line in which a check says `unwell`, `busy` or `unknown`.
 pub const RESULT: &str = "WOLFPACK_HEALTH=";
 const TIMEOUT: &str = "check_timeout_ms";
 const FAILURES: &str = "check_failures";
 
-/// They need functional level 3.
 pub const SCHEMA: [PropertySchema; 3] = [
     optional(
         CHECK,

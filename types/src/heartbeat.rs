@@ -42,8 +42,7 @@ pub struct Heartbeat {
 }
 
 impl Heartbeat {
-    /// Appends it to `out`. The length follows the other fields, and [`Length::Long`] is left out,
-    /// because nodes below functional level 3 refuse further bytes.
+    /// Appends it to `out`. The length follows the other fields, and [`Length::Long`] is left out.
     pub fn encode_into(&self, out: &mut Vec<u8>) {
         codec::encode_into(self, out);
         if self.length != Length::Long {

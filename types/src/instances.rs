@@ -68,7 +68,7 @@ impl InstanceStatus {
     /// Somebody has stopped a resource of it, which stays online in name only.
     #[must_use]
     pub fn is_stopped(&self) -> bool {
-        self.concerns.values().flatten().any(crate::legacy::is_requested_stop)
+        self.concerns.values().flatten().any(Concern::is_requested_stop)
     }
 }
 

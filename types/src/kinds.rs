@@ -85,33 +85,10 @@ pub fn built_in(name: &str) -> Option<&'static TypeSchema> {
     all().iter().find(|schema| schema.name == name)
 }
 
-/// A property of a built-in type that needs functional level 3, if one is given.
-#[must_use]
-pub fn of_third_level(properties: &Given) -> Option<&String> {
-    let is_check = |name: &str| crate::health::SCHEMA.iter().any(|p| p.name == name);
-    properties.keys().find(|name| *name == physical_disk::BINDS || is_check(name))
-}
-
-/// The same for functional level 6.
+/// A property of a built-in type that needs functional level 6, if one is given.
 #[must_use]
 pub fn of_sixth_level<'a>(kind: &str, properties: &'a Given) -> Option<&'a String> {
     properties.keys().find(|name| kind == replica::NAME && *name == replica::LISTEN)
-}
-
-/// The same for functional level 4.
-#[must_use]
-pub fn of_fourth_level<'a>(kind: &str, properties: &'a Given) -> Option<&'a String> {
-    properties.keys().find(|name| {
-        kind == replica::NAME && replica::LIVE.contains(&name.as_str())
-            || kind == virtual_machine::NAME
-                && virtual_machine::OF_FOURTH_LEVEL.contains(&name.as_str())
-            || kind == ip_address::NAME
-                && (*name == ip_address::ANNOUNCE || ip_address::is_none(properties))
-            || [ip_address::NAME, generic_service::NAME].contains(&kind)
-                && [DRAIN, generic_service::PREPARE].contains(&name.as_str())
-            || kind == load_balancer::NAME && *name == load_balancer::RESET_AFTER
-            || *name == crate::health::CHECK && crate::health::is_lenient(properties)
-    })
 }
 
 /// Whether a resource has work to do before a planned move.

@@ -24,7 +24,7 @@ pub enum Length {
     /// The guard could not hold the node at present.
     Guard,
     Watchdog,
-    Fencing,
+    Retired(crate::stored::Retired),
     NoRealtime,
     Delays,
     Distance,
@@ -46,7 +46,7 @@ impl Length {
             Self::Resource => "runs a resource that cannot be held",
             Self::Guard => "could not hold its resources at present",
             Self::Watchdog => "has a watchdog",
-            Self::Fencing => "has fencing agents",
+            Self::Retired(never) => match never {},
             Self::NoRealtime => "has no real-time scheduling",
             Self::Delays => "has stalled within the last two minutes",
             Self::Distance => "is far from another node or the witness",

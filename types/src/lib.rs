@@ -39,7 +39,6 @@ pub mod jobs;
 pub mod kinds;
 pub mod lack;
 pub mod lease;
-pub mod legacy;
 pub mod log;
 pub mod membership;
 pub mod mirror;
@@ -70,6 +69,7 @@ pub mod sightings;
 pub mod silence;
 pub mod sole;
 pub mod store;
+pub mod stored;
 pub mod text;
 mod time;
 pub mod times;
@@ -81,6 +81,7 @@ pub mod verdict;
 pub mod version;
 mod view;
 mod votes;
+pub mod waiting;
 
 pub use ids::{
     ClusterId, EventId, EventIdError, GroupId, Guid, Incarnation, NetworkId, NodeId, NodeInc,

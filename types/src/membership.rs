@@ -180,9 +180,9 @@ pub fn can_be_reserved(place: &str) -> bool {
     !others.iter().any(|kind| place.starts_with(kind))
 }
 
-/// Whether a witness is of a kind that releases of functional level 1 do not know.
+/// Whether a witness is another machine or a program.
 #[must_use]
-pub fn is_newer_witness(place: &str) -> bool {
+pub fn is_served_witness(place: &str) -> bool {
     is_remote_witness(place) || place.starts_with(PROGRAM_WITNESS)
 }
 

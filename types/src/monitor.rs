@@ -202,11 +202,7 @@ pub enum MonitorEvent {
         by: Obstacle,
         why: String,
     },
-    /// [`Self::Concerns`] of a monitor of 0.2.0, which runs until the guard is restarted.
-    Concern {
-        resource: ResourceId,
-        what: Option<String>,
-    },
+    Retired(crate::stored::Retired),
     /// The properties of a [`MonitorCommand::Change`] are in force.
     Adopted {
         resource: ResourceId,

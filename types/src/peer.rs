@@ -145,16 +145,16 @@ pub enum PeerMessage {
     /// The nodes that joined later, as far as the sender knows: said when a session begins, so that
     /// who was away meanwhile hears the newcomers too, without whom there may be no view.
     Contacts(Vec<Node>),
-    /// Two services change the cluster key; no core sees it. From the second version of the protocol on.
+    /// Two services change the cluster key; no core sees it.
     Key(Box<KeyMessage>),
-    /// The connections of an address, between two services; no core sees it. From the third version on.
+    /// The connections of an address, between two services; no core sees it.
     Connections(Box<ConnectionList>),
-    /// A resource's recent output, between two services; no core sees it. From the fourth version on.
+    /// A resource's recent output, between two services; no core sees it.
     Output(OutputMessage),
     /// Repeated while the sender's state directory takes no durable write; no core sees it. From the fourth
     /// version on.
     Stalled,
-    /// Between two services; no core sees it. From the fourth version on.
+    /// Between two services; no core sees it.
     Clients(Box<ClientNews>),
 }
 

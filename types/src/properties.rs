@@ -117,10 +117,6 @@ pub const SANDBOX: &[PropertySchema] = &[
 /// See [`crate::scope`].
 pub const CLUSTER_SOCKET: &str = "cluster_socket";
 
-/// Properties of the cluster's own that need functional level 2.
-pub const SECOND_LEVEL: [&str; 5] =
-    [MEASURE_LOAD, CLUSTER_SOCKET, "partition", "more_mounts", "hold_during_regroup"];
-
 /// Checked common properties.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct CommonProperties {

@@ -99,13 +99,7 @@ pub enum Update {
         group: GroupId,
         since: Seq,
     },
-    /// [`Self::ResourceState`] between nodes below functional level 4. No core sees it ([`crate::legacy`]).
-    StateInWords {
-        resource: ResourceId,
-        by: NodeInc,
-        state: ResourceState,
-        why: String,
-    },
+    Retired(crate::stored::Retired),
     /// Volatile class: the owner is to treat the resource as failed, to see what happens.
     FailResource(ResourceId),
     /// Several changes as one: all or nothing.
@@ -156,15 +150,15 @@ pub enum Update {
         load: u32,
     },
     /// These resources, which have no dependencies with others, belong to another group of the same owner, and are not
-    /// wanted online there. From functional level 2 on.
+    /// wanted online there.
     MoveResources {
         resources: Vec<ResourceId>,
         to: GroupId,
     },
     /// Volatile class: as [`Self::ShutDown`], but every node then puts its database aside and starts again, so that a
-    /// backup can be restored. From functional level 2 on.
+    /// backup can be restored.
     StartOver,
-    /// The group stays with its owner, because its guest has not left (P15). From functional level 3 on.
+    /// The group stays with its owner, because its guest has not left (P15).
     CancelMove {
         group: GroupId,
         since: Seq,
@@ -177,7 +171,7 @@ pub enum Update {
         why: String,
         condition: Condition,
     },
-    /// These nodes have other addresses from their next start on. From functional level 5 on.
+    /// These nodes have other addresses from their next start on.
     Readdress(BTreeMap<NodeId, Contact>),
 }
 
@@ -226,7 +220,7 @@ impl Update {
         matches!(
             self,
             Self::ResourceState { .. }
-                | Self::StateInWords { .. }
+                | Self::Retired(_)
                 | Self::ResourceLoad { .. }
                 | Self::FailResource(_)
                 | Self::MoveQuorum { .. }
@@ -257,7 +251,7 @@ pub enum Refusal {
     /// A precondition of a transaction does not hold: what was expected, and what is.
     #[error("nothing was changed: {what} is {found}, and {wanted} was expected")]
     Precondition { what: String, wanted: String, found: String },
-    /// Something else must happen first. Below functional level 4 it travels as [`Self::Busy`].
+    /// Something else must happen first.
     #[error("{0}")]
     State(String),
 }

@@ -21,39 +21,31 @@ pub const LEVEL_VALUE: &str = "FunctionalLevel";
 pub const UPGRADE_FIRST: &str = "needs a newer protocol version: install this release on all nodes, then run \
                                  'wolfpack cluster upgrade'";
 
-/// The functional level that [`LEVEL_VALUE`] gives.
+/// What to do with a cluster below the oldest level of this release.
+pub const TWO_WAYS: &str = "upgrade all nodes to 0.4.0 and run 'wolfpack cluster upgrade' first, or stop all \
+                            nodes and upgrade them at once";
+
+/// The functional level by whose rules a cluster with this [`LEVEL_VALUE`] runs.
 #[must_use]
 pub fn level(stored: Option<&TreeValue>) -> u16 {
     match stored {
-        Some(&TreeValue::Dword(level)) => u16::try_from(level).unwrap_or(u16::MAX),
-        _ => VersionRange::FIRST,
+        // More than any release speaks is refused like the version after the next.
+        Some(&TreeValue::Dword(level)) => {
+            u16::try_from(level).unwrap_or(u16::MAX).max(VersionRange::FIFTH)
+        }
+        _ => VersionRange::FIFTH,
     }
 }
 
 impl VersionRange {
-    /// What a cluster speaks whose functional level was never raised.
-    pub const FIRST: u16 = 1;
-
-    /// Messages, updates and formats that releases of the first version cannot read are used from this
-    /// functional level on.
-    pub const SECOND: u16 = 2;
-
-    /// What releases of the second version cannot read, or would decide differently, is used from this
-    /// functional level on.
-    pub const THIRD: u16 = 3;
-
-    /// Typed conditions and refusals between nodes, options of receivers, silences, and the options,
-    /// slots and instructions of replicas.
-    pub const FOURTH: u16 = 4;
-
-    /// The files of groups, new addresses of nodes, and two nodes without a witness.
+    /// The level of 0.4.0.
     pub const FIFTH: u16 = 5;
 
     /// What 0.4.0 cannot read, or would decide differently.
     pub const SIXTH: u16 = 6;
 
     /// What this release speaks.
-    pub const OWN: Self = Self { min: Self::FIRST, max: Self::SIXTH };
+    pub const OWN: Self = Self { min: Self::FIFTH, max: Self::SIXTH };
 
     /// The newest version that both speak; none if they have no version in common, or if one of
     /// the ranges is no range.

@@ -460,9 +460,11 @@ fn for_developers(stage: &Stage<'_>, doc: &str) -> Result<()> {
 
 fn debian(stage: &Stage<'_>, to: &Path, packing: Packing, about: &About) -> Result<PathBuf> {
     let About { name, depends, fields, scripts, conffiles, architecture } = about;
-    for script in ["postinst", "prerm", "postrm"] {
+    for script in ["preinst", "postinst", "prerm", "postrm"] {
         let from = stage.sources.join(scripts).join(script);
-        stage.copy(&from, &format!("DEBIAN/{script}"), 0o755)?;
+        if script != "preinst" || from.exists() {
+            stage.copy(&from, &format!("DEBIAN/{script}"), 0o755)?;
+        }
     }
     let own = output("dpkg", &["--print-architecture"])?;
     let (architecture, version) =

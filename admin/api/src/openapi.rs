@@ -4,7 +4,6 @@
 mod endpoints;
 mod fields;
 mod operation;
-mod released;
 mod schema;
 
 use std::collections::BTreeSet;
@@ -472,13 +471,8 @@ mod tests {
 
     #[test]
     fn the_description_is_the_one_that_clients_have() {
-        let both = [
-            ("openapi.json", without_titles(document())),
-            ("openapi-v1.json", released::form(document())),
-        ];
-        for (file, document) in both {
-            assert_current(file, &(serde_json::to_string_pretty(&document).unwrap() + "\n"));
-        }
+        let text = serde_json::to_string_pretty(&without_titles(document())).unwrap();
+        assert_current("openapi.json", &(text + "\n"));
     }
 
     #[test]

@@ -9,7 +9,6 @@ use crate::{change, change_mirror, config, jobs, notifications, read, tokens};
 
 /// The description of the API, as the tests of `openapi.rs` generate it.
 pub(crate) const DESCRIPTION: &str = include_str!("../openapi.json");
-pub(crate) const RELEASED_DESCRIPTION: &str = include_str!("../openapi-v1.json");
 
 type Handler = fn(&Context, &Call) -> Result<Answer, Problem>;
 

@@ -33,7 +33,7 @@ use crate::operations::{Operations, State, ended, examined};
 use crate::problem::{Kind, Problem};
 use crate::refusals::Refusals;
 use crate::relay::{self, Relays};
-use crate::routes::{Act, DESCRIPTION, RELEASED_DESCRIPTION, Route};
+use crate::routes::{Act, DESCRIPTION, Route};
 use crate::visitors::{Visitor, Visitors};
 use crate::{console, router, stream};
 
@@ -157,9 +157,7 @@ impl Server {
         }
         let (route, names) = router::find(request.method().as_str(), uri.path())?;
         if matches!(route.act, Act::Describe) {
-            let text =
-                if route.path.starts_with("/v1") { RELEASED_DESCRIPTION } else { DESCRIPTION };
-            return Ok(sent(Answer::text(JSON, text)));
+            return Ok(sent(Answer::text(JSON, DESCRIPTION)));
         }
         if matches!(route.act, Act::Health) {
             let service = self.service.clone();

@@ -11,7 +11,6 @@ use std::time::{Duration, Instant};
 use clap::{Args, Subcommand};
 use serde_json::json;
 use wolfpack_insight::{access, clock};
-use wolfpack_types::VersionRange;
 use wolfpack_types::access::{
     AUTHORITY_KEY, Access, ApiSettings, CERTIFICATE_KEY, CLUSTER_ADDRESS,
 };
@@ -115,7 +114,7 @@ fn enable(
     let listen = match &wanted.listen[..] {
         [] => before.listen.clone(),
         [all] if all == "all" => Vec::new(),
-        places => check_places(session, &status, places)?,
+        places => check_places(session, places)?,
     };
     let api =
         ApiSettings { enabled: true, port: wanted.port.unwrap_or(before.port), names, listen };
@@ -186,15 +185,7 @@ fn apply(session: &Session, access: &Access, ops: Vec<TreeOp>) -> Result<(), Fai
     session.ask(&Request::TreeApply { transaction }).map(drop)
 }
 
-fn check_places(
-    session: &Session,
-    status: &ClusterStatus,
-    places: &[String],
-) -> Result<Vec<String>, Failure> {
-    if status.protocol < VersionRange::THIRD {
-        let advice = "install this release on all nodes, then run 'wolfpack cluster upgrade'";
-        return Err(Failure::new(Exit::Invalid, "--listen needs functional level 3", advice));
-    }
+fn check_places(session: &Session, places: &[String]) -> Result<Vec<String>, Failure> {
     let networks: Vec<String> = match session.ask(&Request::NetworkDriver)? {
         Reply::NetworkDriver(driver) => driver.networks.into_iter().map(|n| n.name).collect(),
         _ => Vec::new(),
@@ -240,7 +231,6 @@ fn trouble(s: &ClusterStatus, node: &NodeStatus) -> Option<String> {
             Some("the node is not up".into())
         }
         Some(why) => (!why.is_empty()).then(|| format!("cannot listen: {}", clean(why))),
-        None if s.protocol < VersionRange::THIRD => None,
         None => Some("does not listen; see 'systemctl status wolfpack-api' there".into()),
     }
 }
@@ -318,8 +308,8 @@ fn in_words(access: &Access, nodes: &[(String, Option<String>)], fingerprint: &s
     }
     if access.authority.as_ref().is_some_and(|authority| authority.scope.is_none()) {
         lines.push(
-            "The cluster's authority is good for any site, and its key signs sessions. At functional \
-             level 3, 'wolfpack api enable --new-authority' replaces it"
+            "The cluster's authority is good for any site, and its key signs sessions. \
+             'wolfpack api enable --new-authority' replaces it"
                 .into(),
         );
     }

@@ -502,7 +502,7 @@ pub(crate) enum RotateStep {
 const KEY_CHANGE: &str = "\
 'wolfpack key rotate' changes the cluster key on all members while the cluster runs, and then the passwords
 with which replicated databases log in to each other. If it is interrupted, run it again on any member.
-To change the key manually (if the cluster still uses protocol version 1), create the new key once
+To change the key manually, create the new key once
 ('wolfpack key generate NEW') and copy it to every node. Then run three steps, each on ALL nodes
 before the next:
   1. wolfpack key rotate-step accept NEW && wolfpack key reload

@@ -180,7 +180,7 @@ pub(crate) fn status() -> ClusterStatus {
         stage: None,
         lease_ms: Some(1900),
         commit_seq: 7,
-        protocol: 1,
+        protocol: 5,
         nodes: vec![node(1, "a", NodeState::Up), node(2, "b", NodeState::Up)],
         groups: vec![group(GroupState::Online)],
         resources: vec![resource(ResourceState::Online, "")],

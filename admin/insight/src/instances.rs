@@ -7,7 +7,6 @@ use wolfpack_types::condition::{Concern, ConcernKind};
 use wolfpack_types::copies::size;
 use wolfpack_types::instances::{InstanceStatus, ReplicaStatus};
 use wolfpack_types::kinds::replica::{self, Options};
-use wolfpack_types::legacy;
 use wolfpack_types::objects::{GroupState, ResourceState, Wanted};
 use wolfpack_types::replica::{PromotionCost, Role};
 
@@ -110,7 +109,7 @@ pub(crate) fn concerns<'a>(
 ) -> Vec<(&'a Concern, BTreeSet<&'a str>)> {
     // A stop on request outlasts a change of owner, after which the resource is offline.
     let counts =
-        r.state == ResourceState::Online || r.concerns.iter().any(legacy::is_requested_stop);
+        r.state == ResourceState::Online || r.concerns.iter().any(Concern::is_requested_stop);
     let shown = if counts { r.node.as_ref() } else { None };
     let instances = groups.iter().filter(|g| g.name == r.group).flat_map(|g| &g.instances);
     let of_instances = instances.filter_map(|i| Some((&i.node, i.concerns.get(&r.name)?)));

@@ -9,14 +9,15 @@ use serde::{Deserialize, Serialize};
 use wolfpack_types::api::{
     ClusterStatus, GroupStatus, NodeState, NodeStatus, ResourceStatus, ServiceState,
 };
+use wolfpack_types::condition::Concern;
 use wolfpack_types::copies::MirrorStatus;
 use wolfpack_types::event::Severity;
 use wolfpack_types::forecast::FailoverTime;
+use wolfpack_types::kinds;
 use wolfpack_types::membership::QuorumType;
 use wolfpack_types::objects::{GroupState, ResourceState, Wanted};
 use wolfpack_types::replica::Role;
 use wolfpack_types::verdict::Verdict;
-use wolfpack_types::{kinds, legacy};
 
 use crate::instances::failing_check;
 use crate::problems::{Code, Problem, folded, is_silent};
@@ -193,7 +194,7 @@ pub fn address(r: &ResourceStatus) -> Option<IpAddr> {
 
 fn serves(s: &ClusterStatus, g: &GroupStatus, members: &[&ResourceStatus]) -> bool {
     let answers = |node: &String| !s.nodes.iter().any(|n| n.name == *node && is_silent(n));
-    let is_stopped = |r: &&ResourceStatus| r.concerns.iter().any(legacy::is_requested_stop);
+    let is_stopped = |r: &&ResourceStatus| r.concerns.iter().any(Concern::is_requested_stop);
     let runs = match &g.owner {
         Some(owner) => {
             let is_up = g.state == GroupState::Online

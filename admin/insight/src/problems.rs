@@ -14,11 +14,12 @@ use wolfpack_types::api::{
 use wolfpack_types::condition::{Concern, ConcernKind};
 use wolfpack_types::heartbeat::Reach;
 use wolfpack_types::kinds::built_in;
+use wolfpack_types::millis;
 use wolfpack_types::monitor::WatchdogState;
 use wolfpack_types::objects::{GroupState, ResourceState, Wanted};
 use wolfpack_types::properties::outside;
 use wolfpack_types::replica::AWAITS_PRIMARY;
-use wolfpack_types::{legacy, millis};
+use wolfpack_types::waiting::witness_remedy;
 
 pub use self::code::Code;
 pub use self::problem::{About, Problem, folded};
@@ -144,7 +145,7 @@ fn service(s: &ClusterStatus) -> Option<Problem> {
             });
             let usual = confirm.as_deref().unwrap_or(usual);
             // A witness machine that refuses names its own remedy, which is safer than a forced quorum.
-            let (missing, advice) = legacy::witness_remedy(missing).unwrap_or((missing, usual));
+            let (missing, advice) = witness_remedy(missing).unwrap_or((missing, usual));
             let what = format!("no quorum: node '{}' {does}; it is waiting for {missing}", s.node);
             Some(Code::NoQuorum.error(&[&s.node], what, advice))
         }
@@ -353,7 +354,7 @@ fn concerns(r: &ResourceStatus, groups: &[&GroupStatus]) -> Vec<Problem> {
     let one = |(concern, nodes): (&Concern, BTreeSet<&str>)| {
         let on = Vec::from_iter(nodes).join(", ");
         let what = format!("resource '{name}' on {on}: {}", concern.what);
-        if legacy::is_requested_stop(concern) {
+        if concern.is_requested_stop() {
             let advice = if r.state == ResourceState::Online {
                 format!(
                     "when that work is done, start it on {on} as it was stopped, or run 'wolfpack \

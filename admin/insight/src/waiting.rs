@@ -3,8 +3,8 @@
 use wolfpack_types::api::{ClusterStatus, NodeState, ServiceState};
 use wolfpack_types::copies::Health;
 use wolfpack_types::heartbeat::Reach;
-use wolfpack_types::legacy;
 use wolfpack_types::objects::{GroupState, Wanted};
+use wolfpack_types::waiting::{do_others_run, witness_trust_command};
 
 use crate::clean;
 use crate::instances::awaited_copy;
@@ -16,7 +16,7 @@ pub(crate) fn in_words(s: &ClusterStatus) -> Option<String> {
             "waiting for its own address {ip}; if that has changed, run 'wolfpack cluster readdress {ip}=NEW'"
         ));
     }
-    if !s.quorum.has_quorum && s.waiting_for.as_deref().is_some_and(legacy::do_others_run) {
+    if !s.quorum.has_quorum && s.waiting_for.as_deref().is_some_and(do_others_run) {
         return Some(
             "waiting for the other nodes, which have gone on with the witness; check the networks to them"
                 .into(),
@@ -35,7 +35,7 @@ fn for_quorum(s: &ClusterStatus) -> Option<(String, String)> {
         return None;
     }
     // A witness machine that refuses names its own remedy, which is safer than a forced quorum.
-    let command = match s.waiting_for.as_deref().and_then(legacy::witness_trust_command) {
+    let command = match s.waiting_for.as_deref().and_then(witness_trust_command) {
         Some(trust) => format!("'{trust}' on the witness"),
         None => format!("'wolfpack quorum force --dead {nodes}'"),
     };
@@ -83,7 +83,10 @@ mod tests {
             said.starts_with("waiting for node b;") && said.ends_with("force --dead b'"),
             "{said}"
         );
-        s.waiting_for = Some(format!("the last attempt failed: {}", legacy::WITNESS_IN_USE[0]));
+        s.waiting_for = Some(format!(
+            "the last attempt failed: {}",
+            wolfpack_types::waiting::WITNESS_IN_USE[0]
+        ));
         assert!(!in_words(&s).unwrap().contains("force"));
         let refusal =
             "ballot 7.1: it waits (see 'x'), run 'wolfpack-witness trust demo --yes' there";

@@ -340,7 +340,7 @@ pub(crate) fn plan(
         None => steps.extend(groups.iter().flat_map(|group| tour(s, group))),
     }
     steps.push(Step::silent(Action::Commit));
-    steps.extend(groups.iter().flat_map(|g| rehearse(s, g)));
+    steps.extend(groups.iter().map(|g| rehearse(g)));
     steps.push(step("", Stage::Verdict));
     Ok(steps)
 }
@@ -371,8 +371,8 @@ fn expectation(
     }
 }
 
-fn rehearse(s: &ClusterStatus, group: &GroupStatus) -> Option<Step> {
-    Occasion::Drill(group.name.clone()).step(s)
+fn rehearse(group: &GroupStatus) -> Step {
+    Occasion::Drill(group.name.clone()).step()
 }
 
 fn return_to<'a>(node: &String, groups: impl IntoIterator<Item = &'a GroupStatus>) -> Step {
@@ -390,7 +390,7 @@ fn tour(s: &ClusterStatus, group: &GroupStatus) -> Vec<Step> {
         if from != home {
             let copies = group.needs.iter().map(|servers| Goal::Copied(servers.clone()));
             steps.extend(copies.map(|goal| Step::change("", Vec::new(), goal)));
-            steps.extend(rehearse(s, group));
+            steps.push(rehearse(group));
         }
         let stage = Stage::Move { group: name.clone(), to: to.clone() };
         let mut leg =
@@ -422,7 +422,7 @@ fn failure(s: &ClusterStatus, node: &String, groups: &[&GroupStatus], silence_s:
     ));
     let spread = wanted(s).filter(|g| !g.instances.is_empty());
     steps.extend(spread.map(|g| Step::change("", Vec::new(), Goal::Copied(g.name.clone()))));
-    steps.extend(groups.iter().flat_map(|g| rehearse(s, g)));
+    steps.extend(groups.iter().map(|g| rehearse(g)));
     steps.extend(back);
     steps
 }

@@ -50,7 +50,7 @@ pub fn print(question: Question) -> io::Result<()> {
     Ok(())
 }
 
-pub fn print_facts(facts: &Facts) {
+fn print_facts(facts: &Facts) {
     for (name, value) in facts {
         let line = format!("fact {}={value}", name.replace('=', "_"));
         println!("{}", line.replace(|c: char| c.is_control() && c != '\t', "?"));

@@ -34,6 +34,7 @@ pub(crate) enum Script {
     Prepare,
     Stop,
     FinishCopy,
+    /// Only stored jobs of earlier releases have it.
     CopyImage,
     Restore,
     Release,
@@ -42,10 +43,8 @@ pub(crate) enum Script {
     /// Writes the role's files, and puts changed parameters in force.
     Install,
     Database(Task),
-    /// From functional level 4.
     Role(Chore),
     Guest(GuestTask),
-    /// From functional level 5.
     Leave,
     /// These two need functional level 6.
     Drain,

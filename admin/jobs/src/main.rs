@@ -42,8 +42,7 @@ enum Helper {
     Departure(departure::Verb),
     #[command(hide = true)]
     Inspect { question: inspection::Question },
-    /// Fails if a process uses one of the places. Without any, it prints the facts for a worker of 0.3.0,
-    /// which runs on after the package's upgrade.
+    /// Fails if a process uses one of the places.
     #[command(hide = true)]
     Survey { places: Vec<String> },
 }
@@ -84,12 +83,6 @@ fn serve(socket: &Path) -> ! {
 
 fn survey(places: &[String]) -> io::Result<()> {
     let survey: Survey = serde_json::from_str(&env::var("WOLFPACK_SURVEY").unwrap_or_default())?;
-    if places.is_empty() {
-        inspection::print_facts(
-            &survey.facts(&Host::Local, env::var_os("WOLFPACK_MOVES_IN").is_some()),
-        );
-        return Ok(());
-    }
     survey.user_of(&Host::Local, places).map_or(Ok(()), |user| Err(io::Error::other(user)))
 }
 

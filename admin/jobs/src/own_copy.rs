@@ -40,8 +40,6 @@ pub enum Verb {
     Adopt,
     /// Leaves data aside for good. Packages get their configuration back.
     Abandon,
-    /// Prints a fact if a directory is not set aside, for a worker of 0.3.0.
-    Inspect,
     /// Prints where a directory is set aside.
     Where {
         path: PathBuf,
@@ -232,11 +230,6 @@ pub fn run(verb: &Verb) -> io::Result<()> {
         Verb::Lend { dpkg } => for_all(|list, path, entry| list.lend(path, entry, *dpkg))?,
         Verb::Reclaim { dpkg } => {
             for_all(|list, path, entry| list.sweep(path, entry, Some(*dpkg)))?
-        }
-        Verb::Inspect => {
-            if is_exposed(&Vec::from_iter(data.lines().map(Into::into)))? {
-                println!("fact exposed=yes");
-            }
         }
         _ => {
             for path in data.lines() {

@@ -3,7 +3,6 @@
 use serde::{Deserialize, Serialize};
 use wolfpack_insight::verdict::Judge;
 use wolfpack_insight::{clock, rehearsals};
-use wolfpack_types::VersionRange;
 use wolfpack_types::api::ClusterStatus;
 use wolfpack_types::rehearsal::Rehearsal;
 use wolfpack_types::text::shell_word;
@@ -30,9 +29,8 @@ pub(crate) enum Occasion {
 }
 
 impl Occasion {
-    /// None: a node of an earlier release may have to read the job.
-    pub(crate) fn step(self, s: &ClusterStatus) -> Option<Step> {
-        (s.protocol >= VersionRange::FOURTH).then(|| Step::silent(Action::Rehearse(self)))
+    pub(crate) fn step(self) -> Step {
+        Step::silent(Action::Rehearse(self))
     }
 
     pub(crate) fn rehearsals<'a>(&self, s: &'a ClusterStatus) -> Vec<&'a Rehearsal> {

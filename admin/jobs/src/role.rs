@@ -14,6 +14,7 @@ pub mod file;
 mod fitness;
 mod front;
 mod guest;
+mod migrate;
 mod moving;
 mod neighbours;
 mod parts;
@@ -302,7 +303,7 @@ pub(crate) fn decide(s: &ClusterStatus, job: &mut Job) -> Result<(), String> {
     let mut problems = fitness::differences(&role.whole(), &job.facts);
     problems.extend(disk::problems(s, &entering, &wish, &job.facts));
     problems.extend(guest::problems(s, &entering, &wish, &job.facts));
-    problems.extend(neighbours::problems(s, &entering, &wish, job));
+    problems.extend(neighbours::problems(&entering, &wish, job));
     if !problems.is_empty() {
         return Err(format!("nothing was changed:\n{}", problems.join("\n")));
     }

@@ -75,10 +75,10 @@ pub(crate) fn open(
         job.say(&format!("group '{group}' leaves node {home}{then}; {took}"));
     }
     nodes.iter().for_each(|node| Occasion::Drain(node.clone()).warn_of_one_way(s, job));
-    let mut steps: Vec<Step> = nodes.iter().flat_map(|node| steps_of(s, node, order)).collect();
+    let mut steps: Vec<Step> = nodes.iter().flat_map(|node| steps_of(node, order)).collect();
     steps.push(redundant());
     steps.extend(versions::steps(s));
-    steps.extend(Occasion::Update.step(s));
+    steps.push(Occasion::Update.step());
     if !order.stay && !homes.is_empty() {
         steps.push(Step::new("move the groups back", Action::Return(homes)));
     }
@@ -106,7 +106,7 @@ fn redundant() -> Step {
     Step::change("wait until the cluster could lose any node", Vec::new(), Goal::Redundant)
 }
 
-fn steps_of(s: &ClusterStatus, node: &str, order: &NodeUpdate) -> Vec<Step> {
+fn steps_of(node: &str, order: &NodeUpdate) -> Vec<Step> {
     let pause = Request::NodePause { node: node.into(), drain: true };
     let resume = Action::Change(vec![Request::NodeResume { node: node.into() }], None);
     let resume = Step::new(format!("resume node {node}"), resume);
@@ -123,7 +123,7 @@ fn steps_of(s: &ClusterStatus, node: &str, order: &NodeUpdate) -> Vec<Step> {
     let before = [
         order.command.is_none().then_some(download),
         Some(redundant()),
-        Occasion::Drain(node.into()).step(s),
+        Some(Occasion::Drain(node.into()).step()),
     ];
     let steps = [
         // A group that fails on its new node must be able to return to this one.

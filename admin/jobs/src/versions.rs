@@ -1,7 +1,6 @@
 //! The versions of the roles' packages after an update: where groups may return, and whose data is converted.
 
 use wolfpack_host::packages::compare_versions;
-use wolfpack_types::VersionRange;
 use wolfpack_types::api::{ClusterStatus, NodeState};
 use wolfpack_types::jobs::Order;
 use wolfpack_types::objects::GroupState;
@@ -22,10 +21,8 @@ pub fn series(package: &str, version: &str) -> Vec<u64> {
 
 pub(crate) fn steps(s: &ClusterStatus) -> Vec<Step> {
     let up = s.nodes.iter().filter(|n| n.state == NodeState::Up);
-    let all = up
-        .map(|n| Step::run(&n.name, "", Script::Role(Chore::Versions)))
-        .chain([Step::silent(Action::CompareVersions)]);
-    all.filter(|_| s.protocol >= VersionRange::FOURTH).collect()
+    let versions = up.map(|n| Step::run(&n.name, "", Script::Role(Chore::Versions)));
+    versions.chain([Step::silent(Action::CompareVersions)]).collect()
 }
 
 /// The packages whose versions differ between two nodes.

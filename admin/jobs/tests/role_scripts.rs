@@ -268,12 +268,3 @@ fn an_edit_as_the_owner_follows_no_link_to_a_file_of_root() {
     let done = Command::new("sh").args(["-ec", &script]).current_dir(&dir).output().unwrap();
     assert!(done.status.success(), "{done:?}");
 }
-
-#[test]
-fn the_advice_to_undefine_a_guest_keeps_its_tpm() {
-    let refusal = run("virtual-machine", "verify", "guest=erp; virsh() { :; }").unwrap_err();
-    let page = fs::read_to_string(roles().join("../CHANGELOG.md")).unwrap();
-    for text in [refusal, page] {
-        assert!(text.contains("virsh undefine --keep-nvram --keep-tpm erp"), "{text}");
-    }
-}

@@ -16,7 +16,7 @@ use wolfpack_types::event::Severity;
 use wolfpack_types::{Instant, micros};
 
 use crate::ledger::{Ledger, Open, Told};
-use crate::legacy;
+use crate::migrate;
 
 /// A failover has many problems that pass sooner.
 const LASTS: Duration = Duration::from_secs(5);
@@ -62,7 +62,7 @@ impl Composer {
         s: &ClusterStatus,
         problems: &[Problem],
     ) -> Vec<String> {
-        legacy::adopt(ledger, s, problems);
+        migrate::adopt(ledger, s, problems);
         self.note_absences(now, s);
         ledger
             .troubles
@@ -95,7 +95,6 @@ impl Composer {
                 ledger.close(&id, end_of_job(s, &id, &open.about).as_deref(), wall_us);
             }
         }
-        legacy::leave(ledger, s);
         let acknowledged = s.silences.iter().filter(|s| s.until_s.is_none()).map(|s| &s.problem);
         let gone = acknowledged.filter(|id| {
             !present.contains_key(id)

@@ -26,7 +26,7 @@ pub(crate) struct Ledger {
     pub(crate) messages: Vec<Message>,
     /// By id. None after a composer of 0.2.0, which knows only `open`.
     pub(crate) problems: Option<BTreeMap<String, Open>>,
-    /// See [`crate::legacy`].
+    /// See [`crate::migrate`].
     pub(crate) open: BTreeMap<String, (Severity, String)>,
     /// By the number of each node, its last event that was looked at for incidents.
     pub(crate) events: BTreeMap<u8, u64>,

@@ -18,7 +18,6 @@ const FOLDED_MAX: usize = 12;
 pub(crate) enum Kind {
     Incident,
     Opened,
-    /// From functional level 4 on.
     Acknowledged,
     Closed,
     Summary,

@@ -7,8 +7,7 @@ use wolfpack_types::membership::{QuorumConfig, WitnessKind, WitnessSpec};
 use wolfpack_types::objects::{Cluster, Node};
 use wolfpack_types::pair::OwnerLoss;
 use wolfpack_types::update::{Refusal, Update};
-use wolfpack_types::version::UPGRADE_FIRST;
-use wolfpack_types::{Guid, NodeId, VersionRange};
+use wolfpack_types::{Guid, NodeId};
 
 use crate::database::Database;
 
@@ -82,9 +81,6 @@ fn set_quorum(database: &Database, request: &Request, entropy: u128) -> Result<U
     let update = Update::SetQuorum(QuorumConfig { kind, witness, weights: set, dynamic });
     let Some(choice) = *on_loss else { return Ok(update) };
     let obstacle = match database.active_nodes().count() {
-        _ if database.functional_level() < VersionRange::FIFTH => {
-            Some(format!("it {UPGRADE_FIRST}"))
-        }
         3.. => Some("it is for two nodes, and the cluster has more".into()),
         _ if kind.has_witness() => {
             Some("the witness decides; add '--type majority' to give it up".into())

@@ -9,7 +9,7 @@ use wolfpack_types::objects::Wanted;
 use wolfpack_types::policy::Decision;
 use wolfpack_types::tree::TreeValue;
 use wolfpack_types::update::{Refusal, Update};
-use wolfpack_types::{GroupId, NodeId, VersionRange};
+use wolfpack_types::{GroupId, NodeId};
 
 use crate::database::Database;
 use crate::failover::{Need, Nodes, random_for, reasons};
@@ -103,10 +103,7 @@ pub(super) fn move_group(
 /// The group's network, if its owner reaches none of its servers or routers.
 fn lost_network(database: &Database, group: GroupId) -> Option<String> {
     let is_cut_off = database.resources_in(group).any(|r| database.is_cut_off(r));
-    database
-        .networks_of(group)
-        .pop_first()
-        .filter(|_| is_cut_off && database.functional_level() >= VersionRange::FOURTH)
+    if is_cut_off { database.networks_of(group).pop_first() } else { None }
 }
 
 /// What the node has reported as missing for the group.

@@ -57,7 +57,9 @@ fn properties_take_effect_and_read_as_they_were_written() {
     let web = &db.groups[&gid(1)];
     assert_eq!(web.policy.preferred, [node(3), node(1)]);
     assert_eq!(web.policy.failback, Failback::Window { from: 22, to: 6 });
-    assert_eq!(db.group_properties(web), pairs(&values));
+    let mut shown = db.group_properties(web);
+    shown.retain(|name, _| values.iter().any(|(set, _)| set == name));
+    assert_eq!(shown, pairs(&values));
 
     let asked = update(
         &db,
@@ -218,8 +220,6 @@ fn the_limit_of_failbacks_is_a_property_that_goes_with_its_group() {
     let mut db = web(2);
     apply(&mut db, Update::CreateGroup(group(2, "db")));
     let limit = |value| group_set("db", &[("failback_limit", value)], &[]);
-    assert!(refusal(&mut db, &limit("5")).contains("'wolfpack cluster upgrade'"));
-    apply(&mut db, crate::level::first(2).unwrap());
     for bad in ["0", "51", "often"] {
         assert!(refusal(&mut db, &limit(bad)).contains("a number from 1 to 50"), "{bad}");
     }
@@ -240,9 +240,6 @@ fn resources_change_their_group_together_offline_and_on_one_node() {
     apply(&mut db, Update::CreateGroup(group(2, "db")));
     apply(&mut db, Update::CreateResource(resource(9, "alone", &[])));
     let to = |group: &str| Request::ResourceMove { resource: "ip".into(), group: group.into() };
-    let early = translate(&db, &BTreeSet::new(), &to("db"), 1).unwrap_err();
-    assert!(early.what.contains("'wolfpack cluster upgrade'"), "{early}");
-    apply(&mut db, crate::level::first(2).unwrap());
     assign(&mut db, 1, instance(1, 1), Cause::Administrator);
     assign(&mut db, 2, instance(1, 2), Cause::Administrator);
     assert!(refusal(&mut db, &to("web")).contains("is already in group 'web'"));
@@ -276,28 +273,4 @@ fn resources_change_their_group_together_offline_and_on_one_node() {
     assert_eq!((names(1), names(2)), (vec!["alone"], vec!["disk", "ip", "app"]));
     assert!(db.resources_in(gid(2)).all(|r| r.wanted == Wanted::Offline));
     assert_eq!(Database::from_snapshot(&db.snapshot()).unwrap().digest(), db.digest());
-}
-
-#[test]
-fn what_monitors_of_the_first_release_refuse_waits_for_the_upgrade() {
-    let create = |properties: &[(&str, &str)]| Request::ResourceCreate {
-        resource: "job".into(),
-        group: "web".into(),
-        kind: "generic-service".into(),
-        properties: pairs(properties),
-        depends_on: Vec::new(),
-    };
-    let (mut first, mut second) = (web(2), web(2));
-    apply(&mut second, crate::level::first(2).unwrap());
-    let check = |db: &mut Database, request: &Request| {
-        // Another identity than those of the group's resources.
-        let asked = translate(db, &BTreeSet::new(), request, 99).unwrap().expect("an update");
-        db.check(&asked).map_err(|refusal| refusal.to_string())
-    };
-    assert_eq!(check(&mut first, &create(&[("unit", "job")])), Ok(()));
-    let measured = create(&[("unit", "job"), ("measure_load", "memory")]);
-    for new in [create(&[("unit", "job.timer")]), create(&[("unit", "job.socket")]), measured] {
-        assert!(check(&mut first, &new).unwrap_err().contains("'wolfpack cluster upgrade'"));
-        assert_eq!(check(&mut second, &new), Ok(()));
-    }
 }

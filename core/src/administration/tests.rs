@@ -302,11 +302,8 @@ fn a_registered_type_checks_its_resources_and_cannot_be_lost_under_them() {
     // Built-in ones are what they are.
     let built_in = TypeSchema { name: "ip-address".into(), ..schema.clone() };
     assert!(error(&db, &add(built_in)).1.contains("is built in"));
-    // Nodes of an older release would not know what its traits mean.
     let traits = Traits { runs_outside: true, ..Traits::default() };
     let special = TypeSchema { traits, ..schema.clone() };
-    assert!(error(&db, &add(special.clone())).1.contains("run 'wolfpack cluster upgrade'"));
-    crate::level::first(2).into_iter().for_each(|update| drop(apply(&mut db, update)));
     let registration = update(&db, &add(special.clone()));
     apply(&mut db, registration);
     assert_eq!(db.type_by_name("acme").unwrap().1, &special);

@@ -325,7 +325,7 @@ impl Database {
             // Not let pass: volatile ones have their own door, batches are not nested.
             // A transaction on the tree is carried out operation by operation.
             Update::ResourceState { .. }
-            | Update::StateInWords { .. }
+            | Update::Retired(_)
             | Update::ResourceLoad { .. }
             | Update::FailResource(_)
             | Update::MoveQuorum { .. }
@@ -394,7 +394,7 @@ impl Database {
                 keys.extend([Key::Cluster, Key::Node(*node)]);
             }
             Update::ResourceState { .. }
-            | Update::StateInWords { .. }
+            | Update::Retired(_)
             | Update::ResourceLoad { .. }
             | Update::FailResource(_)
             | Update::MoveQuorum { .. }

@@ -7,16 +7,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use wolfpack_types::config::valid_name;
-use wolfpack_types::equipment::Equipment;
 use wolfpack_types::hold;
 use wolfpack_types::instances::{definition, is_instance};
 use wolfpack_types::kinds;
 use wolfpack_types::objects::{
     Cluster, Group, Node, OBJECTS_MAX, Policy, Resource, ResourceState, ResourceType, Wanted,
 };
-use wolfpack_types::properties::{SECOND_LEVEL, outside};
-use wolfpack_types::schema::{Origin, TypeSchema, check_properties};
-use wolfpack_types::secrets;
+use wolfpack_types::properties::outside;
+use wolfpack_types::schema::{TypeSchema, check_properties};
 use wolfpack_types::tree::{
     Transaction, TreeOp, check_key, check_name as check_name_of_value, check_value,
 };
@@ -159,32 +157,10 @@ impl Database {
             .ok_or_else(|| refuse(format!("its type '{}' is not registered", resource.kind)))?;
         let properties = outside::without(&resource.properties);
         schema.check(&properties).map_err(|e| refuse(e.to_string()))?;
-        if self.functional_level() < VersionRange::SECOND
-            && let Some(what) = too_new(schema, &properties)
-        {
-            return Err(refuse(format!("{what} {UPGRADE_FIRST}")));
-        }
-        if self.functional_level() < VersionRange::THIRD
-            && properties.values().any(|value| value.contains(secrets::FILE_PREFIX))
-        {
-            return Err(refuse(format!("'{}' {UPGRADE_FIRST}", secrets::FILE_PREFIX)));
-        }
-        let below = |level| self.functional_level() < level && schema.is_built_in();
-        let new = [
-            (VersionRange::THIRD, kinds::of_third_level(&properties)),
-            (VersionRange::FOURTH, kinds::of_fourth_level(&schema.name, &properties)),
-            (VersionRange::SIXTH, kinds::of_sixth_level(&schema.name, &properties)),
-        ];
-        if let Some(new) =
-            new.into_iter().filter(|(level, _)| below(*level)).find_map(|(_, new)| new)
+        if self.functional_level() < VersionRange::SIXTH
+            && let Some(new) = kinds::of_sixth_level(&schema.name, &properties)
         {
             return Err(refuse(format!("property '{new}' {UPGRADE_FIRST}")));
-        }
-        if self.functional_level() < VersionRange::THIRD
-            && (schema.traits.balances || schema.traits.migrates)
-            || below(VersionRange::FOURTH) && schema.traits.steers
-        {
-            return Err(refuse(format!("type '{}' {UPGRADE_FIRST}", schema.name)));
         }
         self.check_balancer(resource).map_err(refuse)?;
         self.check_defined(resource).map_err(refuse)?;
@@ -209,19 +185,14 @@ impl Database {
     }
 
     /// What another daemon is only asked for goes on when the asker was ended. Resources that are there
-    /// already stay as they are, and so do clusters in which some nodes would not know the mark.
+    /// already stay as they are.
     fn check_outside(&self, new: &Resource, old: Option<&Resource>) -> Result<(), Refusal> {
         let refuse = |why: String| Err(invalid(format!("resource '{}': {why}", new.name)));
-        for (name, level) in
-            [(outside::NAME, VersionRange::SECOND), (hold::PROPERTY, VersionRange::THIRD)]
-        {
+        for name in [outside::NAME, hold::PROPERTY] {
             let Some(value) = new.properties.get(name) else { continue };
             let mark = BTreeMap::from([(name.to_owned(), value.clone())]);
             if let Err(e) = check_properties("a resource", outside::SCHEMA.iter(), &mark) {
                 return refuse(e.to_string());
-            }
-            if self.functional_level() < level {
-                return refuse(format!("property '{name}' {UPGRADE_FIRST}"));
             }
         }
         if new.properties.contains_key(outside::NAME) {
@@ -231,7 +202,7 @@ impl Database {
         let same = |old: &Resource| {
             command(old) == command(new) && !old.properties.contains_key(outside::NAME)
         };
-        if self.functional_level() < VersionRange::SECOND || old.is_some_and(same) {
+        if old.is_some_and(same) {
             return Ok(());
         }
         match command(new).as_deref().and_then(outside::client) {
@@ -339,7 +310,7 @@ impl Database {
             | Update::Readdress(_)
             | Update::AddNode { .. } => self.possible_quorum(update),
             Update::ResourceState { .. }
-            | Update::StateInWords { .. }
+            | Update::Retired(_)
             | Update::ResourceLoad { .. }
             | Update::FailResource(_)
             | Update::MoveQuorum { .. }
@@ -586,17 +557,6 @@ fn check_resource(resource: &Resource, schema: Option<&TypeSchema>) -> Result<()
             .map_err(|why| invalid(format!("resource '{}': {why}", resource.name)))?;
     }
     check_policy(&resource.policy)
-}
-
-/// What monitors of the first release would refuse, which only a failover would show.
-fn too_new(schema: &TypeSchema, properties: &BTreeMap<String, String>) -> Option<String> {
-    let is_new = |e: &Equipment| matches!(e, Equipment::Unit(name) if !name.ends_with(".service"));
-    let unit = Equipment::of(schema, properties).filter(is_new).map(|unit| unit.to_string());
-    let built_in = schema.origin == Origin::BuiltIn;
-    let ours =
-        |name: &&str| schema.properties.iter().any(|p| p.name == *name && (built_in || !p.private));
-    let mut given = SECOND_LEVEL.into_iter().filter(|name| properties.contains_key(*name));
-    unit.or_else(|| given.find(ours).map(|name| format!("property '{name}'")))
 }
 
 /// Bounds that keep a policy meaningful: polls no denser than 100 ms, nothing beyond a day.

@@ -12,8 +12,7 @@ use wolfpack_types::properties::checkpoints;
 use wolfpack_types::sole::Sole;
 use wolfpack_types::tree::TreeValue;
 use wolfpack_types::update::{Object, Refusal, Update};
-use wolfpack_types::version::UPGRADE_FIRST;
-use wolfpack_types::{GroupId, Guid, NodeId, ResourceId, VersionRange};
+use wolfpack_types::{GroupId, Guid, NodeId, ResourceId};
 
 use super::Database;
 use super::check::invalid;
@@ -152,9 +151,6 @@ impl Database {
     }
 
     pub(crate) fn check_every(&self, nodes: &str) -> Result<(), String> {
-        if self.functional_level() < VersionRange::THIRD {
-            return Err(format!("a group on several nodes {UPGRADE_FIRST}"));
-        }
         match nodes == ALL || !self.node_ids(nodes)?.is_empty() {
             true => Ok(()),
             false => Err(format!("expected nodes, separated by commas, or '{ALL}'")),

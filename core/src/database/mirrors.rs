@@ -15,7 +15,7 @@ use wolfpack_types::policy::Rejection;
 use wolfpack_types::store::Snapshot;
 use wolfpack_types::tree::{Precondition, Transaction, TreeOp};
 use wolfpack_types::update::{LogEntry, Refusal, Update};
-use wolfpack_types::{Force, GroupId, NodeId, VersionRange, replica};
+use wolfpack_types::{Force, GroupId, NodeId, replica};
 
 use super::Database;
 use super::check::invalid;
@@ -85,15 +85,13 @@ impl Database {
         keys.into_iter().map(reset).collect()
     }
 
-    /// Releases of the first version know no mirrors: there the key is one like any other.
     pub(crate) fn has_mirrors(&self) -> bool {
-        !self.index.mirrors.is_empty() && self.functional_level() >= VersionRange::SECOND
+        !self.index.mirrors.is_empty()
     }
 
     /// All mirrors, or why they cannot be read.
     pub(crate) fn mirrors(&self) -> impl Iterator<Item = &Result<Mirror, String>> {
-        let known = self.has_mirrors();
-        self.index.mirrors.values().filter(move |_| known)
+        self.index.mirrors.values()
     }
 
     pub(crate) fn mirror(&self, name: &str) -> Option<&Mirror> {
@@ -144,10 +142,6 @@ impl Database {
                     return exists(name);
                 }
                 match mirror_name(key).filter(|_| value == PLAN_VALUE) {
-                    Some(_) if self.functional_level() < VersionRange::SECOND => Err(invalid(
-                        "mirrored disks need a newer protocol version: install this release on all \
-                         nodes, then run 'wolfpack cluster upgrade'",
-                    )),
                     Some(name) if self.disk(name).is_some() => exists(name),
                     _ => Ok(()),
                 }

@@ -1,6 +1,5 @@
 //! Which moves are planned, and which of them can still be cancelled.
 
-use wolfpack_types::VersionRange;
 use wolfpack_types::event::Cause;
 use wolfpack_types::objects::{Group, Move};
 
@@ -23,8 +22,6 @@ pub(super) fn planned_move(group: &Group) -> Option<&Move> {
 impl Database {
     /// A guest may already be paused on the target, so only its record ends a move (P15).
     pub(crate) fn cancellable_move<'a>(&self, group: &'a Group) -> Option<&'a Move> {
-        planned_move(group).filter(|_| {
-            self.functional_level() >= VersionRange::FOURTH && self.guest_of(group.id).is_none()
-        })
+        if self.guest_of(group.id).is_some() { None } else { planned_move(group) }
     }
 }

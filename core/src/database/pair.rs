@@ -10,7 +10,7 @@ use wolfpack_types::pair::{AGENTS_VALUE, CHOICE_VALUE, Challenged, OwnerLoss};
 use wolfpack_types::properties::outside;
 use wolfpack_types::tree::TreeValue;
 use wolfpack_types::version::LEVEL_KEY;
-use wolfpack_types::{NetworkId, NodeId, VersionRange, View};
+use wolfpack_types::{NetworkId, NodeId, View};
 
 use super::Database;
 use super::instances::node_of_instance;
@@ -22,7 +22,6 @@ impl Database {
         let quorum = self.cluster.as_ref().map(|cluster| &cluster.quorum);
         quorum.is_some_and(|q| q.kind == QuorumType::Majority && q.weights.is_empty())
             && self.active_nodes().count() == 2
-            && self.functional_level() >= VersionRange::FIFTH
     }
 
     /// The other node of a pair.

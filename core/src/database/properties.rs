@@ -17,8 +17,7 @@ use wolfpack_types::policy::{
 };
 use wolfpack_types::tree::TreeValue;
 use wolfpack_types::update::{Object, PropertyChange, Refusal};
-use wolfpack_types::version::UPGRADE_FIRST;
-use wolfpack_types::{GroupId, NodeId, VersionRange, millis};
+use wolfpack_types::{GroupId, NodeId, millis};
 
 use super::check::invalid;
 use super::{Database, STRING_BYTES_MAX, circle};
@@ -135,34 +134,19 @@ impl Database {
             ("start_wait_s", p.start_wait_s.to_string()),
             ("maintenance", shown(p.maintenance).into()),
         ]);
-        if self.functional_level() >= VersionRange::SECOND {
-            all.insert(FAILBACK_LIMIT.into(), self.failback_limit(group.id).to_string());
-        }
-        all.extend(self.patience_property(Some(group.id)));
-        if self.functional_level() >= VersionRange::THIRD {
-            all.insert(NEEDS.into(), before(true));
-            all.insert(ON_STANDBY.into(), shown(self.is_on_standby(group.id)).into());
-        }
-        if self.functional_level() >= VersionRange::FIFTH {
-            all.extend([PATHS, EXCEPTIONS].map(|p| (p.into(), self.files_of(group.id, p).into())));
-        }
+        all.insert(FAILBACK_LIMIT.into(), self.failback_limit(group.id).to_string());
+        all.extend([self.patience_property(Some(group.id))]);
+        all.insert(NEEDS.into(), before(true));
+        all.insert(ON_STANDBY.into(), shown(self.is_on_standby(group.id)).into());
+        all.extend([PATHS, EXCEPTIONS].map(|p| (p.into(), self.files_of(group.id, p).into())));
         all.extend(self.every(group.id).map(|nodes| (EVERY.into(), nodes.into())));
         all
     }
 
     /// The patience of a group, or of the cluster if `group` is none.
-    fn patience_property(&self, group: Option<GroupId>) -> Option<(String, String)> {
+    fn patience_property(&self, group: Option<GroupId>) -> (String, String) {
         let set = self.configured_patience(group).map(|patience| millis(patience).to_string());
-        let known = self.functional_level() >= VersionRange::THIRD;
-        known.then(|| (PATIENCE.into(), set.unwrap_or_else(|| "auto".into())))
-    }
-
-    /// The same update writes the value to the tree.
-    fn check_patience(&self, value: &str) -> Result<(), String> {
-        if self.functional_level() < VersionRange::THIRD {
-            return Err(format!("it {UPGRADE_FIRST}"));
-        }
-        number_or(value, "auto", PATIENCE_MS_MAX).map(drop)
+        (PATIENCE.into(), set.unwrap_or_else(|| "auto".into()))
     }
 
     fn set_of_group(&self, group: &mut Group, name: &str, value: &str) -> Result<(), String> {
@@ -175,12 +159,9 @@ impl Database {
                 p.failover_period_hours = number(value, 0, PERIOD_HOURS_MAX)?;
             }
             "failback" => p.failback = value.parse()?,
-            FAILBACK_LIMIT if self.functional_level() < VersionRange::SECOND => {
-                return Err(format!("it {UPGRADE_FIRST}"));
-            }
             // The same update writes it to the tree.
             FAILBACK_LIMIT => drop(number(value, 1, FAILBACK_LIMIT_MAX)?),
-            PATIENCE => self.check_patience(value)?,
+            PATIENCE => drop(number_or(value, "auto", PATIENCE_MS_MAX)?),
             "anti_affinity" => {
                 let classes: BTreeSet<String> = items(value).map(Into::into).collect();
                 if classes.len() > CLASSES_MAX || !classes.iter().all(|c| valid_name(c)) {
@@ -189,12 +170,6 @@ impl Database {
                     ));
                 }
                 p.anti_affinity = classes;
-            }
-            NEEDS | ON_STANDBY if self.functional_level() < VersionRange::THIRD => {
-                return Err(format!("it {UPGRADE_FIRST}"));
-            }
-            PATHS | EXCEPTIONS if self.functional_level() < VersionRange::FIFTH => {
-                return Err(format!("it {UPGRADE_FIRST}"));
             }
             PATHS if self.every(group.id).is_some() && !value.is_empty() => {
                 return Err(
@@ -307,14 +282,14 @@ impl Database {
     /// The properties of the cluster.
     pub(crate) fn cluster_properties(&self, cluster: &Cluster) -> Texts {
         let mut all = texts([("maintenance", shown(cluster.maintenance).into())]);
-        all.extend(self.patience_property(None));
+        all.extend([self.patience_property(None)]);
         all
     }
 
     fn set_of_cluster(&self, cluster: &mut Cluster, name: &str, value: &str) -> Result<(), String> {
         match name {
             "maintenance" => cluster.maintenance = yes_or_no(value)?,
-            PATIENCE => self.check_patience(value)?,
+            PATIENCE => drop(number_or(value, "auto", PATIENCE_MS_MAX)?),
             _ => return Err(unknown_property("cluster", &self.cluster_properties(cluster))),
         }
         Ok(())

@@ -5,8 +5,7 @@ use wolfpack_types::membership::{QuorumConfig, QuorumType, WITNESS_NODES_MAX};
 use wolfpack_types::objects::{Contact, Group, Node};
 use wolfpack_types::policy::Losses;
 use wolfpack_types::update::{Refusal, Update};
-use wolfpack_types::version::UPGRADE_FIRST;
-use wolfpack_types::{NodeId, VersionRange, VoteTable};
+use wolfpack_types::{NodeId, VoteTable};
 
 use super::check::invalid;
 use super::{Change, Database, Key};
@@ -112,9 +111,6 @@ impl Database {
     }
 
     fn possible_readdress(&self, node: NodeId, new: &Contact) -> Result<(), Refusal> {
-        if self.functional_level() < VersionRange::FIFTH {
-            return Err(invalid(format!("a change of addresses {UPGRADE_FIRST}")));
-        }
         // An evicted node keeps its addresses too.
         let Some(Node { name, contact, .. }) = self.nodes.get(&node) else {
             return Err(invalid(format!("there is no node {node}")));
@@ -157,17 +153,12 @@ impl Database {
             }
         }
         let Some(cluster) = &self.cluster else { return Err(invalid("there is no cluster yet")) };
-        let (kind, nodes) = (cluster.quorum.kind, self.active_nodes().count());
+        let kind = cluster.quorum.kind;
         if kind == QuorumType::Local {
             return Err(invalid(
                 "quorum type 'local' is for a single node; add a witness ('wolfpack quorum set \
                  --type node-and-disk --witness DISK'), or run 'wolfpack quorum set --type majority'",
             ));
-        }
-        // Nodes below this level refuse to apply such an admission.
-        let permits_two = self.functional_level() >= VersionRange::THIRD;
-        if kind == QuorumType::Majority && nodes == 1 && !permits_two {
-            return Err(invalid(format!("a second node without a witness {UPGRADE_FIRST}")));
         }
         room_at_witness(kind, std::iter::once(new))
     }
@@ -222,15 +213,6 @@ impl Database {
             return Err(invalid(format!(
                 "quorum type 'local' is for a single node, but the cluster has {nodes}; evict the \
                  others first"
-            )));
-        }
-        // Below level 5, two nodes are only a stage on the way to three. Nodes below level 3 refuse
-        // to apply any such setting.
-        let stays = self.cluster.as_ref().is_some_and(|c| c.quorum.kind == kind);
-        let needed = if stays { VersionRange::THIRD } else { VersionRange::FIFTH };
-        if kind == QuorumType::Majority && nodes == 2 && self.functional_level() < needed {
-            return Err(invalid(format!(
-                "a cluster of two nodes without a witness {UPGRADE_FIRST}"
             )));
         }
         crate::update::room::check_witness(self, config)?;

@@ -8,8 +8,7 @@ use std::collections::BTreeSet;
 
 use wolfpack_types::objects::{ResourceState, Wanted};
 use wolfpack_types::update::{Refusal, Update};
-use wolfpack_types::version::UPGRADE_FIRST;
-use wolfpack_types::{GroupId, ResourceId, VersionRange};
+use wolfpack_types::{GroupId, ResourceId};
 
 use super::Database;
 use super::apply::Touched;
@@ -18,10 +17,6 @@ use super::check::invalid;
 impl Database {
     /// The update that brings a resource to a group.
     pub(crate) fn resource_move(&self, resource: &str, group: &str) -> Result<Update, Refusal> {
-        // Before it is sent: a locker of the first release could not read it.
-        if self.functional_level() < VersionRange::SECOND {
-            return Err(invalid(format!("moving a resource to another group {UPGRADE_FIRST}")));
-        }
         let resources = self.connected(self.resource_by_name(resource)?.id).into_iter().collect();
         Ok(Update::MoveResources { resources, to: self.group_by_name(group)?.id })
     }

@@ -21,7 +21,7 @@ impl Nodes<'_> {
     /// groups would otherwise start each other's attempts for ever.
     pub(crate) fn hinders(&self, group: &Group, node: NodeId) -> Option<Rejection> {
         let lacks = || self.misses(group, node);
-        let cut_off = || self.readable(self.cuts_off(group, node));
+        let cut_off = || self.cuts_off(group, node);
         self.bars(group, node).or_else(lacks).or_else(cut_off).or_else(|| self.quarantined(node))
     }
 }
@@ -67,6 +67,6 @@ pub(crate) fn to_returned(
             _ => nodes.hinders(group, *node).unwrap_or(Rejection::Behind),
         };
     }
-    trouble.note(database, nodes, group, from, &mut decision);
+    trouble.note(nodes, group, from, &mut decision);
     Some((to, decision))
 }

@@ -12,7 +12,7 @@ use wolfpack_types::interfaces::{FAULTS_VALUE, NetworkFault};
 use wolfpack_types::objects::{Group, Resource, Wanted};
 use wolfpack_types::policy::Rejection;
 use wolfpack_types::tree::TreeValue;
-use wolfpack_types::{GroupId, NodeId, VersionRange};
+use wolfpack_types::{GroupId, NodeId};
 
 use super::Nodes;
 use crate::database::Database;
@@ -101,12 +101,6 @@ impl Nodes<'_> {
         let faults = self.database.faults_for(group.id, node);
         let (network, fault) = faults.into_iter().max_by_key(|(_, fault)| fault.is_certain())?;
         Some(Rejection::Lacks { what: fault.lacks(network) })
-    }
-
-    /// The reason as it may stand in a decision: releases of the first version cannot read it.
-    pub(super) fn readable(&self, why: Option<Rejection>) -> Option<Rejection> {
-        let known = self.database.functional_level() >= VersionRange::SECOND;
-        why.map(|why| if known { why } else { Rejection::Behind })
     }
 
     /// Why a move would take a group that is to run away from its clients.

@@ -12,7 +12,7 @@ use wolfpack_types::policy::{Choice, Decision, Rejection, RestartAction};
 use wolfpack_types::sightings::REACHES_VALUE;
 use wolfpack_types::tree::TreeValue;
 use wolfpack_types::update::Update;
-use wolfpack_types::{GroupId, Instant, NodeId, Seq, VersionRange};
+use wolfpack_types::{GroupId, Instant, NodeId, Seq};
 
 use super::{Nodes, Plan, Situation};
 use crate::database::Database;
@@ -90,12 +90,7 @@ impl CutOff {
 fn rescue(database: &Database, resource: &Resource, from: NodeId, to: NodeId) -> Update {
     let group = resource.group;
     let network = database.networks_of(group).pop_first().unwrap_or_else(|| resource.name.clone());
-    // Older releases know no better cause that counts against no threshold.
-    let cause = if database.functional_level() >= VersionRange::THIRD {
-        Cause::NetworkLost { node: from, network }
-    } else {
-        Cause::OwnerLeft { node: from }
-    };
+    let cause = Cause::NetworkLost { node: from, network };
     let decision =
         Decision { because: Choice::Only, rejected: vec![(from, Rejection::FormerOwner)] };
     Update::MoveGroup { group, to, cause, decision }

@@ -7,7 +7,7 @@ use wolfpack_types::objects::Group;
 use wolfpack_types::policy::{PATIENCE, POLICIES_KEY};
 use wolfpack_types::tree::TreeValue;
 use wolfpack_types::update::Update;
-use wolfpack_types::{GroupId, NodeId, NodeInc, Rule, VersionRange, millis};
+use wolfpack_types::{GroupId, NodeId, NodeInc, Rule, millis};
 
 use super::patience::set;
 use crate::context::Context;
@@ -46,14 +46,13 @@ pub(crate) fn false_alarm(
     length: Duration,
     stood_still: bool,
 ) -> Option<Update> {
-    let (view, level) = (cx.view()?, cx.database.functional_level());
+    let view = cx.view()?;
     let alone = cx.membership.reprieve.doubted.is_none_or(|at| at < cx.now.before(length));
-    let records = view.leader() == cx.config.me.node && level >= VersionRange::THIRD;
+    let records = view.leader() == cx.config.me.node;
     if !alone || !records || view.has(who) || length > ALARM_MAX {
         return None;
     }
-    let is_stall =
-        stood_still && level >= VersionRange::FOURTH && cx.config.rules.holds(Rule::StallTeaches);
+    let is_stall = stood_still && cx.config.rules.holds(Rule::StallTeaches);
     let (kind, wall_ms) = (if is_stall { STALLS } else { SILENCES }, cx.clock.wall_ms(cx.now));
     let mut alarms = cx.database.alarms(kind, who.node, wall_ms);
     alarms.truncate(ALARMS_MAX - 1);
@@ -86,7 +85,7 @@ impl Database {
     ) -> Option<(Duration, PatienceCause)> {
         let own = self.patience_with_networks(group, node, wall_ms);
         let is_set = matches!(own, Some((_, PatienceCause::Setting)));
-        if is_set || self.functional_level() < VersionRange::FOURTH {
+        if is_set {
             return own;
         }
         let start =

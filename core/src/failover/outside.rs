@@ -4,8 +4,7 @@
 //! finish (P7).
 //!
 //! Each node records its means for this (a working watchdog, fencing agents for other nodes) in the
-//! tree, where the next leader finds them. Both the records and the rule apply from functional
-//! level 2 on. Nothing is recorded in a cluster without such resources.
+//! tree, where the next leader finds them. Nothing is recorded in a cluster without such resources.
 
 use std::collections::BTreeSet;
 
@@ -19,9 +18,7 @@ use wolfpack_types::properties::outside::{self, Outside};
 use wolfpack_types::schema::TypeSchema;
 use wolfpack_types::tree::{Transaction, TreeOp, TreeValue};
 use wolfpack_types::update::{Object, PropertyChange, Refusal, Update};
-use wolfpack_types::{
-    GroupId, Instant, NodeId, NodeInc, ResourceId, VersionRange, hold, instances,
-};
+use wolfpack_types::{GroupId, Instant, NodeId, NodeInc, ResourceId, hold, instances};
 
 use crate::Core;
 use crate::database::Database;
@@ -34,9 +31,6 @@ impl Database {
     /// end is the hardest to tell. Whether it is wanted or was said to run does not count: a lost owner may
     /// have started it before it heard of the last request, and without having said so.
     pub(crate) fn outside(&self, group: GroupId) -> Option<(&Resource, Outside)> {
-        if self.functional_level() < VersionRange::SECOND {
-            return None;
-        }
         let all = self.resources_in(group);
         let all = all.filter_map(|r| Some((r, self.work_of(r)?)));
         all.max_by_key(|(_, how)| *how)
@@ -116,8 +110,7 @@ impl Database {
     /// online here once.
     pub(crate) fn strays(&self, group: GroupId) -> impl Iterator<Item = ResourceId> {
         let because = self.groups.get(&group).map(|g| &g.because);
-        let back = matches!(because, Some(Cause::OwnerRestarted { .. }))
-            && self.functional_level() >= VersionRange::SECOND;
+        let back = matches!(because, Some(Cause::OwnerRestarted { .. }));
         let all = self.resources_in(group).filter(move |_| back);
         all.filter(|r| self.work_of(r) == Some(Outside::Unseen)).map(|r| r.id)
     }
@@ -219,8 +212,7 @@ impl Core {
     /// Tells the others what proves this instance over, and which of them this node can end.
     pub(crate) fn tell_proofs(&mut self, now: Instant) {
         let database = &self.database;
-        let matters = database.functional_level() >= VersionRange::SECOND
-            && self.membership.installed.is_some()
+        let matters = self.membership.installed.is_some()
             && database.resources.keys().any(|&id| database.runs_outside(id));
         if !matters {
             return;

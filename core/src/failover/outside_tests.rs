@@ -27,10 +27,9 @@ fn application(command: &str) -> Resource {
     Resource { kind, properties, wanted: Wanted::Online, ..resource(1, "guest", &[]) }
 }
 
-/// Group 1 with this resource, online on node 1, in a cluster that speaks this version.
-fn running(level: u16, resource: Resource) -> Database {
+/// Group 1 with this resource, online on node 1.
+fn running(resource: Resource) -> Database {
     let mut db = cluster(3);
-    crate::level::first(level).into_iter().for_each(|update| drop(apply(&mut db, update)));
     apply(&mut db, Update::CreateGroup(Group { wanted: Wanted::Online, ..group(1, "vm") }));
     apply(&mut db, Update::CreateResource(resource));
     assign(&mut db, 1, instance(1, 1), Cause::Created);
@@ -57,7 +56,7 @@ fn moves(db: &Database, proof: Option<Proof>) -> bool {
 
 #[test]
 fn a_virtual_machine_leaves_a_lost_node_only_on_proof() {
-    let mut db = running(2, agent("ocf:heartbeat:VirtualDomain"));
+    let mut db = running(agent("ocf:heartbeat:VirtualDomain"));
     assert!(!moves(&db, None), "its lease is over, and libvirt runs the machine on");
     for proof in [Proof::AllTerminated, Proof::Exit, Proof::Fenced] {
         assert!(moves(&db, Some(proof)), "{proof}");
@@ -73,7 +72,7 @@ fn a_virtual_machine_leaves_a_lost_node_only_on_proof() {
 
 #[test]
 fn that_a_client_has_ended_proves_nothing_of_its_container() {
-    let mut db = running(2, application("docker run nginx"));
+    let mut db = running(application("docker run nginx"));
     say(&mut db, "Watchdogs", 1, TreeValue::Qword(1));
     assert!(!moves(&db, None) && !moves(&db, Some(Proof::AllTerminated)));
     assert!(moves(&db, Some(Proof::Fenced)));
@@ -88,7 +87,7 @@ fn that_a_client_has_ended_proves_nothing_of_its_container() {
 #[test]
 fn a_plug_in_can_say_that_its_work_is_outside() {
     for (runs_outside, needs_proof) in [(true, true), (false, false)] {
-        let mut db = running(2, application("/bin/true"));
+        let mut db = running(application("/bin/true"));
         let kind = plug_in(&mut db, Traits { runs_outside, ..Traits::default() });
         apply(&mut db, Update::DeleteResource(rid(1)));
         let wanted = Wanted::Online;
@@ -105,7 +104,7 @@ fn a_plug_in_can_say_that_its_work_is_outside() {
 /// A resource that is made anew, or counts as another kind of work, could run twice.
 #[test]
 fn what_may_still_run_on_a_lost_node_cannot_be_forgotten() {
-    let mut db = running(2, application("docker run nginx"));
+    let mut db = running(application("docker run nginx"));
     let traits = Traits { runs_outside: true, ..Traits::default() };
     let kind = plug_in(&mut db, traits);
     let made = Resource { kind, properties: BTreeMap::new(), ..resource(2, "x", &[]) };
@@ -153,7 +152,7 @@ fn only_the_node_that_was_back_finds_the_container_that_went_on() {
         Some(Update::AssignOwner { owner, .. }) => Some(owner),
         _ => None,
     };
-    let mut db = running(2, application("docker run nginx"));
+    let mut db = running(application("docker run nginx"));
     // It was on its way when the node was lost.
     let (to, cause) = (node(2), Cause::Administrator);
     apply(&mut db, Update::MoveGroup { group: gid(1), to, cause, decision: Default::default() });
@@ -161,22 +160,21 @@ fn only_the_node_that_was_back_finds_the_container_that_went_on() {
     apply(&mut db, Update::SetNodePaused { node: node(1), paused: true, drain: false });
     assert_eq!(goes(after_a_restart(&db)), None);
     // Its agent ends a virtual machine before the node comes back.
-    let mut db = running(2, agent("ocf:heartbeat:VirtualDomain"));
+    let mut db = running(agent("ocf:heartbeat:VirtualDomain"));
     apply(&mut db, Update::SetNodePaused { node: node(1), paused: true, drain: false });
     assert!(goes(after_a_restart(&db)).is_some_and(|owner| owner.node != node(1)));
 }
 
 #[test]
-fn what_runs_below_the_guard_needs_no_proof_and_nor_does_an_old_cluster() {
-    assert!(moves(&running(2, application("/usr/sbin/nginx -g 'daemon off;'")), None));
-    assert!(moves(&running(2, agent("ocf:heartbeat:Dummy")), None));
-    assert!(moves(&running(1, agent("ocf:heartbeat:VirtualDomain")), None), "as it was released");
+fn what_runs_below_the_guard_needs_no_proof() {
+    assert!(moves(&running(application("/usr/sbin/nginx -g 'daemon off;'")), None));
+    assert!(moves(&running(agent("ocf:heartbeat:Dummy")), None));
 }
 
 #[test]
 fn what_only_its_own_program_stops_waits_for_proof_until_a_person_has_decided() {
     for kind in ["generic-script", "ocf:acme:erp", "ocf:heartbeat:Filesystem"] {
-        let mut db = running(2, agent(kind));
+        let mut db = running(agent(kind));
         assert!(!moves(&db, None), "{kind}");
         assert!(db.would_wait(gid(1), instance(1, 1)).is_some(), "{kind}");
         assert!(moves(&db, Some(Proof::AllTerminated)), "{kind}");
@@ -190,7 +188,7 @@ fn what_only_its_own_program_stops_waits_for_proof_until_a_person_has_decided() 
         ("ocf:heartbeat:Filesystem", "options", "ro"),
     ] {
         let properties = [(name.into(), value.into())].into();
-        assert!(moves(&running(2, Resource { properties, ..agent(kind) }), None), "{kind} {name}");
+        assert!(moves(&running(Resource { properties, ..agent(kind) }), None), "{kind} {name}");
     }
 }
 
@@ -198,7 +196,7 @@ fn what_only_its_own_program_stops_waits_for_proof_until_a_person_has_decided() 
 fn the_gate_of_a_disk_stops_the_kernel_and_no_script() {
     for (kind, is_fenced) in [("ocf:heartbeat:Filesystem", true), ("generic-script", false)] {
         let properties = [("disk".into(), "data".into())].into();
-        let mut db = running(2, Resource { properties, ..agent("physical-disk") });
+        let mut db = running(Resource { properties, ..agent("physical-disk") });
         let user = Resource { kind: agent(kind).kind, ..resource(2, "user", &[1]) };
         apply(&mut db, Update::CreateResource(user));
         assert_eq!(db.would_wait(gid(1), instance(1, 1)).is_none(), is_fenced, "{kind}");
@@ -207,14 +205,14 @@ fn the_gate_of_a_disk_stops_the_kernel_and_no_script() {
 
 #[test]
 fn an_administrator_who_takes_the_node_out_says_that_it_is_off() {
-    let mut db = running(2, agent("ocf:heartbeat:VirtualDomain"));
+    let mut db = running(agent("ocf:heartbeat:VirtualDomain"));
     apply(&mut db, Update::EvictNode { node: node(1) });
     assert!(moves(&db, None));
 }
 
 #[test]
 fn a_request_after_the_loss_proves_nothing_of_what_runs() {
-    let mut db = running(2, agent("ocf:heartbeat:VirtualDomain"));
+    let mut db = running(agent("ocf:heartbeat:VirtualDomain"));
     apply(&mut db, Update::SetResourceWanted { resource: rid(1), wanted: Wanted::Offline });
     assert!(!moves(&db, None));
     apply(&mut db, Update::SetGroupWanted { group: gid(1), wanted: Wanted::Offline });
@@ -224,7 +222,7 @@ fn a_request_after_the_loss_proves_nothing_of_what_runs() {
 
 #[test]
 fn a_service_that_has_ended_proves_nothing_of_what_its_former_instance_left() {
-    let mut db = running(2, application("docker run nginx"));
+    let mut db = running(application("docker run nginx"));
     assert!(moves(&db, Some(Proof::Exit)));
     assign(&mut db, 1, instance(1, 1), Cause::OwnerRestarted { node: node(1) });
     assert_eq!(db.strays(gid(1)).collect::<Vec<_>>(), [rid(1)]);
@@ -243,7 +241,7 @@ fn a_client_of_a_daemon_is_refused_unless_it_is_marked() {
         made.properties.insert(outside::NAME.into(), value.into());
         Update::CreateResource(made)
     };
-    let mut db = running(2, application("docker run nginx"));
+    let mut db = running(application("docker run nginx"));
     let why = db.check(&Update::CreateResource(new("docker run nginx"))).unwrap_err().to_string();
     assert!(why.contains("ocf:heartbeat:docker") && why.contains("runs_outside=true"), "{why}");
     assert_eq!(db.check(&marked("true")), Ok(()));
@@ -256,8 +254,4 @@ fn a_client_of_a_daemon_is_refused_unless_it_is_marked() {
     };
     assert_eq!(db.check(&set("directory", "", "/srv")), Ok(()));
     assert!(db.check(&set("command", "docker run nginx", "docker run apache")).is_err());
-    // Where some nodes may not know the mark, nothing is refused and nothing can be marked.
-    let mut old = running(1, application("/bin/true"));
-    assert_eq!(old.check(&Update::CreateResource(new("docker run nginx"))), Ok(()));
-    assert!(old.check(&marked("true")).unwrap_err().to_string().contains("cluster upgrade"));
 }

@@ -12,7 +12,7 @@ use wolfpack_types::heartbeat::Reach;
 use wolfpack_types::policy::SHARED_LOSSES_KEY;
 use wolfpack_types::tree::{Transaction, TreeOp, TreeValue};
 use wolfpack_types::update::Update;
-use wolfpack_types::{Instant, NodeId, NodeInc, Rule, Rules, VersionRange, View};
+use wolfpack_types::{Instant, NodeId, NodeInc, Rule, Rules, View};
 
 use crate::context::Context;
 use crate::database::Database;
@@ -76,8 +76,7 @@ impl Silences {
 
     /// The updates that keep losses from counting against their nodes, if the leader was cut off too.
     pub(super) fn shared(&mut self, cx: &Context<'_>, view: &View) -> Vec<Update> {
-        let records = cx.database.functional_level() >= VersionRange::THIRD
-            && cx.config.rules.holds(Rule::SharedLoss);
+        let records = cx.config.rules.holds(Rule::SharedLoss);
         let Some(doubted) = self.doubted.filter(|_| records) else { return Vec::new() };
         let mut updates = Vec::new();
         for lost in self.of.values_mut().filter(|lost| !view.has(lost.who)) {
@@ -118,9 +117,7 @@ impl Silences {
 impl Database {
     /// Whether the loss of this instance counts against no node.
     pub(crate) fn is_shared_loss(&self, who: NodeInc) -> bool {
-        self.functional_level() >= VersionRange::THIRD
-            && self.content(SHARED_LOSSES_KEY, &who.node.to_string())
-                == Some(&TreeValue::Qword(who.inc.0))
+        self.content(SHARED_LOSSES_KEY, &who.node.to_string()) == Some(&TreeValue::Qword(who.inc.0))
     }
 }
 

@@ -36,7 +36,7 @@ use wolfpack_types::event::Cause;
 use wolfpack_types::objects::{Group, Wanted};
 use wolfpack_types::policy::{Choice, Decision, Rejection};
 use wolfpack_types::tree::TreeValue;
-use wolfpack_types::{GroupId, NodeId, VersionRange};
+use wolfpack_types::{GroupId, NodeId};
 
 use crate::database::Database;
 use crate::database::instances::node_of_instance;
@@ -280,7 +280,7 @@ impl<'a> Nodes<'a> {
     fn needless(&self, group: &Group, need: Need, node: NodeId) -> Option<Rejection> {
         match need {
             Need::Best { not: Some(_), .. } => {
-                self.lacks(group, node).or_else(|| self.readable(self.cuts_off(group, node)))
+                self.lacks(group, node).or_else(|| self.cuts_off(group, node))
             }
             Need::Unfit { .. } => tried(group, node),
             Need::Best { .. } | Need::Loss { .. } | Need::Failure { .. } => None,
@@ -355,7 +355,7 @@ impl<'a> Nodes<'a> {
         thin(&mut left, &mut rejected, |n| self.lacks(group, n));
         thin(&mut left, &mut rejected, |n| self.unequipped(group, n));
         let best = left.iter().map(|&n| self.badness(group, n)).min().unwrap_or_default();
-        thin(&mut left, &mut rejected, |n| self.readable(self.worse(group, n, best)));
+        thin(&mut left, &mut rejected, |n| self.worse(group, n, best));
         thin(&mut left, &mut rejected, |n| self.quarantined(n));
         if !group.policy.anti_affinity.is_empty() {
             thin(&mut left, &mut rejected, |n| self.rival(group, n));
@@ -453,14 +453,11 @@ impl<'a> Nodes<'a> {
     }
 }
 
-/// What members say that they miss. Releases of the first version do not place by it.
+/// What members say that they miss.
 fn missing<'a>(
     database: &'a Database,
     members: &BTreeSet<NodeId>,
 ) -> BTreeMap<NodeId, &'a [String]> {
-    if database.functional_level() < VersionRange::SECOND {
-        return BTreeMap::new();
-    }
     let said = |&node: &NodeId| match database.content(&readiness_key(node), MISSING_VALUE) {
         Some(TreeValue::MultiSz(names)) if !names.is_empty() => Some((node, names.as_slice())),
         _ => None,
@@ -468,14 +465,11 @@ fn missing<'a>(
     members.iter().filter_map(said).collect()
 }
 
-/// Likewise.
+/// What members say that they lack for a group.
 fn lacking<'a>(
     database: &'a Database,
     members: &BTreeSet<NodeId>,
 ) -> BTreeMap<(NodeId, GroupId), &'a str> {
-    if database.functional_level() < VersionRange::SECOND {
-        return BTreeMap::new();
-    }
     let said =
         |&node: &NodeId| database.lacking(node).map(move |(group, what)| ((node, group), what));
     members.iter().flat_map(said).collect()

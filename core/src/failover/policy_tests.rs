@@ -188,7 +188,7 @@ impl World {
         let ids: Vec<NodeId> = nodes.iter().map(|n| n.id).collect();
         let model: Cluster = cluster(2).cluster.expect("a cluster");
         self.apply(Update::CreateCluster { cluster: model, nodes }).unwrap();
-        self.apply(crate::level::first(wolfpack_types::VersionRange::OWN.max).unwrap()).unwrap();
+        self.apply(crate::level::first(wolfpack_types::VersionRange::OWN.max)).unwrap();
         ids.into_iter().for_each(|id| self.joins(id));
     }
 
@@ -471,7 +471,7 @@ impl World {
         let resource = self.db.resources.get_mut(&id).unwrap();
         resource.state = ResourceState::Online;
         resource.condition.concerns =
-            ConcernKind::Other.of(Some(wolfpack_types::legacy::STOPPED_ON_REQUEST.into()));
+            ConcernKind::Other.of(Some(wolfpack_types::condition::STOPPED_ON_REQUEST.into()));
     }
 
     fn planned(&mut self) -> Plan {

@@ -219,7 +219,7 @@ impl Core {
         let level = level::first(self.versions.level(attempt.members().keys().copied()));
         let (ballot, wall_ms) = (attempt.ballot, self.wall_ms(now));
         let cause = self.events.causes.regroup_cause();
-        let updates = std::iter::once(created).chain(level).zip(1..);
+        let updates = [created, level].into_iter().zip(1..);
         let entry = |(update, seq)| {
             let seq = Seq(seq);
             LogEntry { ballot, seq, wall_ms, request: None, update, cause }

@@ -8,7 +8,7 @@ use std::time::Duration;
 use wolfpack_types::event::{EventKind, Severity};
 use wolfpack_types::objects::Wanted;
 use wolfpack_types::peer::PeerMessage;
-use wolfpack_types::{Instant, NodeId, Rule, VersionRange};
+use wolfpack_types::{Instant, NodeId, Rule};
 
 use super::regroup::Reason;
 use crate::Core;
@@ -90,9 +90,8 @@ impl Core {
             .as_ref()
             .filter(|v| v.members.len() == 2 && v.votes.witness > 0 && !v.witness_in)?;
         let other = *view.members.keys().find(|&&node| node != view.leader())?;
-        let applies = self.config.times.short.is_some()
-            && self.database.functional_level() >= VersionRange::FOURTH
-            && self.config.rules.holds(Rule::LeadFollows);
+        let applies =
+            self.config.times.short.is_some() && self.config.rules.holds(Rule::LeadFollows);
         let is_fit = || {
             !self.events.witness.is_cut_off(other) && self.database.network_faults(other).is_empty()
         };

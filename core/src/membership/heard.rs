@@ -3,6 +3,7 @@
 use wolfpack_types::event::{EventKind, Severity};
 use wolfpack_types::heartbeat::{self, Reach};
 use wolfpack_types::networks::NetworkRows;
+use wolfpack_types::version::TWO_WAYS;
 use wolfpack_types::{Ballot, Instant, NodeInc, NodeSet, StoreId, VersionRange};
 
 use super::Peer;
@@ -78,9 +79,15 @@ impl Core {
         };
         self.membership.peers.remove(&from.node);
         if news {
+            let is_too_old =
+                theirs.max < VersionRange::FIFTH || self.database.predates_oldest_level();
+            let advice = if is_too_old {
+                TWO_WAYS
+            } else {
+                "install releases that have a version in common"
+            };
             let text = format!(
-                "node {} uses protocol version {theirs} and this node {ours}: it is ignored; \
-                 install releases that have a version in common",
+                "node {} uses protocol version {theirs} and this node {ours}: it is ignored; {advice}",
                 self.name(from.node)
             );
             let kind = EventKind::VersionRefused { who: from, theirs, ours };

@@ -6,13 +6,13 @@ use std::time::Duration;
 
 use wolfpack_types::event::{EventId, EventKind, Severity};
 use wolfpack_types::heartbeat::{HeartbeatCommand, ProxyGrant};
-use wolfpack_types::legacy::WITNESS_IN_USE;
 use wolfpack_types::membership::{WitnessSpec, is_remote_witness};
 use wolfpack_types::peer::PeerMessage;
 use wolfpack_types::register::{
     ChallengeStage, Exclusion, Pace, RegisterCommand, RegisterEvent, RegisterFailure, sealed,
 };
-use wolfpack_types::{Ballot, Instant, NodeId, NodeInc, Rule, VersionRange, View};
+use wolfpack_types::waiting::WITNESS_IN_USE;
+use wolfpack_types::{Ballot, Instant, NodeId, NodeInc, Rule, View};
 
 use crate::membership::yielding::Defence;
 use crate::membership::{RegroupRequest, witness_time};
@@ -125,16 +125,14 @@ impl Core {
     }
 
     /// The members that cannot reach the witness. Each member checks its own access continuously,
-    /// whether or not the witness is in use. Nodes of protocol version 1 are ignored: they report a
-    /// loss of access, but not its recovery.
+    /// whether or not the witness is in use.
     pub(crate) fn members_without_witness(&self) -> BTreeSet<NodeId> {
         let cut = |n: &NodeId| self.events.witness.is_cut_off(*n);
-        let tells = |n: &NodeId| self.versions.newest(*n) >= VersionRange::SECOND;
         let me = self.config.me.node;
         let members = self.membership.installed.iter().flat_map(|v| v.members.keys().copied());
         let all: BTreeSet<NodeId> = members.chain([me]).collect();
         let has_witness = self.witness_spec().is_some();
-        all.into_iter().filter(|n| has_witness && cut(n) && tells(n)).collect()
+        all.into_iter().filter(|n| has_witness && cut(n)).collect()
     }
 
     /// Whether the witness is a program on another machine.

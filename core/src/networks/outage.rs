@@ -20,7 +20,7 @@ use wolfpack_types::heartbeat::Reach;
 use wolfpack_types::interfaces::NetworkFault;
 use wolfpack_types::objects::{Group, Wanted};
 use wolfpack_types::update::Update;
-use wolfpack_types::{GroupId, Instant, NetworkId, NodeId, Rule, Seq, Times, VersionRange};
+use wolfpack_types::{GroupId, Instant, NetworkId, NodeId, Rule, Seq, Times};
 
 use super::own::REPEAT;
 use crate::context::Context;
@@ -143,11 +143,7 @@ impl Outages {
         let helps = |name: &String| self.all.get(name).is_some_and(is_over);
         let network =
             networks.into_iter().find(helps).filter(|_| nodes.reconnects(group, from, to))?;
-        // Older releases know no better cause that counts against no threshold.
-        let cause = match database.functional_level() >= VersionRange::THIRD {
-            true => Cause::NetworkLost { node: from, network },
-            false => Cause::OwnerLeft { node: from },
-        };
+        let cause = Cause::NetworkLost { node: from, network };
         nodes.place(group, to);
         self.sent.insert(group.id, (cx.now, group.owned_since));
         Some(Update::MoveGroup { group: group.id, to, cause, decision })

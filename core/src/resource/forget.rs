@@ -3,7 +3,6 @@
 
 use std::collections::BTreeSet;
 
-use wolfpack_types::VersionRange;
 use wolfpack_types::monitor::{DEFAULT_MONITOR, MonitorCommand, ResourceSpec};
 use wolfpack_types::objects::Resource;
 use wolfpack_types::sole::Sole;
@@ -23,7 +22,7 @@ impl ResourceManager {
         let down = self.locals.values().filter(|l| l.phase.is_down());
         let left = down.filter_map(|l| l.leaves.as_deref());
         let deleted: Vec<_> = left.filter(|s| !database.resources.contains_key(&s.id)).collect();
-        if deleted.is_empty() || database.functional_level() < VersionRange::SECOND {
+        if deleted.is_empty() {
             return;
         }
         let sole = |kind, properties| {

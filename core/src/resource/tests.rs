@@ -195,6 +195,7 @@ impl Rig {
             Update::ResourceLoad { resource, load, .. } => {
                 format!("{} weighs {load}", self.name(resource))
             }
+            Update::Tree(_) => "record".into(),
             other => panic!("{other:?}"),
         }
     }

@@ -12,7 +12,7 @@ use wolfpack_types::objects::{Group, Resource, Wanted};
 use wolfpack_types::policy::POLICIES_KEY;
 use wolfpack_types::tree::{Precondition, Transaction, TreeOp, TreeValue};
 use wolfpack_types::update::Update;
-use wolfpack_types::{GroupId, Instant, ResourceId, Rule, VersionRange};
+use wolfpack_types::{GroupId, Instant, ResourceId, Rule};
 
 use super::hold::obstacle;
 use super::local::Phase;
@@ -135,10 +135,7 @@ impl ResourceManager {
                     self.command(resource, MonitorCommand::LongWait { resource });
                 }
             }
-            if !self.authority
-                || running.is_pending
-                || database.functional_level() < VersionRange::FOURTH
-            {
+            if !self.authority || running.is_pending {
                 continue;
             }
             let record = record(

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use wolfpack_types::pair::OwnerLoss;
-use wolfpack_types::{NodeId, VersionRange, VoteTable};
+use wolfpack_types::{NodeId, VoteTable};
 
 use super::Facts;
 
@@ -47,13 +47,9 @@ fn seal(facts: &Facts<'_>, place: &str) -> String {
     if facts.witness_sealed {
         return "The witness is sealed: only nodes of this cluster can read and change it.".into();
     }
-    let first = match facts.protocol >= VersionRange::SECOND {
-        true => "",
-        false => "run 'wolfpack cluster upgrade' when all nodes have this release, then ",
-    };
     format!(
         "The witness is not sealed: any machine that can write to {place} can change this cluster. To seal it, \
-         {first}choose another disk or share: 'wolfpack quorum set --witness PLACE'."
+         choose another disk or share: 'wolfpack quorum set --witness PLACE'."
     )
 }
 
@@ -225,7 +221,7 @@ fn absent(facts: &Facts<'_>, table: &VoteTable, lines: &mut Vec<String>) {
     } else {
         format!("The return of one of these is enough: {}.", enough.join(", "))
     });
-    if wolfpack_types::legacy::do_others_run(waits) {
+    if wolfpack_types::waiting::do_others_run(waits) {
         lines.push("The witness shows that other nodes have gone on without this one.".into());
         return;
     }

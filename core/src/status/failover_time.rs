@@ -6,7 +6,7 @@ use wolfpack_types::forecast::FailoverTime;
 use wolfpack_types::lease::Length;
 use wolfpack_types::objects::{Group, ResourceState};
 use wolfpack_types::pair::{OwnerLoss, PairStatus};
-use wolfpack_types::{NodeId, Rule, Times, VersionRange, millis};
+use wolfpack_types::{NodeId, Rule, Times, millis};
 
 use super::Facts;
 use crate::database::Database;
@@ -21,9 +21,6 @@ pub(super) fn of_node(facts: &Facts<'_>, database: &Database, node: NodeId) -> F
     let budget = times.budget();
     let because = match length {
         _ if facts.times.short.is_none() => "the configured times allow no shorter lease".into(),
-        _ if facts.protocol < VersionRange::THIRD => {
-            "short leases need 'wolfpack cluster upgrade'".into()
-        }
         Length::Resource if let Some(why) = resource(database, node) => why,
         _ => format!("node '{name}' {}", length.reason()),
     };

@@ -93,7 +93,7 @@ impl Scene {
             stage: None,
             lease_end: NOW + Duration::from_millis(1_500),
             commit_seq: Seq(9),
-            protocol: 1,
+            protocol: 6,
             heard: &self.heard,
             reach: &self.reach,
             paths: &self.paths,
@@ -316,15 +316,13 @@ fn the_explanation_names_each_loss_and_each_pair() {
 #[test]
 fn a_witness_that_is_not_sealed_is_said_with_the_way_to_seal_it() {
     let s = Scene::new(2, &[1, 2], 1, false);
-    let last = |sealed, protocol| {
-        let facts = Facts { witness_sealed: sealed, protocol, ..s.facts() };
+    let last = |sealed| {
+        let facts = Facts { witness_sealed: sealed, ..s.facts() };
         assert_eq!(quorum(&facts).witness_sealed, Some(sealed));
         super::explain(&facts).pop().unwrap()
     };
-    assert!(last(true, 2).starts_with("The witness is sealed"));
-    assert!(last(false, 1).contains("cluster upgrade"));
-    let said = last(false, 2);
-    assert!(said.contains("quorum set --witness") && !said.contains("upgrade"), "{said}");
+    assert!(last(true).starts_with("The witness is sealed"));
+    assert!(last(false).contains("quorum set --witness"));
     let s = Scene::new(3, &[1, 2, 3], 0, false);
     assert_eq!(quorum(&s.facts()).witness_sealed, None);
     assert!(!super::explain(&s.facts()).join("\n").contains("sealed"));

@@ -9,7 +9,7 @@ use wolfpack_types::membership::QuorumType;
 use wolfpack_types::objects::{Contact, Node};
 use wolfpack_types::peer::PeerMessage;
 use wolfpack_types::security::PublicKey;
-use wolfpack_types::{Guid, Incarnation, NodeInc, Seq, VersionRange};
+use wolfpack_types::{Guid, Incarnation, NodeInc, Seq};
 
 use crate::rig::{Rig, n};
 
@@ -97,17 +97,6 @@ fn three_nodes_without_a_witness_are_built_one_by_one() {
     rig.until(LONG, "all vote", |r| votes(r, 3) == (3, 0));
     rig.power_cut(1);
     rig.until(LONG, "the two that joined go on", |r| members(r, 3) == 2);
-}
-
-#[test]
-fn a_second_node_without_a_witness_waits_for_the_level_at_which_all_apply_that() {
-    let mut rig = Rig::with(1, QuorumType::Majority);
-    rig.releases.insert(n(1), VersionRange { min: VersionRange::FIRST, max: VersionRange::SECOND });
-    rig.start(1);
-    rig.run(Duration::from_millis(500));
-    assert!(matches!(rig.create(1), Reply::Done { .. }));
-    let Reply::Error(e) = rig.ask(1, admission(2, "node2", 2)) else { panic!("let in") };
-    assert!(e.what.contains("cluster upgrade"), "{}", e.what);
 }
 
 #[test]

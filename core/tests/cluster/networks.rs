@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use wolfpack_core::Input;
+use wolfpack_types::NetworkId;
 use wolfpack_types::api::{GroupStatus, Reply, Request};
 use wolfpack_types::heartbeat::HeartbeatNotice;
 use wolfpack_types::interfaces::{InterfaceReport, NetworkFault};
-use wolfpack_types::{NetworkId, VersionRange};
 
 use crate::rig::{Rig, n};
 
@@ -21,14 +21,9 @@ fn done(rig: &mut Rig, request: Request) {
     rig.run(Duration::from_secs(1));
 }
 
-/// Three nodes at a functional level, and a group with an address on node 1.
-fn cluster(level: u16) -> Rig {
+/// Three nodes, and a group with an address on node 1.
+fn cluster() -> Rig {
     let mut rig = Rig::new(3);
-    for i in 1..=3 {
-        rig.power_cut(i);
-        rig.releases.insert(n(i), VersionRange { min: VersionRange::FIRST, max: level });
-        rig.start(i);
-    }
     rig.run(Duration::from_millis(500));
     assert!(matches!(rig.create(1), Reply::Done { .. }), "{}", rig.tell());
     rig.run(A_WHILE);
@@ -61,30 +56,24 @@ fn web(rig: &mut Rig) -> GroupStatus {
 }
 
 #[test]
-fn at_every_level_a_group_moves_uncounted_and_in_words_that_all_releases_read() {
+fn a_group_leaves_a_node_without_a_carrier_uncounted() {
     let lacks = "it does not have a carrier on network 'private'";
-    for (level, because, not_second) in [
-        (VersionRange::FIRST, "node node1 was drained or left", "it could take the group"),
-        (VersionRange::SECOND, "node node1 was drained or left", lacks),
-        (VersionRange::THIRD, "network 'private' did not work on node node1", lacks),
-    ] {
-        let mut rig = cluster(level);
-        carrier(&mut rig, 2, false);
-        let to = Some("node2".into());
-        let refused = rig.ask(1, Request::GroupMove { group: "web".into(), to, force: false });
-        assert!(matches!(&refused, Reply::Error(e) if e.what.ends_with(lacks)), "{refused:?}");
-        carrier(&mut rig, 1, false);
-        let web = web(&mut rig);
-        assert_eq!(web.owner.as_deref(), Some("node3"), "{web:?}");
-        assert!(web.as_wanted && web.failovers_wall_ms.is_empty(), "{web:?}");
-        assert!(web.because.starts_with(because), "{web:?}");
-        assert!(web.decision.rejected["node2"].starts_with(not_second), "{web:?}");
-    }
+    let mut rig = cluster();
+    carrier(&mut rig, 2, false);
+    let to = Some("node2".into());
+    let refused = rig.ask(1, Request::GroupMove { group: "web".into(), to, force: false });
+    assert!(matches!(&refused, Reply::Error(e) if e.what.ends_with(lacks)), "{refused:?}");
+    carrier(&mut rig, 1, false);
+    let web = web(&mut rig);
+    assert_eq!(web.owner.as_deref(), Some("node3"), "{web:?}");
+    assert!(web.as_wanted && web.failovers_wall_ms.is_empty(), "{web:?}");
+    assert!(web.because.starts_with("network 'private' did not work on node node1"), "{web:?}");
+    assert!(web.decision.rejected["node2"].starts_with(lacks), "{web:?}");
 }
 
 #[test]
 fn a_group_in_maintenance_stays_until_that_ends() {
-    let mut rig = cluster(VersionRange::THIRD);
+    let mut rig = cluster();
     let maintenance = |value: &str| {
         let set = BTreeMap::from([("maintenance".into(), value.into())]);
         Request::GroupSet { group: "web".into(), set, expect: BTreeMap::new() }
@@ -98,7 +87,7 @@ fn a_group_in_maintenance_stays_until_that_ends() {
 
 #[test]
 fn a_group_waits_for_its_patience() {
-    let mut rig = cluster(VersionRange::THIRD);
+    let mut rig = cluster();
     let set = BTreeMap::from([("patience_ms".into(), "15s".into())]);
     done(&mut rig, Request::GroupSet { group: "web".into(), set, expect: BTreeMap::new() });
     carrier(&mut rig, 1, false);
@@ -109,7 +98,7 @@ fn a_group_waits_for_its_patience() {
 
 #[test]
 fn an_address_is_announced_when_a_path_comes_back() {
-    let mut rig = cluster(VersionRange::THIRD);
+    let mut rig = cluster();
     let before = rig.announcements;
     for (up, announced) in [(false, 0), (true, 1)] {
         let silence = Duration::ZERO;

@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use wolfpack_core::Input;
-use wolfpack_types::VersionRange;
 use wolfpack_types::api::{QuorumStatus, Reply, Request};
 use wolfpack_types::event::{Event, EventKind, Severity};
 use wolfpack_types::membership::QuorumType;
@@ -11,14 +10,10 @@ use wolfpack_types::membership::QuorumType;
 use crate::rig::{Rig, n};
 
 const LONG: Duration = Duration::from_secs(60);
-const FORMER: VersionRange = VersionRange { min: VersionRange::FIRST, max: VersionRange::FIRST };
 
-/// Node 2 does not lead. `release`: what it speaks.
-fn cluster(release: VersionRange) -> Rig {
+/// Node 2 does not lead.
+fn cluster() -> Rig {
     let mut rig = Rig::with(2, QuorumType::NodeAndDisk);
-    rig.power_cut(2);
-    rig.releases.insert(n(2), release);
-    rig.start(2);
     rig.run(Duration::from_millis(500));
     let reply = rig.create(1);
     assert!(matches!(reply, Reply::Done { .. }), "{reply:?} {}", rig.tell());
@@ -48,7 +43,7 @@ fn quorum(rig: &mut Rig, i: u8) -> QuorumStatus {
 
 #[test]
 fn all_members_know_who_does_not_reach_the_witness() {
-    let mut rig = cluster(VersionRange::OWN);
+    let mut rig = cluster();
     assert!(quorum(&mut rig, 1).critical.is_empty());
     say(&mut rig, 2, false);
     for i in [1, 2] {
@@ -70,12 +65,4 @@ fn all_members_know_who_does_not_reach_the_witness() {
         r.see(2).installed.is_some_and(|v| v.members.len() == 1 && v.witness_in)
     });
     assert!(quorum(&mut rig, 2).without_witness.is_empty());
-}
-
-#[test]
-fn a_node_of_the_first_version_is_not_blamed_for_ever() {
-    let mut rig = cluster(FORMER);
-    // It says when its way breaks, and never that it works again.
-    say(&mut rig, 2, false);
-    assert!(quorum(&mut rig, 1).without_witness.is_empty());
 }

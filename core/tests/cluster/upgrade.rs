@@ -10,7 +10,7 @@ use crate::rig::{Rig, n};
 
 const LONG: Duration = Duration::from_secs(90);
 /// The released version, and this one.
-const FORMER: VersionRange = VersionRange { min: VersionRange::FIRST, max: VersionRange::FIRST };
+const FORMER: VersionRange = VersionRange { min: 1, max: VersionRange::FIFTH };
 const NEXT: VersionRange = VersionRange::OWN;
 
 fn all_members(rig: &mut Rig) {
@@ -54,7 +54,7 @@ fn releases_are_replaced_one_by_one_and_the_level_is_raised_on_command_alone() {
     for i in 1..=2 {
         install(&mut rig, i, NEXT);
         all_members(&mut rig);
-        assert_eq!(levels(&mut rig, i), (1, None), "one of the former release is here");
+        assert_eq!(levels(&mut rig, i), (FORMER.max, None), "one of the former release is here");
     }
     let why = refusal(&mut rig, 1);
     assert!(why.contains("node3") && !why.contains("node2"), "{why}");
@@ -65,7 +65,7 @@ fn releases_are_replaced_one_by_one_and_the_level_is_raised_on_command_alone() {
     install(&mut rig, 2, NEXT);
     install(&mut rig, 3, NEXT);
     all_members(&mut rig);
-    assert_eq!(levels(&mut rig, 2), (1, Some(NEXT.max)));
+    assert_eq!(levels(&mut rig, 2), (FORMER.max, Some(NEXT.max)));
 
     // Who is away could not come back.
     rig.power_cut(3);

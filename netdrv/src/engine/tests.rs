@@ -8,7 +8,7 @@ use wolfpack_types::heartbeat::Reach;
 use wolfpack_types::{Incarnation, Rules, Times};
 
 use super::*;
-use crate::{ClusterKey, DriverNetwork, EventLoop, Security};
+use crate::{ClusterKey, DriverNetwork, EventLoop, Security, all_terminated};
 
 const START: Instant = Instant(1_000_000_000_000);
 const NETS: [NetworkId; 2] = [NetworkId(0), NetworkId(1)];
@@ -369,7 +369,10 @@ fn refused_datagrams_leave_nothing_behind() {
 fn the_guards_word_counts_once_for_each_instance_and_only_for_peers() {
     let key = ClusterKey::from_bytes([5; 32]);
     let mut lab = Lab::talking();
-    let word = |who| Flying { network: NETS[0], from: 1, bytes: all_terminated::seal(&key, who) };
+    let word = |who| {
+        let bytes = all_terminated::seal_for(&key, who, None, (node(2), None)).unwrap();
+        Flying { network: NETS[0], from: 1, bytes }
+    };
     for _ in 0..3 {
         lab.give(1, &word(instance(1, 2)));
         lab.give(1, &word(instance(1, 3)));
@@ -384,7 +387,7 @@ fn the_guards_word_counts_once_for_each_instance_and_only_for_peers() {
         .collect();
     assert_eq!(dead, [instance(1, 2), instance(1, 3)]);
     let own = lab.refused(|lab| lab.give(1, &word(instance(2, 2))));
-    assert_eq!(own, [(DropReason::UnknownSender, 1)]);
+    assert_eq!(own, [(DropReason::Forged(node(2)), 1)]);
 }
 
 /// Who has the cluster key alone can have no group started while it runs.
@@ -415,11 +418,6 @@ fn the_guards_word_takes_the_keys_of_both_nodes() {
         all_terminated::seal_for(&key, instance(1, inc), own, (node(to), theirs)).unwrap()
     };
     let theirs = Some(public[1]);
-    // As released nodes say it, and as they hear it.
-    assert!(believed(&mut lab, all_terminated::seal(&key, instance(1, 1))));
-    assert!(believed(&mut lab, word(2, Some(&own[0]), 2, theirs)));
-    lab.engines[1].set_level(VersionRange::SECOND);
-    assert!(!believed(&mut lab, all_terminated::seal(&key, instance(1, 3))));
     assert!(!believed(&mut lab, word(3, None, 2, theirs)), "without the key of the node");
     assert!(!believed(&mut lab, word(3, Some(&own[0]), 3, theirs)), "to another node");
     assert!(believed(&mut lab, word(3, Some(&own[0]), 2, theirs)));

@@ -37,10 +37,7 @@ fn differences<'a>(need: &'a Need, own: &State) -> Vec<&'a str> {
         differing.filter(|(_, theirs)| *theirs != "failed").map(|(name, _)| name.as_str()),
     );
     let is_one = need.state.contains_key(aspect::PLACE) && !names.contains(&aspect::PLACE);
-    // An owner with 0.3.0 has only a sample of a directory's content.
-    let is_sample =
-        |name: &str| need.thing.0 == Kind::Directory && name.starts_with(aspect::CONTENT);
-    names.retain(|name| *name != aspect::PLACE && !is_sample(name));
+    names.retain(|name| *name != aspect::PLACE);
     names.retain(|name| !(is_one && [aspect::CONTENT, aspect::TREE].contains(name)));
     names.sort_by_key(|name| !DECISIVE.contains(name));
     names

@@ -58,7 +58,7 @@ pub(crate) mod aspect {
     pub(crate) const OWNER: &str = "owner";
     pub(crate) const MODE: &str = "mode";
     pub(crate) const CONTENT: &str = "content";
-    /// Of a directory, with all that is below it. 0.3.0 has a sample under [`CONTENT`].
+    /// Of a directory, with all that is below it.
     pub(crate) const TREE: &str = "files, owners or modes below";
     pub(crate) const ENTRIES: &str = "list of files";
     pub(crate) const ROOM: &str = "room for writes";

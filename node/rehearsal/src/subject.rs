@@ -7,7 +7,6 @@ use std::path::{Path, PathBuf};
 use wolfpack_files::Scope;
 use wolfpack_files::sandbox::Test;
 use wolfpack_jobs::role::Instance;
-use wolfpack_types::VersionRange;
 use wolfpack_types::api::{ClusterStatus, GroupStatus, ResourceStatus};
 use wolfpack_types::balance::ServerState;
 use wolfpack_types::checkpoints;
@@ -35,8 +34,6 @@ pub(crate) struct Subject<'a> {
     pub(crate) test: Option<Test>,
     pub(crate) role: Option<&'a Instance>,
     pub(crate) runs_here: bool,
-    /// No member has a release that cannot compare whole directories.
-    pub(crate) has_trees: bool,
     pub(crate) runs_everywhere: bool,
     /// The instances that it needs are online on this node, and their copies are good.
     pub(crate) has_working_servers: bool,
@@ -110,7 +107,6 @@ impl<'a> Subject<'a> {
         subject.has_working_servers =
             local.all(|i| i.state == GroupState::Online && i.replica.is_none_or(|r| r.good));
         subject.settings = settings(group, all);
-        subject.has_trees = s.next_protocol.unwrap_or(s.protocol) >= VersionRange::FIFTH;
         let own = || all.iter().filter(|r| r.group == group.name);
         subject.test = role.and_then(|role| Test::of(role, config, own()));
         for list in s.files.iter().filter(|list| list.id == group.id) {

@@ -97,7 +97,7 @@ pub(crate) fn run(config_file: &Path) -> Result<()> {
 
 /// A write would wait for a node that is stalled, and get it excluded.
 fn may_write(s: &ClusterStatus) -> bool {
-    s.quorum.has_quorum && s.protocol >= VersionRange::FOURTH && s.stalled.is_empty()
+    s.quorum.has_quorum && s.stalled.is_empty()
 }
 
 fn invitations_value(node: &str) -> String {

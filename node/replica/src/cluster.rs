@@ -255,7 +255,7 @@ impl<'a> Cluster<'a> {
         let get = Request::TreeGet { key: LEVEL_KEY.into(), name: None };
         Ok(match self.ask(&get)? {
             Some(Reply::TreeKey(key)) => version::level(key.value(LEVEL_VALUE)),
-            _ => VersionRange::FIRST,
+            _ => version::level(None),
         })
     }
 

@@ -25,7 +25,7 @@ use wolfpack_replica::control::Setup;
 use wolfpack_replica::keeper::{Data, Keeper, Server, Sight, Step};
 use wolfpack_types::kinds::replica::ReplicaProperties;
 use wolfpack_types::replica::{Instruction, Record, Role};
-use wolfpack_types::{NodeId, Rules, VersionRange};
+use wolfpack_types::{NodeId, Rules};
 
 use self::access::Access;
 use self::compare::Comparison;
@@ -224,11 +224,7 @@ impl Driver<'_> {
         }
         self.engine.wish(Wishes {
             options: view.options.clone(),
-            slots: if view.level >= VersionRange::FOURTH {
-                view.others.clone()
-            } else {
-                Vec::new()
-            },
+            slots: view.others.clone(),
             has_slot: self.has_slot,
         });
     }

@@ -29,7 +29,7 @@ use wolfpack_types::disks::readiness_key;
 use wolfpack_types::monitor::MonitorEvent;
 use wolfpack_types::peer::{Class, PeerMessage};
 use wolfpack_types::tree::TreeValue;
-use wolfpack_types::{Instant, NodeId, VersionRange};
+use wolfpack_types::{Instant, NodeId};
 
 use crate::api::ApiCall;
 use crate::effects::Effects;
@@ -73,8 +73,6 @@ pub(crate) struct Connections {
     /// The drains that were last given to the thread to record, and when.
     recorded: Option<(Vec<String>, Instant)>,
     errands: Sender<Errand>,
-    /// Whether the functional level has the message with a list.
-    may_send: bool,
 }
 
 impl Connections {
@@ -87,7 +85,7 @@ impl Connections {
         let (errands, inbox) = bounded(QUEUE);
         let thread = thread::Builder::new().name("connections".into()).stack_size(256 << 10);
         thread.spawn(move || work(&inbox, &done, (me, &calls)))?;
-        Ok(Self { lists: Lists::default(), moves, syns, recorded: None, errands, may_send: false })
+        Ok(Self { lists: Lists::default(), moves, syns, recorded: None, errands })
     }
 
     /// A monitor has said something; an address that has come online is tickled at once.
@@ -100,7 +98,7 @@ impl Connections {
 
     fn list(&self) {
         let (addresses, urgent) = (self.lists.watched(), self.lists.has_gone_address());
-        if self.may_send && !addresses.is_empty() && self.errands.is_empty() {
+        if !addresses.is_empty() && self.errands.is_empty() {
             let _ = self.errands.try_send(Errand::List { addresses, urgent });
         }
     }
@@ -123,7 +121,6 @@ impl Effects {
             let _ = own.errands.try_send(Errand::EndDrain(address));
         }
         own.tickle(now);
-        own.may_send = core.functional_level() >= VersionRange::THIRD;
         own.list();
         own.moves.tick(now, |id| own.lists.runs(id));
         let mut watched = own.lists.watched();

@@ -15,7 +15,7 @@ use wolfpack_types::monitor::{DEFAULT_MONITOR, MonitorCommand};
 use wolfpack_types::peer::PeerMessage;
 use wolfpack_types::store::Persist;
 use wolfpack_types::verbs::Server;
-use wolfpack_types::{ClusterId, NodeId, NodeInc, VersionRange, codec, legacy};
+use wolfpack_types::{ClusterId, NodeId, NodeInc, codec};
 
 use crate::api::ApiCall;
 use crate::connections::Connections;
@@ -92,8 +92,6 @@ pub(crate) struct Effects {
     pub(crate) in_cluster: bool,
     /// What a disk must keep for each node to be made the witness now.
     pub(crate) witness_bytes: u64,
-    /// The functional level of the cluster.
-    pub(crate) level: u16,
     /// The cluster's name, where there is one.
     pub(crate) cluster_name: String,
     /// Peers that say that they have.
@@ -172,7 +170,6 @@ impl Effects {
             backups: BTreeMap::new(),
             in_cluster: parts.in_cluster,
             witness_bytes: 0,
-            level: VersionRange::FIRST,
             cluster_name: String::new(),
             peers_in_cluster: BTreeSet::new(),
             undecodable: 0,
@@ -187,12 +184,7 @@ impl Effects {
     /// Carries out one output; says so if it ends this instance.
     pub(crate) fn carry_out(&mut self, core: &Core, output: Output) -> Option<ExitReason> {
         match output {
-            Output::Send { to, mut message } => {
-                if self.level < VersionRange::FOURTH {
-                    legacy::lower(&mut message);
-                }
-                self.send(to, &message);
-            }
+            Output::Send { to, message } => self.send(to, &message),
             Output::Heartbeat(command) => self.driver.command(command),
             Output::Persist { id, step } => self.persist(id, step),
             Output::Register(command) => self.witness.command(command),
@@ -341,10 +333,7 @@ impl Effects {
                 None
             }
             Ok(PeerMessage::Output(message)) => self.on_output(from, message),
-            Ok(mut message) => {
-                legacy::raise(&mut message, self.level < VersionRange::FOURTH);
-                Some(Input::Peer { from, message })
-            }
+            Ok(message) => Some(Input::Peer { from, message }),
             Err(e) => {
                 self.undecodable += 1;
                 // Authenticated, so no stranger can flood the log; still only powers of two.

@@ -223,7 +223,6 @@ impl Service {
 
     fn drain(&mut self) -> Option<ExitReason> {
         let mut end = None;
-        self.effects.level = self.core.functional_level();
         self.effects.driver.cork();
         while let Some(output) = self.core.poll_output() {
             self.recorder.output(&output);
@@ -256,7 +255,6 @@ impl Service {
             return None;
         }
         self.next_second = now + Duration::from_secs(1);
-        self.effects.driver.set_level(self.core.functional_level());
         if self.leave_until.is_some() {
             systemd::still_stopping();
         }

@@ -22,12 +22,12 @@ use wolfpack_types::event::Event;
 use wolfpack_types::fence::FenceReport;
 use wolfpack_types::interfaces::InterfaceReport;
 use wolfpack_types::membership::{
-    QuorumConfig, QuorumType, can_be_reserved, is_newer_witness, shown_place,
+    QuorumConfig, QuorumType, can_be_reserved, is_served_witness, shown_place,
 };
 use wolfpack_types::objects::Cluster;
 use wolfpack_types::proof::ProofMessage;
 use wolfpack_types::register::{Exclusion, sealed};
-use wolfpack_types::{ClusterId, Guid, NodeId, NodeInc, VersionRange};
+use wolfpack_types::{ClusterId, Guid, NodeId, NodeInc};
 
 use crate::effects::{Effects, entropy, refusal};
 use crate::key_change::News;
@@ -172,16 +172,12 @@ impl Effects {
         id: u64,
         mut call: Call,
     ) -> Result<Option<Input>, ErrorReply> {
-        let mut register = entropy();
-        if self.level >= VersionRange::SECOND {
-            // A release of the first version cannot read a sealed witness.
-            register = sealed(Guid(register)).0;
-        }
+        let register = sealed(Guid(entropy())).0;
         if let Request::QuorumSet { room, .. } = &mut call.request {
             // Said by this service alone, once the witness is prepared.
             *room = None;
         }
-        self.check_newer_witness(&mut call.request)?;
+        self.complete_place(&mut call.request);
         let Request::QuorumSet { witness: Some(place), exclusion, overwrite, .. } = &call.request
         else {
             self.keeps_witness(&call.request)?;
@@ -229,26 +225,14 @@ impl Effects {
         self.prepare(place, overwrite, Waiting::Set { id, register, call })
     }
 
-    /// A witness on another machine, or of a program: known to all releases in the cluster, and named with its secret.
-    fn check_newer_witness(&self, request: &mut Request) -> Result<(), ErrorReply> {
-        let Request::QuorumSet { witness: Some(place), .. } = request else {
-            return Ok(());
-        };
-        if !is_newer_witness(place.expose()) {
-            return Ok(());
-        }
-        if let Some(open) = self.witness.spec().filter(|open| open.shown() == place.expose()) {
-            // As 'status' shows it.
+    /// `status` shows the place of a witness machine without its secret.
+    fn complete_place(&self, request: &mut Request) {
+        if let Request::QuorumSet { witness: Some(place), .. } = request
+            && is_served_witness(place.expose())
+            && let Some(open) = self.witness.spec().filter(|open| open.shown() == place.expose())
+        {
             *place = open.place.as_str().into();
         }
-        if self.in_cluster && self.level < VersionRange::SECOND {
-            return Err(refusal(
-                ErrorKind::Invalid,
-                "releases that are or may be in this cluster cannot use a witness on another machine, or of a program",
-                "upgrade all nodes, then run 'wolfpack cluster upgrade'",
-            ));
-        }
-        Ok(())
     }
 
     /// Another kind or exclusion takes another register, and none is prepared without a place.

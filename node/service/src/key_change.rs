@@ -17,7 +17,7 @@ use wolfpack_netdrv::ClusterKey;
 use wolfpack_types::api::{ErrorKind, ErrorReply, Reply};
 use wolfpack_types::peer::PeerMessage;
 use wolfpack_types::security::{KeyMessage, SecretKey};
-use wolfpack_types::{ClusterId, NodeId, VersionRange};
+use wolfpack_types::{ClusterId, NodeId};
 
 use crate::effects::{Effects, entropy, refusal};
 use crate::jobs::{Done, no_thread, read_key};
@@ -30,7 +30,6 @@ const FOLLOWED: Duration = Duration::from_secs(15);
 /// What the core knows of the cluster at present.
 #[derive(Debug)]
 pub(crate) struct Circle {
-    level: u16,
     /// The others in the view.
     members: BTreeSet<NodeId>,
     /// Nodes of the cluster that are not in it; this one too, while it has none.
@@ -39,11 +38,7 @@ pub(crate) struct Circle {
 
 impl Circle {
     pub(crate) fn of(core: &Core) -> Self {
-        Self {
-            level: core.functional_level(),
-            members: core.other_members(),
-            absent: core.absent_nodes(),
-        }
+        Self { members: core.other_members(), absent: core.absent_nodes() }
     }
 }
 
@@ -152,15 +147,6 @@ impl Effects {
         if circle.absent.contains(&self.config.me) {
             let what = "this node is not a member of the cluster at present";
             return Err(refusal(ErrorKind::NoQuorum, what, "run the command on a member"));
-        }
-        if circle.level < VersionRange::SECOND {
-            return Err(refusal(
-                ErrorKind::Invalid,
-                "the cluster still uses protocol version 1, which cannot distribute keys",
-                "if all nodes have this release, run 'wolfpack cluster upgrade' first; otherwise \
-                 change the key manually with 'wolfpack key rotate-step' (see 'wolfpack key \
-                 --help')",
-            ));
         }
         self.all_there(circle, &without)?;
         let mut new = SecretKey([0; 32]);

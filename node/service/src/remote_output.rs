@@ -4,7 +4,7 @@
 use wolfpack_core::{Core, Input};
 use wolfpack_types::api::{ErrorKind, ErrorReply, Reply, Request, refused};
 use wolfpack_types::peer::{OutputMessage, PeerMessage};
-use wolfpack_types::{NodeInc, VersionRange, instances};
+use wolfpack_types::{NodeInc, instances};
 
 use crate::effects::{Effects, refusal};
 
@@ -35,22 +35,16 @@ impl Effects {
         let found = nodes.into_iter().find_map(instance).unwrap_or(named);
         let (node, resource) =
             (node.or_else(|| database.owner_of(found)).unwrap_or(me), found.name.clone());
-        let advice = match () {
-            () if node == me => return Ok(Some(of_this_node(id, resource))),
-            () if self.level < VersionRange::FOURTH => {
-                "ask that node, until 'wolfpack cluster upgrade'"
-            }
-            () if !self.other_members.contains(&node) => {
-                "that node is no member now; see its journal"
-            }
-            () => {
-                self.send(node, &PeerMessage::Output(OutputMessage::Ask { id, resource }));
-                return Ok(None);
-            }
-        };
+        if node == me {
+            return Ok(Some(of_this_node(id, resource)));
+        }
+        if self.other_members.contains(&node) {
+            self.send(node, &PeerMessage::Output(OutputMessage::Ask { id, resource }));
+            return Ok(None);
+        }
         let what =
             format!("the output of resource '{name}' is on node '{}'", database.node_name(node));
-        Err(refusal(ErrorKind::Invalid, what, advice))
+        Err(refusal(ErrorKind::Invalid, what, "that node is no member now; see its journal"))
     }
 
     pub(crate) fn on_output(&mut self, from: NodeInc, message: OutputMessage) -> Option<Input> {

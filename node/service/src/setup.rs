@@ -8,6 +8,7 @@ use std::time::Duration;
 use wolfpack_netdrv::{ClusterKey, DriverConfig, DriverNetwork, NodeKey, Security};
 use wolfpack_types::api::REPLY_BYTES_MAX;
 use wolfpack_types::config::{Config, Role, joined_path};
+use wolfpack_types::version::TWO_WAYS;
 use wolfpack_types::{NodeInc, Rules, VersionRange};
 
 use crate::args::exit;
@@ -68,10 +69,8 @@ fn fits_the_cluster(socket: &Path) -> u8 {
             0
         }
         Ok(level) => {
-            let advice = match level > own.max.into() {
-                true => "install the release of the other nodes",
-                false => "run 'wolfpack cluster upgrade' with an earlier release first",
-            };
+            let is_newer = level > own.max.into();
+            let advice = if is_newer { "install the release of the other nodes" } else { TWO_WAYS };
             tracing::error!(
                 "the running cluster uses protocol version {level}, but this release only knows {own}: {advice}"
             );
@@ -89,7 +88,8 @@ fn running_level(socket: &Path) -> io::Result<u64> {
     BufReader::new(service.take(REPLY_BYTES_MAX as u64)).read_until(b'\n', &mut line)?;
     let reply: serde_json::Value = serde_json::from_slice(&line)?;
     let refused = || io::Error::other(reply["what"].as_str().unwrap_or("it names no version"));
-    reply["protocol"].as_u64().ok_or_else(refused)
+    let level = reply["protocol"].as_u64().ok_or_else(refused)?;
+    if reply["name"].is_null() { Err(io::Error::other("it has no cluster")) } else { Ok(level) }
 }
 
 /// What the driver must know, from the configuration.

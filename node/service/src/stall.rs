@@ -12,7 +12,7 @@ use std::time::Duration;
 use wolfpack_core::Core;
 use wolfpack_host::{boottime, lock};
 use wolfpack_types::peer::{Class, PeerMessage};
-use wolfpack_types::{Instant, NodeId, VersionRange};
+use wolfpack_types::{Instant, NodeId};
 
 use crate::effects::Effects;
 
@@ -75,9 +75,7 @@ impl Effects {
         }
         self.stalls.hear(self.me.node);
         for node in core.other_members() {
-            if core.functional_level() >= VersionRange::FOURTH
-                && self.driver.queued(node, Class::Bulk) == 0
-            {
+            if self.driver.queued(node, Class::Bulk) == 0 {
                 self.send(node, &PeerMessage::Stalled);
             }
         }

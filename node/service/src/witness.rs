@@ -17,7 +17,7 @@ use wolfpack_types::api::{ErrorKind, ErrorReply, Reply};
 use wolfpack_types::config::{Config, Witness};
 use wolfpack_types::disks::DiskSpec;
 use wolfpack_types::membership::{
-    WitnessKind, WitnessSpec, is_newer_witness, is_remote_witness, shown_place,
+    WitnessKind, WitnessSpec, is_remote_witness, is_served_witness, shown_place,
 };
 use wolfpack_types::register::{
     Exclusion, Pace, RegisterCommand, RegisterEvent, RegisterFailure, is_sealed, sealed,
@@ -357,7 +357,7 @@ pub(crate) fn start(job: Job, done: Post<Done>) -> std::io::Result<()> {
 
 /// A profile that leaves a witness on another machine too little time is refused, while there is a choice.
 fn answers_in_time(job: &Job, naming: &Naming) -> Result<(), ErrorReply> {
-    if !is_newer_witness(&job.place) {
+    if !is_served_witness(&job.place) {
         return Ok(());
     }
     let took = round_trip(&job.place, naming).map_err(|e| unreachable_disk(&e))?;

@@ -233,8 +233,8 @@ impl Node {
                 ids().filter(|&n| n != self.id).map(|n| (n, vec!["agent".into()])).collect()
             }),
             versions: wolfpack_types::VersionRange {
-                min: wolfpack_types::VersionRange::FIFTH,
                 max: params.level,
+                ..wolfpack_types::VersionRange::OWN
             },
         };
         let header = Header {

@@ -1,5 +1,5 @@
-//! The two promises to users of earlier releases: what a release stored opens whole, and what was
-//! written against it (programs, texts, plug-ins) works. `tests/vm/tests/machines/upgrade.rs` has the mirror.
+//! The two promises to users of earlier releases: what any release stored opens whole, and what was written
+//! against 0.4.0 (programs, texts, plug-ins) works. `tests/vm/tests/machines/upgrade.rs` has the mirror.
 
 mod compare;
 mod record;
@@ -12,6 +12,7 @@ use std::path::Path;
 use std::process::Command;
 
 use serde_json::Value;
+use wolfpack_lab::api::Api;
 use wolfpack_lab::binaries::Binaries;
 use wolfpack_lab::clock::wait_for;
 use wolfpack_lab::lab::{Lab, LabOptions, PATIENCE};
@@ -24,18 +25,8 @@ use self::compare::compare;
 /// Its two nodes, groups and disks as the archive has them after a power cut of both.
 const NODES: [&str; 2] = ["a", "b"];
 
-/// The questions whose answers a release's archive lacks.
-const NOT_ASKED: [(&str, &str); 6] = [
-    (FIRST, "api-status"),
-    (FIRST, "access-list"),
-    (SECOND, "events"),
-    (THIRD, "events"),
-    (FOURTH, "events"),
-    (FIFTH, "events"),
-];
-
 /// What a program asked for, and the file with the answer that it got.
-const QUESTIONS: [(&str, &[&str]); 16] = [
+const QUESTIONS: [(&str, &[&str]); 15] = [
     ("status", &["status"]),
     ("group-status", &["group", "status"]),
     ("resource-status", &["resource", "status"]),
@@ -49,7 +40,6 @@ const QUESTIONS: [(&str, &[&str]); 16] = [
     ("why-group-db", &["why", "group", "db"]),
     ("log---incidents", &["log", "--incidents"]),
     ("config-export", &["config", "export"]),
-    ("events", &["events"]),
     ("api-status", &["api", "status"]),
     ("access-list", &["access", "list"]),
 ];
@@ -107,9 +97,20 @@ fn ask(lab: &Lab, args: &[&str]) -> Vec<Value> {
     text.lines().map(|line| serde_json::from_str(line).unwrap()).collect()
 }
 
+/// The defaults of properties that the first releases did not export.
+const LATER: [&str; 6] = [
+    "failback_limit = 3",
+    r#"patience_ms = "auto""#,
+    "needs = []",
+    "on_standby = false",
+    r#"files = """#,
+    r#"files_except = """#,
+];
+
 /// The lines of a text that are no comments.
 fn settings(text: &str) -> Vec<&str> {
-    text.lines().filter(|l| !l.trim().is_empty() && !l.starts_with('#')).collect()
+    let is_empty = |line: &str| line.trim().is_empty() || line.starts_with('#');
+    text.lines().filter(|line| !is_empty(line) && !LATER.contains(line)).collect()
 }
 
 fn same_configuration(lab: &Lab, written: &Path) {
@@ -129,12 +130,9 @@ fn until_nothing_is_missing(compare: impl Fn(&mut Vec<String>)) {
     wait_for("all that programs look for", PATIENCE, round).unwrap();
 }
 
-fn answers_are_still_there(lab: &Lab, release: &str, written: &Path) {
+fn answers_are_still_there(lab: &Lab, written: &Path) {
     until_nothing_is_missing(|missing| {
         for (file, args) in QUESTIONS {
-            if NOT_ASKED.contains(&(release, file)) {
-                continue;
-            }
             let text = fs::read_to_string(written.join(format!("json-{file}.jsonl"))).unwrap();
             let then: Value = serde_json::from_str(text.lines().next().unwrap()).unwrap();
             compare(file, &then, &ask(lab, args)[0], missing);
@@ -189,34 +187,48 @@ macro_rules! for_each_release {
     )*};
 }
 
-for_each_release!(stores_open_whole_and_programs_are_answered, a_backup_restores, a_plug_in_runs);
+for_each_release!(stores_open_whole, a_backup_restores);
 
-fn stores_open_whole_and_programs_are_answered(release: &str) {
+fn stores_open_whole(release: &str) {
     let dir = tempfile::tempdir().unwrap();
-    let Some(mut lab) = stored_cluster(release, dir.path()) else { return };
+    let Some(lab) = stored_cluster(release, dir.path()) else { return };
     same_configuration(&lab, dir.path());
+    has_the_oldest_level(&lab);
+    lab.wolfpack("a", &["group", "move", "web", "--to", "b", "--wait"]).unwrap();
+    // The first release had no API. The authority and the token of the others are still good.
+    if release != FIRST {
+        let _api = Api::start(&lab, "a").unwrap();
+        assert!(rest::get(&lab, dir.path(), "/v1/groups").contains("web"));
+    }
+}
+
+fn has_the_oldest_level(lab: &Lab) {
+    let stored = || match lab.wolfpack("a", &["database", "get", "Cluster", "FunctionalLevel"]) {
+        Ok(level) if level.trim() == "5" => Ok(()),
+        other => Err(format!("{other:?}")),
+    };
+    wait_for("the stored level", PATIENCE, stored).unwrap();
+}
+
+#[test]
+fn programs_of_the_last_release_are_answered() {
+    let dir = tempfile::tempdir().unwrap();
+    let Some(mut lab) = stored_cluster(FIFTH, dir.path()) else { return };
     // Its recorded status has the nodes' APIs, whose stored reports lapse unless they run.
-    let _apis = [THIRD, FOURTH, FIFTH].contains(&release).then(|| {
-        let apis = NODES.map(|node| wolfpack_lab::api::Api::start(&lab, node).unwrap());
-        let listen = || {
-            let nodes = ask(&lab, &["status"])[0]["api"]["nodes"].clone();
-            NODES
-                .iter()
-                .all(|node| nodes[node] == "")
-                .then_some(())
-                .ok_or_else(|| nodes.to_string())
-        };
-        wait_for("both APIs", PATIENCE, listen).unwrap();
-        apis
-    });
-    answers_are_still_there(&lab, release, dir.path());
+    let _apis = NODES.map(|node| Api::start(&lab, node).unwrap());
+    let listen = || {
+        let nodes = ask(&lab, &["status"])[0]["api"]["nodes"].clone();
+        if NODES.iter().all(|node| nodes[node] == "") { Ok(()) } else { Err(nodes.to_string()) }
+    };
+    wait_for("both APIs", PATIENCE, listen).unwrap();
+    answers_are_still_there(&lab, dir.path());
 
     // The text that it exported, and its command line, work with today's service.
     let file = dir.path().join("cluster.toml");
     lab.wolfpack("a", &["config", "apply", file.to_str().unwrap()]).unwrap();
-    if let Some(former) = programs(release, &dir.path().join("package")) {
+    if let Some(former) = programs(FIFTH, &dir.path().join("package")) {
         lab.nodes[0].install(&former);
-        answers_are_still_there(&lab, release, dir.path());
+        answers_are_still_there(&lab, dir.path());
         lab.wolfpack("a", &["config", "apply", file.to_str().unwrap()]).unwrap();
         lab.wolfpack("a", &["group", "move", "web", "--to", "b", "--wait"]).unwrap();
         lab.wolfpack("a", &["group", "create", "more", "--preferred", "b"]).unwrap();
@@ -237,11 +249,13 @@ fn restore(lab: &mut Lab, written: &Path) {
     lab.wolfpack("a", &restore).unwrap();
     lab.wait_members(&["a"]).unwrap();
     same_configuration(lab, written);
+    has_the_oldest_level(lab);
 }
 
-fn a_plug_in_runs(release: &str) {
+#[test]
+fn a_plug_in_of_the_last_release_runs() {
     let Some(mut lab) = lab() else { return };
-    let released = Path::new(env!("CARGO_MANIFEST_DIR")).join("released").join(release);
+    let released = Path::new(env!("CARGO_MANIFEST_DIR")).join("released").join(FIFTH);
     let plugin = lab.share().join("heartbeat_file.so");
     let compiled = Command::new("cc")
         .args(["-shared", "-fPIC", "-o"])

@@ -11,7 +11,7 @@ use wolfpack_lab::clock::wait_for;
 use wolfpack_lab::lab::{Lab, PATIENCE};
 use wolfpack_lab::netns::output;
 use wolfpack_lab::network::Wire;
-use wolfpack_lab::released::{FIFTH, FOURTH, SECOND, THIRD};
+use wolfpack_lab::released::FIFTH;
 use xtask::step::root;
 
 use crate::compare::compare;
@@ -91,28 +91,9 @@ pub(crate) fn metrics(text: &str) -> BTreeSet<String> {
 }
 
 #[test]
-fn clients_of_the_second_release_are_answered() {
-    clients_are_answered(SECOND);
-}
-
-#[test]
-fn clients_of_the_third_release_are_answered() {
-    clients_are_answered(THIRD);
-}
-
-#[test]
-fn clients_of_the_fourth_release_are_answered() {
-    clients_are_answered(FOURTH);
-}
-
-#[test]
-fn clients_of_the_fifth_release_are_answered() {
-    clients_are_answered(FIFTH);
-}
-
-fn clients_are_answered(release: &str) {
+fn clients_of_the_last_release_are_answered() {
     let dir = tempfile::tempdir().unwrap();
-    let Some(lab) = stored_cluster(release, dir.path()) else { return };
+    let Some(lab) = stored_cluster(FIFTH, dir.path()) else { return };
     let _api = Api::start(&lab, "a").unwrap();
     // The newest incident is then a move, as in the archive.
     for to in ["b", "a"] {
@@ -122,9 +103,6 @@ fn clients_are_answered(release: &str) {
         let now: Value = serde_json::from_str(&get(&lab, dir.path(), path)).unwrap();
         (read(&dir.path().join(format!("rest-{name}.json"))), now)
     };
-    let (then, now) = both("openapi", "/v1/openapi.json");
-    let undescribed = not_described("openapi", &then, &now);
-    assert!(undescribed.is_empty(), "clients look for these in vain: {undescribed:#?}");
     let metrics_then = metrics(&fs::read_to_string(dir.path().join("metrics.txt")).unwrap());
     assert!(metrics_then.contains("wolfpack_path_up network"), "{metrics_then:?}");
     until_nothing_is_missing(|missing| {
@@ -137,16 +115,14 @@ fn clients_are_answered(release: &str) {
     });
 }
 
-/// The third release added `/openapi.json`. A test of the API keeps today's file equal to what it serves.
+/// A test of the API keeps today's file equal to what it serves.
 #[test]
-fn released_descriptions_still_hold() {
+fn the_released_description_still_holds() {
     let now = read(&root().join("admin/api/openapi.json"));
-    for release in [THIRD, FOURTH, FIFTH] {
-        let packed = root().join("tests/released").join(release).join("openapi.json.xz");
-        let then = output("xz", &["-dc", packed.to_str().unwrap()], None).unwrap();
-        let missing = not_described(release, &serde_json::from_str(&then).unwrap(), &now);
-        assert!(missing.is_empty(), "clients look for these in vain:\n  {}", missing.join("\n  "));
-    }
+    let packed = root().join("tests/released").join(FIFTH).join("openapi.json.xz");
+    let then = output("xz", &["-dc", packed.to_str().unwrap()], None).unwrap();
+    let missing = not_described(FIFTH, &serde_json::from_str(&then).unwrap(), &now);
+    assert!(missing.is_empty(), "clients look for these in vain:\n  {}", missing.join("\n  "));
 }
 
 #[test]

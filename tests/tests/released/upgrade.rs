@@ -1,4 +1,4 @@
-//! Rolling upgrades: nodes of a release and today's form one cluster.
+//! Upgrades: nodes of 0.4.0 and today's form one cluster, and older ones do not.
 
 use std::path::Path;
 use std::time::Duration;
@@ -10,25 +10,15 @@ use wolfpack_lab::far::FarWitness;
 use wolfpack_lab::lab::{Lab, LabOptions, PATIENCE};
 use wolfpack_lab::libvirt::Hosts;
 use wolfpack_lab::netns;
-use wolfpack_lab::released::{FIFTH, FIRST, FOURTH, SECOND, THIRD};
+use wolfpack_lab::released::{FIFTH, FOURTH};
 use wolfpack_lab::replicated::run;
 use wolfpack_lab::san::{Lun, San};
 use wolfpack_lab::scenarios::{GROUP, Stage};
 use wolfpack_types::api::ClusterStatus;
 use wolfpack_types::membership::shown_place;
+use wolfpack_types::version::TWO_WAYS;
 
-use crate::{NODES, only_with};
-
-/// A release's programs, if they can use this lab's disks.
-fn programs(release: &str, dir: &Path) -> Option<Binaries> {
-    let library = netns::output("dpkg-query", &["-Wf", "${Version}", "libiscsi7"], None);
-    let is_before_0_3 = [FIRST, SECOND, THIRD].contains(&release);
-    if is_before_0_3 && library.is_ok_and(|version| !version.starts_with("1.19")) {
-        wolfpack_skip::skip("releases before 0.3.0 need the libiscsi of Debian 12");
-        return None;
-    }
-    crate::programs(release, dir)
-}
+use crate::{NODES, has_the_oldest_level, only_with, programs};
 
 /// A cluster that runs a release's programs, and those, which are unpacked into `dir`. None: the test is skipped.
 fn cluster_of<'a>(
@@ -80,13 +70,13 @@ fn move_witness(lab: &Lab, to: Lun) -> Option<bool> {
 }
 
 #[test]
-fn from_the_first_release() {
+fn forward_and_back_in_any_order() {
     let (dir, mut say) = (tempfile::tempdir().unwrap(), |line: &str| eprintln!("{line}"));
-    let Some((mut stage, former)) = cluster_of(FIRST, dir.path(), &mut say) else { return };
+    let Some((mut stage, former)) = cluster_of(FIFTH, dir.path(), &mut say) else { return };
     let today = stage.lab.binaries.clone();
 
     replace(&mut stage, "b", &today);
-    assert_eq!(versions(&stage.lab, "b"), (1, None), "one of the former release is here");
+    assert_eq!(versions(&stage.lab, "b"), (5, None), "one of the former release is here");
     // In either order: whoever comes first forms the cluster, and the other joins it.
     for (first, second) in [("a", "b"), ("b", "a")] {
         for node in NODES {
@@ -103,8 +93,7 @@ fn from_the_first_release() {
         stage.lab.wolfpack(second, &["quorum", "move", "--to", second]).unwrap();
         stage.lab.wait_members(&NODES).unwrap();
     }
-    // The former release could not read a sealed witness.
-    assert_eq!(move_witness(&stage.lab, Lun::Spare), Some(false));
+    assert_eq!(move_witness(&stage.lab, Lun::Spare), Some(true));
     // The way back, while the cluster speaks as the former release does.
     replace(&mut stage, "b", &former);
     replace(&mut stage, "b", &today);
@@ -135,28 +124,38 @@ fn fail_over_from(stage: &mut Stage<'_>, node: &str) {
 }
 
 #[test]
-fn from_the_second_release_with_its_witness_machine() {
-    with_witness_machine(SECOND, 2);
-}
-
-#[test]
-fn from_the_third_release_with_its_witness_machine() {
-    with_witness_machine(THIRD, 3);
-}
-
-#[test]
-fn from_the_fourth_release_with_its_witness_machine() {
-    with_witness_machine(FOURTH, 4);
-}
-
-#[test]
-fn from_the_fifth_release_with_its_witness_machine() {
-    with_witness_machine(FIFTH, 5);
-}
-
-fn with_witness_machine(release: &str, level: u16) {
+fn an_older_cluster_keeps_todays_node_out_until_all_are_upgraded() {
     let (dir, mut say) = (tempfile::tempdir().unwrap(), |line: &str| eprintln!("{line}"));
-    let Some((mut stage, former)) = cluster_of(release, dir.path(), &mut say) else { return };
+    let Some((mut stage, _)) = cluster_of(FOURTH, dir.path(), &mut say) else { return };
+    let today = stage.lab.binaries.clone();
+    let install = |lab: &mut Lab, index: usize| {
+        lab.node(NODES[index]).stop_cleanly(PATIENCE).unwrap();
+        lab.power_cut(NODES[index]).unwrap();
+        lab.nodes[index].install(&today);
+        lab.power_on(NODES[index]).unwrap();
+    };
+    install(&mut stage.lab, 1);
+    let is_told = || {
+        let events = stage.lab.wolfpack("b", &["log"]).map_err(|e| format!("{e:#}"))?;
+        if events.contains(TWO_WAYS) { Ok(()) } else { Err(events) }
+    };
+    wait_for("the two ways forward", PATIENCE, is_told).unwrap();
+    stage.lab.wait_online("a", GROUP).unwrap();
+    assert!(!stage.lab.status("b").unwrap().quorum.has_quorum);
+
+    install(&mut stage.lab, 0);
+    stage.lab.wait_members(&NODES).unwrap();
+    has_the_oldest_level(&stage.lab);
+    assert_eq!(versions(&stage.lab, "b"), (5, Some(6)));
+    stage.lab.wait_online("a", GROUP).unwrap();
+    fail_over_from(&mut stage, "a");
+    stage.lab.check_watchers().unwrap();
+}
+
+#[test]
+fn with_a_witness_machine() {
+    let (dir, mut say) = (tempfile::tempdir().unwrap(), |line: &str| eprintln!("{line}"));
+    let Some((mut stage, former)) = cluster_of(FIFTH, dir.path(), &mut say) else { return };
     let today = stage.lab.binaries.clone();
     let program = former.service.with_file_name("wolfpack-witness");
     let mut far = FarWitness::start_program(&stage.lab, Duration::ZERO, program).unwrap();
@@ -171,7 +170,7 @@ fn with_witness_machine(release: &str, level: u16) {
     }
 
     replace(&mut stage, "b", &today);
-    assert_eq!(versions(&stage.lab, "b"), (level, None));
+    assert_eq!(versions(&stage.lab, "b"), (5, None));
     // Today's node with the release's witness.
     fail_over_from(&mut stage, "a");
     // The release's node with today's witness, which reads the release's files.
@@ -186,21 +185,7 @@ fn with_witness_machine(release: &str, level: u16) {
 }
 
 #[test]
-fn a_guest_migrates_between_the_third_release_and_today() -> Result<()> {
-    a_guest_migrates(THIRD)
-}
-
-#[test]
-fn a_guest_migrates_between_the_fourth_release_and_today() -> Result<()> {
-    a_guest_migrates(FOURTH)
-}
-
-#[test]
-fn a_guest_migrates_between_the_fifth_release_and_today() -> Result<()> {
-    a_guest_migrates(FIFTH)
-}
-
-fn a_guest_migrates(release: &str) -> Result<()> {
+fn a_guest_migrates_between_both_releases() -> Result<()> {
     if let Err(e) = netns::requirements() {
         wolfpack_skip::skip(e);
         return Ok(());
@@ -210,7 +195,7 @@ fn a_guest_migrates(release: &str) -> Result<()> {
         return Ok(());
     }
     let (dir, mut say) = (tempfile::tempdir()?, |line: &str| eprintln!("{line}"));
-    let Some(former) = programs(release, dir.path()) else { return Ok(()) };
+    let Some(former) = programs(FIFTH, dir.path()) else { return Ok(()) };
     let mut stage = Stage::new(only_with(&former)?, &mut say)?;
     let (mut hosts, lab) = (Hosts::create(&mut stage)?, &mut stage.lab);
     run(lab, "group online erp --wait")?;

@@ -130,11 +130,13 @@ fn stored_workloads_run_again(release: &str) -> Result<()> {
     run(&lab, "group move shop --wait")?;
     assert_eq!(redis(&lab, &["get", "written-by"])?, release);
     run(&lab, "notify test pager")?;
-    // Some fields appear only after the first report of a node.
-    wait_for("the release's answers", PATIENCE, || {
-        let missing = missing_answers(&lab, dir.path()).map_err(|e| format!("{e:#}"))?;
-        if missing.is_empty() { Ok(()) } else { Err(missing.join("\n  ")) }
-    })?;
+    if release == FIFTH {
+        // Some fields appear only after the first report of a node.
+        wait_for("the release's answers", PATIENCE, || {
+            let missing = missing_answers(&lab, dir.path()).map_err(|e| format!("{e:#}"))?;
+            if missing.is_empty() { Ok(()) } else { Err(missing.join("\n  ")) }
+        })?;
+    }
     run(&lab, "role check nap --repair")?;
     run(&lab, "role remove nap --yes").map(drop)
 }

@@ -296,6 +296,29 @@ impl Cluster {
         self.runs_version(node, env!("CARGO_PKG_VERSION"))
     }
 
+    /// For a cluster that is too old for a rolling upgrade: sees the package refuse, and follows its advice.
+    ///
+    /// # Errors
+    /// The package is installed beside the running cluster, or the cluster does not return.
+    pub fn upgrade_at_once(&self, package: &str) -> Result<()> {
+        let nodes = ["b", "a"];
+        let refused = self.lab.machine("b").run(&format!("dpkg -i {package}"))?;
+        let is_told = refused.status != 0 && refused.stderr.contains("All nodes at once");
+        ensure!(is_told, "the package was not refused: {}", refused.stderr);
+        self.wait_members(&["a", "b"])?;
+        for node in nodes {
+            self.shown(node, "systemctl stop wolfpackd wolfpack-guard")?;
+        }
+        for node in nodes {
+            self.install_file(node, package)?;
+        }
+        for node in nodes {
+            self.shown(node, "systemctl start wolfpackd")?;
+        }
+        self.wait_members(&["a", "b"])?;
+        nodes.iter().try_for_each(|node| self.runs_version(node, env!("CARGO_PKG_VERSION")))
+    }
+
     /// A token that is of no use on machine `b`, which stays as it was.
     fn refused(&self, token: &str, more: &str, words: &str) -> Result<()> {
         let out = self.lab.machine("b").run(&format!("wolfpack node join {token} {more}"))?;

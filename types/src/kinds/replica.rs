@@ -14,8 +14,9 @@ use crate::properties::bad;
 use crate::schema::{PropertyError, Traits, TypeSchema, ValueKind, optional, required, typed};
 use crate::sole::Sole;
 
+use self::options::LIVE;
 use self::options::SETTINGS;
-pub use self::options::{LISTEN, LIVE, Options};
+pub use self::options::{LISTEN, Options};
 
 /// Its name.
 pub const NAME: &str = "replica";

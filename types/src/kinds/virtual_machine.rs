@@ -21,7 +21,6 @@ pub const DOMAIN: &str = "domain";
 pub const OTHER_DISKS: &str = "other_disks";
 const ON_SHUTDOWN: &str = "on_shutdown";
 const PAUSE: &str = "migration_pause_ms";
-pub(super) const OF_FOURTH_LEVEL: [&str; 3] = [OTHER_DISKS, ON_SHUTDOWN, PAUSE];
 /// The properties that need no boot.
 const LIVE: [&str; 5] =
     [ON_SHUTDOWN, PAUSE, "stop_timeout_ms", "migration_timeout_ms", "migration_rate"];

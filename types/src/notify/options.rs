@@ -14,7 +14,7 @@ use crate::secrets::Secret;
 /// The sender sets these itself.
 const OWN_HEADERS: [&str; 3] = ["content-length", "content-type", "transfer-encoding"];
 
-/// Further settings of a receiver. Any of them needs functional level 4.
+/// Further settings of a receiver.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 #[schemars(rename = "ReceiverOptions")]

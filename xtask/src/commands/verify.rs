@@ -49,7 +49,7 @@ pub(crate) fn scripts() -> Result<()> {
     on(&["*.py"], "mypy", &["--strict", "--ignore-missing-imports", "--cache-dir=target/mypy"])?;
     // The first script of the lab's machines is run by BusyBox, which it takes for dash and says so.
     on(
-        &["*.sh", ".ci/run", "*/postinst", "*/prerm", "*/postrm"],
+        &["*.sh", ".ci/run", "*/preinst", "*/postinst", "*/prerm", "*/postrm"],
         "shellcheck",
         &["-Swarning", "-eSC2187"],
     )?;

@@ -90,6 +90,8 @@ fn text(stage: &Stage<'_>, of: &Spec) -> Result<String> {
     let Spec { name, summary, requires, scripts, directories } = of;
     let script = |name: &str| fs::read_to_string(stage.sources.join(scripts).join(name));
     let (postinst, prerm, postrm) = (script("postinst")?, script("prerm")?, script("postrm")?);
+    // The witness has none.
+    let preinst = script("preinst").unwrap_or_default();
     let files = output(
         "sh",
         &[
@@ -108,6 +110,7 @@ fn text(stage: &Stage<'_>, of: &Spec) -> Result<String> {
          License: Apache-2.0 OR MIT\nRequires: {requires}\nAutoReqProv: yes\n\n\
          %description\n{summary}. Begin with '{name} --help'.\n\n\
          %install\ncp -a '{tree}/.' %{{buildroot}}/\n\n\
+         %pre\nif [ \"$1\" = 1 ]; then set -- install; else set -- upgrade; fi\n{preinst}\n\
          %post\nif [ \"$1\" = 1 ]; then set -- configure ''; else set -- configure former; fi\n{postinst}\n\
          %preun\nif [ \"$1\" = 0 ]; then set -- remove; else set -- upgrade; fi\n{prerm}\n\
          %postun\nset -- remove\n{postrm}\n\

@@ -104,8 +104,6 @@ pub(crate) fn file(method: &Method, path: &str, headers: &HeaderMap) -> Option<R
     headers.insert(header::CONTENT_TYPE, HeaderValue::from_static(kind));
     headers.insert(header::CONTENT_SECURITY_POLICY, policy(host).parse().ok()?);
     headers.insert(header::REFERRER_POLICY, HeaderValue::from_static("no-referrer"));
-    // Earlier releases kept the token in a cookie.
-    headers.insert(header::SET_COOKIE, crate::login::cookie(None));
     let opener = HeaderName::from_static("cross-origin-opener-policy");
     headers.insert(opener, HeaderValue::from_static("same-origin"));
     Some(response)

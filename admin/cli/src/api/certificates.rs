@@ -4,7 +4,6 @@ use std::path::Path;
 
 use wolfpack_host::Program;
 use wolfpack_insight::access;
-use wolfpack_types::VersionRange;
 use wolfpack_types::access::{
     AUTHORITY_KEY, Access, ApiSettings, Authority, CERTIFICATE_KEY, CLUSTER_ADDRESS, Scope,
 };
@@ -23,12 +22,8 @@ pub(super) struct Certificates<'a> {
 }
 
 impl Certificates<'_> {
-    /// A new authority. Nodes below functional level 3 would issue certificates outside its scope, so it has none there.
     pub(super) fn new_authority(&self, api: &ApiSettings) -> Result<Vec<TreeOp>, Failure> {
-        let scope = match self.status.protocol >= VersionRange::THIRD {
-            true => Some(self.widened(Scope::default(), &self.needed(api)?)?),
-            false => None,
-        };
+        let scope = Some(self.widened(Scope::default(), &self.needed(api)?)?);
         Ok(self.authority(&Authority { scope, ..Authority::default() })?.ops(AUTHORITY_KEY))
     }
 

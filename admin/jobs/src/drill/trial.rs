@@ -75,7 +75,7 @@ pub(crate) fn open(service: &Service, order: &NewDrill, job: &mut Job) -> Result
     }
     // The refusals must know neither more nor less than is wrong now.
     let groups = Subject::of(&s, order)?.groups;
-    job.steps.extend(groups.iter().flat_map(|group| super::rehearse(&s, group)));
+    job.steps.extend(groups.iter().map(|group| super::rehearse(group)));
     job.steps.push_back(Step::silent(Action::Drill(Stage::Plan(order.clone()))));
     Ok(())
 }

@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use wolfpack_types::VersionRange;
 use wolfpack_types::api::ClusterStatus;
 use wolfpack_types::jobs::{ExistingData, Order, Storage};
 
@@ -171,15 +170,7 @@ fn of_role(role: &Instance, job: &Job, s: &ClusterStatus) -> Variables {
         ("CONFIGURATION", lines(role.configuration())),
         ("REPLICATED", lines(&role.replicated)),
         ("GROUP", role.name.clone()),
-        (
-            "GUEST",
-            if role.is_guest && s.protocol >= VersionRange::FOURTH {
-                role.group_name(s)
-            } else {
-                ""
-            }
-            .into(),
-        ),
+        ("GUEST", if role.is_guest { role.group_name(s) } else { "" }.into()),
         ("ROLE", role.role.clone()),
         ("MOUNT", role.mount_point()),
         ("DEVICE", format!("/dev/wolfpack/{}", role.resource("data"))),

@@ -98,7 +98,7 @@ pub(crate) fn open(
         .chain(new.into_iter().map(Ok))
         .collect::<Result<_, String>>()?;
     role.nodes = nodes;
-    let mut role = role.fit(s, &order, Some(&former))?;
+    let mut role = role.fit(&order, Some(&former))?;
     role.found.ignored.extend(wish.ignore.clone());
     draft::check_parts(&order.parameters, &role)?;
     role.check_room(s, roles, Some(&former))?;
@@ -425,7 +425,7 @@ impl Change<'_> {
             format!("Group '{group}' is changed. {left}{}", self.entering.note).trim_end().into(),
         )));
         steps.extend(moving.conclusion(&self.entering));
-        steps.extend(Occasion::Creation(group.clone()).step(s));
+        steps.push(Occasion::Creation(group.clone()).step());
         steps
     }
 

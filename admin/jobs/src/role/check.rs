@@ -1,13 +1,11 @@
 //! The plan of `wolfpack role check`, which may also repair nodes and bring an older role up to date.
 
-use wolfpack_types::VersionRange;
 use wolfpack_types::api::ClusterStatus;
 use wolfpack_types::objects::GroupState;
 
-use super::difference::Difference;
-use super::expand::START_GUARD;
 use super::fitness::{differences, unprepared};
-use super::{Instance, check_members, disk};
+use super::migrate::{renewed, with_todays_drop_ins};
+use super::{Instance, check_members};
 use crate::goal::resources;
 use crate::job::{Action, Job, Step};
 use crate::machine::{Chore, Script};
@@ -22,7 +20,7 @@ pub(crate) fn open(
 ) -> Result<(), String> {
     let role = super::find(s, roles, name);
     if role.is_err() && s.rehearsals.iter().any(|r| r.group == name) {
-        job.steps.extend(Occasion::Check(name.into()).step(s));
+        job.steps.push_back(Occasion::Check(name.into()).step());
         return Ok(());
     }
     let mut role = role?.clone();
@@ -35,46 +33,6 @@ pub(crate) fn open(
     job.steps.extend(role.inspection());
     job.role = Some(role);
     Ok(())
-}
-
-/// A role of 0.2.0 with the files and scripts of today. Its resources stay, because it is not restarted.
-fn renewed(s: &ClusterStatus, role: &Instance) -> Option<(Instance, bool)> {
-    if role.later.is_some() || role.is_guest || s.protocol < VersionRange::FOURTH {
-        return None;
-    }
-    let new = role.again(&role.address(), disk::present(s, role), [].into()).ok()?;
-    let is_same = (&new.data, &new.units) == (&role.data, &role.units)
-        && role.files.keys().all(|path| new.files.contains_key(path));
-    let needs_restart = !Difference::between(s, role, &new).forward.is_empty();
-    is_same.then(|| {
-        (
-            Instance {
-                requests: role.requests.clone(),
-                mount_options: role.mount_options.clone(),
-                ..new
-            },
-            needs_restart,
-        )
-    })
-}
-
-/// A role of 0.3.0 with today's start guards, and with the drop-ins that it lacks. Nothing else changes.
-fn with_todays_drop_ins(s: &ClusterStatus, role: &Instance) -> Option<Instance> {
-    let renew = |part: &Instance| {
-        let today = part.again(&role.address(), disk::present(s, role), [].into());
-        let mut part = part.clone();
-        for (path, text) in today.map(|today| today.files).unwrap_or_default() {
-            let is_guard = path.ends_with(START_GUARD);
-            let is_drop_in = path.starts_with("/etc/systemd/system/") && path.contains(".d/");
-            if is_guard || is_drop_in && !part.files.contains_key(&path) {
-                part.files.insert(path, text);
-            }
-        }
-        part
-    };
-    let new = Instance { parts: role.parts.iter().map(renew).collect(), ..renew(role) };
-    let may_change = role.later.is_some() && !role.is_guest && s.protocol >= VersionRange::FOURTH;
-    (may_change && new.whole().files != role.whole().files).then_some(new)
 }
 
 pub(super) fn decide(
@@ -99,8 +57,7 @@ pub(super) fn decide(
         let has_stray = !role.replicated.is_empty() && !role.units_in(facts, "active").is_empty();
         let may_run = (is_owner || role.is_everywhere()) && !has_stray;
         let lacks = unprepared(&whole, facts, may_run);
-        let is_exposed =
-            facts.contains_key("exposed") && has_moved_in && s.protocol >= VersionRange::FOURTH;
+        let is_exposed = facts.contains_key("exposed") && has_moved_in;
         is_outdated |= is_exposed;
         if !repair {
             problems
@@ -133,9 +90,7 @@ pub(super) fn decide(
         }
         let prepared =
             format!("Nodes {} are prepared for the role {}.", role.nodes.join(", "), role.role);
-        job.steps.extend(
-            [Step::silent(Action::Say(prepared))].into_iter().chain(Occasion::Check(name).step(s)),
-        );
+        job.steps.extend([Step::silent(Action::Say(prepared)), Occasion::Check(name).step()]);
         return Ok(());
     }
     steps.push(Step::silent(Action::Remember));
@@ -150,6 +105,6 @@ pub(super) fn decide(
         );
         steps.extend(needs_restart.then(|| Step::silent(Action::Say(more))));
     }
-    job.plan(steps.into_iter().chain(Occasion::Creation(name).step(s)).collect());
+    job.plan(steps.into_iter().chain([Occasion::Creation(name).step()]).collect());
     Ok(())
 }

@@ -47,11 +47,7 @@ pub(crate) fn open(
     let Some(mut all) = draft::expand(drafts, &owners(s, new)?, job)? else { return Ok(()) };
     let mut role = all.remove(0);
     role.parts = all;
-    let mut role = role.fit(s, new, None)?;
-    if s.protocol < wolfpack_types::VersionRange::FOURTH {
-        role.make_checks_strict();
-        role.parts.iter_mut().for_each(Instance::make_checks_strict);
-    }
+    let mut role = role.fit(new, None)?;
     role.found.ignored.extend(new.ignore.clone());
     draft::check_parts(&new.parameters, &role)?;
     role.check_room(s, others, None)?;
@@ -101,7 +97,7 @@ pub(super) fn decide(s: &ClusterStatus, role: &Instance, new: &NewRole, job: &mu
         steps.extend(disk::steps(s, role, new));
         steps.extend(plan.move_in(moves_in.then(|| number(&job.facts, plan.source, "bytes"))));
     }
-    steps.extend(Occasion::Creation(role.name.clone()).step(s));
+    steps.push(Occasion::Creation(role.name.clone()).step());
     job.plan(steps);
 }
 
@@ -229,21 +225,7 @@ impl Plan<'_> {
         }
         let start = moving.online(says, self.start(requests)).on(self.source);
         steps.push(moving.offline());
-        if moving.is_fourth() {
-            steps.push(start.undone_by_all(moving.way_back(role, &[], copies)));
-        } else if copies {
-            // Nodes of an earlier release cannot copy back what the application writes from now on.
-            let stays = format!(
-                "Group '{}' stays on node {}, because its disk may have newer data than the original.",
-                role.name, self.source
-            );
-            steps.extend([
-                Step::silent(Action::Commit),
-                start.undone_by(Step::silent(Action::Say(stays))),
-            ]);
-        } else {
-            steps.push(start);
-        }
+        steps.push(start.undone_by_all(moving.way_back(role, &[], copies)));
         steps.extend(
             bytes.and_then(|_| self.login("try to log in without a password", Chore::TryLogins)),
         );

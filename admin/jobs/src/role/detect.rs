@@ -1,8 +1,6 @@
 //! Asks the node with the data for the defaults of a role's parameters, before `create` checks the nodes.
 //!
-//! Every node must be able to read a job, so this has no kind of step of its own. It is an inspection
-//! while the job has a [`Detection`], after which the job is opened again. A node of 0.2.0 drops that
-//! field and inspects as usual, and the defaults of the file apply.
+//! It is an inspection while the job has a [`Detection`], after which the job is opened again.
 
 use std::collections::BTreeMap;
 

@@ -2,8 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use wolfpack_types::api::Request;
-use wolfpack_types::health::{CHECK, after_alive};
+use wolfpack_types::health::after_alive;
 use wolfpack_types::jobs::{NewRole, Storage};
 use wolfpack_types::kinds::ip_address;
 use wolfpack_types::secrets::Secret;
@@ -99,17 +98,6 @@ pub(super) fn expand(
 impl Instance {
     pub(super) fn value(&self, name: &str) -> &str {
         self.values.get(name).map_or("", String::as_str)
-    }
-
-    /// Nodes below functional level 4 know no lenient checks.
-    pub(super) fn make_checks_strict(&mut self) {
-        for request in &mut self.requests {
-            if let Request::ResourceCreate { properties, .. } = request
-                && let Some(strict) = properties.get(CHECK).and_then(|check| after_alive(check))
-            {
-                properties.insert(CHECK.into(), strict.into());
-            }
-        }
     }
 
     /// With its prefix length.

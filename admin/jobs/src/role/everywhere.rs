@@ -1,13 +1,11 @@
-//! A server without data runs on every node, so that only its address moves. This also fits a role to
-//! the functional level.
+//! A server without data runs on every node, so that only its address moves.
 
-use wolfpack_types::VersionRange;
 use wolfpack_types::api::{ClusterStatus, Request};
 use wolfpack_types::instances::NEEDS;
 use wolfpack_types::jobs::NewRole;
 
 use super::text::replace_address;
-use super::{CHECKPOINTS, Instance, SERVERS, Values, set};
+use super::{Instance, SERVERS, Values, set};
 use crate::goal::Goal;
 use crate::job::{Action, Duty, Step};
 
@@ -38,15 +36,8 @@ impl Instance {
     }
 
     /// Why the server of this first role must run on the owner alone.
-    fn needs_one_owner(
-        &self,
-        s: &ClusterStatus,
-        order: &NewRole,
-        former: Option<&Self>,
-    ) -> Option<&str> {
-        if s.protocol < VersionRange::FIFTH {
-            Some("that needs functional level 5")
-        } else if order.storage.is_some() {
+    fn needs_one_owner(&self, order: &NewRole, former: Option<&Self>) -> Option<&str> {
+        if order.storage.is_some() {
             Some("the group has a disk")
         } else if self.parts.iter().any(|part| part.created().next().is_some()) {
             Some("the group's other applications run on the owner alone")
@@ -59,13 +50,8 @@ impl Instance {
         }
     }
 
-    /// Gives up what the group or the cluster's functional level does not allow.
-    pub(super) fn fit(
-        mut self,
-        s: &ClusterStatus,
-        order: &NewRole,
-        former: Option<&Self>,
-    ) -> Result<Self, String> {
+    /// Gives up what the group does not allow.
+    pub(super) fn fit(mut self, order: &NewRole, former: Option<&Self>) -> Result<Self, String> {
         let on_the_owner = |role: &Self| {
             let changed = [(EVERYWHERE.into(), "false".to_owned().into())].into();
             role.again(&order.address, order.storage.clone(), changed)
@@ -73,41 +59,13 @@ impl Instance {
         for part in self.parts.iter_mut().filter(|part| part.is_everywhere()) {
             *part = on_the_owner(part)?;
         }
-        if let Some(why) = self.needs_one_owner(s, order, former).filter(|_| self.is_everywhere()) {
+        if let Some(why) = self.needs_one_owner(order, former).filter(|_| self.is_everywhere()) {
             if order.parameters.contains_key(EVERYWHERE) {
                 return Err(format!("the server cannot run on every node: {why}"));
             }
             self = on_the_owner(&self)?;
         }
-        if s.protocol < VersionRange::FIFTH {
-            self.use_checkpoints();
-            self.parts.iter_mut().for_each(Self::use_checkpoints);
-        }
         Ok(self)
-    }
-
-    /// The first resource gets them, or else the address.
-    fn use_checkpoints(&mut self) {
-        let mut paths = std::mem::take(&mut self.listed);
-        if paths.is_empty() {
-            return;
-        }
-        let probe = self.resource(super::front::PROBE);
-        let first = self.requests.iter_mut().find_map(|request| match request {
-            Request::ResourceCreate { resource, properties, .. } if *resource != probe => {
-                Some(properties)
-            }
-            _ => None,
-        });
-        match first {
-            Some(properties) => {
-                paths.extend(properties.remove(CHECKPOINTS));
-                properties.insert(CHECKPOINTS.into(), paths.join(";"));
-            }
-            None => {
-                self.requests.push(set(&self.resource("address"), CHECKPOINTS, &paths.join(";")))
-            }
-        }
     }
 }
 

@@ -260,9 +260,6 @@ impl RoleFile {
             let value = match (new.parameters.get(name), default) {
                 (Some(given), _) => given.expose().to_owned(),
                 (None, Some(default)) => self.fill(Some(default), &all)?,
-                (None, None) if self.guest && name == DOMAIN => {
-                    return Err("add --domain FILE; a name needs functional level 4".into());
-                }
                 (None, None) => {
                     return Err(format!("add --set {prefix}{name}=VALUE: {}", parameter.about));
                 }
@@ -395,27 +392,6 @@ impl RoleFile {
 }
 
 impl Instance {
-    /// Takes today's `prepare` and `leave` where those edit as the owner: 0.3.0 has stored some that
-    /// write as root through the application's links. Replicated databases and containers always get
-    /// today's `leave`, because that of 0.4.0 drops settings, and starts no container.
-    pub(crate) fn renew_scripts(&mut self) {
-        self.parts.iter_mut().for_each(Self::renew_scripts);
-        let Ok(file) = super::file::find(&self.role) else { return };
-        if let Some(later) = &mut self.later
-            && (!self.replicated.is_empty() || file.script.later().leave.contains("WOLFPACK_KEPT"))
-        {
-            later.leave = file.script.later().leave;
-        }
-        let stored = self.later.as_mut().map(|later| (&mut later.leave, file.script.later().leave));
-        for (stored, current) in
-            stored.into_iter().chain([(&mut self.scripts.prepare, file.script.prepare)])
-        {
-            if current.contains("as_owner") && !stored.contains("as_owner") {
-                *stored = current;
-            }
-        }
-    }
-
     fn own_resource(&self, name: &str) -> String {
         match self.part.is_empty() || GIVEN.contains(&name) {
             true => self.resource(name),

@@ -1,9 +1,7 @@
-//! The plans that move a virtual machine into a group and out of it. Below functional level 4 it must have one
-//! disk and be undefined, because any node may have to carry the job out.
+//! The plans that move a virtual machine into a group and out of it.
 
 use std::collections::BTreeMap;
 
-use wolfpack_types::VersionRange;
 use wolfpack_types::api::{ClusterStatus, Request};
 use wolfpack_types::copies::size;
 use wolfpack_types::domain::Domain;
@@ -99,13 +97,8 @@ pub(super) fn open(
     new: &NewRole,
     job: &mut Job,
 ) -> Result<(), String> {
-    let (nodes, is_fourth) =
-        (create::owners(s, &with_disk(new, 0))?, s.protocol >= VersionRange::FOURTH);
-    let Some(facts) =
-        (if is_fourth { description(new, &nodes[0], job)? } else { Some(Facts::new()) })
-    else {
-        return Ok(());
-    };
+    let nodes = create::owners(s, &with_disk(new, 0))?;
+    let Some(facts) = description(new, &nodes[0], job)? else { return Ok(()) };
     let mut order = new.clone();
     order.parameters.extend(facts.get(DOMAIN).map(|text| (DOMAIN.into(), text.clone().into())));
     let drafts = vec![Draft { file, part: String::new(), order }];
@@ -122,9 +115,6 @@ pub(super) fn open(
         return Err(format!("this guest is in group '{}' already", same.group));
     }
     let volumes = volumes(&role, new);
-    if volumes.len() > 1 && !is_fourth {
-        return Err("a guest with several disks needs functional level 4".into());
-    }
     if matches!(&new.storage, Some(Storage::Disk { name, .. }) if name.split(',').count() != volumes.len())
     {
         return Err(format!(
@@ -221,38 +211,27 @@ pub(super) fn move_in(s: &ClusterStatus, role: &Instance, new: &NewRole) -> Vec<
         "start the guest",
         vec![together([role.requests.clone(), owners(&role.nodes[..1])].concat(), false)],
     );
-    if moving.is_fourth() {
-        let runs = !role.value("guest_runs").is_empty();
-        steps.push(Step::on_failure(task("give the guest back to libvirt", GuestTask::GiveBack)));
-        steps.extend(copies.then(|| {
-            task(
-                if runs { "copy its disks while it runs; the originals stay" } else { "" },
-                GuestTask::Copy,
-            )
-        }));
-        let says = match (runs, copies) {
-            (true, _) => "shut the guest down",
-            (false, true) => "copy its disks; the originals stay",
-            (false, false) => "",
-        };
-        let own = Vec::from_iter(role.created().map(|(resource, ..)| resource.clone()));
-        let mut way_back = vec![moving.halt(own).with(Duty::Vital)];
-        way_back.extend(volumes.iter().map(|volume| started(&volume.resource).on(moving.node)));
-        way_back.extend(
-            [task("", GuestTask::CopyOut), Step::silent(Action::DeleteGroup)]
-                .map(|step| step.with(Duty::Vital)),
-        );
-        steps.extend([task(says, GuestTask::Stop), start.on(moving.node).undone_by_all(way_back)]);
-    } else {
-        steps.extend(copies.then(|| {
-            Step::run(
-                moving.node,
-                format!("copy {} to it; the original stays", role.value("image")),
-                Script::CopyImage,
-            )
-        }));
-        steps.push(start);
-    }
+    let runs = !role.value("guest_runs").is_empty();
+    steps.push(Step::on_failure(task("give the guest back to libvirt", GuestTask::GiveBack)));
+    steps.extend(copies.then(|| {
+        task(
+            if runs { "copy its disks while it runs; the originals stay" } else { "" },
+            GuestTask::Copy,
+        )
+    }));
+    let says = match (runs, copies) {
+        (true, _) => "shut the guest down",
+        (false, true) => "copy its disks; the originals stay",
+        (false, false) => "",
+    };
+    let own = Vec::from_iter(role.created().map(|(resource, ..)| resource.clone()));
+    let mut way_back = vec![moving.halt(own).with(Duty::Vital)];
+    way_back.extend(volumes.iter().map(|volume| started(&volume.resource).on(moving.node)));
+    way_back.extend(
+        [task("", GuestTask::CopyOut), Step::silent(Action::DeleteGroup)]
+            .map(|step| step.with(Duty::Vital)),
+    );
+    steps.extend([task(says, GuestTask::Stop), start.on(moving.node).undone_by_all(way_back)]);
     let end = format!("Group '{name}' is online. {}", role.note);
     steps.extend(
         [Action::Commit, Action::Change(owners(&role.nodes), None), Action::Say(end)]

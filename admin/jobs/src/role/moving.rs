@@ -31,11 +31,6 @@ impl<'a> Moving<'a> {
         }
     }
 
-    /// Otherwise a node of an earlier release may have to read the job.
-    pub(super) fn is_fourth(&self) -> bool {
-        self.s.protocol >= VersionRange::FOURTH
-    }
-
     pub(super) fn is_sixth(&self) -> bool {
         self.s.protocol >= VersionRange::SIXTH
     }
@@ -141,8 +136,7 @@ impl<'a> Moving<'a> {
                 )
             },
         );
-        let discard =
-            (self.is_fourth() && bytes.is_some()).then(|| self.chore("", Chore::DiscardCopy));
+        let discard = bytes.is_some().then(|| self.chore("", Chore::DiscardCopy));
         (!entering.data.is_empty()).then(|| {
             Step::run(self.node, says, Script::Copy).undone_by_all(Vec::from_iter(discard))
         })
@@ -175,7 +169,7 @@ impl<'a> Moving<'a> {
         undo.duty = (node == self.node).then_some(Duty::Vital);
         let step =
             self.chore(format!("set its own {} aside", entering.data.join(", ")), chore).on(node);
-        (self.is_fourth() && !entering.data.is_empty()).then(|| step.undone_by(undo))
+        (!entering.data.is_empty()).then(|| step.undone_by(undo))
     }
 
     /// When nothing writes any more.
@@ -186,7 +180,7 @@ impl<'a> Moving<'a> {
             format!("copy the last changes{then}{}", entering.changes),
             Script::FinishCopy,
         );
-        let discard = Vec::from_iter(self.is_fourth().then(|| self.chore("", Chore::DiscardCopy)));
+        let discard = vec![self.chore("", Chore::DiscardCopy)];
         let chore = if copies { Chore::SetOriginalAside } else { Chore::SetAside };
         copies
             .then(|| last.undone_by_all(discard))
@@ -222,23 +216,16 @@ impl<'a> Moving<'a> {
 
     pub(super) fn conclusion(&self, entering: &Instance) -> Vec<Step> {
         let (node, data) = (self.node, entering.data.join(", "));
-        let original = match self.is_fourth() {
-            true => format!(
-                "Only the owner has {data} now. The original stays on node {node}, in {HOLDER} beside each."
-            ),
-            false => format!(
-                "The original stays on node {node}, hidden while the group runs there: {data}"
-            ),
-        };
+        let original = format!(
+            "Only the owner has {data} now. The original stays on node {node}, in {HOLDER} beside each."
+        );
         let says = if entering.later().confirm.is_empty() {
             ""
         } else {
             "ask the application whether its settings are in force"
         };
-        let (confirm, asks) = (
-            self.chore(says, Chore::Confirm),
-            self.is_fourth() && !(says.is_empty() && data.is_empty()),
-        );
+        let (confirm, asks) =
+            (self.chore(says, Chore::Confirm), !(says.is_empty() && data.is_empty()));
         (!data.is_empty())
             .then(|| Step::silent(Action::Say(original)))
             .into_iter()
@@ -285,7 +272,7 @@ impl<'a> Moving<'a> {
 
     /// Gives a node's units back to systemd. `is_outdated`: it has not got the newest data.
     pub(super) fn release(&self, node: &str, leaving: &Instance, is_outdated: bool) -> Vec<Step> {
-        let abandon = (is_outdated && self.is_fourth() && !leaving.data.is_empty())
+        let abandon = (is_outdated && !leaving.data.is_empty())
             .then(|| self.chore("", Chore::Abandon).on(node));
         let has_files = !(leaving.units.is_empty() && leaving.files.is_empty());
         let release = has_files

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 
-use wolfpack_types::VersionRange;
 use wolfpack_types::api::ClusterStatus;
 use wolfpack_types::copies::size;
 use wolfpack_types::jobs::{ExistingData, NewRole};
@@ -85,12 +84,7 @@ pub(super) fn learn(role: &mut Instance, job: &Job) {
 }
 
 /// What must be settled first. All else is said as a warning.
-pub(super) fn problems(
-    s: &ClusterStatus,
-    entering: &Instance,
-    wish: &NewRole,
-    job: &mut Job,
-) -> Vec<String> {
+pub(super) fn problems(entering: &Instance, wish: &NewRole, job: &mut Job) -> Vec<String> {
     let (mut problems, mut named, all) = (Vec::new(), BTreeSet::new(), job.facts.clone());
     for (node, facts) in entering.nodes.iter().filter_map(|node| all.get_key_value(node)) {
         for (fact, text) in facts {
@@ -102,13 +96,8 @@ pub(super) fn problems(
                     problems.push(format!("on node {node}, {path} is in the way"))
                 }
                 ("neighbour" | "warning", _) if !named.insert(fact) => {}
-                // A lower level has neither --with nor --ignore.
-                ("neighbour", _) if s.protocol >= VersionRange::FOURTH => {
-                    problems.push(format!("on node {node}, {text}"))
-                }
-                ("neighbour" | "warning", _) => {
-                    job.say(&format!("warning: on node {node}, {text}"))
-                }
+                ("neighbour", _) => problems.push(format!("on node {node}, {text}")),
+                ("warning", _) => job.say(&format!("warning: on node {node}, {text}")),
                 _ => {}
             }
         }

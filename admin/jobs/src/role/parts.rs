@@ -311,15 +311,6 @@ impl Instance {
         self.services().any(|(_, own, _)| own == unit)
     }
 
-    /// The units that 0.3.0 has disabled, and whose start guards this change renews.
-    pub(crate) fn disabled_by_former(&self, former: &Self) -> Vec<&String> {
-        let (old, new) = (former.whole().files, self.whole().files);
-        let is_renewed =
-            |path: String| old.get(&path).is_some_and(|was| new.get(&path) != Some(was));
-        let enabled = self.found.enabled.iter().filter(|unit| self.runs(unit));
-        enabled.filter(|unit| is_renewed(super::expand::start_guard_path(unit))).collect()
-    }
-
     pub(super) fn list_of_files(&self) -> String {
         files::list(self.members().flat_map(|role| &role.listed).map(String::as_str))
     }

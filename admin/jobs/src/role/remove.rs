@@ -112,7 +112,7 @@ fn move_out(s: &ClusterStatus, role: &Instance, order: &Removal) -> Vec<Step> {
     let mut steps = Vec::new();
     if role.group(s).is_some_and(|g| g.owner.as_ref() != Some(&node)) {
         if s.files.iter().any(|list| list.group == group) {
-            steps.extend(Occasion::Drill(group.clone()).step(s));
+            steps.push(Occasion::Drill(group.clone()).step());
         }
         let request =
             Request::GroupMove { group: group.clone(), to: Some(node.clone()), force: false };

@@ -44,7 +44,7 @@ fn cluster() -> ClusterStatus {
     ClusterStatus {
         node: "a".into(),
         nodes,
-        protocol: wolfpack_types::VersionRange::FOURTH,
+        protocol: wolfpack_types::VersionRange::FIFTH,
         ..fixtures::status()
     }
 }

@@ -5,8 +5,6 @@ use wolfpack_types::event::{Event, EventKind, Severity};
 
 use super::*;
 
-/// Longer than the pause between two batches, so that both can be told apart.
-
 fn n(node: u8) -> NodeId {
     NodeId::new(node).unwrap()
 }
@@ -94,8 +92,8 @@ fn a_batch_goes_when_it_is_old_or_full_and_one_at_a_time() {
     assert!(first.len() <= BATCH_EVENTS_MAX && second.len() <= BATCH_EVENTS_MAX);
     assert_eq!(first[0].number, 4);
     assert_eq!(second[0].number, 4 + first.len() as u64);
-    // The rest is neither full nor old: it waits until it is old.
-    assert_eq!(a.next_deadline(), Some(second_at + BATCH_AGE));
+    // The rest is old before the next pause ends.
+    assert_eq!(a.next_deadline(), Some(second_at + BATCH_PAUSE));
 }
 
 #[test]

@@ -15,11 +15,11 @@ fn name(id: u128) -> Update {
 }
 
 /// What follows from an update, where this node owns a group with an address and a name.
-fn forgotten(level: u16, update: Update) -> Vec<String> {
+fn forgotten(update: Update) -> Vec<String> {
     let mut db = cluster(2);
     let address = make(1, "ip-address", &[("address", "10.0.0.5/24"), ("network", "n")], &[]);
     let made = [Update::CreateGroup(group(1, "web")), address, name(2)];
-    for update in made.into_iter().chain(crate::level::first(level)) {
+    for update in made {
         apply(&mut db, update);
     }
     let mut rig = Rig::new(db);
@@ -35,7 +35,6 @@ fn forgotten(level: u16, update: Update) -> Vec<String> {
 fn a_deleted_name_is_taken_back_once_unless_another_resource_has_it() {
     let delete = |id| Update::DeleteResource(rid(id));
     let both = Update::Batch(vec![delete(2), delete(1)]);
-    assert_eq!(forgotten(2, both), ["forget web.example.com at 10.0.0.5"]);
-    assert_eq!(forgotten(2, Update::Batch(vec![delete(2), name(3)])), [""; 0]);
-    assert_eq!(forgotten(1, delete(2)), [""; 0], "monitors of the first release cannot");
+    assert_eq!(forgotten(both), ["forget web.example.com at 10.0.0.5"]);
+    assert_eq!(forgotten(Update::Batch(vec![delete(2), name(3)])), [""; 0]);
 }

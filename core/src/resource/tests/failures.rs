@@ -12,7 +12,7 @@ use wolfpack_types::update::Update;
 
 use super::{Rig, go, me, want};
 use crate::database::Change;
-use crate::database::tests::{apply, assign, gid, instance, node, resource, rid, web};
+use crate::database::tests::{assign, gid, instance, node, resource, rid, web};
 use crate::resource::ResourceInput;
 
 #[test]
@@ -273,31 +273,24 @@ fn a_changed_resource_that_cannot_run_disturbs_nothing() {
 
 #[test]
 fn a_node_that_cannot_run_it_costs_no_failover() {
-    let arrive = |level| {
-        let mut db = web(2);
-        crate::level::first(level).into_iter().for_each(|update| drop(apply(&mut db, update)));
-        let mut rig = Rig::new(db);
+    let arrive = || {
+        let mut rig = Rig::new(web(2));
         let changes = assign(&mut rig.db, 1, me(), Cause::Administrator);
         rig.feed(ResourceInput::Database(&changes));
         rig
     };
     let failovers = |rig: &Rig| rig.db.groups[&gid(1)].failovers_wall_ms.len();
-    let mut rig = arrive(2);
+    let mut rig = arrive();
     assert!(unfit(&mut rig, 2).contains(&"move web to 2".into()));
     rig.apply_proposals();
     assert_eq!(failovers(&rig), 0);
     // It ran, and then something vanished.
-    let mut rig = arrive(2);
+    let mut rig = arrive();
     rig.done(2, Ok(()));
     rig.failed(2);
     rig.done(2, Ok(()));
     rig.pass(500);
     assert!(unfit(&mut rig, 2).contains(&"move web to 2".into()));
-    rig.apply_proposals();
-    assert_eq!(failovers(&rig), 1);
-    // Beside nodes of the first release the count is theirs.
-    let mut rig = arrive(1);
-    unfit(&mut rig, 2);
     rig.apply_proposals();
     assert_eq!(failovers(&rig), 1);
 }

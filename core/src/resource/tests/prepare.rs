@@ -1,6 +1,5 @@
 //! Tests of the wait before a planned move.
 
-use wolfpack_types::VersionRange;
 use wolfpack_types::monitor::{PREPARATION_MAX, PREPARING};
 use wolfpack_types::objects::{Resource, ResourceType};
 
@@ -55,9 +54,8 @@ fn a_group_serves_until_it_is_prepared_or_anything_goes_wrong() {
 }
 
 /// The target of a move is lost during the preparation.
-fn without_target(level: u16) -> (Rig, Vec<String>) {
+fn without_target() -> (Rig, Vec<String>) {
     let mut rig = serving();
-    apply(&mut rig.db, crate::level::first(level).unwrap());
     rig.update(go(2));
     rig.up.remove(&node(2));
     let out = rig.pass(1);
@@ -66,7 +64,7 @@ fn without_target(level: u16) -> (Rig, Vec<String>) {
 
 #[test]
 fn a_move_that_loses_its_target_is_cancelled_and_stops_nothing() {
-    let (mut rig, out) = without_target(VersionRange::FOURTH);
+    let (mut rig, out) = without_target();
     assert_eq!(out, ["keep web"]);
     assert_eq!(answer(&mut rig, Ok(String::new())), [""; 0]);
     rig.proposals.clear();
@@ -82,11 +80,7 @@ fn a_move_that_loses_its_target_is_cancelled_and_stops_nothing() {
 
 #[test]
 fn a_move_goes_on_if_it_cannot_be_cancelled() {
-    let (mut rig, out) = without_target(VersionRange::THIRD);
-    assert_eq!(out, [""; 0], "nodes of 0.2.0 would refuse that update");
-    assert_eq!(answer(&mut rig, Ok(String::new()))[0], "offline db");
-
-    let (mut rig, _) = without_target(VersionRange::FOURTH);
+    let (mut rig, _) = without_target();
     assert_eq!(rig.pass(30_000)[0], "offline db");
     let late = rig.proposals.remove(0);
     rig.done(1, Ok(()));

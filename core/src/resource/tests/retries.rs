@@ -15,10 +15,9 @@ use crate::database::tests::{gid, node, rid};
 use crate::resource::ResourceInput;
 
 impl Rig {
-    /// `web` is online at the second level, and its resources have no restarts.
+    /// `web` is online, and its resources have no restarts.
     fn fragile() -> Self {
         let mut rig = Self::online();
-        rig.update(crate::level::first(2).unwrap());
         for id in [1, 2, 3] {
             rig.policy(id, |r| r.policy.restart_threshold = 0);
         }

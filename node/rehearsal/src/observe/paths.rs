@@ -185,13 +185,7 @@ impl Observer<'_> {
                 if !(path.starts_with("/usr")
                     && (is_packaged || !path.starts_with("/usr/local"))) =>
             {
-                if self.subject.has_trees {
-                    &[aspect::MODE, aspect::TREE]
-                } else {
-                    let what = "the content of directories, until all nodes have this release";
-                    self.found.unknown.insert(what.into());
-                    &[aspect::MODE]
-                }
+                &[aspect::MODE, aspect::TREE]
             }
             _ => &[aspect::MODE],
         };

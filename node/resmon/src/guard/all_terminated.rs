@@ -3,9 +3,6 @@
 //!
 //! It is called only after the guard has verified this. Datagrams can be lost, so the message is
 //! sent five times. It never becomes false again, so repetition is harmless.
-//!
-//! Each peer gets it first under the keys of the two nodes, then in the format that the first
-//! release understands.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, UdpSocket};
@@ -47,7 +44,6 @@ struct Network {
 #[derive(Debug)]
 struct News {
     to_one: BTreeMap<NodeId, Vec<u8>>,
-    to_all: Vec<u8>,
     since: Instant,
     said: usize,
 }
@@ -87,8 +83,7 @@ impl Announcer {
         let to_one = self.peers.iter().filter_map(|(&peer, &theirs)| {
             Some((peer, all_terminated::seal_for(key, who, self.own.as_ref(), (peer, theirs))?))
         });
-        let (to_one, to_all) = (to_one.collect(), all_terminated::seal(key, who));
-        self.news = Some(News { to_one, to_all, since: now, said: 0 });
+        self.news = Some(News { to_one: to_one.collect(), since: now, said: 0 });
         self.work(now);
     }
 
@@ -124,10 +119,8 @@ impl Network {
         let mut last = Ok(());
         for (peer, address) in &self.peers {
             let to = address_on(&self.interface, *address, port);
-            for datagram in news.to_one.get(peer).into_iter().chain([&news.to_all]) {
-                if let Err(e) = socket.send_to(datagram, to) {
-                    last = Err(e);
-                }
+            if let Some(Err(e)) = news.to_one.get(peer).map(|word| socket.send_to(word, to)) {
+                last = Err(e);
             }
         }
         last

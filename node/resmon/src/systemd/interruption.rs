@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use nix::fcntl::{FcntlArg, fcntl};
 use wolfpack_types::Instant;
-use wolfpack_types::legacy::STOPPED_ON_REQUEST;
+use wolfpack_types::condition::STOPPED_ON_REQUEST;
 
 use super::State;
 

@@ -35,15 +35,12 @@ fn start_stubborn(lab: &Lab, service: &Service) -> (Monitor, [i32; 3]) {
 }
 
 fn expect_all_terminated(lab: &Lab, peer: &UdpSocket, inc: u64) {
-    // For this node alone, then as the first release understands it.
-    let to_one =
+    let expected =
         all_terminated::seal_for(&lab.key(), instance(inc), None, (NodeId::new(2).unwrap(), None));
-    for expected in [to_one.unwrap(), all_terminated::seal(&lab.key(), instance(inc))] {
-        let mut bytes = [0; 2048];
-        let (len, from) = uninterrupted(|| peer.recv_from(&mut bytes)).expect("AllTerminated");
-        assert_eq!(bytes[..len], expected);
-        assert_eq!(from.ip().to_string(), "10.77.0.1");
-    }
+    let mut bytes = [0; 2048];
+    let (len, from) = uninterrupted(|| peer.recv_from(&mut bytes)).expect("AllTerminated");
+    assert_eq!(bytes[..len], expected.unwrap());
+    assert_eq!(from.ip().to_string(), "10.77.0.1");
 }
 
 fn service_lost(cgroups: bool) {

@@ -11,7 +11,7 @@ use wolfpack_types::monitor::ResourceSpec;
 use wolfpack_types::objects::GroupState;
 use wolfpack_types::peer::{Class, PeerMessage};
 use wolfpack_types::properties::resolved::FORMER_OWNER;
-use wolfpack_types::{NodeId, VersionRange, kinds};
+use wolfpack_types::{NodeId, kinds};
 
 use super::moves::Home;
 use crate::effects::Effects;
@@ -41,9 +41,7 @@ impl Effects {
         let EventKind::GroupState { name, state, .. } = event else { return };
         let Ok(group) = core.database().group_by_name(name) else { return };
         match (&group.moving, *state == GroupState::Pending.to_string()) {
-            (Some(moving), true)
-                if !moving.cause.is_failover() && self.level >= VersionRange::FOURTH =>
-            {
+            (Some(moving), true) if !moving.cause.is_failover() => {
                 for address in self.connections.moves.leave(boottime(), name, moving.to) {
                     self.connections.syns.watch(|all| _ = all.insert(address));
                     self.tell(moving.to, ClientNews::Leaving { address });
@@ -91,9 +89,7 @@ impl Effects {
     }
 
     fn tell(&self, to: NodeId, news: ClientNews) {
-        if self.level >= VersionRange::FOURTH {
-            self.send(to, &PeerMessage::Clients(Box::new(news)));
-        }
+        self.send(to, &PeerMessage::Clients(Box::new(news)));
     }
 
     fn take_steps(&mut self) {

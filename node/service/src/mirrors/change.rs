@@ -2,6 +2,7 @@
 
 use std::net::SocketAddr;
 
+use wolfpack_types::NodeId;
 use wolfpack_types::api::{ErrorKind, ErrorReply, Reason};
 use wolfpack_types::copies::{Health, MirrorStatus, size};
 use wolfpack_types::mirror::asked::{Line, NewCopy, WAIT_S_MAX};
@@ -11,8 +12,6 @@ use wolfpack_types::mirror::{
 };
 use wolfpack_types::objects::ResourceState;
 use wolfpack_types::tree::{Precondition, Transaction, TreeOp, TreeValue};
-use wolfpack_types::version::UPGRADE_FIRST;
-use wolfpack_types::{NodeId, VersionRange};
 
 use super::create::{between, check_copy, checked_rate, checked_size, volume};
 use super::seen::{Fresh, Seen, Stored};
@@ -71,7 +70,7 @@ pub(super) fn grow(
     {
         return Err(not_now(&shown, "enlarged"));
     }
-    let fill_bytes = (!device_only && seen.status.protocol >= VersionRange::THIRD).then_some(bytes);
+    let fill_bytes = (!device_only).then_some(bytes);
     Ok(replanned(stored, &Plan { bytes, fill_bytes, ..stored.mirror.plan.clone() }))
 }
 
@@ -86,9 +85,6 @@ pub(super) fn settings(
     let mut plan = stored.mirror.plan.clone();
     plan.rate_bytes = rate_bytes.map_or(Ok(plan.rate_bytes), checked_rate)?;
     if let Some(line) = line {
-        if seen.status.protocol < VersionRange::FIFTH {
-            return Err(invalid(format!("a change of addresses {UPGRADE_FIRST}"), ""));
-        }
         let [a, b] = plan.copies.each_ref().map(|copy| seen.name(copy.node));
         let addresses = between(line, &seen.networks, [&a, &b], None)?;
         plan.copies.iter_mut().zip(addresses).for_each(|(copy, ip)| copy.address.set_ip(ip));
@@ -98,10 +94,6 @@ pub(super) fn settings(
             return Err(invalid("nothing is set", "name a rate, a wait or addresses"));
         }
         None => {}
-        Some(_) if seen.status.protocol < VersionRange::THIRD => {
-            let advice = "install this release on all nodes, then run 'wolfpack cluster upgrade'";
-            return Err(invalid("a limit of the wait needs a newer protocol version", advice));
-        }
         Some(wait @ 0..=WAIT_S_MAX) => plan.wait_s = (wait > 0).then_some(wait),
         Some(_) => {
             return Err(invalid("the wait is too long", "give at most a week, or 0: for ever"));
@@ -177,8 +169,8 @@ pub(super) fn choose(
         return Err(invalid(what, format!("run 'wolfpack group {first}' first")));
     }
     let good = Good::Only(mirror.plan.copies[place].node);
-    // An older agent would ignore a repair. A choice sends the same blocks, and interrupts the owner's writes.
-    let repair = shown.health == Health::Differing && seen.status.protocol >= VersionRange::THIRD;
+    // A choice would send the same blocks, and interrupt the owner's writes.
+    let repair = shown.health == Health::Differing;
     let choice = (!repair).then_some(Choice::Made);
     let standing = MirrorRecord { repair, ..mirror.standing.then(good, choice, wall_s) };
     let preconditions = vec![stored.same_plan.clone(), mirror.standing.unchanged(name)];

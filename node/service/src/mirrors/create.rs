@@ -12,7 +12,7 @@ use wolfpack_types::mirror::{
     PLAN_VALUE, PORT_FIRST, Plan, Replica, Volume, set,
 };
 use wolfpack_types::tree::{Precondition, Transaction, TreeOp, TreeValue};
-use wolfpack_types::{NodeId, VersionRange, valid_name};
+use wolfpack_types::{NodeId, valid_name};
 
 use super::seen::{Fresh, Seen};
 use super::{invalid, refusal};
@@ -176,10 +176,6 @@ pub(super) fn mirror(
     fresh: Fresh,
 ) -> Result<Transaction, ErrorReply> {
     let (name, [first, second]) = (&new.disk, checked(new)?);
-    if seen.status.protocol < VersionRange::SECOND {
-        let advice = "install this release on all nodes, then run 'wolfpack cluster upgrade'";
-        return Err(invalid("mirrored disks need a newer protocol version", advice));
-    }
     if seen.names.contains(name) || seen.disks.iter().any(|d| d.name == *name) {
         let advice = "choose another name, or remove it first";
         return Err(refusal(ErrorKind::Exists, format!("disk '{name}' already exists"), advice));

@@ -23,7 +23,6 @@ fn seen(mirror: &Mirror, up: &[u8]) -> Seen {
     let mut status = status();
     let state = |n| if up.contains(&n) { NodeState::Up } else { NodeState::Down };
     status.nodes = (1..).zip(["a", "b", "c"]).map(|(n, name)| node(n, name, state(n))).collect();
-    status.protocol = 2;
     let same_plan = Precondition::KeyExists { key: "the plan".into() };
     let same_names = Precondition::KeyExists { key: "the names".into() };
     let network = |name: &str, third: u8, clients| AddressStatus {
@@ -97,7 +96,7 @@ fn refused(seen: &Seen, request: &Value, words: &str) {
 
 #[test]
 fn a_new_mirror_gets_what_is_free_on_the_internal_network() {
-    let mut seen = seen(&mirror(Good::Both, [InSync; 2]), &[1, 2, 3]);
+    let seen = seen(&mirror(Good::Both, [InSync; 2]), &[1, 2, 3]);
     let new = after(&seen, &create("c:vg0,a:/srv/db.img", &json!({ "bytes": 10_000_000 })), "db");
     assert_eq!((new.plan.minor, new.plan.bytes), (401, 10_002_432));
     assert_eq!(
@@ -133,8 +132,6 @@ fn a_new_mirror_gets_what_is_free_on_the_internal_network() {
     ] {
         refused(&seen, &create(on, &more), words);
     }
-    seen.status.protocol = 1;
-    refused(&seen, &create(usual, &json!({})), "cluster upgrade");
 }
 
 #[test]
@@ -176,9 +173,7 @@ fn a_copy_is_chosen_only_where_that_is_needed_and_can_work() {
 
     let [mut differing, mut crashed] = [InSync, Alone].map(|state| mirror(Good::Both, [state; 2]));
     differing.reports[0].as_mut().unwrap().differing_bytes = 4096;
-    let mut differing = seen(&differing, &[1, 2]);
-    assert_eq!(after(&differing, request, "data").standing.choice, Some(Choice::Made));
-    differing.status.protocol = 3;
+    let differing = seen(&differing, &[1, 2]);
     let repair = after(&differing, request, "data").standing;
     assert_eq!((repair.good, repair.choice, repair.repair), (only(2), None, true));
     crashed.reports[1].as_mut().unwrap().in_doubt = true;
@@ -196,12 +191,11 @@ fn a_copy_is_chosen_only_where_that_is_needed_and_can_work() {
 
 #[test]
 fn a_mirror_grows_and_is_compared_while_it_is_in_sync() {
-    let mut well = seen(&mirror(Good::Both, [InSync; 2]), &[1, 2]);
+    let well = seen(&mirror(Good::Both, [InSync; 2]), &[1, 2]);
     let grow = |gib: u64| verb("grow", &json!({ "bytes": gib << 30 }));
     let verify = &verb("verify", &json!({}));
     let grown = after(&well, &grow(200), "data").plan;
-    assert_eq!((grown.bytes, grown.fill_bytes), (200 << 30, None));
-    well.status.protocol = 3;
+    assert_eq!((grown.bytes, grown.fill_bytes), (200 << 30, Some(200 << 30)));
     assert_eq!(after(&well, &grow(200), "data").unfilled_bytes(), Some(200 << 30));
     let compared = after(&well, verify, "data");
     assert_eq!(compared.plan.comparisons, 1);
@@ -214,11 +208,9 @@ fn a_mirror_grows_and_is_compared_while_it_is_in_sync() {
 }
 
 #[test]
-fn a_limit_of_the_wait_needs_all_nodes_to_know_it() {
-    let mut well = seen(&mirror(Good::Both, [InSync; 2]), &[1, 2]);
+fn the_wait_has_a_limit() {
+    let well = seen(&mirror(Good::Both, [InSync; 2]), &[1, 2]);
     let wait = |seconds: u64| verb("set", &json!({ "wait_s": seconds }));
-    refused(&well, &wait(600), "cluster upgrade");
-    well.status.protocol = 3;
     assert_eq!([600, 0].map(|s| after(&well, &wait(s), "data").plan.wait_s), [Some(600), None]);
     refused(&well, &wait(u64::MAX), "too long");
     refused(&well, &verb("set", &json!({})), "nothing is set");

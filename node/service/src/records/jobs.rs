@@ -8,6 +8,7 @@ use wolfpack_types::jobs::{
 use wolfpack_types::programs::JOBS;
 use wolfpack_types::record::{encode, set};
 use wolfpack_types::tree::{Precondition, TreeOp};
+use wolfpack_types::version::UPGRADE_FIRST;
 use wolfpack_types::{Seq, VersionRange};
 
 use super::{Change, Records, invalid, one};
@@ -16,19 +17,11 @@ const SHOW_OR_CANCEL: &str = "'wolfpack job show' follows it, and 'wolfpack job 
 
 impl Records<'_> {
     pub(super) fn start_job(&self, job: &NewJob) -> Change {
-        match job.order {
-            Order::Drill(_) => self.needs_level(VersionRange::FIFTH, "a drill")?,
-            Order::NodeLeave { .. } => self.needs_level(VersionRange::SIXTH, "this command")?,
-            _ => {}
+        if matches!(job.order, Order::NodeLeave { .. })
+            && self.database.functional_level() < VersionRange::SIXTH
+        {
+            return Err(invalid(format!("this command {UPGRADE_FIRST}")));
         }
-        let is_of_third = match &job.order {
-            Order::RoleCreate(new) => new.with.is_empty() && new.ignore.is_empty(),
-            Order::RoleRemove(r) => r.to.is_none() && r.part.is_none() && !r.keep_address,
-            Order::RoleCheck { .. } | Order::NodeUpdate(_) => true,
-            _ => false,
-        };
-        let level = if is_of_third { VersionRange::THIRD } else { VersionRange::FOURTH };
-        self.needs_level(level, "this command")?;
         if encode(job).len() > ORDER_BYTES_MAX {
             return Err(invalid(format!("the order is longer than {ORDER_BYTES_MAX} bytes")));
         }
@@ -110,7 +103,7 @@ impl Records<'_> {
         )
     }
 
-    /// None also if a node of an earlier release has taken a step since.
+    /// None also if the job has changed without it.
     fn summary(&self, key: &str) -> Option<Summary> {
         let changed = |name| self.database.set_by(key, name);
         self.read(key, SUMMARY_VALUE).filter(|_| changed(SUMMARY_VALUE) == changed(JOB_VALUE))

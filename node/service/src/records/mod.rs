@@ -21,7 +21,6 @@ use wolfpack_types::call::Call;
 use wolfpack_types::programs::Program;
 use wolfpack_types::record::{Unreadable, decode};
 use wolfpack_types::tree::{Precondition, Transaction, TreeOp};
-use wolfpack_types::version::UPGRADE_FIRST;
 
 type Change = Result<Transaction, ErrorReply>;
 
@@ -93,13 +92,6 @@ impl<'a> Records<'a> {
 
     fn silent(&self, program: Program) -> Vec<String> {
         self.database.reporting(&self.members, program.silent_value)
-    }
-
-    fn needs_level(&self, level: u16, what: &str) -> Result<(), ErrorReply> {
-        match self.database.functional_level() >= level {
-            true => Ok(()),
-            false => Err(invalid(format!("{what} {UPGRADE_FIRST}"))),
-        }
     }
 }
 

@@ -8,7 +8,7 @@ use wolfpack_types::notify::{
 use wolfpack_types::programs::NOTIFIER;
 use wolfpack_types::record::set;
 use wolfpack_types::tree::{Precondition, Transaction, TreeOp};
-use wolfpack_types::{NodeId, VersionRange, valid_name};
+use wolfpack_types::{NodeId, valid_name};
 
 use super::{Change, Records, one};
 
@@ -33,8 +33,6 @@ impl Records<'_> {
         if !valid_name(name) {
             return Err(invalid("has no valid name: use letters, digits, '-', '_' and '.'"));
         }
-        let level = if options.is_default() { VersionRange::THIRD } else { VersionRange::FOURTH };
-        self.needs_level(level, &format!("receiver '{name}'"))?;
         channel
             .describe()
             .and_then(|_| options.check(channel))

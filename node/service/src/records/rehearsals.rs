@@ -1,6 +1,5 @@
 //! The request for a rehearsal, and the reports and drills in the status.
 
-use wolfpack_types::VersionRange;
 use wolfpack_types::api::{ClusterStatus, refused};
 use wolfpack_types::drill::{DrillResult, result_value};
 use wolfpack_types::objects::Wanted;
@@ -13,7 +12,6 @@ use super::{Change, Records};
 
 impl Records<'_> {
     pub(super) fn rehearse(&self, group: &str, entropy: u128) -> Change {
-        self.needs_level(VersionRange::FOURTH, "this command")?;
         let group = self.database.group_by_name(group).map_err(|e| refused(&e))?;
         let ops = vec![set(rehearsal::key(group.id), ASKED_VALUE, &format!("{entropy:x}"))];
         Ok(Transaction { preconditions: Vec::new(), ops })

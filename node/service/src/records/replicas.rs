@@ -1,7 +1,6 @@
 //! Instructions for the keepers of a replicated group, which check each again before they act, and what their
 //! reports forbid.
 
-use wolfpack_types::VersionRange;
 use wolfpack_types::api::{ErrorKind, ErrorReply, refused};
 use wolfpack_types::kinds::replica::Options;
 use wolfpack_types::mirror::report_value;
@@ -31,7 +30,6 @@ impl Records<'_> {
     }
 
     pub(super) fn instruct(&self, group: &str, name: &str, instruction: Instruction) -> Change {
-        self.needs_level(VersionRange::FOURTH, "this command")?;
         let database = self.database;
         let resource = database.replica_of(group).map_err(|e| refused(&e))?;
         let node = database.node_by_name(name).map_err(|e| refused(&e))?.id;

@@ -1,7 +1,6 @@
 //! Acknowledgements and mutes. The notifier deletes an acknowledgement when its problem has ended.
 
 use sha2::{Digest, Sha256};
-use wolfpack_types::VersionRange;
 use wolfpack_types::api::{ErrorKind, ErrorReply};
 use wolfpack_types::event::Severity;
 use wolfpack_types::record::set;
@@ -38,7 +37,6 @@ impl Records<'_> {
         until_s: Option<u64>,
         severity: Option<Severity>,
     ) -> Change {
-        self.needs_level(VersionRange::FOURTH, "this command")?;
         if texts.iter().any(|text| text.len() > TEXT_BYTES_MAX) {
             return Err(invalid(format!(
                 "a problem's id or a comment has {TEXT_BYTES_MAX} bytes at most"

@@ -9,7 +9,7 @@ use wolfpack_lab::clock::now_us;
 use wolfpack_lab::lab::LabOptions;
 use wolfpack_lab::network::Wire;
 use wolfpack_lab::node::LabQuorum;
-use wolfpack_lab::released::{self, SECOND};
+use wolfpack_lab::released::{self, FIFTH};
 use wolfpack_lab::routed;
 use wolfpack_lab::scenarios::{GROUP, Stage};
 use wolfpack_types::event::EventKind;
@@ -65,7 +65,7 @@ pub(super) const ALL: [Case; 14] = [
 
 impl Case {
     pub(super) fn can_run(&self) -> Result<()> {
-        if self.mixed { released::packages(SECOND).map(drop) } else { Ok(()) }
+        if self.mixed { released::packages(FIFTH).map(drop) } else { Ok(()) }
     }
 
     /// Milliseconds without an answer.
@@ -81,7 +81,7 @@ impl Case {
         let mut say = |_: &str| {};
         let mut stage = Stage::new(options, &mut say)?;
         if self.mixed {
-            let former = released::programs(SECOND, &stage.lab.dir().join("released"))?;
+            let former = released::programs(FIFTH, &stage.lab.dir().join("released"))?;
             stage.lab.nodes[0].install(&former);
         }
         if self.routed {

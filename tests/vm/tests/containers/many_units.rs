@@ -5,9 +5,8 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use wolfpack_lab::network::Wire;
-use wolfpack_lab::released::THIRD;
 use wolfpack_vmlab::mirror::says;
-use wolfpack_vmlab::scenario::{with_cluster, with_release};
+use wolfpack_vmlab::scenario::with_cluster;
 use wolfpack_vmlab::{Cluster, ClusterOptions};
 
 const HOLDS: u32 = 7;
@@ -15,12 +14,6 @@ const HOLDS: u32 = 7;
 #[test]
 fn a_hundred_units_are_held_and_continue() -> Result<()> {
     with_cluster("many-units", ClusterOptions::containers(), hold_and_continue)
-}
-
-#[test]
-#[ignore = "only for comparing the times"]
-fn the_same_with_the_third_release() -> Result<()> {
-    with_release("many-units", THIRD, ClusterOptions::containers(), hold_and_continue)
 }
 
 fn hold_and_continue(cluster: &mut Cluster) -> Result<()> {

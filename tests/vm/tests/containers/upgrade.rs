@@ -1,9 +1,9 @@
-//! Clusters that the packages of earlier releases made are upgraded while they serve.
+//! Clusters that the packages of earlier releases made are upgraded: those of 0.4.0 while they serve, and
+//! older ones at once.
 
 use anyhow::{Result, ensure};
-use wolfpack_lab::clock::now_us;
-use wolfpack_lab::released::{FIFTH, FIRST, FOURTH, THIRD};
-use wolfpack_vmlab::cluster::{Path, QUORUM_LUN, WITNESS, wait_for};
+use wolfpack_lab::released::{FIFTH, FIRST, THIRD};
+use wolfpack_vmlab::cluster::{GROUP, Path, QUORUM_LUN, WITNESS, wait_for};
 use wolfpack_vmlab::mirror::says;
 use wolfpack_vmlab::role_disk::RoleDisk;
 use wolfpack_vmlab::roles::{self, Trial};
@@ -23,11 +23,9 @@ fn a_cluster_of_the_first_release_is_upgraded_and_gets_the_new_services() -> Res
         cluster.wait_steady("a")?;
         ensure!(cluster.status("a")?.protocol == 1);
 
-        let package = cluster.share_todays_package()?;
-        cluster.upgrade("b", &package)?;
-        cluster.wait_steady("a")?;
-        cluster.upgrade("a", &package)?;
-        cluster.wait_moved("b", now_us())?;
+        cluster.upgrade_at_once(&cluster.share_todays_package()?)?;
+        cluster.long("a", &format!("group move {GROUP} --to b --wait"))?;
+        cluster.wait_steady("b")?;
 
         cluster.long("a", "cluster upgrade")?;
         // These need units that the first release did not have.
@@ -52,15 +50,16 @@ wolfpack resource create balancer --group front --type load-balancer --depends-o
 wolfpack group online front --wait
 wolfpack notify add file --run 'tee -a /run/notified'";
 
-/// Gives the witness machine today's package, and returns the command of `docs/updates.md` for the nodes.
-fn begin_update(cluster: &Cluster, version: &str) -> Result<String> {
-    cluster.runs_version("a", version)?;
+/// Gives the witness machine today's package, and returns the package of the nodes.
+fn begin_update(cluster: &Cluster) -> Result<String> {
     cluster.install_witness()?;
     cluster.wait_witness()?;
-    let package = cluster.share_todays_package()?;
-    Ok(format!(
-        "wolfpack node update --command 'apt-get -y install {package} && wolfpackd --check'"
-    ))
+    cluster.share_todays_package()
+}
+
+/// The command of `docs/updates.md`.
+fn node_update(package: &str) -> String {
+    format!("wolfpack node update --command 'apt-get -y install {package} && wolfpackd --check'")
 }
 
 fn is_updated(cluster: &Cluster) -> Result<()> {
@@ -69,21 +68,17 @@ fn is_updated(cluster: &Cluster) -> Result<()> {
 }
 
 #[test]
-fn node_update_carries_the_roles_balancers_and_receivers_of_the_third_release() -> Result<()> {
-    update_roles(THIRD, "0.2.0")
+fn the_roles_balancers_and_receivers_of_the_third_release_outlast_an_upgrade_at_once() -> Result<()>
+{
+    update_roles(THIRD)
 }
 
 #[test]
-fn node_update_carries_the_roles_balancers_and_receivers_of_the_fourth_release() -> Result<()> {
-    update_roles(FOURTH, "0.3.0")
+fn node_update_carries_the_roles_balancers_and_receivers_of_the_last_release() -> Result<()> {
+    update_roles(FIFTH)
 }
 
-#[test]
-fn node_update_carries_the_roles_balancers_and_receivers_of_the_fifth_release() -> Result<()> {
-    update_roles(FIFTH, "0.4.0")
-}
-
-fn update_roles(release: &str, version: &str) -> Result<()> {
+fn update_roles(release: &str) -> Result<()> {
     with_release("upgrade-roles", release, roles::containers(Debian::Twelve), |cluster| {
         let _disk = RoleDisk::attach(&mut cluster.lab)?;
         cluster.make_with_witness()?;
@@ -102,8 +97,14 @@ fn update_roles(release: &str, version: &str) -> Result<()> {
         cluster.shown("a", BALANCER)?;
         cluster.shown("a", "wolfpack config export > /root/before.toml")?;
 
-        // The former release begins this job, and today's ends it.
-        trials[0].during(cluster, &begin_update(cluster, version)?)?;
+        let package = begin_update(cluster)?;
+        if release == FIFTH {
+            // The former release begins this job, and today's ends it.
+            trials[0].during(cluster, &node_update(&package))?;
+        } else {
+            cluster.upgrade_at_once(&package)?;
+            trials.iter_mut().try_for_each(|trial| trial.has_all(cluster))?;
+        }
         is_updated(cluster)?;
         // Functional level 5 adds the lists of files, which are empty.
         let diff = r#"diff -I '^#' -I '^files.* = ""$' /root/before.toml -"#;
@@ -123,7 +124,7 @@ fn update_roles(release: &str, version: &str) -> Result<()> {
             ensure!(direct.trim().is_empty(), "replication is not encrypted: {direct}");
         }
         let jobs = cluster.shown("b", "wolfpack job list")?;
-        ensure!(jobs.contains("role create") && jobs.contains("node update"), "{jobs}");
+        ensure!(jobs.contains("role create"), "{jobs}");
         for (name, trial) in names.iter().zip(&mut trials) {
             trial.during(
                 cluster,
@@ -156,19 +157,10 @@ fn update_roles(release: &str, version: &str) -> Result<()> {
 }
 
 #[test]
-fn node_update_carries_a_running_guest_of_the_third_release() -> Result<()> {
-    update_guest(THIRD, "0.2.0")
-}
-
-#[test]
-fn node_update_carries_a_running_guest_of_the_fourth_release() -> Result<()> {
-    update_guest(FOURTH, "0.3.0")
-}
-
-fn update_guest(release: &str, version: &str) -> Result<()> {
-    with_release("upgrade-guest", release, guest::options(Debian::Twelve), |cluster| {
+fn node_update_carries_a_running_guest_of_the_last_release() -> Result<()> {
+    with_release("upgrade-guest", FIFTH, guest::options(Debian::Twelve), |cluster| {
         guest::outlives(cluster, |cluster| {
-            cluster.shown("a", &begin_update(cluster, version)?)?;
+            cluster.shown("a", &node_update(&begin_update(cluster)?))?;
             is_updated(cluster)?;
             cluster.wait_well("a")
         })

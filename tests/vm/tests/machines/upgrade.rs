@@ -1,8 +1,7 @@
-//! A mirror that an earlier release's package made is upgraded node by node, as `docs/updates.md`
-//! says, while it serves.
+//! A mirror that an earlier release's package made is upgraded as `docs/updates.md` says.
 
 use anyhow::{Result, ensure};
-use wolfpack_lab::released::{FIFTH, FOURTH, SECOND, THIRD};
+use wolfpack_lab::released::{FIFTH, SECOND};
 use wolfpack_vmlab::Debian;
 use wolfpack_vmlab::cluster::GROUP;
 use wolfpack_vmlab::mirror::{
@@ -13,29 +12,26 @@ use wolfpack_vmlab::scenario::with_release;
 const NODES: [&str; 2] = ["a", "b"];
 
 #[test]
-fn a_mirror_of_the_second_release_is_upgraded_under_load() -> Result<()> {
-    under_load(SECOND, "0.1.0")
-}
-
-#[test]
-fn a_mirror_of_the_third_release_is_upgraded_under_load() -> Result<()> {
-    under_load(THIRD, "0.2.0")
-}
-
-#[test]
-fn a_mirror_of_the_fourth_release_is_upgraded_under_load() -> Result<()> {
-    under_load(FOURTH, "0.3.0")
-}
-
-#[test]
-fn a_mirror_of_the_fifth_release_is_upgraded_under_load() -> Result<()> {
-    under_load(FIFTH, "0.4.0")
-}
-
-fn under_load(release: &str, version: &str) -> Result<()> {
-    with_release("upgrade-mirror", release, options(2).on(&[Debian::Twelve]), |cluster| {
+fn a_mirror_of_the_second_release_outlasts_an_upgrade_at_once() -> Result<()> {
+    with_release("upgrade-old-mirror", SECOND, options(2).on(&[Debian::Twelve]), |cluster| {
         cluster.make_by_commands()?;
-        cluster.runs_version("a", version)?;
+        volume_groups(cluster)?;
+        let heard = set_up(cluster, "--size 64M --on a:vg0,b:vg0")?;
+        heard.more(Some("a"))?;
+        whole(cluster, NODES)?;
+        cluster.upgrade_at_once(&cluster.share_todays_package()?)?;
+        whole(cluster, NODES)?;
+        cluster.long("a", &format!("group move {GROUP} --to b --wait=200"))?;
+        heard.more(Some("b"))?;
+        heard.check(cluster)
+    })
+}
+
+#[test]
+fn a_mirror_of_the_last_release_is_upgraded_under_load() -> Result<()> {
+    with_release("upgrade-mirror", FIFTH, options(2).on(&[Debian::Twelve]), |cluster| {
+        cluster.make_by_commands()?;
+        cluster.runs_version("a", "0.4.0")?;
         volume_groups(cluster)?;
         let heard = set_up(cluster, "--size 64M --on a:vg0,b:vg0")?;
         heard.more(Some("a"))?;

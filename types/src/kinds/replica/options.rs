@@ -11,7 +11,7 @@ const COMMITS: &str = "commits";
 const ASYNCHRONOUS: &str = "asynchronous";
 pub(super) const SETTINGS: &str = "settings";
 pub const LISTEN: &str = "listen";
-pub const LIVE: [&str; 4] = [COMMITS, ASYNCHRONOUS, SETTINGS, LISTEN];
+pub(super) const LIVE: [&str; 4] = [COMMITS, ASYNCHRONOUS, SETTINGS, LISTEN];
 
 /// Beginnings of the names of settings that the keeper decides, or that would read other files.
 const RESERVED: [&str; 15] = [

@@ -4,12 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// How the reasons begin that `--strict` accepts. All others are cured by being root, or by a
 /// package that belongs into `setup.rs`.
-const EXPECTED: [&str; 5] = [
+const EXPECTED: [&str; 4] = [
     // No set-up changes what the host's kernel can do.
     "this kernel ",
-    // The packages of earlier releases are not in the repository, and were made for Debian 12.
+    // The packages of earlier releases are not in the repository.
     "there is no package of release ",
-    "releases before 0.3.0 need the libiscsi of Debian 12",
     // They would need the newer C library.
     "Debian 12 cannot run programs that were built on a later release",
     // Building it takes minutes.

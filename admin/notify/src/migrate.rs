@@ -1,10 +1,9 @@
-//! Composers of 0.2.0 know an open problem by a subject, mostly its first clause. During a rolling
-//! upgrade the ledger passes between both releases, and neither may open or close a problem for that.
+//! A ledger of 0.2.0 knows an open problem by a subject, mostly its first clause. The upgrade must neither
+//! open nor close a problem for that.
 
 use std::collections::BTreeMap;
 
 use wolfpack_insight::problems::{About, Code, Problem};
-use wolfpack_types::VersionRange;
 use wolfpack_types::api::ClusterStatus;
 
 use crate::ledger::{Ledger, Open};
@@ -62,12 +61,4 @@ pub(crate) fn adopt(ledger: &mut Ledger, s: &ClusterStatus, present: &[Problem])
         }
     }
     all.extend(subjects);
-}
-
-/// Leaves the subjects for such a composer, as long as one could take over.
-pub(crate) fn leave(ledger: &mut Ledger, s: &ClusterStatus) {
-    let all = ledger.problems.iter().flatten().filter(|_| s.protocol < VersionRange::FOURTH);
-    ledger.open = all
-        .filter_map(|(id, p)| Some((subject(id, &p.about, &p.what)?, (p.severity, p.what.clone()))))
-        .collect();
 }
