@@ -242,6 +242,10 @@ impl Patience {
         self.witness.out_of_reach = true;
     }
 
+    pub(super) const fn witness_is_back(&mut self) {
+        self.witness.out_of_reach = false;
+    }
+
     /// Whether this node yields its turn to nodes that have not found the witness unreachable.
     pub(super) const fn lets_others_ask_witness(&self) -> bool {
         self.witness.out_of_reach

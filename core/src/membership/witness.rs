@@ -452,7 +452,10 @@ impl Core {
         let me = self.config.me;
         self.witness.answered = true;
         self.witness.stolen = false;
-        self.witness.failing_since = None;
+        // Without a new view, nothing else would give this node its turn back.
+        if self.witness.failing_since.take().is_some() {
+            self.membership.patience.witness_is_back();
+        }
         // Both kinds of failure were reported, so report the recovery from either.
         let said = [self.witness.failure.take(), self.witness.attempt_failure.take()];
         if said.iter().any(Option::is_some) {

@@ -282,4 +282,8 @@ pub const SEEDS: &[(u64, &str)] = &[
         90_181_065_740_958_771,
         "P10.21: each side of a split had evicted the other, and neither could be given up",
     ),
+    (
+        4_503_599_627_370_608,
+        "P10.35: a leader whose cables were back still let the others coordinate first, so a failover was late",
+    ),
 ];

@@ -417,7 +417,9 @@ impl Cluster {
         {
             match output {
                 DetectorOutput::Transmit { network, to, heartbeat } => {
-                    self.story.mix_bytes(&encode(&(network, to, &heartbeat)));
+                    let mut bytes = encode(&(network, to));
+                    heartbeat.encode_into(&mut bytes);
+                    self.story.mix_bytes(&bytes);
                     self.transmit(who, network, to, heartbeat);
                 }
                 DetectorOutput::Notice(notice) => {
