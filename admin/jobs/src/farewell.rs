@@ -55,15 +55,16 @@ pub fn answer(own: &[SocketAddr], receipt: Option<&str>) {
 }
 
 pub(crate) fn ask(theirs: &[SocketAddr], receipt: &str, limit: Duration) -> Answer {
-    let connect = |address: &SocketAddr| {
+    // A connected socket would report the closed port in place of an answer that has come late.
+    let open = |address: &SocketAddr| {
         let any = if address.is_ipv4() { "0.0.0.0:0" } else { "[::]:0" };
-        bind(any.parse().ok()?).filter(|socket| socket.connect(address).is_ok())
+        Some((bind(any.parse().ok()?)?, *address))
     };
-    let sockets: Vec<UdpSocket> = theirs.iter().filter_map(connect).collect();
+    let sockets: Vec<(UdpSocket, SocketAddr)> = theirs.iter().filter_map(open).collect();
     let began = Instant::now();
     let mut buffer = [0; 64];
-    for socket in sockets.iter().cycle().take_while(|_| began.elapsed() < limit) {
-        let answer = socket.send(QUESTION).and_then(|_| socket.recv(&mut buffer));
+    for (socket, address) in sockets.iter().cycle().take_while(|_| began.elapsed() < limit) {
+        let answer = socket.send_to(QUESTION, address).and_then(|_| socket.recv(&mut buffer));
         match answer.map(|length| &buffer[..length]) {
             Ok(word) if word == receipt.as_bytes() => return Answer::Cleared,
             Ok(FAILED) => return Answer::Failed,

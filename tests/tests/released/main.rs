@@ -102,7 +102,7 @@ const LATER: [&str; 6] = [
     "failback_limit = 3",
     r#"patience_ms = "auto""#,
     "needs = []",
-    "on_standby = false",
+    r#"on_standby = "no""#,
     r#"files = """#,
     r#"files_except = """#,
 ];
@@ -204,7 +204,7 @@ fn stores_open_whole(release: &str) {
 
 fn has_the_oldest_level(lab: &Lab) {
     let stored = || match lab.wolfpack("a", &["database", "get", "Cluster", "FunctionalLevel"]) {
-        Ok(level) if level.trim() == "5" => Ok(()),
+        Ok(level) if level.trim() == "FunctionalLevel = dword 5" => Ok(()),
         other => Err(format!("{other:?}")),
     };
     wait_for("the stored level", PATIENCE, stored).unwrap();

@@ -253,17 +253,16 @@ fn a_mute_delays_a_problem_and_an_acknowledgement_ends_with_it() {
 }
 
 #[test]
-fn a_ledger_passes_to_and_from_the_third_release_without_a_message() {
+fn a_ledger_of_the_third_release_is_adopted_without_a_message() {
     let released = r#"{"composer":"a","last":2,"messages":[],"events":{},"open":{
         "node 'b' is paused":["warning","node 'b' is paused: it gets no groups"],"group db":["error","x"]}}"#;
     let mut play = Play { ledger: serde_json::from_str(released).unwrap(), ..Play::new() };
-    let subjects = play.ledger.open.clone();
     play.more = vec![
         Code::NodePaused.warning(&["b"], "node 'b' is paused: it gets no groups", ""),
         Code::GroupDown.error(&["db"], "y", ""),
     ];
     play.pass(60);
-    assert_eq!((play.told(), &play.ledger.open), (vec![], &subjects));
+    assert_eq!(play.told(), [""; 0]);
     play.more.pop();
     play.pass(9);
     assert_eq!(play.told(), ["RESOLVED group-down/db"]);
