@@ -10,7 +10,6 @@ use wolfpack_types::monitor::{MonitorEvent, WatchdogState};
 use wolfpack_types::peer::PeerMessage;
 use wolfpack_types::schema::REGISTRY_KEY;
 use wolfpack_types::update::{Refusal, Update};
-use wolfpack_types::version::LEVEL_KEY;
 use wolfpack_types::{Instant, NodeId, NodeInc, Rules, millis};
 
 use crate::context::context;
@@ -359,7 +358,6 @@ impl Core {
         }
         self.events.look_at_nodes();
         self.leave_former_witness();
-        self.store_oldest_level(now);
         self.tell_proofs(now);
         self.manage(now, ResourceInput::View);
         self.ask_again(now);
@@ -383,7 +381,6 @@ impl Core {
                     }
                 }
                 Change::Retry(id) => self.since.forgive(*id),
-                Change::Tree(change) if change.key == LEVEL_KEY => self.store_oldest_level(now),
                 // A type may say now that its resources run outside.
                 Change::Tree(change) if change.key.starts_with(REGISTRY_KEY) => {
                     self.tell_proofs(now)

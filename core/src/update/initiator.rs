@@ -176,6 +176,7 @@ impl Core {
     /// Each tick: members that do not acknowledge, requests that nobody answers.
     pub(crate) fn update_tick(&mut self, now: Instant) {
         self.persist_applied();
+        self.store_oldest_level(now);
         self.copy_tick(now);
         self.watch_progress(now);
         for Waiter { id, read } in self.updates.asker.give_up_late(now) {
