@@ -62,7 +62,7 @@ pub fn table() -> Vec<Mutant> {
         ("NoDrift", Rule::Drift, Found::Seeds(0..80)),
         ("PromiseFirst", Rule::DurablePromise, Found::Seeds(0..5)),
         ("DiscardDead", Rule::DeadViewCounts, Found::Seeds(20..300)),
-        ("NoReadBack", Rule::ReadBack, Found::Seeds(670..900)),
+        ("NoReadBack", Rule::ReadBack, Found::Seeds(50..300)),
         ("RenewDone", Rule::RenewalFromSending, Found::Seeds(60..400)),
         ("NoCarrySlot", Rule::CarrySlot, Found::Seeds(0..20)),
         ("NoDrain", Rule::Drain, Found::Seeds(90..400)),

@@ -624,14 +624,20 @@ fn register_grant_stale(cluster: &mut Cluster) {
 /// reaches the witness. That must not bring the grant under the first view back.
 fn register_grant_revived(cluster: &mut Cluster) {
     second_view_half_heard(cluster);
+    // Its own store must be quicker than the witness.
+    delay_writes_of_2(cluster, ms(10));
     must(cluster, ms(5_000), "2 accepts a view of its own", |c| accepted(c, 2, true, 2));
-    cluster.witnesses[0].rig(Some(Box::new(|instance, op| {
-        let held = matches!(op, DiskOp::Write { .. }) && instance.node == n(2);
-        let there = if held { Duration::from_secs(1_000) } else { Duration::from_micros(100) };
-        Some((there, Duration::from_micros(100)))
-    })));
+    delay_writes_of_2(cluster, Duration::from_secs(1_000));
     cluster.network.cut_all(n(2), n(1));
     cluster.run_for(cluster.params.times.register_lease * 2);
+}
+
+fn delay_writes_of_2(cluster: &mut Cluster, delay: Duration) {
+    let usual = Duration::from_micros(100);
+    cluster.witnesses[0].rig(Some(Box::new(move |instance, op| {
+        let is_delayed = matches!(op, DiskOp::Write { .. }) && instance.node == n(2);
+        Some((if is_delayed { delay } else { usual }, usual))
+    })));
 }
 
 fn accept_lost_to_2(_: NodeId, to: NodeId, kind: Kind) -> Fate {
