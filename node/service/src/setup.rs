@@ -89,7 +89,10 @@ fn running_level(socket: &Path) -> io::Result<u64> {
     let reply: serde_json::Value = serde_json::from_slice(&line)?;
     let refused = || io::Error::other(reply["what"].as_str().unwrap_or("it names no version"));
     let level = reply["protocol"].as_u64().ok_or_else(refused)?;
-    if reply["name"].is_null() { Err(io::Error::other("it has no cluster")) } else { Ok(level) }
+    if reply.get("name").is_some_and(serde_json::Value::is_null) {
+        return Err(io::Error::other("it has no cluster"));
+    }
+    Ok(level)
 }
 
 /// What the driver must know, from the configuration.

@@ -431,16 +431,22 @@ fn a_release_is_checked_against_the_running_cluster() {
     let (code, said) = check(node.dir.path());
     assert!(code == Some(0) && said.contains("fits the running cluster"), "{said}");
 
-    // The service of a later release.
-    let dir = tempfile::tempdir().unwrap();
-    prepare(dir.path());
-    let listener = UnixListener::bind(socket(dir.path())).unwrap();
-    let later = std::thread::spawn(move || {
-        let (mut asker, _) = listener.accept().unwrap();
-        asker.write_all(b"{\"reply\":\"cluster\",\"protocol\":99}\n").unwrap();
-        asker
-    });
-    let (code, said) = check(dir.path());
-    assert!(code == Some(72) && said.contains("uses protocol version 99"), "{said}");
-    later.join().unwrap();
+    // The services of other releases.
+    for (fields, expected, words) in [
+        (r#""protocol":99"#, 72, "uses protocol version 99"),
+        (r#""name":"shop","protocol":4"#, 72, "upgrade them at once"),
+        (r#""name":null,"protocol":1"#, 0, "it has no cluster"),
+    ] {
+        let dir = tempfile::tempdir().unwrap();
+        prepare(dir.path());
+        let listener = UnixListener::bind(socket(dir.path())).unwrap();
+        let other = std::thread::spawn(move || {
+            let (mut asker, _) = listener.accept().unwrap();
+            writeln!(asker, r#"{{"reply":"cluster",{fields}}}"#).unwrap();
+            asker
+        });
+        let (code, said) = check(dir.path());
+        assert!(code == Some(expected) && said.contains(words), "{said}");
+        other.join().unwrap();
+    }
 }
