@@ -268,3 +268,10 @@ fn an_edit_as_the_owner_follows_no_link_to_a_file_of_root() {
     let done = Command::new("sh").args(["-ec", &script]).current_dir(&dir).output().unwrap();
     assert!(done.status.success(), "{done:?}");
 }
+
+#[test]
+fn dockers_volumes_are_given_back_whole_after_a_power_cut() {
+    let mut python = Command::new("python3");
+    python.env("PYTHONPATH", "src/scripts/docker").args(["-B", "tests/give_back.py"]);
+    assert!(python.status().unwrap().success());
+}

@@ -29,8 +29,8 @@ hand_to_docker() {
 keep_podman_unit() {
     wrapper=/usr/local/lib/podman-volumes
     renamed="s|/usr/lib/wolfpack/podman|$wrapper|; s|$variables|/etc/containers/$name.env|"
-    install -D /usr/lib/wolfpack/podman $wrapper
-    [ ! -e "$WOLFPACK_KEPT$variables" ] || install -D -m 600 "$WOLFPACK_KEPT$variables" "/etc/containers/$name.env"
+    install -DC --backup=numbered /usr/lib/wolfpack/podman $wrapper
+    [ ! -e "$WOLFPACK_KEPT$variables" ] || install -DC --backup=numbered -m 600 "$WOLFPACK_KEPT$variables" "/etc/containers/$name.env"
     [ -z "$drop_ins" ] || sed -i "$renamed" $drop_ins
     {
         sed -e "$renamed" -e '/^#.*\(the cluster\|pending timeout\)/d' "$former"

@@ -30,7 +30,7 @@ from engine import (
     names_of,
     provide_networks,
 )
-from volumes import Mount, data_of, is_on_nas, link, refuse_shared, unlink_all
+from volumes import Mount, data_of, give_back, is_on_nas, link, refuse_shared, unlink_all
 from watcher import Watched, watch
 
 # What is mounted from these places is the node's own, and no data.
@@ -299,17 +299,15 @@ class Application(ABC):
     def unlink(self) -> None:
         unlink_all(check_daemon(), self.store)
 
-    def give_back(self, key: str, directory: str) -> None:
-        """The volume's old data stays beside the newest."""
-        if has_files(self.store / key):
-            call("mv", "-T", "--backup=numbered", str(self.store / key), directory)
-
     def give_back_named(self) -> None:
         self.unlink()
         for key, name in self.volumes.items():
-            if name and has_files(self.store / key):
+            if not name:
+                continue
+            if has_files(self.store / key):
                 call("docker", "volume", "create", *(f"--label={label}" for label in self.volume_labels(key)), name)
-                self.give_back(key, describe("volume", name)[0]["Mountpoint"])
+            for volume in describe("volume", name):
+                give_back(self.store / key, volume["Mountpoint"])
 
     def drop_records(self) -> None:
         for record in self.store.glob(f"{RECORD}*"):
@@ -338,7 +336,7 @@ class Application(ABC):
             if service := self.service_of(container):
                 for mount in (m for m in container["Mounts"] if m["Type"] == "volume"):
                     if mount["Name"] not in self.volumes.values():
-                        self.give_back(anonymous_key(service, mount["Destination"]), mount["Source"])
+                        give_back(self.store / anonymous_key(service, mount["Destination"]), mount["Source"])
         call("sync", "-f", str(check_daemon()))
         call("systemctl", "enable", "--quiet", "docker.service")
         self.start_plain()

@@ -85,3 +85,24 @@ def unlink_all(root: Path, store: Path) -> None:
             if data.with_name(ASIDE).exists():
                 data.with_name(ASIDE).rename(data)
             data.mkdir(exist_ok=True)
+
+
+def give_back(source: Path, directory: str) -> None:
+    """Makes a directory the data of a volume, whose old data stays beside it.
+
+    This can be repeated after a power cut: the copy counts as whole only once the source has lost its name.
+    """
+    copy = Path(f"{directory}.from-wolfpack")
+    copied = source.with_name(f".copied-{source.name}")
+    if has_files(source):
+        call("rm", "-rf", str(copy), str(copied))
+        try:
+            source.rename(copy)
+        except OSError:
+            call("cp", "-aT", str(source), str(copy))
+            call("sync", "-f", str(copy))
+            source.rename(copied)
+        call("sync", "-f", str(source.parent))
+    if copy.exists():
+        call("mv", "-T", "--backup=numbered", str(copy), directory)
+    call("rm", "-rf", str(copied))
