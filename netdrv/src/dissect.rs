@@ -9,7 +9,6 @@ use std::fmt::Write;
 
 use wolfpack_types::heartbeat::Heartbeat;
 use wolfpack_types::peer::{Class, PeerMessage};
-use wolfpack_types::security::SecurityLevel;
 use wolfpack_types::{NodeId, codec};
 
 use crate::handshake::{Hello, hello_key};
@@ -137,12 +136,11 @@ impl Dissector {
         let echo = hello.echo.map_or_else(|| "nothing".into(), |echo| short(&echo.0));
         let _ = write!(
             text,
-            "\n  incarnation {}, salt {}, offers {}, gives back {echo}, wants {} by {}{}{}",
+            "\n  incarnation {}, salt {}, offers {}, gives back {echo}, wants {}{}{}",
             hello.inc.0,
             short(&hello.salt),
             short(&hello.offer.0),
-            hello.suite.level,
-            hello.suite.cipher,
+            hello.cipher,
             if hello.wants_answer { ", asks for an answer" } else { "" },
             if hello.agreed { ", has the session" } else { "" },
         );
@@ -166,19 +164,16 @@ impl Dissector {
 
     fn session(&mut self, text: &mut String, datagram: &Datagram<'_>) {
         let header = datagram.header;
-        let (Protection::Sealed(level, cipher), Some(to)) = (header.protection, header.to) else {
+        let (Protection::Sealed(cipher), Some(to)) = (header.protection, header.to) else {
             return;
         };
         let mut space = std::mem::take(&mut self.space);
         if let Some(keys) = self.sessions.get(&header.session) {
             let key = &keys[usize::from(header.from > to)];
-            match datagram.open(&SealKey::new(key, level, cipher), &mut space) {
+            match datagram.open(&SealKey::new(key, cipher), &mut space) {
                 Some(body) => self.body(text, &header, to, body),
                 None => text.push_str("\n  not authentic under the key of the log"),
             }
-        } else if level == SecurityLevel::Sign {
-            text.push_str("; not verified: its session is not in the key log");
-            self.body(text, &header, to, datagram.body);
         } else {
             text.push_str("\n  encrypted; its session is not in the key log");
         }
@@ -263,9 +258,9 @@ fn head(header: &Header, length: usize) -> String {
     }
     match header.protection {
         Protection::Mac => drop(write!(text, ", key generation {:08x}", header.session)),
-        Protection::Sealed(level, cipher) => drop(write!(
+        Protection::Sealed(cipher) => drop(write!(
             text,
-            ", session {:08x} number {}, {level} by {cipher}",
+            ", session {:08x} number {}, encrypted by {cipher}",
             header.session, header.counter
         )),
     }

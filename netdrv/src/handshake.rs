@@ -10,7 +10,7 @@
 
 use hkdf::Hkdf;
 use sha2::{Digest, Sha256};
-use wolfpack_types::security::{Cipher, PublicKey, SecurityLevel};
+use wolfpack_types::security::{Cipher, PublicKey};
 use wolfpack_types::{ClusterId, Incarnation, NodeId, NodeInc};
 use zeroize::Zeroizing;
 
@@ -48,12 +48,8 @@ fn mixed(one: &Key, other: &Key, label: &[u8]) -> Key {
     both
 }
 
-/// Level and cipher that a node wants for a session.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct Suite {
-    pub(crate) level: SecurityLevel,
-    pub(crate) cipher: Cipher,
-}
+/// The security level in a hello. No other is accepted.
+const ENCRYPT: u8 = 1;
 
 /// Body of a hello datagram.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -64,7 +60,7 @@ pub(crate) struct Hello {
     pub(crate) offer: PublicKey,
     /// The receiver's, as far as the sender knows it.
     pub(crate) echo: Option<PublicKey>,
-    pub(crate) suite: Suite,
+    pub(crate) cipher: Cipher,
     pub(crate) wants_answer: bool,
     /// The sender has the session of these two ephemeral keys.
     pub(crate) agreed: bool,
@@ -82,8 +78,8 @@ impl Hello {
         body[88] = u8::from(self.echo.is_some())
             | u8::from(self.wants_answer) << 1
             | u8::from(self.agreed) << 2;
-        body[89] = level_code(self.suite.level);
-        body[90] = cipher_code(self.suite.cipher);
+        body[89] = ENCRYPT;
+        body[90] = cipher_code(self.cipher);
         body
     }
 
@@ -97,11 +93,9 @@ impl Hello {
         if !reader.rest().is_empty() || flags > 7 || flags & 1 == 0 && echo.0 != [0; 32] {
             return Err(FormError::Truncated);
         }
-        let level = match level {
-            0 => SecurityLevel::Sign,
-            1 => SecurityLevel::Encrypt,
-            _ => return Err(FormError::Truncated),
-        };
+        if level != ENCRYPT {
+            return Err(FormError::Truncated);
+        }
         let cipher = match cipher {
             0 => Cipher::Aes256Gcm,
             1 => Cipher::ChaCha20Poly1305,
@@ -112,17 +106,10 @@ impl Hello {
             salt,
             offer,
             echo: (flags & 1 != 0).then_some(echo),
-            suite: Suite { level, cipher },
+            cipher,
             wants_answer: flags & 2 != 0,
             agreed: flags & 4 != 0,
         })
-    }
-}
-
-const fn level_code(level: SecurityLevel) -> u8 {
-    match level {
-        SecurityLevel::Sign => 0,
-        SecurityLevel::Encrypt => 1,
     }
 }
 
@@ -173,7 +160,7 @@ pub(crate) struct Side {
     pub(crate) offer: PublicKey,
     pub(crate) fixed: PublicKey,
     pub(crate) generation: Generation,
-    pub(crate) suite: Suite,
+    pub(crate) cipher: Cipher,
 }
 
 impl Side {
@@ -184,7 +171,7 @@ impl Side {
         transcript.update(self.offer.0);
         transcript.update(self.fixed.0);
         transcript.update(self.generation.to_le_bytes());
-        transcript.update([level_code(self.suite.level), cipher_code(self.suite.cipher)]);
+        transcript.update([ENCRYPT, cipher_code(self.cipher)]);
     }
 }
 
@@ -245,12 +232,11 @@ pub(crate) fn agree(
         hkdf.expand(what, key.as_mut_slice()).expect("one block of output is always allowed");
         key
     };
-    // The higher level; of two ciphers the lower node's.
-    let level = mine.suite.level.max(theirs.suite.level);
-    let cipher = low.suite.cipher;
+    // Of two ciphers, the lower node's applies.
+    let cipher = low.cipher;
     let keys = [expand(b"from the lower"), expand(b"from the higher")];
     let [a, b, c, d, ..] = *expand(b"name");
-    let seal = |key: &Key| SealKey::new(key, level, cipher);
+    let seal = |key: &Key| SealKey::new(key, cipher);
     let (send, receive) =
         if i_am_low { (seal(&keys[0]), seal(&keys[1])) } else { (seal(&keys[1]), seal(&keys[0])) };
     Some(Agreement { tag: u32::from_le_bytes([a, b, c, d]), send, receive, keys })

@@ -18,12 +18,12 @@
 use std::fmt;
 
 use sha2::{Digest, Sha256};
-use wolfpack_types::security::{Cipher, PublicKey, SecurityLevel};
+use wolfpack_types::security::{Cipher, PublicKey};
 use wolfpack_types::{ClusterId, Guid, Incarnation, NodeId, NodeInc};
 use zeroize::Zeroizing;
 
 use crate::NodeKey;
-use crate::handshake::{Salt, Secrets, Side, Suite, agree};
+use crate::handshake::{Salt, Secrets, Side, agree};
 use crate::key::{Key, derive};
 use crate::seal::{MAC_BYTES, SealKey};
 
@@ -137,14 +137,13 @@ impl Caller {
         };
         let mut salt = [0; 16];
         salt.copy_from_slice(&theirs[..16]);
-        let suite = Suite { level: SecurityLevel::Encrypt, cipher: Cipher::ChaCha20Poly1305 };
         let side = |end: End, salt, offer, fixed| Side {
             instance: end.instance(),
             salt,
             offer,
             fixed,
             generation: 0,
-            suite,
+            cipher: Cipher::ChaCha20Poly1305,
         };
         let mine = side(self.end, self.salt, self.offer.public(), self.fixed.public());
         let theirs = side(self.end.other(), salt, part(16), part(48));

@@ -22,7 +22,7 @@
 //! authorized.
 
 use subtle::ConstantTimeEq;
-use wolfpack_types::security::{Cipher, SecurityLevel};
+use wolfpack_types::security::Cipher;
 use wolfpack_types::{ClusterId, NodeId};
 
 use crate::seal::{MAC_BYTES, MacKey, SealKey};
@@ -96,27 +96,23 @@ pub(crate) enum Protection {
     /// Readable, with an HMAC: hello and AllTerminated.
     Mac,
     /// By the cipher of the session.
-    Sealed(SecurityLevel, Cipher),
+    Sealed(Cipher),
 }
 
 impl Protection {
     const fn code(self) -> u8 {
         match self {
             Self::Mac => 0,
-            Self::Sealed(SecurityLevel::Sign, Cipher::Aes256Gcm) => 1,
-            Self::Sealed(SecurityLevel::Encrypt, Cipher::Aes256Gcm) => 2,
-            Self::Sealed(SecurityLevel::Sign, Cipher::ChaCha20Poly1305) => 3,
-            Self::Sealed(SecurityLevel::Encrypt, Cipher::ChaCha20Poly1305) => 4,
+            Self::Sealed(Cipher::Aes256Gcm) => 2,
+            Self::Sealed(Cipher::ChaCha20Poly1305) => 4,
         }
     }
 
     const fn of(code: u8) -> Option<Self> {
         match code {
             0 => Some(Self::Mac),
-            1 => Some(Self::Sealed(SecurityLevel::Sign, Cipher::Aes256Gcm)),
-            2 => Some(Self::Sealed(SecurityLevel::Encrypt, Cipher::Aes256Gcm)),
-            3 => Some(Self::Sealed(SecurityLevel::Sign, Cipher::ChaCha20Poly1305)),
-            4 => Some(Self::Sealed(SecurityLevel::Encrypt, Cipher::ChaCha20Poly1305)),
+            2 => Some(Self::Sealed(Cipher::Aes256Gcm)),
+            4 => Some(Self::Sealed(Cipher::ChaCha20Poly1305)),
             _ => None,
         }
     }
@@ -189,8 +185,7 @@ pub(crate) fn begin(out: &mut Vec<u8>) {
 /// # Panics
 /// If the body is longer than [`BODY_BYTES_MAX`]: bodies are made by this crate.
 pub(crate) fn seal(out: &mut Vec<u8>, header: &Header, key: &SealKey) {
-    let (level, cipher) = key.protection();
-    assert!(header.protection == Protection::Sealed(level, cipher), "the key's protection");
+    assert!(header.protection == Protection::Sealed(key.cipher()), "the key's protection");
     let length = out.len() - HEADER_BYTES;
     assert!(length <= BODY_BYTES_MAX, "body of {length} bytes");
     header.write(out, length);
@@ -250,8 +245,7 @@ impl<'a> Datagram<'a> {
     /// The readable body, if the holder of the key made it. `space` is for it; its former content
     /// is lost.
     pub(crate) fn open<'s>(&self, key: &SealKey, space: &'s mut Vec<u8>) -> Option<&'s [u8]> {
-        let (level, cipher) = key.protection();
-        if self.header.protection != Protection::Sealed(level, cipher) {
+        if self.header.protection != Protection::Sealed(key.cipher()) {
             return None;
         }
         space.clear();
@@ -298,31 +292,26 @@ mod tests {
     use super::*;
     use crate::ClusterKey;
 
-    const ALL: [(SecurityLevel, Cipher); 4] = [
-        (SecurityLevel::Encrypt, Cipher::Aes256Gcm),
-        (SecurityLevel::Sign, Cipher::Aes256Gcm),
-        (SecurityLevel::Encrypt, Cipher::ChaCha20Poly1305),
-        (SecurityLevel::Sign, Cipher::ChaCha20Poly1305),
-    ];
+    const ALL: [Cipher; 2] = [Cipher::Aes256Gcm, Cipher::ChaCha20Poly1305];
 
-    fn key((level, cipher): (SecurityLevel, Cipher)) -> SealKey {
-        SealKey::new(&ClusterKey::from_bytes([7; 32]).derive(&[b"test"]), level, cipher)
+    fn key(cipher: Cipher) -> SealKey {
+        SealKey::new(&ClusterKey::from_bytes([7; 32]).derive(&[b"test"]), cipher)
     }
 
-    fn header((level, cipher): (SecurityLevel, Cipher)) -> Header {
+    fn header(cipher: Cipher) -> Header {
         Header {
             kind: Kind::Stream,
             from: NodeId::new(1).unwrap(),
             to: NodeId::new(64).ok(),
             network: 3,
-            protection: Protection::Sealed(level, cipher),
+            protection: Protection::Sealed(cipher),
             session: 0x0102_0304,
             tag: *b"tag 8 by",
             counter: u64::MAX - 1,
         }
     }
 
-    fn sealed(how: (SecurityLevel, Cipher), body: &[u8]) -> Vec<u8> {
+    fn sealed(how: Cipher, body: &[u8]) -> Vec<u8> {
         let mut bytes = vec![1, 2, 3];
         begin(&mut bytes);
         bytes.extend_from_slice(body);
@@ -354,7 +343,7 @@ mod tests {
 
     #[test]
     fn the_layout_is_as_documented() {
-        for (how, code) in ALL.into_iter().zip([2, 1, 4, 3]) {
+        for (how, code) in ALL.into_iter().zip([2, 4]) {
             let bytes = sealed(how, &[0xaa; 8]);
             let expected = [
                 b"WPCK".as_slice(),
@@ -364,13 +353,12 @@ mod tests {
             ];
             assert_eq!(bytes[..HEADER_BYTES], expected.concat());
             assert_eq!(bytes.len(), HEADER_BYTES + 8 + MAC_BYTES);
-            let readable = bytes[HEADER_BYTES..HEADER_BYTES + 8] == [0xaa; 8];
-            assert_eq!(readable, how.0 == SecurityLevel::Sign, "{how:?}");
+            assert_ne!(bytes[HEADER_BYTES..HEADER_BYTES + 8], [0xaa; 8], "{how:?}");
         }
     }
 
     #[test]
-    fn levels_and_ciphers_are_not_taken_for_each_other() {
+    fn ciphers_are_not_taken_for_each_other() {
         let mut space = Vec::new();
         for made in ALL {
             let bytes = sealed(made, b"body");
@@ -396,7 +384,7 @@ mod tests {
     proptest! {
         #[test]
         fn what_was_sealed_opens(
-            body in proptest::collection::vec(any::<u8>(), 0..=BODY_BYTES_MAX), how in 0..4usize,
+            body in proptest::collection::vec(any::<u8>(), 0..=BODY_BYTES_MAX), how in 0..ALL.len(),
         ) {
             let how = ALL[how];
             let bytes = sealed(how, &body);
@@ -408,7 +396,7 @@ mod tests {
         }
 
         #[test]
-        fn a_flipped_bit_is_never_authentic(bit in 0..(32 + 20 + 16) * 8usize, how in 0..4usize) {
+        fn a_flipped_bit_is_never_authentic(bit in 0..(32 + 20 + 16) * 8usize, how in 0..ALL.len()) {
             let how = ALL[how];
             let mut bytes = sealed(how, &[5; 20]);
             bytes[bit / 8] ^= 1 << (bit % 8);

@@ -1,18 +1,13 @@
 //! Keys ready for use: authentication codes outside sessions, ciphers within them.
 //!
-//! The ciphers come from RustCrypto; this module defines how they are applied. `encrypt` encrypts
-//! the body and authenticates the header. `sign` authenticates header and body, and leaves both
-//! readable; only captures of earlier releases have it.
+//! A cipher encrypts the body of a datagram, and authenticates its header.
 
 use std::fmt;
 
-use aes_gcm::Aes256Gcm;
-use aes_gcm::aead::AeadInOut;
-use aes_gcm::aead::inout::InOutBuf;
-use chacha20poly1305::ChaCha20Poly1305;
 use hmac::{Hmac, KeyInit, Mac};
 use sha2::Sha256;
-use wolfpack_types::security::{Cipher, SecurityLevel};
+use wolfpack_cipher::{Aes256Gcm, ChaCha20Poly1305, Tag};
+use wolfpack_types::security::Cipher;
 
 use crate::key::Key;
 
@@ -45,62 +40,35 @@ impl MacKey {
 }
 
 /// The cipher of one direction of a session.
+#[derive(Debug)]
 #[cfg_attr(feature = "fuzz", derive(Clone))]
-pub(crate) struct SealKey {
-    machine: Machine,
-    level: SecurityLevel,
-}
-
-#[cfg_attr(feature = "fuzz", derive(Clone))]
-enum Machine {
+pub(crate) enum SealKey {
     Aes(Box<Aes256Gcm>),
     ChaCha(Box<ChaCha20Poly1305>),
 }
 
-impl fmt::Debug for SealKey {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("SealKey(..)")
-    }
-}
-
 impl SealKey {
-    pub(crate) fn new(key: &Key, level: SecurityLevel, cipher: Cipher) -> Self {
-        let machine = match cipher {
-            Cipher::Aes256Gcm => {
-                Machine::Aes(Box::new(Aes256Gcm::new(key.as_slice().try_into().expect("32 bytes"))))
-            }
-            Cipher::ChaCha20Poly1305 => Machine::ChaCha(Box::new(ChaCha20Poly1305::new(
-                key.as_slice().try_into().expect("32 bytes"),
-            ))),
-        };
-        Self { machine, level }
+    pub(crate) fn new(key: &Key, cipher: Cipher) -> Self {
+        match cipher {
+            Cipher::Aes256Gcm => Self::Aes(Box::new(Aes256Gcm::new(key))),
+            Cipher::ChaCha20Poly1305 => Self::ChaCha(Box::new(ChaCha20Poly1305::new(key))),
+        }
     }
 
-    pub(crate) const fn protection(&self) -> (SecurityLevel, Cipher) {
-        let cipher = match self.machine {
-            Machine::Aes(_) => Cipher::Aes256Gcm,
-            Machine::ChaCha(_) => Cipher::ChaCha20Poly1305,
-        };
-        (self.level, cipher)
-    }
-
-    /// How many of the first bytes are to stay readable.
-    const fn readable(&self, header: usize, all: usize) -> usize {
-        match self.level {
-            SecurityLevel::Encrypt => header,
-            SecurityLevel::Sign => all,
+    pub(crate) const fn cipher(&self) -> Cipher {
+        match self {
+            Self::Aes(_) => Cipher::Aes256Gcm,
+            Self::ChaCha(_) => Cipher::ChaCha20Poly1305,
         }
     }
 
     /// Seals in place; the result is the authentication code.
-    pub(crate) fn seal(&self, nonce: &[u8; 12], bytes: &mut [u8], header: usize) -> [u8; 16] {
-        let (readable, secret) = bytes.split_at_mut(self.readable(header, bytes.len()));
-        let (nonce, secret) = (nonce.into(), InOutBuf::from(secret));
-        let code = match &self.machine {
-            Machine::Aes(aes) => aes.encrypt_inout_detached(nonce, readable, secret),
-            Machine::ChaCha(chacha) => chacha.encrypt_inout_detached(nonce, readable, secret),
-        };
-        code.expect("a datagram is far below any cipher's limit").into()
+    pub(crate) fn seal(&self, nonce: &[u8; 12], bytes: &mut [u8], header: usize) -> Tag {
+        let (readable, secret) = bytes.split_at_mut(header);
+        match self {
+            Self::Aes(aes) => aes.seal(nonce, readable, secret),
+            Self::ChaCha(chacha) => chacha.seal(nonce, readable, secret),
+        }
     }
 
     /// Opens in place; whether the holder of the key had sealed it.
@@ -109,14 +77,12 @@ impl SealKey {
         nonce: &[u8; 12],
         bytes: &mut [u8],
         header: usize,
-        code: &[u8; 16],
+        code: &Tag,
     ) -> bool {
-        let (readable, secret) = bytes.split_at_mut(self.readable(header, bytes.len()));
-        let (nonce, secret, code) = (nonce.into(), InOutBuf::from(secret), code.into());
-        let result = match &self.machine {
-            Machine::Aes(aes) => aes.decrypt_inout_detached(nonce, readable, secret, code),
-            Machine::ChaCha(chacha) => chacha.decrypt_inout_detached(nonce, readable, secret, code),
-        };
-        result.is_ok()
+        let (readable, secret) = bytes.split_at_mut(header);
+        match self {
+            Self::Aes(aes) => aes.open(nonce, readable, secret, code),
+            Self::ChaCha(chacha) => chacha.open(nonce, readable, secret, code),
+        }
     }
 }

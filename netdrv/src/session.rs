@@ -30,10 +30,10 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt::Write;
 use std::time::Duration;
 
-use wolfpack_types::security::PublicKey;
+use wolfpack_types::security::{Cipher, PublicKey};
 use wolfpack_types::{ClusterId, Instant, NetworkId, NodeId, NodeInc};
 
-use crate::handshake::{Agreement, Entropy, Hello, Salt, Secrets, Side, Suite, agree, hello_key};
+use crate::handshake::{Agreement, Entropy, Hello, Salt, Secrets, Side, agree, hello_key};
 use crate::key::{Generation, Key, derive, hex};
 use crate::packet::{
     ClusterTag, Datagram, Header, Kind, Protection, cluster_tag, seal as seal_packet, sign,
@@ -100,7 +100,7 @@ pub(crate) struct Sessions {
     /// For peers that come later.
     key: ClusterKey,
     fixed: NodeKey,
-    suite: Suite,
+    cipher: Cipher,
     entropy: Entropy,
     peers: BTreeMap<NodeId, Peer>,
     /// Lines for the key log, if one is kept.
@@ -136,11 +136,7 @@ impl Sessions {
             psks: Vec::new(),
             key: key.clone(),
             fixed,
-            // The stronger level of two nodes applies, so a peer of an earlier release that asks for `sign` encrypts too.
-            suite: Suite {
-                level: wolfpack_types::security::SecurityLevel::Encrypt,
-                cipher: security.cipher,
-            },
+            cipher: security.cipher,
             entropy,
             peers,
             key_log: security.key_log.is_some().then(VecDeque::new),
@@ -299,7 +295,7 @@ impl Sessions {
             salt: self.salt,
             offer,
             echo: (echo.0 != [0; 32]).then_some(echo),
-            suite: self.suite,
+            cipher: self.cipher,
             wants_answer,
             agreed,
         };
@@ -332,13 +328,12 @@ impl Sessions {
         let counter = session.counters.entry(network).or_insert(0);
         *counter += 1;
         session.sent += 1;
-        let (level, cipher) = session.send.protection();
         let header = Header {
             kind,
             from: self.me.node,
             to: Some(to),
             network: network.0,
-            protection: Protection::Sealed(level, cipher),
+            protection: Protection::Sealed(session.send.cipher()),
             session: session.tag,
             tag: self.tag,
             counter: *counter,
@@ -465,7 +460,7 @@ impl Sessions {
             offer: offer.key.public(),
             fixed: self.fixed.public(),
             generation: offer.generation,
-            suite: self.suite,
+            cipher: self.cipher,
         };
         let theirs = Side {
             instance,
@@ -473,7 +468,7 @@ impl Sessions {
             offer: hello.offer,
             fixed: peer.fixed,
             generation,
-            suite: hello.suite,
+            cipher: hello.cipher,
         };
         let Agreement { tag, send, receive, keys } = agree(self.cluster, &mine, &theirs, &secrets)?;
         if let Some(log) = &mut self.key_log {

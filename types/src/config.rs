@@ -84,7 +84,7 @@ pub struct Watchdog {
 #[derive(Clone, PartialEq, Eq, Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Security {
-    /// Has no effect: this node always asks for [`SecurityLevel::Encrypt`].
+    /// Has no effect.
     pub level: SecurityLevel,
     pub cipher: Cipher,
     /// For debugging alone: the keys of all sessions are written to this file, and whoever reads

@@ -6,27 +6,13 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-/// What is done to the body of a datagram between two nodes (SecurityLevel of the cluster).
-/// Two nodes that differ use the stronger: so that a change of it needs no moment without traffic.
-#[derive(
-    Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default, Hash, Serialize, Deserialize,
-)]
+/// The values that a configuration may have for `security.level`. Traffic is encrypted with either.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum SecurityLevel {
-    /// Authenticated, readable by everyone on the network.
     Sign,
-    /// Authenticated and encrypted.
     #[default]
     Encrypt,
-}
-
-impl fmt::Display for SecurityLevel {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Sign => "sign",
-            Self::Encrypt => "encrypt",
-        })
-    }
 }
 
 /// The cipher of a session. Every node speaks all; where two prefer different ones, the node of the

@@ -21,12 +21,10 @@
 use std::borrow::Cow;
 use std::fmt;
 
-use chacha20poly1305::XChaCha20Poly1305;
-use chacha20poly1305::aead::AeadInOut;
-use chacha20poly1305::aead::inout::InOutBuf;
 use hkdf::Hkdf;
 use hmac::{Hmac, KeyInit, Mac};
 use sha2::Sha256;
+use wolfpack_cipher::XChaCha20Poly1305;
 use wolfpack_types::ClusterId;
 use wolfpack_types::register::is_sealed;
 
@@ -83,7 +81,7 @@ impl From<WitnessKey> for Keys {
 
 impl Keys {
     fn cipher(&self) -> XChaCha20Poly1305 {
-        XChaCha20Poly1305::new((&self.cipher.0).into())
+        XChaCha20Poly1305::new(&self.cipher.0)
     }
 
     fn nonce(&self, about: &[u8], content: &[u8]) -> [u8; NONCE] {
@@ -145,11 +143,7 @@ impl Spot {
         let mut out = Vec::with_capacity(NONCE + content.len() + TAG);
         out.extend_from_slice(&nonce);
         out.extend_from_slice(&content);
-        let secret = InOutBuf::from(&mut out[NONCE..]);
-        let tag = keys
-            .cipher()
-            .encrypt_inout_detached((&nonce).into(), &about, secret)
-            .expect("a witness is far below the cipher's limit");
+        let tag = keys.cipher().seal(&nonce, &about, &mut out[NONCE..]);
         out.extend_from_slice(&tag);
         out
     }
@@ -163,9 +157,10 @@ impl Spot {
         };
         let (nonce, rest) = bytes.split_first_chunk::<NONCE>()?;
         let (sealed, tag) = rest.split_last_chunk::<TAG>()?;
-        let (mut content, about) = (sealed.to_vec(), self.about(kind));
-        let secret = InOutBuf::from(&mut content[..]);
-        keys.cipher().decrypt_inout_detached(nonce.into(), &about, secret, tag.into()).ok()?;
+        let mut content = sealed.to_vec();
+        if !keys.cipher().open(nonce, &self.about(kind), &mut content, tag) {
+            return None;
+        }
         Some(Cow::Owned(content))
     }
 }

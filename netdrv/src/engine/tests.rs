@@ -295,7 +295,8 @@ fn each_wrong_datagram_has_its_reason() {
         (with(&|f| f.bytes[40] ^= 1), DropReason::Forged(node(1))),
         (with(&|f| f.bytes[5..10].copy_from_slice(&[5, 1, 2, 0, 0])), DropReason::Forged(node(1))),
         (with(&|f| f.bytes[5] = 1), DropReason::Foreign),
-        (with(&|f| f.bytes[9] = 1), DropReason::Forged(node(1))),
+        (with(&|f| f.bytes[9] = 1), DropReason::Foreign),
+        (with(&|f| f.bytes[9] = 4), DropReason::Forged(node(1))),
     ];
     for (flying, reason) in cases {
         assert_eq!(lab.refused(|lab| lab.give(1, &flying)), [(reason, 1)]);

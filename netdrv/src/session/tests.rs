@@ -3,7 +3,7 @@
 use proptest::prelude::*;
 
 use wolfpack_types::Incarnation;
-use wolfpack_types::security::{Cipher, SecurityLevel};
+use wolfpack_types::security::Cipher;
 
 use super::peer::{ANSWER_BURST, ANSWER_PAUSE, REKEY_AGE, REKEY_DATAGRAMS, SESSION_AGE_MAX};
 use super::*;
@@ -344,7 +344,7 @@ fn a_node_key_tells_machines_apart() {
 }
 
 #[test]
-fn a_peer_that_asks_for_sign_encrypts_too_and_the_lower_nodes_cipher_is_taken() {
+fn the_lower_nodes_cipher_is_taken() {
     let key = ClusterKey::from_bytes([1; 32]);
     let both = [Cipher::Aes256Gcm, Cipher::ChaCha20Poly1305];
     for (cipher, other) in both.into_iter().flat_map(|c| both.map(|other| (c, other))) {
@@ -352,12 +352,11 @@ fn a_peer_that_asks_for_sign_encrypts_too_and_the_lower_nodes_cipher_is_taken() 
             [cipher, other].map(|cipher| Security { cipher, ..Security::default() });
         let mut one = side_with(instance(1, 5), 10, &key, &first);
         let mut two = side_with(instance(2, 8), 20, &key, &second);
-        two.suite.level = SecurityLevel::Sign;
         let bytes = hello(&mut one, 2);
         exchange(&mut one, &mut two, bytes);
         let bytes = data(&mut two, 1, NET);
         let protection = Datagram::parse(&bytes).unwrap().header.protection;
-        assert_eq!(protection, Protection::Sealed(SecurityLevel::Encrypt, cipher));
+        assert_eq!(protection, Protection::Sealed(cipher));
         assert_eq!(open(&mut one, NET, &bytes), Ok(instance(2, 8)));
     }
 }
@@ -615,7 +614,7 @@ fn the_key_log_has_what_opens_a_datagram_and_only_if_wanted() {
     let name = format!("{:08x}", datagram.header.session);
     assert_eq!(words[..4], ["SESSION", &name, "1", "2"]);
     let lower = hex::decode::<32>(words[4].as_bytes()).unwrap();
-    let opener = SealKey::new(&lower, SecurityLevel::Encrypt, Cipher::Aes256Gcm);
+    let opener = SealKey::new(&lower, Cipher::Aes256Gcm);
     assert_eq!(datagram.open(&opener, &mut Vec::new()), Some(&b"alive"[..]));
 }
 
