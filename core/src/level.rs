@@ -28,7 +28,8 @@ impl Database {
 
     /// Of two that ask at the same time, one is refused.
     fn raise_level(&self, level: u16) -> Update {
-        let (key, name) = (LEVEL_KEY.to_owned(), LEVEL_VALUE.to_owned());
+        let key = LEVEL_KEY.to_owned();
+        let name = LEVEL_VALUE.to_owned();
         let unchanged = match self.content(&key, &name) {
             Some(value) => Precondition::ValueEquals { key, name, value: value.clone() },
             None => Precondition::ValueAbsent { key, name },
@@ -53,7 +54,8 @@ pub(crate) fn first(level: u16) -> Update {
 }
 
 fn set(level: u16, preconditions: Vec<Precondition>) -> Update {
-    let (key, name) = (LEVEL_KEY.to_owned(), LEVEL_VALUE.to_owned());
+    let key = LEVEL_KEY.to_owned();
+    let name = LEVEL_VALUE.to_owned();
     let value = TreeValue::Dword(level.into());
     Update::Tree(Transaction { preconditions, ops: vec![TreeOp::SetValue { key, name, value }] })
 }

@@ -32,7 +32,7 @@ pub(crate) enum Access {
     /// Show the right and the dates of one token
     Show { name: String },
     /// Revoke a token; it is refused from now on
-    #[command(aliases = ["revoke", "delete"])]
+    #[command(visible_alias = "revoke", alias = "delete")]
     Remove {
         name: String,
         /// End all sessions of the user of this name instead, of the console too

@@ -174,7 +174,7 @@ pub(crate) enum Cluster {
         setup: Box<crate::setup::SetupOptions>,
     },
     /// Show the cluster's state, problems first (same as 'wolfpack status')
-    #[command(aliases = ["status", "list"])]
+    #[command(alias = "status")]
     Show {
         /// Keep it on the screen, with the newest events; q ends it
         #[arg(long, short)]
@@ -202,7 +202,7 @@ pub(crate) enum Cluster {
     #[command(after_help = READDRESS)]
     Readdress(crate::life::Readdress),
     /// Make every role a plain server again with the newest data, and end the cluster
-    #[command(aliases = ["destroy", "remove"])]
+    #[command(alias = "destroy")]
     Dissolve(crate::life::Dissolve),
 }
 
@@ -451,7 +451,7 @@ pub(crate) enum Network {
 #[derive(Subcommand, Debug)]
 pub(crate) enum NetworkInterface {
     /// List each node's interfaces with their states
-    #[command(aliases = ["status", "show"])]
+    #[command(alias = "status")]
     List,
 }
 

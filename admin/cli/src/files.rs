@@ -24,7 +24,6 @@ const POLL: Duration = Duration::from_millis(100);
 #[derive(Subcommand, Debug)]
 pub(crate) enum Files {
     /// Show the lists, and whether each node's copy is current
-    #[command(alias = "show")]
     List { group: Option<String> },
     /// Have paths follow the group; the owner's files replace those of the other nodes
     Add {

@@ -158,29 +158,17 @@ mod tests {
     }
 
     #[test]
-    fn released_spellings_mean_the_same_and_are_hidden() {
-        for (released, today) in [
-            ("group online web --wait", "group start web --wait"),
-            ("group offline web", "group stop web"),
-            ("group delete web", "group remove web"),
-            ("group status", "group list"),
-            ("resource online ip", "resource start ip"),
-            ("resource offline ip", "resource stop ip"),
-            ("resource delete ip --force", "resource remove ip --force"),
-            ("resource status --node a", "resource list --node a"),
-            ("node status -v", "node list -v"),
-            ("node evict b", "node remove b"),
-            ("network status --paths", "network list --paths"),
-            ("network-interface status", "network-interface list"),
-            ("cluster status -w", "cluster show -w"),
-            ("database delete key -r", "database remove key -r"),
-            ("access revoke ci", "access remove ci"),
-        ] {
-            let meaning = |line| format!("{:?}", parse(&format!("wolfpack {line}")).unwrap());
-            assert_eq!(meaning(released), meaning(today));
-            let [noun, verb, ..] = released.split(' ').collect::<Vec<_>>()[..] else { panic!() };
-            let help = command().find_subcommand_mut(noun).unwrap().render_help().to_string();
-            assert!(!help.contains(&format!("\n  {verb} ")), "{help}");
+    fn the_glossary_has_every_hidden_alias() {
+        let glossary = include_str!("../../../docs/glossary.md");
+        for noun in command().get_subcommands() {
+            for verb in noun.get_subcommands() {
+                for alias in verb.get_aliases() {
+                    let row =
+                        glossary.lines().find(|row| row.starts_with(&format!("| `{alias}` |")));
+                    let meaning = format!("`{}`", verb.get_name());
+                    assert!(row.is_some_and(|row| row.contains(&meaning)), "{noun} {alias}");
+                }
+            }
         }
         for line in ["group status web", "resource status ip", "why --json group web --at 2h"] {
             parse(&format!("wolfpack {line}")).unwrap();

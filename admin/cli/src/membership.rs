@@ -20,7 +20,7 @@ use crate::wait::{Goal, Wait, change_and_wait};
 #[derive(Subcommand, Debug)]
 pub(crate) enum Quorum {
     /// Show votes and witness
-    #[command(aliases = ["list", "status"])]
+    #[command(alias = "status")]
     Show,
     /// Explain which losses the quorum survives, or which nodes are missing
     Explain,

@@ -110,7 +110,7 @@ impl ResourceManager {
         }
     }
 
-    /// A monitor of 0.2.0 refuses the request, which ends the wait too.
+    /// A refusal ends the wait too.
     pub(super) fn on_prepared(&mut self, request: u64, outcome: &Result<String, String>) {
         let mut all = self.preparations.values_mut().map(|p| &mut p.requests);
         let Some(requests) = all.find(|requests| requests.contains_key(&request)) else { return };

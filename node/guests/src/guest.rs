@@ -155,10 +155,6 @@ fn tend(config: &Config, bell: &Arc<Bell>, group: &GroupStatus, memory: &mut Mem
             guest.say(&format!("its outdated definition stays in libvirt: {e:#}"));
         }
     } else {
-        // A monitor of 0.2.0 has started it.
-        if !subject.is_host()? && subject.qemu().is_some() {
-            guest.stored.replace(&record, &record, &config.name)?;
-        }
         let has_rested = memory.sent.is_none_or(|at| at.elapsed() > AGAIN);
         let is_due = status.by_request || record.stage == Stage::Runs || has_rested;
         match (&record.stage, &group.moving_to) {

@@ -61,7 +61,7 @@ pub(crate) struct Report {
     pub(crate) slots: Vec<NodeId>,
     /// Of a primary: the logical slots that should outlast a failover.
     pub(crate) failover_slots: Vec<String>,
-    /// It answers questions, unlike a keeper of release 0.3.0.
+    /// Always true: a keeper of 0.4.0 asks only those that say so.
     pub(crate) compares: bool,
     /// It wants to know the positions of the other copies.
     pub(crate) question: Option<u64>,

@@ -71,7 +71,8 @@ fn move_witness(lab: &Lab, to: Lun) -> Option<bool> {
 
 #[test]
 fn forward_and_back_in_any_order() {
-    let (dir, mut say) = (tempfile::tempdir().unwrap(), |line: &str| eprintln!("{line}"));
+    let dir = tempfile::tempdir().unwrap();
+    let mut say = |line: &str| eprintln!("{line}");
     let Some((mut stage, former)) = cluster_of(FIFTH, dir.path(), &mut say) else { return };
     let today = stage.lab.binaries.clone();
 
@@ -125,7 +126,8 @@ fn fail_over_from(stage: &mut Stage<'_>, node: &str) {
 
 #[test]
 fn an_older_cluster_keeps_todays_node_out_until_all_are_upgraded() {
-    let (dir, mut say) = (tempfile::tempdir().unwrap(), |line: &str| eprintln!("{line}"));
+    let dir = tempfile::tempdir().unwrap();
+    let mut say = |line: &str| eprintln!("{line}");
     let Some((mut stage, _)) = cluster_of(FOURTH, dir.path(), &mut say) else { return };
     let today = stage.lab.binaries.clone();
     let install = |lab: &mut Lab, index: usize| {
@@ -154,7 +156,8 @@ fn an_older_cluster_keeps_todays_node_out_until_all_are_upgraded() {
 
 #[test]
 fn with_a_witness_machine() {
-    let (dir, mut say) = (tempfile::tempdir().unwrap(), |line: &str| eprintln!("{line}"));
+    let dir = tempfile::tempdir().unwrap();
+    let mut say = |line: &str| eprintln!("{line}");
     let Some((mut stage, former)) = cluster_of(FIFTH, dir.path(), &mut say) else { return };
     let today = stage.lab.binaries.clone();
     let program = former.service.with_file_name("wolfpack-witness");
@@ -194,10 +197,12 @@ fn a_guest_migrates_between_both_releases() -> Result<()> {
         wolfpack_skip::skip("qemu-nbd is missing: run 'cargo xtask setup'");
         return Ok(());
     }
-    let (dir, mut say) = (tempfile::tempdir()?, |line: &str| eprintln!("{line}"));
+    let dir = tempfile::tempdir()?;
+    let mut say = |line: &str| eprintln!("{line}");
     let Some(former) = programs(FIFTH, dir.path()) else { return Ok(()) };
     let mut stage = Stage::new(only_with(&former)?, &mut say)?;
-    let (mut hosts, lab) = (Hosts::create(&mut stage)?, &mut stage.lab);
+    let mut hosts = Hosts::create(&mut stage)?;
+    let lab = &mut stage.lab;
     run(lab, "group online erp --wait")?;
     let first = hosts.writer.look()?;
 

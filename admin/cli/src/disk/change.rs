@@ -52,7 +52,7 @@ pub(crate) enum Change {
         #[arg(long, value_name = "NODE")]
         keep: String,
         /// Confirm the loss
-        #[arg(long, alias = "force")]
+        #[arg(long)]
         yes: bool,
     },
     /// Change a mirrored disk's network, its speed of resynchronisation, or the wait after a crash

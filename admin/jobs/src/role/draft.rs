@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use wolfpack_types::health::after_alive;
 use wolfpack_types::jobs::{NewRole, Storage};
 use wolfpack_types::kinds::ip_address;
 use wolfpack_types::secrets::Secret;
@@ -133,20 +132,12 @@ impl Instance {
                 replace_address(&value, &format!("//{}", self.value("host")), &format!("//{host}"));
             replace_address(&value, self.value("address"), &ip)
         };
-        // In 0.2.0 the default checks were strict.
-        let is_former_default = |name: &str, value: &String| {
-            let default =
-                file.parameter.get(name).and_then(|p| after_alive(p.default.as_ref()?.get_ref()));
-            self.later.is_none()
-                && default.is_some_and(|text| {
-                    super::text::substitute(text, &self.values).as_ref() == Ok(value)
-                })
-        };
         let kept: Values = self
             .values
             .iter()
             .filter(|(name, value)| {
-                file.parameter.contains_key(name.as_str()) && !is_former_default(name, value)
+                file.parameter.contains_key(name.as_str())
+                    && !self.is_former_default(&file, name, value)
             })
             .map(|(name, value)| (name.clone(), follow(value)))
             .chain(self.front.clone())

@@ -59,7 +59,9 @@ impl Instance {
         for part in self.parts.iter_mut().filter(|part| part.is_everywhere()) {
             *part = on_the_owner(part)?;
         }
-        if let Some(why) = self.needs_one_owner(order, former).filter(|_| self.is_everywhere()) {
+        if self.is_everywhere()
+            && let Some(why) = self.needs_one_owner(order, former)
+        {
             if order.parameters.contains_key(EVERYWHERE) {
                 return Err(format!("the server cannot run on every node: {why}"));
             }

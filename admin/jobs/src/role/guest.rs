@@ -213,12 +213,10 @@ pub(super) fn move_in(s: &ClusterStatus, role: &Instance, new: &NewRole) -> Vec<
     );
     let runs = !role.value("guest_runs").is_empty();
     steps.push(Step::on_failure(task("give the guest back to libvirt", GuestTask::GiveBack)));
-    steps.extend(copies.then(|| {
-        task(
-            if runs { "copy its disks while it runs; the originals stay" } else { "" },
-            GuestTask::Copy,
-        )
-    }));
+    if copies {
+        let says = if runs { "copy its disks while it runs; the originals stay" } else { "" };
+        steps.push(task(says, GuestTask::Copy));
+    }
     let says = match (runs, copies) {
         (true, _) => "shut the guest down",
         (false, true) => "copy its disks; the originals stay",

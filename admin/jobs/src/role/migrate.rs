@@ -1,9 +1,12 @@
 //! Brings roles that earlier releases have stored up to today's files and scripts.
 
 use wolfpack_types::api::ClusterStatus;
+use wolfpack_types::health::after_alive;
 
 use super::difference::Difference;
 use super::expand::START_GUARD;
+use super::file::RoleFile;
+use super::text::substitute;
 use super::{Instance, disk};
 
 /// A role of 0.2.0 with the files and scripts of today. Its resources stay, because it is not restarted.
@@ -47,6 +50,15 @@ pub(super) fn with_todays_drop_ins(s: &ClusterStatus, role: &Instance) -> Option
 }
 
 impl Instance {
+    /// Whether a parameter has the default check of 0.2.0, which was today's without `alive:`.
+    pub(super) fn is_former_default(&self, file: &RoleFile, name: &str, value: &str) -> bool {
+        let default = file.parameter.get(name).and_then(|parameter| parameter.default.as_ref());
+        let Some(strict) = default.and_then(|text| after_alive(text.get_ref())) else {
+            return false;
+        };
+        self.later.is_none() && substitute(strict, &self.values).is_ok_and(|text| text == value)
+    }
+
     /// Takes today's `prepare` and `leave` where those edit as the owner: 0.3.0 has stored some that
     /// write as root through the application's links. Replicated databases and containers always get
     /// today's `leave`, because that of 0.4.0 drops settings, and starts no container.
@@ -70,7 +82,8 @@ impl Instance {
 
     /// The units that 0.3.0 has disabled, and whose start guards this change renews.
     pub(crate) fn disabled_by_former(&self, former: &Self) -> Vec<&String> {
-        let (old, new) = (former.whole().files, self.whole().files);
+        let old = former.whole().files;
+        let new = self.whole().files;
         let is_renewed =
             |path: String| old.get(&path).is_some_and(|was| new.get(&path) != Some(was));
         let enabled = self.found.enabled.iter().filter(|unit| self.runs(unit));

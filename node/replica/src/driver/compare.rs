@@ -106,10 +106,6 @@ impl Driver<'_> {
             // The report of a keeper that has just started is empty.
             let other = match report.filter(|report| report.incarnation.is_some()) {
                 Some(report) if report.lineage != Some(record.copies.lineage) => return None,
-                Some(report) if !report.compares => match self.run.look.streams {
-                    true => Other::Has(own.clone()),
-                    false => Other::Absent,
-                },
                 _ if let Some(position) = self.answer_of(node) => Other::Has(position.clone()),
                 _ if report.is_none() || is_late => Other::Absent,
                 _ => Other::Asked,
@@ -139,10 +135,6 @@ impl Driver<'_> {
             return Some(false);
         }
         let (source, question) = (source?, self.comparison.question.as_ref()?);
-        if !self.cluster.view.peer(source)?.report.compares {
-            // A primary of an earlier release is followed, but no copy is deleted on its word.
-            return Some(self.process.is_none());
-        }
         let primary = self.answer_of(source)?;
         Some(question.position.as_ref().is_none_or(|own| own.exceeds(primary)))
     }

@@ -322,7 +322,7 @@ impl GenericService {
         loop {
             match declare() {
                 Ok(is_outside) => return Ok(is_outside),
-                // Functional level 1 lacks the property. The sentry reports that.
+                // Asking again would not help. The sentry reports the unit.
                 Err(refusal) if refusal.kind == ErrorKind::Invalid => return Ok(true),
                 Err(_) => authority.wait(LOOK * 10)?,
             }
