@@ -49,7 +49,7 @@ pub enum TreeValue {
 
 /// Bytes; hexadecimal digits in people's formats (JSON).
 #[derive(Clone, PartialEq, Eq, Default, JsonSchema)]
-#[schemars(with = "String")]
+#[schemars(with = "String", extend("pattern" = "^([0-9a-fA-F]{2})*$"))]
 pub struct Bytes(pub Vec<u8>);
 
 impl fmt::Debug for Bytes {

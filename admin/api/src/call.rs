@@ -47,6 +47,11 @@ pub(crate) fn malformed(what: impl Into<String>) -> Problem {
     Problem::new(Kind::Malformed, what, "see /v1/openapi.json")
 }
 
+/// A request that fits the description, and breaks a rule for which OpenAPI has no form.
+pub(crate) fn invalid(what: impl Into<String>) -> Problem {
+    Problem::new(Kind::Invalid, what, "see /v1/openapi.json")
+}
+
 impl Call {
     /// The parameters behind the question mark: those that the route knows, each once.
     pub(crate) fn parameters(

@@ -16,7 +16,7 @@ use wolfpack_types::schema::TypeSchema;
 use wolfpack_types::tree::{Precondition, Transaction, TreeOp};
 
 use crate::answer::{Answer, Context, done, tag};
-use crate::call::{Call, malformed};
+use crate::call::{Call, invalid, malformed};
 use crate::problem::{Kind, Problem};
 use crate::read::{group_tag, node_tag, one_group, one_node, one_resource, resource_tag};
 
@@ -385,7 +385,8 @@ pub(crate) fn remove_type(context: &Context, call: &Call) -> Answered {
 pub(crate) struct NewDisk {
     name: String,
     /// How the nodes find it: an identity, a path or `iscsi://...`.
-    disk: DiskSpec,
+    #[schemars(pattern("^(/dev/|file:/|iscsi://|(naa|eui|uuid|name|t10|serial)[.])[^ ]+$"))]
+    disk: String,
     #[serde(default = "found_out")]
     exclusion: Exclusion,
     /// The other node of the proof.
@@ -398,8 +399,8 @@ const fn found_out() -> Exclusion {
 }
 
 pub(crate) fn add_disk(context: &Context, call: &Call) -> Answered {
-    let NewDisk { name, disk: spec, exclusion, with } = call.body()?;
-    let disk = name.clone();
+    let NewDisk { name: disk, disk: place, exclusion, with } = call.body()?;
+    let spec = DiskSpec::parse(&place).map_err(|e| invalid(e.to_string()))?;
     let (again, known, replaced) = (false, None, false);
     let request = Request::DiskAdd { disk, spec, exclusion, with, again, known, replaced };
     context.change(call, &request)
@@ -464,8 +465,7 @@ pub(crate) fn change_tree(context: &Context, call: &Call) -> Answered {
         // The tag is of one key, which must stay so until the change is made.
         let mut keys = transaction.ops.iter().map(TreeOp::key);
         let key = keys.next().filter(|first| keys.all(|key| key == *first)).map(str::to_owned);
-        let key =
-            key.ok_or_else(|| malformed("with If-Match, all operations must be on one key"))?;
+        let key = key.ok_or_else(|| invalid("with If-Match, all operations must be on one key"))?;
         let found = match context.ask(&Request::TreeGet { key: key.clone(), name: None }) {
             Ok(Reply::TreeKey(found)) => found,
             Err(problem) if problem.kind != Kind::Unknown => return Err(problem),

@@ -11,6 +11,7 @@ use std::collections::BTreeSet;
 use serde_json::{Map, Value, json};
 use wolfpack_types::api::{ClusterStatus, DelayStatus, NetworkStatus};
 use wolfpack_types::event::EventKind;
+use wolfpack_types::remote::Credentials;
 use wolfpack_types::tree::TreeKey;
 
 use self::endpoints::ENDPOINTS;
@@ -128,6 +129,30 @@ fn cluster(schemas: &mut Schemas) -> Value {
 /// An object that is described elsewhere.
 fn any(_: &mut Schemas) -> Value {
     json!({ "type": "object" })
+}
+
+/// A token, or a user and a password. Generators would turn `oneOf` into other classes than those that clients have.
+fn credentials(schemas: &mut Schemas) -> Value {
+    schema::of::<Credentials>(schemas);
+    let given = json!({ "type": "string" });
+    let absent = json!({ "type": "null" });
+    let mut body = schemas["Credentials"].clone();
+    body["minProperties"] = 1.into();
+    body["if"] = json!({ "required": ["token"], "properties": { "token": given } });
+    body["then"] = json!({ "properties": { "user": absent, "password": absent } });
+    body["else"] = json!({
+        "required": ["user", "password"],
+        "properties": { "user": given, "password": given },
+    });
+    body
+}
+
+fn socket_request(_: &mut Schemas) -> Value {
+    let mut body = object(
+        &json!({ "verb": text("The manual's page on the local socket has each verb's fields") }),
+    );
+    body["additionalProperties"] = true.into();
+    body
 }
 
 fn health(_: &mut Schemas) -> Value {
@@ -302,14 +327,20 @@ fn problem() -> Value {
     })
 }
 
-/// The values of a parameter. A name means the same at every address.
-fn parameter(name: &str) -> Value {
+/// The values of a parameter.
+fn parameter(route: &Route, name: &str) -> Value {
+    let separated =
+        |one: &str| json!({ "type": "string", "pattern": format!("^({one}(,{one})*)?$") });
     let up_to = |most: u32| json!({ "type": "integer", "minimum": 0, "maximum": most });
     match name {
         flag if FLAGS.contains(&flag) => json!({ "type": "boolean" }),
         "wait" => up_to(WAIT_MAX),
         "limit" => up_to(EVENTS_MAX),
-        "before_us" => json!({ "type": "integer", "minimum": 0 }),
+        "before_us" => json!({ "type": "integer", "minimum": 0, "maximum": u64::MAX }),
+        "after" if route.path.starts_with("/v1/events") => {
+            separated("([1-9]|[1-5][0-9]|6[0-4]):[0-9]{1,19}")
+        }
+        "kind" => separated(&format!("({})", EventKind::NAMES.join("|"))),
         "severity" => json!({ "type": "string", "enum": ["info", "warning", "error"] }),
         _ => json!({ "type": "string" }),
     }
@@ -323,7 +354,7 @@ fn is_needed(content: &Value) -> bool {
 }
 
 /// Answers get new fields, but a request has no others than those that are named. So it has schemas of its own, in
-/// place of those that it refers to.
+/// place of those that it refers to. Its numbers have 64 bits at most.
 fn close(schema: &mut Value, named: &Schemas) {
     if let Some(name) = schema["$ref"].as_str().and_then(|place| place.rsplit('/').next()) {
         let (title, whole) = (name.into(), named[name].clone());
@@ -336,7 +367,17 @@ fn close(schema: &mut Value, named: &Schemas) {
             parts.values_mut().for_each(|part| close(part, named));
             if parts.contains_key("properties") && parts.get("type").is_some_and(|t| t == "object")
             {
-                parts.insert("additionalProperties".into(), false.into());
+                parts.entry("additionalProperties").or_insert(false.into());
+            }
+            let kind = parts.get("type").unwrap_or(&Value::Null);
+            if kind == "integer" || kind[0] == "integer" {
+                let is_signed = !parts.contains_key("minimum");
+                parts.entry("minimum").or_insert(i64::MIN.into());
+                parts.entry("maximum").or_insert(if is_signed {
+                    json!(i64::MAX)
+                } else {
+                    json!(u64::MAX)
+                });
             }
         }
         _ => {}
@@ -358,7 +399,7 @@ fn operation_of(route: &Route, schemas: &mut Schemas) -> Value {
         .map(|name| json!({ "name": name, "in": "path", "required": true, "schema": { "type": "string" } }))
         .collect();
     parameters.extend(route.query.iter().map(|(name, about)| {
-        json!({ "name": name, "in": "query", "description": about, "schema": parameter(name) })
+        json!({ "name": name, "in": "query", "description": about, "schema": parameter(route, name) })
     }));
     if operation::takes_tag(route) {
         parameters.push(if_match());

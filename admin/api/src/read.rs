@@ -10,7 +10,7 @@ use wolfpack_types::event::{EventFilter, EventKind, Severity};
 use wolfpack_types::forecast::Supposition;
 
 use crate::answer::{Answer, Context, tag, unexpected};
-use crate::call::{Call, malformed};
+use crate::call::{Call, invalid, malformed};
 use crate::feed::Cursor;
 use crate::metrics;
 use crate::problem::{Kind, Problem};
@@ -338,7 +338,7 @@ pub(crate) fn explain(context: &Context, call: &Call) -> Answered {
         [("group", name)] => Subject::Group(name.clone()),
         [("resource", name)] => Subject::Resource(name.clone()),
         [(_, name)] => Subject::Node(name.clone()),
-        _ => return Err(malformed("name one group, resource or node, or none for the quorum")),
+        _ => return Err(invalid("name one group, resource or node, or none for the quorum")),
     };
     Answer::json(&why::why(&context.service, &subject, None, clock::now_us())?)
 }
@@ -348,7 +348,7 @@ pub(crate) fn what_if(context: &Context, call: &Call) -> Answered {
         [Some(node), None, None, None] => Supposition::NodeFails { node },
         [None, Some(site), None, None] => Supposition::SiteFails { site },
         [None, None, Some(group), to] => Supposition::GroupMoves { group, to },
-        _ => return Err(malformed("name the node or site that fails, or the group that moves")),
+        _ => return Err(invalid("name the node or site that fails, or the group that moves")),
     };
     match context.ask(&Request::WhatIf(supposition))? {
         Reply::Forecast(forecast) => Answer::json(&forecast),

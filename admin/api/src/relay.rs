@@ -20,7 +20,7 @@ use wolfpack_types::call::Call;
 use wolfpack_types::verbs::Server as Part;
 
 use crate::answer::forbidden;
-use crate::call::malformed;
+use crate::call::{invalid, malformed};
 use crate::problem::{Kind, Problem};
 use crate::server::Server;
 use crate::visitors::Visitor;
@@ -75,10 +75,17 @@ pub(crate) async fn relay(
     request: &[u8],
     valid: impl Fn() -> bool + Send + 'static,
 ) -> Result<Channel<Bytes>, Problem> {
-    let call = Call::from_json(request)
-        .map_err(|e| malformed(format!("this is not a valid request: {e}")))?;
+    let call = Call::from_json(request).map_err(|e| {
+        let what = format!("this is not a valid request: {e}");
+        let object = serde_json::from_slice::<serde_json::Value>(request);
+        if object.is_ok_and(|object| object["verb"].is_string()) {
+            invalid(what)
+        } else {
+            malformed(what)
+        }
+    })?;
     if call.caller.is_some() || call.token.is_some() {
-        return Err(malformed("'caller' and 'token' come from the header: leave them out"));
+        return Err(invalid("'caller' and 'token' come from the header: leave them out"));
     }
     let (verb, caller) = (call.request.verb(), visitor.caller.clone());
     if caller.right < verb.right {

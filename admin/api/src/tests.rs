@@ -2,7 +2,6 @@
 
 #[path = "console/tests.rs"]
 mod console;
-mod description;
 mod lab;
 mod nonsense;
 mod people;

@@ -3,6 +3,7 @@
 use std::process::Command;
 
 use anyhow::{Result, ensure};
+use xtask::setup;
 use xtask::step::{self, Steps, root, run};
 
 /// Fuzzes an API by its description.
@@ -10,8 +11,8 @@ const SCHEMATHESIS: &str = "schemathesis==4.32.5";
 /// Makes a client from that description.
 const GENERATOR: &str = "openapi-python-client==0.29.1";
 
-/// Has every request that the description allows, and many that it does not, answered as it says.
-/// Then a generated client manages a real cluster.
+/// Has a real cluster answer requests that the description allows, and many that it does not. A generated
+/// client manages another.
 ///
 /// # Errors
 /// Something is answered otherwise; or the tool cannot be installed.
@@ -19,19 +20,14 @@ pub(crate) fn verify() -> Result<()> {
     let mut steps = Steps::new(3);
     let place = root().join("target/api-tools").display().to_string();
     let tools = format!("{place}/bin");
+    setup::run()?;
     steps.run("tools", "python3", &["-m", "venv", &place])?;
     run(&format!("{tools}/pip"), &["install", "--quiet", SCHEMATHESIS, GENERATOR])?;
-    steps.run("build", "cargo", &["build", "--workspace", "--bins", "--test=administration"])?;
+    let tests = ["--workspace", "--test=administration", "--test=containers"];
+    steps.run("build", "cargo", &[&["build", "--bins"][..], &tests].concat())?;
     steps.announce("the API and its description");
     let mut cargo = Command::new("cargo");
-    cargo.args([
-        "test",
-        "--quiet",
-        "--no-fail-fast",
-        "--workspace",
-        "--bin=wolfpack-api",
-        "--test=administration",
-    ]);
+    cargo.args(["test", "--quiet", "--no-fail-fast"]).args(tests);
     cargo.args(["--", "--ignored", "--nocapture", "as_described", "generated_client"]);
     let done = step::wait_for(cargo.env("WOLFPACK_PYTHON_TOOLS", &tools).current_dir(root()))?;
     ensure!(done.success(), "the API is not as it is described: see above");

@@ -12,15 +12,15 @@ use wolfpack_types::forecast::Forecast;
 use wolfpack_types::jobs::{NewPart, NewRole, NodeUpdate, Restore, RoleChange, Upgrade};
 use wolfpack_types::mirror::asked::NewMirror;
 use wolfpack_types::notify::NotifyStatus;
-use wolfpack_types::remote::{Credentials, LoggedIn};
+use wolfpack_types::remote::LoggedIn;
 use wolfpack_types::schema::TypeSchema;
 use wolfpack_types::tree::{Transaction, TreeKey};
 
 use super::Shape::{self, Done, Hand, Job, Many, Nothing, One, Text};
 use super::schema::of;
 use super::{
-    any, applied, begun, cluster, configuration, events, explained, health, incidents, networks,
-    new_resource, operation, operations, properties, tree_keys,
+    any, applied, begun, cluster, configuration, credentials, events, explained, health, incidents,
+    networks, new_resource, operation, operations, properties, socket_request, tree_keys,
 };
 use crate::answer::{METRICS, TOML};
 use crate::{change, change_mirror, jobs, notifications, tokens};
@@ -251,7 +251,7 @@ pub(super) static ENDPOINTS: &[(&str, &str, Shape, Shape)] = &[
     (
         "POST /v1/login",
         "Log in by a token, or as a user of this node; the answer has a session",
-        One(of::<Credentials>),
+        Hand(credentials),
         One(of::<LoggedIn>),
     ),
     ("GET /v1/login", "Who is logged in, and until when", Nothing, One(of::<LoggedIn>)),
@@ -259,7 +259,7 @@ pub(super) static ENDPOINTS: &[(&str, &str, Shape, Shape)] = &[
     (
         "POST /v1/socket",
         "One request of the local socket, as 'wolfpack' sends it after 'wolfpack login'",
-        Hand(any),
+        Hand(socket_request),
         Text("application/x-ndjson"),
     ),
     (

@@ -37,7 +37,7 @@ const TAGGED: [&str; 8] = [
 ];
 
 /// Request bodies, by the name of their operation.
-const EXAMPLES: [(&str, &str); 14] = [
+const EXAMPLES: [(&str, &str); 17] = [
     ("create_group", r#"{"name": "web", "preferred": ["a", "b"]}"#),
     ("update_group", r#"{"priority": 3000, "failback": "immediate"}"#),
     ("move_group", r#"{"to": "b"}"#),
@@ -54,6 +54,9 @@ const EXAMPLES: [(&str, &str); 14] = [
         r#"{"disk": "data", "bytes": 107374182400,
             "on": [{"node": "a", "volume": "vg0"}, {"node": "b", "volume": "vg0"}]}"#,
     ),
+    ("choose_copy", r#"{"keep": "a"}"#),
+    ("replace_mirror", r#"{"node": "b", "on": {"node": "b", "volume": "vg0"}}"#),
+    ("move_resource", r#"{"group": "web"}"#),
     (
         "create_role",
         r#"{"role": "postgresql", "group": "shop", "address": "10.0.0.50/24",

@@ -38,6 +38,11 @@ fn normalise(schema: &mut Value, named: &Map<String, Value>) {
     if schema["format"] == "uint32" {
         schema["maximum"] = u32::MAX.into();
     }
+    if schema["format"] == "ip" {
+        schema["if"] = json!({ "pattern": ":" });
+        schema["then"] = json!({ "format": "ipv6" });
+        schema["else"] = json!({ "format": "ipv4" });
+    }
     let Some(parts) = schema.as_object_mut() else { return };
     // The comments are written for readers of the code. Whether an object is closed is for `close` to say.
     parts.retain(|key, value| {

@@ -110,11 +110,12 @@ fn nobody_speaks_for_others() {
     let lab = Lab::new(one_group);
     let call =
         r#"{"caller":{"user":"root","right":"superuser","way":"local"},"verb":"cluster-status"}"#;
-    assert_eq!(lab.post("/v1/socket", call).send().status, 400);
+    assert_eq!(lab.post("/v1/socket", call).send().status, 422);
+    assert_eq!(lab.post("/v1/socket", r#"{"verb":"eclipse"}"#).send().status, 422);
     for verb in ["key-reload", "api-keys"] {
         assert_eq!(lab.post("/v1/socket", &format!(r#"{{"verb":"{verb}"}}"#)).send().status, 403);
     }
-    for wrong in ["", "{}", "[]", r#"{"verb":"eclipse"}"#] {
+    for wrong in ["", "{}", "[]"] {
         assert_eq!(lab.post("/v1/socket", wrong).send().status, 400, "{wrong}");
     }
     assert!(lab.asked().is_empty());
