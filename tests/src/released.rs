@@ -4,13 +4,11 @@
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, ensure};
+use xtask::released::{DIRECTORY_VARIABLE, directory};
 use xtask::step::root;
 
 use crate::binaries::Binaries;
 use crate::netns::output;
-
-/// Names the directory with the packages of earlier releases, one directory `COMMIT/` each.
-pub const DIRECTORY_VARIABLE: &str = "WOLFPACK_RELEASED_DIR";
 
 /// The release of functional level 1.
 pub const FIRST: &str = "f1f24e1";
@@ -38,8 +36,7 @@ pub fn unpack_written(release: &str, into: &Path) -> Result<()> {
 /// # Errors
 /// They are not at hand: where they are looked for, and how to make them.
 pub fn packages(release: &str) -> Result<Vec<PathBuf>> {
-    let named = std::env::var_os(DIRECTORY_VARIABLE).map(PathBuf::from);
-    let dir = named.unwrap_or_else(|| root().join("../shared/released")).join(release);
+    let dir = directory().join(release);
     let files = std::fs::read_dir(&dir).into_iter().flatten().flatten().map(|e| e.path());
     let mut packages: Vec<_> =
         files.filter(|p| p.extension().is_some_and(|e| e == "deb")).collect();

@@ -4,11 +4,13 @@
 pub mod host;
 pub mod package;
 pub mod programs;
+pub mod released;
 pub mod repository;
 pub mod setup;
 pub mod signals;
 pub mod site;
 pub mod step;
 mod sys;
+pub mod turn;
 
 pub use sys::as_from_a_shell;

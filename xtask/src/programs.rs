@@ -62,8 +62,23 @@ pub fn to_measure(steps: &mut Steps, given: Option<&Path>, more: &[&str]) -> Res
     directory("release")
 }
 
-/// The directory of the programs for emulated machines: the one that the environment names, or that of a
-/// build with the profile `checked`.
+/// Cargo's arguments for the optimised build: the product, the simulator, and the tests that simulate.
+pub const OPTIMISED: [&str; 8] = [
+    "--profile=checked",
+    "--exclude=wolfpack-lab",
+    "--exclude=wolfpack-vmlab",
+    "--exclude=wolfpack-bench",
+    "--exclude=xtask",
+    "--test=cluster",
+    "--test=rules",
+    "--test=mirror",
+];
+
+/// The labs' own programs, which they look for beside the product's. Their debug build is quick enough.
+const OF_LABS: [&str; 3] = ["wolfpack-demo", "wolfpack-demo-app", "wplab-append"];
+
+/// The directory of the programs for the long tests: the one that the environment names, or that of the
+/// optimised build. The debug build must exist.
 ///
 /// # Errors
 /// The build fails.
@@ -72,9 +87,13 @@ pub fn optimised() -> Result<PathBuf> {
         // Tests run in other directories.
         return Ok(std::path::absolute(directory)?);
     }
-    let all = ["--workspace", "--exclude=wolfpack-sim", "--exclude=wolfpack-bench"];
-    step::run("cargo", &[&BUILD[..], &["--profile=checked"], &all].concat())?;
-    directory("checked")
+    step::run("cargo", &[&BUILD[..], &["--workspace"], &OPTIMISED].concat())?;
+    let optimised = directory("checked")?;
+    for program in OF_LABS {
+        let built = directory("debug")?.join(program);
+        step::run("cp", &["-fl", &built.to_string_lossy(), &optimised.to_string_lossy()])?;
+    }
+    Ok(optimised)
 }
 
 /// Replaces this process by another program, which then gets its signals and gives the exit code.

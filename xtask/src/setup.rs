@@ -35,7 +35,7 @@ const LAB: &[Package] = &[
 
 /// What `cargo xtask test` needs beside [`LIBRARIES`] and [`LAB`].
 const BASIC_TESTS: &[Package] = &[
-    ("git", "the commit, which chooses seeds and scenarios"),
+    ("git", "the commit, which chooses seeds"),
     ("procps", "what looks at processes (ps)"),
     ("e2fsprogs", "file systems of images and disks (mke2fs)"),
     ("resource-agents", "the OCF agents that are tested as resource types"),
@@ -255,12 +255,17 @@ pub fn basic_tests() -> Result<()> {
     install_quietly(&[LIBRARIES, LAB, BASIC_TESTS].concat())
 }
 
+const CHECKERS: &[Package] =
+    &[("python3-venv", "a place for schemathesis"), ("g++", "to build libFuzzer")];
+
 /// Installs what all tests need.
 ///
 /// # Errors
 /// Not root (with the line to run), or apt-get fails.
 pub fn run() -> Result<()> {
-    install_quietly(&[LIBRARIES, LAB, BASIC_TESTS, TESTS, RELEASE, &[fence_dummy()]].concat())
+    install_quietly(
+        &[LIBRARIES, LAB, BASIC_TESTS, TESTS, CHECKERS, RELEASE, &[fence_dummy()]].concat(),
+    )
 }
 
 /// From Debian 13 on each agent has its own package, and `fence-agents` brings all of them, with
@@ -270,14 +275,6 @@ fn fence_dummy() -> Package {
     let major = version.split('.').next().and_then(|major| major.parse::<u32>().ok());
     let name = if major >= Some(13) { "fence-agents-dummy" } else { "fence-agents" };
     (name, "a real fencing agent to test with (fence_dummy)")
-}
-
-/// Installs what the checks of the API and the fuzz targets need beside [`run`].
-///
-/// # Errors
-/// As [`run`].
-pub fn checkers() -> Result<()> {
-    install(&[("python3-venv", "a place for schemathesis"), ("g++", "to build libFuzzer")])
 }
 
 /// Installs what the demo needs, and `more` for its scenario.

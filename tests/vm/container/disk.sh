@@ -5,7 +5,9 @@ for_all() { nsenter --target 1 --mount "$@"; }
 case $1 in
     online)
         mkdir -p "$POINT"
-        for_all mount -o "${OPTIONS:-defaults}" /dev/role-disk "$POINT"
+        device=/dev/role-disk-$DISK
+        for_all test -e "$device" || device=/dev/role-disk
+        for_all mount -o "${OPTIONS:-defaults}" "$device" "$POINT"
         for bind in $BINDS; do
             mkdir -p "${bind#*=}"
             for_all mount --bind "$POINT/${bind%=*}" "${bind#*=}"

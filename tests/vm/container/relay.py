@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import Any
 
 SCRIPT = "/usr/local/sbin/role-disk"
-VARIABLES = {"mount_point": "POINT", "mount_options": "OPTIONS", "bind_mounts": "BINDS"}
+VARIABLES = {"disk": "DISK", "mount_point": "POINT", "mount_options": "OPTIONS", "bind_mounts": "BINDS"}
 PAUSE = Path("/run/pause")
 
 

@@ -25,11 +25,28 @@ impl Debian {
 
     /// The release that the environment names, or the host's.
     pub(crate) fn usual() -> Result<Self> {
+        Self::named_or(Self::oldest())
+    }
+
+    /// For scenarios that are for both releases: the one that the environment names, or that of this
+    /// [round](xtask::turn).
+    ///
+    /// # Errors
+    /// The environment names an unknown release.
+    pub fn in_turn() -> Result<Self> {
+        Self::named_or(if xtask::turn::round()?.is_multiple_of(2) {
+            Self::Thirteen
+        } else {
+            Self::oldest()
+        })
+    }
+
+    fn named_or(otherwise: Self) -> Result<Self> {
         match std::env::var(VARIABLE).as_deref() {
             Ok("12") => Ok(Self::Twelve),
             Ok("13") => Ok(Self::Thirteen),
             Ok(other) => bail!("{VARIABLE} is '{other}', and must be 12 or 13"),
-            Err(_) => Ok(Self::oldest()),
+            Err(_) => Ok(otherwise),
         }
     }
 

@@ -2,9 +2,8 @@
 //! of it when it is dropped, and also when the test panics or is killed.
 
 use std::fs;
-use std::os::unix::fs::{PermissionsExt, symlink};
+use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
@@ -229,7 +228,7 @@ impl Lab {
         self.machines.iter_mut().find(|m| m.name() == name).expect("a machine of this lab")
     }
 
-    /// Puts a program (without what only a debugger reads) or file into `/share` of all machines;
+    /// Puts a program or file into `/share` of all machines;
     /// its path there. Machines that run see it at once.
     ///
     /// # Errors
@@ -237,15 +236,7 @@ impl Lab {
     pub fn share(&self, file: &Path) -> Result<String> {
         let name = file.file_name().and_then(|n| n.to_str()).context("a file without a name")?;
         let to = self.share.join(name);
-        // A program of a debug build is tens of megabytes, most of which never runs.
-        let mut strip = Command::new("strip");
-        strip.args(["--strip-debug", "-o"]).arg(&to).arg(file);
-        let stripped = strip.stderr(std::process::Stdio::null()).status();
-        if !stripped.is_ok_and(|s| s.success()) {
-            fs::copy(file, &to).with_context(|| format!("copying {}", file.display()))?;
-        }
-        let mode = fs::metadata(file)?.permissions().mode();
-        fs::set_permissions(&to, fs::Permissions::from_mode(mode))?;
+        fs::copy(file, &to).with_context(|| format!("copying {}", file.display()))?;
         Ok(format!("/share/{name}"))
     }
 

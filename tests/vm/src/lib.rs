@@ -70,7 +70,6 @@ pub mod snapshot;
 pub mod stranger;
 pub mod target;
 pub mod visit;
-pub mod wiki;
 pub mod wizard;
 
 pub use agent::Output;

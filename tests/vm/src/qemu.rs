@@ -175,20 +175,16 @@ impl Qemu {
 
     /// Its snapshot, made or not.
     pub(crate) fn snapshot(&self) -> Result<Snapshot> {
-        let all = self.arguments()?.join("\n");
+        let all = format!("{}\n{:?}", self.arguments()?.join("\n"), self.options.local_disk);
         let (dir, share) = (self.dir.to_string_lossy(), self.share.to_string_lossy());
         let all = all.replace(&*dir, "DIR").replace(&*share, "SHARE");
         Snapshot::of(&self.image, &self.name, &all)
     }
 
-    /// Whether it may begin from a snapshot: it has no disks but those that all have, and nothing
-    /// of its own.
+    /// Whether it may begin from a snapshot: it has no devices of its own but an empty local disk.
     pub(crate) fn is_usual(&self) -> bool {
         let own = &self.options;
-        own.disks.is_empty()
-            && own.local_disk.is_none()
-            && own.qemu.is_empty()
-            && own.kernel.is_empty()
+        own.disks.is_empty() && own.qemu.is_empty() && own.kernel.is_empty()
     }
 
     /// The same machine in another lab.

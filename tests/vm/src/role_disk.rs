@@ -1,6 +1,6 @@
 //! The disk of a role in containers, which have neither device-mapper nor DRBD.
 //!
-//! All nodes see one loop device with an ext4. A relay on the local socket turns the `physical-disk`
+//! All nodes see a loop device with an ext4. A relay on the local socket turns the `physical-disk`
 //! that a job creates into a script that mounts this device. Checks, plan, copy and units remain the
 //! product's own. There is no gate, so this disk proves nothing about partitions.
 
@@ -42,21 +42,35 @@ impl RoleDisk {
     /// # Errors
     /// There is no free loop device.
     pub fn attach(lab: &mut Lab) -> Result<Self> {
-        let file = lab.memory().join("role.ext4");
+        Self::attach_as(lab, DEVICE)
+    }
+
+    /// As [`Self::attach`], for the role that uses `--disk` with this name.
+    ///
+    /// # Errors
+    /// As there.
+    pub fn attach_named(lab: &mut Lab, name: &str) -> Result<Self> {
+        Self::attach_as(lab, &format!("{DEVICE}-{name}"))
+    }
+
+    fn attach_as(lab: &mut Lab, inside: &str) -> Result<Self> {
+        let file = lab.memory().join(inside.trim_start_matches("/dev/"));
         container::make_disk(&file, container::DISK_SIZE)?;
         let device = output("losetup", &["--find", "--show", &file.to_string_lossy()], None)?;
         let (device, disk) = (device.trim(), Self { _device: File::open(device.trim())? });
         run("losetup", &["--detach", device], None)?;
-        lab.bind(Path::new(device), DEVICE);
+        lab.bind(Path::new(device), inside);
         FILES.iter().try_for_each(|(path, content)| lab.install(path, content))?;
         fs::set_permissions(lab.overlay(SCRIPT)?, Permissions::from_mode(0o755))?;
         Ok(disk)
     }
 }
 
-/// Where the host reaches the disk, if the container with this systemd has mounted it.
-pub(crate) fn mounted_by(init: u32) -> Option<String> {
-    let mounts = fs::read_to_string(format!("/proc/{init}/mounts")).ok()?;
-    let line = mounts.lines().find(|line| line.contains(" /srv/wolfpack/"))?;
-    Some(format!("/proc/{init}/root{}", line.split(' ').nth(1)?))
+/// Where the host reaches the disks that the container with this systemd has mounted.
+pub(crate) fn mounted_by(init: u32) -> Vec<String> {
+    let mounts = fs::read_to_string(format!("/proc/{init}/mounts")).unwrap_or_default();
+    let points = mounts.lines().filter_map(|line| line.split(' ').nth(1));
+    let of_roles =
+        points.filter(|point| Path::new(point).parent() == Some(Path::new("/srv/wolfpack")));
+    of_roles.map(|point| format!("/proc/{init}/root{point}")).collect()
 }

@@ -80,6 +80,16 @@ a_lagging_redis_is_not_promoted() {
     has_key
 }
 
+standby_lacks_key() { [ "$(redis-cli -h 10.77.0.2 exists key)" = 0 ]; }
+
+begin_anew() {
+    eventually is_well
+    move a
+    redis-cli del key
+    eventually is_well
+    eventually standby_lacks_key
+}
+
 open_session() {
     systemd-run -q -u session --uid postgres psql -c 'select pg_sleep(3600)'
     eventually pgrep -f '^postgres.*SELECT'

@@ -18,11 +18,11 @@
 
 use std::fs;
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
-use wolfpack_lab::lab::cluster_address;
 use wolfpack_lab::network::Wire;
+use wolfpack_lab::watch::address::AddressWatcher;
 use wolfpack_lab::watch::verdict;
 use xtask::step::root;
 
@@ -38,6 +38,7 @@ mount --rbind /dev root/dev; mount -t proc proc root/proc; mount -t tmpfs run ro
 exec timeout -s KILL "$5" chroot root env -i PATH=/usr/sbin:/usr/bin sh -ec "$6""#;
 /// So many writes come just before the power cut, so that what is not flushed is lost.
 const LAST_WRITES: u32 = 5;
+const ASKER_HOST: u8 = 202;
 
 /// A role, and what its client was told.
 #[derive(Debug)]
@@ -62,8 +63,8 @@ impl Trial {
             cluster.lab.machine(node).run_for(&script, 3 * PATIENCE)?.ok()
         };
         let options = match cluster.options.lab.containers {
-            true => "options | sed 's/--mirror [^ ]* --on [^ ]*/--disk lab/'",
-            false => "options",
+            true => format!("options | sed 's/--mirror [^ ]* --on [^ ]*/--disk lab{host}/'"),
+            false => "options".into(),
         };
         on("b", "everywhere")?;
         let role = name.trim_end_matches("-docker");
@@ -170,47 +171,78 @@ fn functions_of(role: &str) -> Result<String> {
     Ok(like.map(functions_of).transpose()?.unwrap_or_default() + &own)
 }
 
-/// The whole scenario of a role.
+/// The whole scenario, for roles that can share their nodes. They share the power cut too.
 ///
 /// # Errors
 /// Where it has failed.
-pub fn play(name: &str, options: ClusterOptions) -> Result<()> {
-    let (containers, debian) = (options.lab.containers, options.lab.debian_of(0)?);
-    with_cluster(&format!("role-{name}-{}", debian.codename()), options, |cluster| {
-        let _disk = containers.then(|| RoleDisk::attach(&mut cluster.lab)).transpose()?;
+pub fn play(names: &[&str], options: ClusterOptions) -> Result<()> {
+    let containers = options.lab.containers;
+    let debian = options.lab.debian_of(0)?;
+    with_cluster(&format!("role-{}-{}", names[0], debian.codename()), options, |cluster| {
+        // The cluster's own watcher asks for 50, and two watchers would mistake each other's answers.
+        let hosts = || (51..).take(names.len());
+        let mut disks = Vec::new();
         if containers {
+            for host in hosts() {
+                disks.push(RoleDisk::attach_named(&mut cluster.lab, &format!("lab{host}"))?);
+            }
             cluster.make_with_witness()?;
         } else {
             cluster.make_by_commands()?;
             volume_groups(cluster)?;
         }
-        // The address watcher asks for this address.
-        let mut trial = Trial::create(cluster, name, cluster_address().octets()[3])?;
-        // A false warning is a fault too.
-        cluster.shown("a", &format!("wolfpack role check {name}"))?;
-        trial.move_to(cluster, "b")?;
-        trial.withdraw_access(cluster)?;
-
-        (0..LAST_WRITES).try_for_each(|_| wait_for("a write", || trial.put(cluster)))?;
-        let cut = Instant::now();
-        cluster.lab.machine_mut("b").power_cut()?;
-        trial.has_all(cluster).context("after the power cut")?;
-        println!(
-            "{name} has all {} writes {:.1?} after the cut",
-            trial.acknowledged,
-            cut.elapsed()
-        );
-
-        power_on(cluster, &["b"])?;
-        cluster.wait_members(&["a", "b"])?;
-        // A virtual machine forgets most of its files.
-        if containers {
-            trial.move_to(cluster, "b")?;
-            cluster.shown("b", &format!("wolfpack role check {name}"))?;
+        let asker = Wire::Public.address(ASKER_HOST);
+        let mut watchers = Vec::new();
+        let mut trials = Vec::new();
+        for (name, host) in names.iter().zip(hosts()) {
+            let address = Wire::Public.address(host);
+            watchers.push(AddressWatcher::start(
+                &cluster.client_ns,
+                Wire::Public.name(),
+                asker,
+                address,
+            )?);
+            trials.push(
+                Trial::create(cluster, name, host).with_context(|| format!("creating {name}"))?,
+            );
         }
-        let removal = format!("wolfpack role remove {name} --to a --keep-address --yes");
+        live_and_leave(cluster, &mut trials)?;
+        verdict::judge(&Vec::from_iter(watchers.iter().flat_map(AddressWatcher::breaches)))
+    })
+}
+
+fn each(trials: &mut [Trial], mut step: impl FnMut(&mut Trial) -> Result<()>) -> Result<()> {
+    trials
+        .iter_mut()
+        .try_for_each(|trial| step(trial).with_context(|| format!("role {}", trial.name)))
+}
+
+fn live_and_leave(cluster: &mut Cluster, trials: &mut [Trial]) -> Result<()> {
+    each(trials, |trial| {
+        // A false warning is a fault too.
+        cluster.shown("a", &format!("wolfpack role check {}", trial.name))?;
+        trial.move_to(cluster, "b")?;
+        trial.withdraw_access(cluster)
+    })?;
+
+    for _ in 0..LAST_WRITES {
+        each(trials, |trial| wait_for("a write", || trial.put(cluster)))?;
+    }
+    cluster.lab.machine_mut("b").power_cut()?;
+    each(trials, |trial| trial.has_all(cluster).context("after the power cut"))?;
+
+    power_on(cluster, &["b"])?;
+    cluster.wait_members(&["a", "b"])?;
+    // A virtual machine forgets most of its files.
+    if cluster.options.lab.containers {
+        each(trials, |trial| {
+            trial.move_to(cluster, "b")?;
+            cluster.shown("b", &format!("wolfpack role check {}", trial.name)).map(drop)
+        })?;
+    }
+    each(trials, |trial| {
+        let removal = format!("wolfpack role remove {} --to a --keep-address --yes", trial.name);
         trial.during(cluster, &removal)?;
-        cluster.shown("a", &format!("set -e\n{}\nafterwards", trial.functions))?;
-        verdict::judge(&cluster.address.breaches())
+        cluster.shown("a", &format!("set -e\n{}\nafterwards", trial.functions)).map(drop)
     })
 }

@@ -307,17 +307,3 @@ mend_what_is_named() {
     sync -f /etc
     wolfpack role check proxy || true
 }
-
-# No seed draws the following ones. With them the judges convict 0.2.0.
-
-take_base_backup() { runuser -u postgres -- pg_basebackup --checkpoint=fast -D /var/lib/postgresql/nightly; }
-switch_log() { sql -c 'SELECT pg_switch_wal()'; }
-keep_wolfpack_from_starting() { systemctl --quiet disable wolfpackd wolfpack-guard; sync -f /etc; }
-
-restore_base_backup() {
-    local data
-    data=/var/lib/postgresql/$(ls /etc/postgresql)/main
-    rm -r "$data"
-    mv /var/lib/postgresql/nightly "$data"
-    systemctl --quiet enable --now wolfpack-guard wolfpackd
-}

@@ -3,7 +3,7 @@
 
 mod catalogue;
 mod judges;
-mod released;
+mod planted;
 mod sink;
 mod site;
 

@@ -23,35 +23,20 @@ const FUNCTIONS: &str = concat!(
     include_str!("../../roles/compose-docker.sh")
 );
 
-macro_rules! on_both {
-    ($($scenario:ident)*) => {
-        $(mod $scenario {
-            #[test]
-            fn debian_12() -> anyhow::Result<()> {
-                super::$scenario(super::Debian::Twelve)
-            }
-
-            #[test]
-            fn debian_13() -> anyhow::Result<()> {
-                super::$scenario(super::Debian::Thirteen)
-            }
-        })*
-    };
+#[test]
+fn container() -> Result<()> {
+    roles::play(&["container-docker"], roles::with_docker(Debian::in_turn()?))
 }
 
-on_both!(container compose a_project_in_use_moves_in a_container_never_runs_twice);
-
-fn container(debian: Debian) -> Result<()> {
-    roles::play("container-docker", roles::with_docker(debian))
-}
-
-fn compose(debian: Debian) -> Result<()> {
-    roles::play(GROUP, roles::with_docker(debian))
+#[test]
+fn compose() -> Result<()> {
+    roles::play(&[GROUP], roles::with_docker(Debian::in_turn()?))
 }
 
 /// Follows each refusal, ends a container and the daemon, and starts the project by hand.
-fn a_project_in_use_moves_in(debian: Debian) -> Result<()> {
-    on_docker("docker-moves-in", debian, |cluster| {
+#[test]
+fn a_project_in_use_moves_in() -> Result<()> {
+    on_docker("docker-moves-in", |cluster| {
         let on = |node, script: &str| {
             cluster
                 .lab
@@ -120,8 +105,9 @@ fn blind_spots_are_reported(cluster: &Cluster) -> Result<()> {
     cluster.wait_well("b").map(drop)
 }
 
-fn a_container_never_runs_twice(debian: Debian) -> Result<()> {
-    on_docker("docker-never-twice", debian, |cluster| {
+#[test]
+fn a_container_never_runs_twice() -> Result<()> {
+    on_docker("docker-never-twice", |cluster| {
         let mut trial = Trial::create(cluster, GROUP, 60)?;
         // As the disk that it stands in for. This applies from the next start.
         cluster.wolfpack("a", &format!("resource set {GROUP}-data --hold yes"))?;
@@ -201,12 +187,8 @@ fn until(cluster: &Cluster, node: &str, command: &str) -> Result<()> {
     })
 }
 
-fn on_docker(
-    name: &str,
-    debian: Debian,
-    body: impl FnOnce(&mut Cluster) -> Result<()>,
-) -> Result<()> {
-    with_cluster(&format!("{name}-{}", debian.codename()), roles::with_docker(debian), |cluster| {
+fn on_docker(name: &str, body: impl FnOnce(&mut Cluster) -> Result<()>) -> Result<()> {
+    with_cluster(name, roles::with_docker(Debian::in_turn()?), |cluster| {
         let _disk = RoleDisk::attach(&mut cluster.lab)?;
         cluster.make_with_witness()?;
         body(cluster)

@@ -20,11 +20,11 @@ const JOBS: [&str; 4] = [
 ];
 const START: &[(&str, &str)] =
     &[("a b", "install_ledgers"), ("a", "start_ledgers"), (WITNESS, "keep_writing .2")];
-/// The steps are divided among so many scenarios.
-const SHARES: usize = 3;
+/// The steps are divided among so many [rounds](xtask::turn).
+const SHARES: u8 = 3;
 
 /// Returns whether the job has had that step.
-fn interrupt(cluster: &mut Cluster, job: &str, step: usize, cuts: bool) -> Result<bool> {
+fn interrupt(cluster: &mut Cluster, job: &str, step: u64, cuts: bool) -> Result<bool> {
     cluster.nodes().try_for_each(|node| {
         node.sh(&format!("rm -f /run/paused /run/over; echo {step} > /run/pause")).map(drop)
     })?;
@@ -69,7 +69,8 @@ fn interrupt(cluster: &mut Cluster, job: &str, step: usize, cuts: bool) -> Resul
     Ok(paused.is_some())
 }
 
-fn play(first: usize, cuts: bool) -> Result<()> {
+fn play(cuts: bool) -> Result<()> {
+    let first = 1 + xtask::turn::round()? % u64::from(SHARES);
     with_cluster(
         &format!("interrupted-{first}-{cuts}"),
         roles::containers(Debian::Thirteen),
@@ -77,7 +78,7 @@ fn play(first: usize, cuts: bool) -> Result<()> {
             let _disk = RoleDisk::attach(&mut cluster.lab)?;
             cluster.make_with_witness()?;
             tell(cluster, "ledgers", START)?;
-            for step in (first..).step_by(SHARES) {
+            for step in (first..).step_by(SHARES.into()) {
                 let hits = JOBS
                     .iter()
                     .map(|job| interrupt(cluster, job, step, cuts))
@@ -121,16 +122,12 @@ fn an_undo_brings_back_what_was_written_to_the_disk() -> Result<()> {
     })
 }
 
-macro_rules! scenarios {
-    ($($name:ident: $first:literal $cuts:literal)*) => {
-        $(#[test]
-        fn $name() -> Result<()> {
-            play($first, $cuts)
-        })*
-    };
+#[test]
+fn by_a_cancellation() -> Result<()> {
+    play(false)
 }
 
-scenarios! {
-    cancelled_1: 1 false cancelled_2: 2 false cancelled_3: 3 false
-    power_cut_1: 1 true power_cut_2: 2 true power_cut_3: 3 true
+#[test]
+fn by_a_power_cut() -> Result<()> {
+    play(true)
 }

@@ -1,8 +1,10 @@
 //! The scenarios in containers: real packages under a real systemd, with the product's default times.
 
 mod ansible;
+mod api;
 mod database;
 mod database_tools;
+mod day_after;
 mod debian_upgrade;
 mod docker;
 mod drill;
@@ -33,6 +35,7 @@ mod scheduled;
 mod units;
 mod upgrade;
 mod used_server;
+mod wiki;
 mod witness;
 mod wizard;
 

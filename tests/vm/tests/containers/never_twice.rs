@@ -41,16 +41,6 @@ const UNITS: [(&str, &str); 5] = [
 const WORKERS: usize = UNITS.len() + 3;
 const PROGRAM: &str = "#!/bin/sh\nsu - app -c 'setsid -f worker program'\nexec sleep inf\n";
 
-#[test]
-fn on_debian_12() -> Result<()> {
-    play(Debian::Twelve)
-}
-
-#[test]
-fn on_debian_13() -> Result<()> {
-    play(Debian::Thirteen)
-}
-
 /// These open their sessions while they run, and the cluster has not asked for them.
 #[test]
 fn the_sessions_of_sudo_cron_and_sshd_go_with_their_units() -> Result<()> {
@@ -90,7 +80,9 @@ fn the_sessions_of_sudo_cron_and_sshd_go_with_their_units() -> Result<()> {
     })
 }
 
-fn play(debian: Debian) -> Result<()> {
+#[test]
+fn however_a_worker_leaves_its_unit() -> Result<()> {
+    let debian = Debian::in_turn()?;
     let name = format!("never-twice-{}", debian.codename());
     with_cluster(&name, ClusterOptions::containers().on(&[debian]), |cluster| {
         create(cluster)?;

@@ -58,7 +58,7 @@ fn heard(cluster: &Cluster, words: &str) -> Result<Vec<String>> {
 }
 
 #[test]
-fn an_update_with_reboots_is_two_messages_and_a_power_cut_three() -> Result<()> {
+fn an_update_with_reboots_is_two_messages_and_a_power_cut_or_crash_loop_three() -> Result<()> {
     with_receivers("on-call", |cluster| {
         cluster.shown(
             "a",
@@ -73,21 +73,18 @@ fn an_update_with_reboots_is_two_messages_and_a_power_cut_three() -> Result<()> 
         power_on(cluster, &["a"])?;
         cluster.wait_witness()?;
         ensure!(heard(cluster, "RESOLVED: node 'a' is down")?.len() == 2 + 3);
-        Ok(())
+        a_crash_loop_is_one_incident(cluster, 2 + 3)
     })
 }
 
-#[test]
-fn ten_minutes_of_a_crash_loop_are_one_incident_and_three_messages_at_most() -> Result<()> {
-    with_receivers("crash-loop", |cluster| {
-        cluster.nodes().try_for_each(|node| node.sh(CRASHING).map(drop))?;
-        cluster.shown("a", "wolfpack group create app
+/// The composer's own tests have ten minutes of it, at every pace.
+fn a_crash_loop_is_one_incident(cluster: &Cluster, earlier_messages: usize) -> Result<()> {
+    cluster.nodes().try_for_each(|node| node.sh(CRASHING).map(drop))?;
+    cluster.shown("a", "wolfpack group create app
             wolfpack resource create app --group app --type generic-application --set 'command=python3 /app.py'
             wolfpack group online app")?;
-        sleep(Duration::from_mins(10));
-        ensure!(heard(cluster, "ERROR: group 'app'")?.len() <= 3);
-        let incidents = says(cluster, "b", "log --incidents", "still down")?;
-        ensure!(incidents.matches("group 'app',").count() == 1, "{incidents}");
-        says(cluster, "b", "resource output app", "Traceback").map(drop)
-    })
+    ensure!(heard(cluster, "ERROR: group 'app'")?.len() <= earlier_messages + 3);
+    let incidents = says(cluster, "b", "log --incidents", "still down")?;
+    ensure!(incidents.matches("group 'app',").count() == 1, "{incidents}");
+    says(cluster, "b", "resource output app", "Traceback").map(drop)
 }

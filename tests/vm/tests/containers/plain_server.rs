@@ -9,26 +9,8 @@ use wolfpack_vmlab::scenario::with_cluster;
 use wolfpack_vmlab::{Debian, roles};
 
 #[test]
-fn units_on_debian_12() -> Result<()> {
-    units(Debian::Twelve)
-}
-
-#[test]
-fn units_on_debian_13() -> Result<()> {
-    units(Debian::Thirteen)
-}
-
-#[test]
-fn compose_on_debian_12() -> Result<()> {
-    compose(Debian::Twelve)
-}
-
-#[test]
-fn compose_on_debian_13() -> Result<()> {
-    compose(Debian::Thirteen)
-}
-
-fn units(debian: Debian) -> Result<()> {
+fn units() -> Result<()> {
+    let debian = Debian::in_turn()?;
     let name = format!("plain-units-{}", debian.codename());
     with_cluster(&name, roles::containers(debian), |cluster| {
         let _disk = RoleDisk::attach(&mut cluster.lab)?;
@@ -60,7 +42,9 @@ fn units(debian: Debian) -> Result<()> {
     })
 }
 
-fn compose(debian: Debian) -> Result<()> {
+#[test]
+fn compose() -> Result<()> {
+    let debian = Debian::in_turn()?;
     let name = format!("plain-compose-{}", debian.codename());
     with_cluster(&name, roles::with_docker(debian), |cluster| {
         let _disk = RoleDisk::attach(&mut cluster.lab)?;

@@ -59,17 +59,16 @@ fn a_database_is_prepared_while_it_serves() -> Result<()> {
 }
 
 #[test]
-fn a_redis_that_lags_is_not_promoted() -> Result<()> {
+fn a_redis_that_lags_is_not_promoted_and_one_that_loads_stays() -> Result<()> {
     play(
         "lagging",
-        &[("a b", "set_password"), ("a", "create_database redis; a_lagging_redis_is_not_promoted")],
+        &[
+            ("a b", "set_password"),
+            ("a", "create_database redis; a_lagging_redis_is_not_promoted; begin_anew"),
+            ("a", "a_lagging_redis_is_not_promoted start_long_script; begin_anew"),
+            ("a", "a_loading_redis_stays_good"),
+        ],
     )
-}
-
-#[test]
-fn a_redis_that_lags_is_not_promoted_after_a_long_script() -> Result<()> {
-    let story = "create_database redis; a_lagging_redis_is_not_promoted start_long_script";
-    play("script", &[("a b", "set_password"), ("a", story)])
 }
 
 #[test]
@@ -82,12 +81,6 @@ fn a_postgresql_whose_receiver_hangs_is_not_promoted() -> Result<()> {
             ("a", "session_is_open"),
         ],
     )
-}
-
-#[test]
-fn a_redis_that_was_stopped_in_order_does_not_move() -> Result<()> {
-    let story = "create_database redis; a_loading_redis_stays_good";
-    play("loading", &[("a b", "set_password"), ("a", story)])
 }
 
 #[test]

@@ -6,7 +6,10 @@ use wolfpack_vmlab::role_disk::RoleDisk;
 use wolfpack_vmlab::scenario::with_cluster;
 use wolfpack_vmlab::{Debian, roles};
 
-fn record(release: Debian, name: &str) -> Result<()> {
+#[test]
+fn a_used_and_a_fresh_server() -> Result<()> {
+    let release = Debian::in_turn()?;
+    let name = if release == Debian::Twelve { "debian-12" } else { "debian-13" };
     let mut options = roles::containers(release);
     options.lab.packages = vec!["acl", "cron", "nginx"];
     with_cluster(name, options, |cluster| {
@@ -27,14 +30,4 @@ fn record(release: Debian, name: &str) -> Result<()> {
         }
         Ok(())
     })
-}
-
-#[test]
-fn servers_of_debian_12() -> Result<()> {
-    record(Debian::Twelve, "debian-12")
-}
-
-#[test]
-fn servers_of_debian_13() -> Result<()> {
-    record(Debian::Thirteen, "debian-13")
 }

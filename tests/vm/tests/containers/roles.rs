@@ -1,5 +1,4 @@
-//! Every shipped role on both releases of Debian, as `tests/vm/src/roles/trial.rs` describes it. One of them:
-//! `cargo xtask test containers debian_13::nginx`.
+//! Every shipped role, as `tests/vm/src/roles/trial.rs` describes it.
 
 use std::collections::BTreeSet;
 
@@ -11,30 +10,39 @@ use wolfpack_vmlab::{Debian, roles};
 const ELSEWHERE: [&str; 7] =
     ["certbot", "cron", "directory", "nfs", "php-fpm", "timer", "virtual-machine"];
 
-macro_rules! on {
-    ($module:ident, $debian:ident: $($role:ident)*) => {
-        mod $module {
-            use super::{Debian, roles};
-            $(#[test]
-            fn $role() -> anyhow::Result<()> {
-                roles::play(&stringify!($role).replace('_', "-"), roles::containers(Debian::$debian))
-            })*
-        }
-    };
+/// The roles of one cluster have no server and no port in common.
+const CLUSTERS: [[&str; 5]; 4] = [
+    ["nginx", "postgresql-replicated", "valkey-replicated", "samba", "container"],
+    ["mail", "bind9", "mariadb", "redis", "haproxy"],
+    ["cups", "kea", "postgresql", "compose", "valkey"],
+    ["rabbitmq", "iscsi", "service", "mariadb-replicated", "redis-replicated"],
+];
+
+fn play(first: &str) -> anyhow::Result<()> {
+    let debian = Debian::in_turn()?;
+    let mut names = Vec::from(CLUSTERS.into_iter().find(|names| names[0] == first).unwrap());
+    names.retain(|name| debian == Debian::Thirteen || !name.starts_with("valkey"));
+    roles::play(&names, roles::containers(debian))
 }
 
-macro_rules! scenarios {
-    (everywhere: $($role:ident)*; since_debian_13: $($newer:ident)*) => {
-        const PLAYED: &[&str] = &[$(stringify!($role),)* $(stringify!($newer),)*];
-        on!(debian_12, Twelve: $($role)*);
-        on!(debian_13, Thirteen: $($role)* $($newer)*);
-    };
+#[test]
+fn nginx_and_four_others() -> anyhow::Result<()> {
+    play("nginx")
 }
 
-scenarios! {
-    everywhere: bind9 compose container cups haproxy iscsi kea mail mariadb mariadb_replicated nginx
-        postgresql postgresql_replicated rabbitmq redis redis_replicated samba service;
-    since_debian_13: valkey valkey_replicated
+#[test]
+fn mail_and_four_others() -> anyhow::Result<()> {
+    play("mail")
+}
+
+#[test]
+fn cups_and_four_others() -> anyhow::Result<()> {
+    play("cups")
+}
+
+#[test]
+fn rabbitmq_and_four_others() -> anyhow::Result<()> {
+    play("rabbitmq")
 }
 
 #[test]
@@ -42,7 +50,10 @@ fn every_shipped_role_has_a_scenario() {
     let files = std::fs::read_dir(xtask::step::root().join("roles")).unwrap().flatten();
     let shipped: BTreeSet<_> =
         files.map(|file| file.file_name().to_string_lossy().replace(".toml", "")).collect();
-    assert_eq!(shipped, PLAYED.iter().chain(&ELSEWHERE).map(|n| n.replace('_', "-")).collect());
+    assert_eq!(
+        shipped,
+        CLUSTERS.into_iter().flatten().chain(ELSEWHERE).map(String::from).collect()
+    );
 }
 
 #[test]

@@ -9,16 +9,8 @@ use wolfpack_vmlab::scenario::with_cluster;
 use wolfpack_vmlab::{Cluster, ClusterOptions, Debian};
 
 #[test]
-fn on_debian_12() -> Result<()> {
-    play(Debian::Twelve)
-}
-
-#[test]
-fn on_debian_13() -> Result<()> {
-    play(Debian::Thirteen)
-}
-
-fn play(debian: Debian) -> Result<()> {
+fn jobs_and_timers_go_with_their_group() -> Result<()> {
+    let debian = Debian::in_turn()?;
     let options = ClusterOptions::containers().on(&[debian]);
     with_cluster(&format!("scheduled-{}", debian.codename()), options, |cluster| {
         let outside = cluster.lab.memory().join("outside");

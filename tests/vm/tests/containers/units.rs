@@ -10,16 +10,6 @@ fn property(cluster: &Cluster, unit: &str, name: &str) -> Result<String> {
     cluster.lab.machine("a").sh(&format!("systemctl show --value -p {name} {unit}"))
 }
 
-#[test]
-fn under_the_systemd_of_debian_12() -> Result<()> {
-    units(Debian::Twelve)
-}
-
-#[test]
-fn under_the_systemd_of_debian_13() -> Result<()> {
-    units(Debian::Thirteen)
-}
-
 /// The start guard of a new unit takes a reload, during which systemd answers nobody.
 #[test]
 fn a_slow_reload_fails_neither_a_start_nor_a_running_unit() -> Result<()> {
@@ -58,7 +48,9 @@ grep -q ' wolfpack-resmon\[' journal.txt; grep '(user anna, sudo)' journal.txt; 
 ! grep -r 'application alone' ."#;
 
 /// Start, readiness, watchdog, stop and restart, and what stands in the journal.
-fn units(debian: Debian) -> Result<()> {
+#[test]
+fn under_a_real_systemd() -> Result<()> {
+    let debian = Debian::in_turn()?;
     on_cluster("units", ClusterOptions::containers().on(&[debian]), |cluster| {
         let a = cluster.lab.machine("a");
         a.sh("systemd-analyze verify wolfpackd.service wolfpack-guard.service")?;

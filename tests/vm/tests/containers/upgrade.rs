@@ -14,33 +14,38 @@ use crate::guest;
 
 #[test]
 fn a_cluster_of_the_first_release_is_upgraded_and_gets_the_new_services() -> Result<()> {
-    with_release("upgrade", FIRST, ClusterOptions::containers().on(&[Debian::Twelve]), |cluster| {
-        // `make_by_commands` expects messages that this release words differently.
-        cluster.install_everywhere()?;
-        let witness = cluster.place(Path::Userspace, QUORUM_LUN);
-        cluster.create_and_join(&format!("{witness} --yes"))?;
-        cluster.make_group()?;
-        cluster.wait_steady("a")?;
-        ensure!(cluster.status("a")?.protocol == 1);
+    with_release(
+        "upgrade",
+        FIRST,
+        ClusterOptions::containers().on(&[Debian::oldest()]),
+        |cluster| {
+            // `make_by_commands` expects messages that this release words differently.
+            cluster.install_everywhere()?;
+            let witness = cluster.place(Path::Userspace, QUORUM_LUN);
+            cluster.create_and_join(&format!("{witness} --yes"))?;
+            cluster.make_group()?;
+            cluster.wait_steady("a")?;
+            ensure!(cluster.status("a")?.protocol == 1);
 
-        cluster.upgrade_at_once(&cluster.share_todays_package()?)?;
-        cluster.long("a", &format!("group move {GROUP} --to b --wait"))?;
-        cluster.wait_steady("b")?;
+            cluster.upgrade_at_once(&cluster.share_todays_package()?)?;
+            cluster.long("a", &format!("group move {GROUP} --to b --wait"))?;
+            cluster.wait_steady("b")?;
 
-        cluster.long("a", "cluster upgrade")?;
-        // These need units that the first release did not have.
-        for command in [
-            "api enable",
-            "notify add file --run /bin/cat",
-            "notify test file",
-            "node update a --reboot never --command true",
-        ] {
-            println!("{}", cluster.long("b", command)?);
-        }
-        let at = cluster.lab.machine_mut("b").power_cut()?;
-        cluster.wait_moved("a", at)?;
-        cluster.check_watchers()
-    })
+            cluster.long("a", "cluster upgrade")?;
+            // These need units that the first release did not have.
+            for command in [
+                "api enable",
+                "notify add file --run /bin/cat",
+                "notify test file",
+                "node update a --reboot never --command true",
+            ] {
+                println!("{}", cluster.long("b", command)?);
+            }
+            let at = cluster.lab.machine_mut("b").power_cut()?;
+            cluster.wait_moved("a", at)?;
+            cluster.check_watchers()
+        },
+    )
 }
 
 const BALANCER: &str = "wolfpack group create front
@@ -79,7 +84,7 @@ fn node_update_carries_the_roles_balancers_and_receivers_of_the_last_release() -
 }
 
 fn update_roles(release: &str) -> Result<()> {
-    with_release("upgrade-roles", release, roles::containers(Debian::Twelve), |cluster| {
+    with_release("upgrade-roles", release, roles::containers(Debian::oldest()), |cluster| {
         let _disk = RoleDisk::attach(&mut cluster.lab)?;
         cluster.make_with_witness()?;
         let names = [
@@ -158,7 +163,7 @@ fn update_roles(release: &str) -> Result<()> {
 
 #[test]
 fn node_update_carries_a_running_guest_of_the_last_release() -> Result<()> {
-    with_release("upgrade-guest", FIFTH, guest::options(Debian::Twelve), |cluster| {
+    with_release("upgrade-guest", FIFTH, guest::options(Debian::oldest()), |cluster| {
         guest::outlives(cluster, |cluster| {
             cluster.shown("a", &node_update(&begin_update(cluster)?))?;
             is_updated(cluster)?;

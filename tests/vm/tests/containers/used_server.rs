@@ -4,7 +4,7 @@ use anyhow::Result;
 use wolfpack_vmlab::guide::tell;
 use wolfpack_vmlab::role_disk::RoleDisk;
 use wolfpack_vmlab::scenario::with_cluster;
-use wolfpack_vmlab::{Debian, roles, wiki};
+use wolfpack_vmlab::{Debian, roles};
 
 pub(crate) const PACKAGES: [&str; 8] = [
     "acl",
@@ -76,9 +76,4 @@ fn a_replicated_role_changes() -> Result<()> {
 #[test]
 fn a_hundred_thousand_files_move_in() -> Result<()> {
     play("many-files", "ledgers", &[("a b", "install_ledgers"), ("a", "start_ledgers; many_files")])
-}
-
-#[test]
-fn the_wiki_of_the_manual_keeps_every_write() -> Result<()> {
-    wiki::play(roles::containers(Debian::Thirteen))
 }

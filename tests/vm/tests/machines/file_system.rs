@@ -19,13 +19,17 @@ const MOUNT: &str = "/srv/data";
 const ACKNOWLEDGED: &str = "/run/acknowledged";
 
 #[test]
-fn an_ext4_from_disk_add_through_faults() -> Result<()> {
-    through_faults("ext4_faults", "ext4")
-}
-
-#[test]
 fn an_xfs_from_disk_add_through_faults() -> Result<()> {
-    through_faults("xfs_faults", "xfs")
+    // The array that can be restarted, with a disk that is large enough for an xfs.
+    let lab = LabOptions { luns: vec![QUORUM_BYTES, 320 << 20], ..LabOptions::default() };
+    let options =
+        ClusterOptions { data: Path::Kernel, array: Array::Tgt, lab, ..ClusterOptions::default() };
+    on_empty_cluster("xfs_faults", options, |cluster| {
+        cluster.lab.share(File::new(env!("CARGO_BIN_EXE_wplab-append")))?;
+        set_up(cluster, "xfs")?;
+        through_faults(cluster, 0)?;
+        clean_in_the_end(cluster, "xfs")
+    })
 }
 
 /// Array and nodes lose their power and their write caches at once. The witness is on that array too.
@@ -99,7 +103,7 @@ type Refusal<'a> = &'a dyn Fn(&str) -> Result<()>;
 /// stranger clears its registrations, or takes it and keeps it. The group goes on, elsewhere or after an
 /// administrator's word, with every line that was acknowledged; its nodes stay members.
 #[test]
-fn an_ext4_that_cannot_be_written_or_was_stolen() -> Result<()> {
+fn an_ext4_that_cannot_be_written_or_was_stolen_and_through_faults() -> Result<()> {
     let options = ClusterOptions { data: Path::Kernel, ..ClusterOptions::default() };
     on_empty_cluster("ext4_refused", options, |cluster| {
         cluster.lab.share(File::new(env!("CARGO_BIN_EXE_wplab-append")))?;
@@ -121,6 +125,7 @@ fn an_ext4_that_cannot_be_written_or_was_stolen() -> Result<()> {
             let owner = cluster.revive("a", GROUP)?;
             written(cluster, &owner, told)?;
         }
+        through_faults(cluster, told)?;
         clean_in_the_end(cluster, "ext4")
     })
 }
@@ -239,24 +244,15 @@ fn stolen(cluster: &Cluster, stranger: &Stranger) -> Result<()> {
     loot.give_back()
 }
 
-fn through_faults(name: &str, filesystem: &str) -> Result<()> {
-    // The array that can be restarted, with a disk that is large enough for an xfs.
-    let (array, luns) = (Array::Tgt, vec![QUORUM_BYTES, 320 << 20]);
-    let lab = LabOptions { luns, ..LabOptions::default() };
-    let options = ClusterOptions { data: Path::Kernel, array, lab, ..ClusterOptions::default() };
-    on_empty_cluster(name, options, |cluster| {
-        cluster.lab.share(File::new(env!("CARGO_BIN_EXE_wplab-append")))?;
-        set_up(cluster, filesystem)?;
-        // By itself a group of two nodes moves once in six hours because of a failure, and then waits.
-        cluster.wolfpack("a", &format!("group set {GROUP} --failover-threshold 1000"))?;
-        let faults = draw::faults(&FAULTS, &[Fault::PowerCut])?;
-        let mut told = 0;
-        for (n, fault) in (1..).zip(faults) {
-            eprintln!("fault {n}: {fault:?}; {told} lines so far");
-            told = strike(cluster, fault, told).with_context(|| format!("{n}: {fault:?}"))?;
-        }
-        clean_in_the_end(cluster, filesystem)
-    })
+/// `told`: the newest number that was acknowledged so far.
+fn through_faults(cluster: &mut Cluster, mut told: u64) -> Result<()> {
+    // By itself a group of two nodes moves once in six hours because of a failure, and then waits.
+    cluster.wolfpack("a", &format!("group set {GROUP} --failover-threshold 1000"))?;
+    for (n, fault) in (1..).zip(draw::faults(&FAULTS, &[Fault::PowerCut])?) {
+        eprintln!("fault {n}: {fault:?}; {told} lines so far");
+        told = strike(cluster, fault, told).with_context(|| format!("{n}: {fault:?}"))?;
+    }
+    Ok(())
 }
 
 /// The file system, and the application on it.

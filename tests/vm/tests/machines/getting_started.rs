@@ -1,6 +1,6 @@
 //! `docs/getting-started.md` as a test: the commands of its `console` blocks are run in their order on three machines
 //! that have the packages, and must print what the page says ([`wolfpack_lab::guide`]).
-//! Then comes the day after: a start by hand, a restart by systemd, updates, and the role's removal.
+//! Containers play the day after.
 
 use anyhow::{Context, Result, ensure};
 use wolfpack_lab::guide::{Step, steps};
@@ -8,7 +8,7 @@ use wolfpack_lab::network::Wire;
 use wolfpack_vmlab::cluster::{PATIENCE, WITNESS_HOST};
 use wolfpack_vmlab::commands::SETTINGS;
 use wolfpack_vmlab::guide::{act, run};
-use wolfpack_vmlab::mirror::{is_overheard, says};
+use wolfpack_vmlab::mirror::is_overheard;
 use wolfpack_vmlab::scenario::with_cluster;
 use wolfpack_vmlab::{Cluster, roles};
 
@@ -16,7 +16,6 @@ const GUIDE: &str = include_str!("../../../../docs/getting-started.md");
 /// How the invitation and the token begin. The page has `...` for the rest.
 const SECRETS: [&str; 2] = ["wolfpack-witness1-", "wolfpack1-"];
 
-const UNIT: &str = "postgresql@$(ls /etc/postgresql)-main";
 const SELECT: &str = "su - postgres -c \"psql shop -c 'SELECT n FROM orders'\"";
 
 #[test]
@@ -35,59 +34,20 @@ fn every_command_of_the_page_does_what_it_says() -> Result<()> {
             }
         }
         ensure!(!is_overheard(cluster, "a", "/srv/wolfpack/shop")?, "the mirror is not encrypted");
-        machines_own_tools(cluster)?;
-        updates(cluster)?;
-        removal(cluster)
+        a_new_role_takes_the_data_of_the_removed_one(cluster)
     })
 }
 
-/// Node b has booted since the role was created.
-fn machines_own_tools(cluster: &Cluster) -> Result<()> {
-    run(cluster, "b", &format!("systemctl start {UNIT} && ! systemctl is-active {UNIT}"), &[])?;
-    run(cluster, "a", &format!("systemctl restart {UNIT} && {SELECT}"), &["42"])?;
-    run(cluster, "a", &format!("systemctl stop {UNIT}"), &[])?;
-    says(cluster, "a", "status", "stays stopped")?;
-    run(cluster, "a", &format!("systemctl start {UNIT}"), &[])?;
-    let events = cluster.wolfpack("a", "events")?;
-    ensure!(!events.contains("(1 of 3)"), "a failure was counted: {events}");
-    run(cluster, "a", "wolfpack status", &["all is well"]).map(drop)
-}
-
-/// Wolfpack is replaced on b. Then a, which has the database and has ordered the job, reboots.
-fn updates(cluster: &mut Cluster) -> Result<()> {
-    let command = "if [ $WOLFPACK_NODE = a ]; then touch /run/reboot-required; \
-                   else cd /usr/sbin; cp wolfpack-jobs new; mv new wolfpack-jobs; fi";
-    let instance = cluster.status("b")?.incarnation;
-    cluster.lab.machine("a").sh(&format!(
-        "setsid -f wolfpack node update --stay --command '{command}' > /dev/null 2>&1"
-    ))?;
-    says(cluster, "b", "job list", "node update")?;
-    let ends = ["on b: run", "on a: run", "has rebooted", "The update is complete", "was away for"];
-    run(cluster, "b", "wolfpack job show", &ends)?;
-    cluster.lab.machine_mut("a").wait_up()?;
-    ensure!(cluster.status("b")?.incarnation > instance, "b still runs the former programs");
-    run(cluster, "b", SELECT, &["42"]).map(drop)
-}
-
-/// The data outlives the role, and a creation that fails leaves the application as it was.
-fn removal(cluster: &Cluster) -> Result<()> {
-    let on_b = |command: &str, output: &[&str]| run(cluster, "b", command, output).map(drop);
-    cluster
-        .lab
-        .machine("a")
-        .sh(&format!("rm /etc/systemd/system/{UNIT}.service.d/wolfpack-role.conf"))?;
-    on_b("wolfpack role check shop --repair", &["-> on a: let only the cluster start"])?;
-    on_b("wolfpack role remove shop --to b --yes", &["Node b is a plain server again"])?;
+/// `--format` spares a disk that has a file system.
+fn a_new_role_takes_the_data_of_the_removed_one(cluster: &Cluster) -> Result<()> {
     let create = "wolfpack role create postgresql shop --address 10.77.0.50/24 --disk shop --existing-data keep";
-    on_b(SELECT, &["42"])?;
-    let broken = "mkdir /etc/wolfpack/roles; sed 's/^ExecStartPre=.*/ExecStartPre=false/' \
-                  /usr/share/wolfpack/roles/postgresql.toml > /etc/wolfpack/roles/postgresql.toml";
-    on_b(
-        &format!("{broken}; {create}"),
-        &["undo: on b: restore", "wolfpack: on b: start the application"],
+    run(
+        cluster,
+        "a",
+        "wolfpack role remove shop --to a --yes",
+        &["Node a is a plain server again"],
     )?;
-    on_b(&format!("systemctl is-active {UNIT} && rm -r /etc/wolfpack/roles"), &[])?;
-    on_b(&format!("{create} --format && {SELECT}"), &["42"])
+    run(cluster, "a", &format!("{create} --format && {SELECT}"), &["42"]).map(drop)
 }
 
 /// "What you need", and step 1.

@@ -8,7 +8,7 @@ use wolfpack_lab::clock::wait_for;
 use wolfpack_lab::netns::run;
 use wolfpack_lab::network::Wire;
 use wolfpack_vmlab::scenario::on_machines;
-use wolfpack_vmlab::{Lab, LabOptions, Lio, Machine, Output, lio};
+use wolfpack_vmlab::{Lab, LabOptions, Machine};
 
 #[test]
 fn two_machines_share_a_disk_and_one_loses_its_power() -> Result<()> {
@@ -57,41 +57,4 @@ fn a_killed_emulator_ends_every_wait(machine: &Machine) -> Result<()> {
     })?;
     ensure!(catch_unwind(AssertUnwindSafe(|| machine.run("true"))).is_err());
     Ok(())
-}
-
-/// The other array holds reservations of the kernel's interface, and its keys survive its power cut.
-#[test]
-fn a_machine_can_be_the_array() -> Result<()> {
-    let options = LabOptions { machines: 1, ..LabOptions::default() };
-    on_machines(
-        "lio",
-        || Lab::new(&options),
-        |lab| {
-            let lio = Lio::add(lab, &[32 << 20, 16 << 20])?;
-            lab.boot()?;
-            lio.export(lab)?;
-            let devices = lio.login(lab.machine("a"), false)?;
-            let (a, disk) = (lab.machine("a"), &devices[0]);
-            a.sh(&format!("echo hello | dd of={disk} bs=512 conv=sync,nocreat oflag=direct"))?;
-            ensure!(std::fs::read(lio.image(1))?.starts_with(b"hello\n"));
-            let size = a.sh(&format!("blockdev --getsize64 {}", devices[1]))?;
-            ensure!(size == (16 << 20).to_string(), "the second disk has {size} bytes");
-            a.sh(&format!("sg_persist --out --register --param-sark=abc --param-aptpl {disk}"))?;
-            a.sh(&format!("sg_persist --out --reserve --param-rk=abc --prout-type=5 {disk}"))?;
-            let array = lab.machine_mut(lio::NAME);
-            array.power_cut()?;
-            array.power_on()?;
-            array.wait_up()?;
-            lio.export(lab)?;
-            let keys =
-                wait_for("the keys after the array's power cut", Duration::from_secs(60), || {
-                    let read =
-                        lab.machine("a").run(&format!("sg_persist --in --read-reservation {disk}"));
-                    let said = read.and_then(Output::ok).map_err(|e| format!("{e:#}"))?;
-                    if said.contains("0xabc") { Ok(said) } else { Err(said) }
-                })?;
-            ensure!(keys.contains("Write Exclusive, registrants only"), "{keys}");
-            Ok(())
-        },
-    )
 }

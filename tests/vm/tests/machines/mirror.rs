@@ -20,21 +20,13 @@ use self::faults::{Fault, strike};
 
 #[test]
 fn postgresql_on_a_mirrored_ext4_through_faults() -> Result<()> {
-    postgresql_through("mirror_ext4", &faults::ALL, &[Fault::LineCut, Fault::OwnerLosesPower])
-}
-
-#[test]
-fn postgresql_commits_while_the_standby_reboots() -> Result<()> {
-    postgresql_through("mirror_reboots", &[Fault::StandbyReboots], &[Fault::StandbyReboots])
-}
-
-fn postgresql_through(name: &str, all: &[Fault], usual: &[Fault]) -> Result<()> {
-    on_empty_cluster(name, options(2), |cluster| {
+    let usual = [Fault::LineCut, Fault::StandbyReboots, Fault::OwnerLosesPower];
+    on_empty_cluster("mirror_ext4", options(2), |cluster| {
         volume_groups(cluster)?;
         let heard = set_up(cluster, "--size 128M --on a:vg0,b:vg0")?;
         let postgres = Postgres::start(cluster, &heard.more(None)?, RunAs::Application)?;
         postgres.check()?;
-        through(cluster, &heard, &draw::faults(all, usual)?, &|| {
+        through(cluster, &heard, &draw::faults(&faults::ALL, &usual)?, &|| {
             println!("{} commits are there", postgres.check()?);
             Ok(())
         })

@@ -6,6 +6,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
+use wolfpack_lab::binaries::Binaries;
 use wolfpack_lab::clock::wait_for;
 use wolfpack_vmlab::{Lab, LabOptions, Machine};
 
@@ -17,11 +18,8 @@ struct Node<'a> {
 }
 
 fn programs(lab: &Lab) -> Result<()> {
-    let drive = Path::new(env!("CARGO_BIN_EXE_wplab-disk"));
-    lab.share(drive)?;
-    let resmon = drive.with_file_name("wolfpack-resmon");
-    ensure!(resmon.exists(), "{} is missing: cargo build --workspace", resmon.display());
-    lab.share(&resmon)?;
+    lab.share(Path::new(env!("CARGO_BIN_EXE_wplab-disk")))?;
+    lab.share(&Binaries::find()?.resmon)?;
     Ok(())
 }
 

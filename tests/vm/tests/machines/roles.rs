@@ -12,7 +12,7 @@ const ROLES_VARIABLE: &str = "WOLFPACK_VM_ROLES";
 #[test]
 fn a_role_on_a_mirror_keeps_what_it_has_acknowledged() -> Result<()> {
     let names = std::env::var(ROLES_VARIABLE).unwrap_or_else(|_| "nfs".into());
-    names.split(',').try_for_each(|name| roles::play(name, roles::machines()?))
+    names.split(',').try_for_each(|name| roles::play(&[name], roles::machines()?))
 }
 
 #[test]
@@ -42,9 +42,4 @@ fn a_mirror_follows_a_new_node_and_a_new_address_until_the_cluster_is_dissolved(
             ],
         )
     })
-}
-
-#[test]
-fn a_wiki_moves_onto_a_mirror_and_out_again() -> Result<()> {
-    wolfpack_vmlab::wiki::play(roles::machines()?)
 }

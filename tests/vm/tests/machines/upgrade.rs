@@ -13,7 +13,7 @@ const NODES: [&str; 2] = ["a", "b"];
 
 #[test]
 fn a_mirror_of_the_second_release_outlasts_an_upgrade_at_once() -> Result<()> {
-    with_release("upgrade-old-mirror", SECOND, options(2).on(&[Debian::Twelve]), |cluster| {
+    with_release("upgrade-old-mirror", SECOND, options(2).on(&[Debian::oldest()]), |cluster| {
         cluster.make_by_commands()?;
         volume_groups(cluster)?;
         let heard = set_up(cluster, "--size 64M --on a:vg0,b:vg0")?;
@@ -29,7 +29,7 @@ fn a_mirror_of_the_second_release_outlasts_an_upgrade_at_once() -> Result<()> {
 
 #[test]
 fn a_mirror_of_the_last_release_is_upgraded_under_load() -> Result<()> {
-    with_release("upgrade-mirror", FIFTH, options(2).on(&[Debian::Twelve]), |cluster| {
+    with_release("upgrade-mirror", FIFTH, options(2).on(&[Debian::oldest()]), |cluster| {
         cluster.make_by_commands()?;
         cluster.runs_version("a", "0.4.0")?;
         volume_groups(cluster)?;

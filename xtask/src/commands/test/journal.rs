@@ -67,6 +67,11 @@ impl Journal {
         self.0.iter().find(|entry| entry.name == name).map(|entry| entry.passed)
     }
 
+    /// How long it took, if it has passed.
+    pub(super) fn seconds(&self, name: &str) -> Option<u64> {
+        self.0.iter().find(|entry| entry.name == name && entry.passed).map(|entry| entry.seconds)
+    }
+
     pub(super) fn failed(&self) -> Vec<&str> {
         self.0.iter().filter(|entry| !entry.passed).map(|entry| entry.name.as_str()).collect()
     }

@@ -64,6 +64,11 @@ impl Run {
         self.journal().result(&part.name).is_some()
     }
 
+    /// How long a part took, if it has passed.
+    pub(super) fn seconds(&self, name: &str) -> Option<u64> {
+        self.journal().seconds(name)
+    }
+
     /// Plays a part unless it has been played. Its failure is no error: [`Self::finish`] reports it.
     pub(super) fn play(&self, part: &Part) -> Result<()> {
         if self.has_played(part) {

@@ -4,16 +4,17 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// How the reasons begin that `--strict` accepts. All others are cured by being root, or by a
 /// package that belongs into `setup.rs`.
-const EXPECTED: [&str; 4] = [
+const EXPECTED: [&str; 3] = [
     // No set-up changes what the host's kernel can do.
     "this kernel ",
-    // The packages of earlier releases are not in the repository.
-    "there is no package of release ",
     // They would need the newer C library.
     "Debian 12 cannot run programs that were built on a later release",
     // Building it takes minutes.
     "cargo-deny is not installed",
 ];
+
+/// Expected only on a machine without any packages of earlier releases.
+const NO_PACKAGE: &str = "there is no package of release ";
 
 /// Tests by the reason for which they were skipped.
 #[derive(Debug)]
@@ -51,6 +52,9 @@ impl<'a> Skips<'a> {
 }
 
 fn is_expected(reason: &str) -> bool {
+    if reason.starts_with(NO_PACKAGE) {
+        return !xtask::released::directory().exists();
+    }
     EXPECTED.iter().any(|start| reason.starts_with(start))
 }
 
@@ -62,6 +66,12 @@ mod tests {
     fn each_test_is_listed_once_under_its_reason() {
         let skips = Skips::parse("b\tneeds root\na\tneeds root\nb\tneeds root\n");
         assert_eq!(skips.summary(true), ["skipped (UNEXPECTED): needs root", "    a", "    b"]);
+    }
+
+    #[test]
+    fn an_upgrade_may_be_skipped_only_without_released_packages() {
+        let skips = Skips::parse("a\tthere is no package of release 45ee184 in /x\n");
+        assert_ne!(skips.are_expected(), xtask::released::directory().exists());
     }
 
     #[test]

@@ -2,13 +2,11 @@
 //! out, while a client edits pages and uploads files.
 
 use anyhow::Result;
-
-use crate::cluster::WITNESS;
-use crate::guide::{self, tell};
-use crate::mirror::volume_groups;
-use crate::role_disk::RoleDisk;
-use crate::scenario::with_cluster;
-use crate::{ClusterOptions, commands};
+use wolfpack_vmlab::cluster::WITNESS;
+use wolfpack_vmlab::guide::{self, tell};
+use wolfpack_vmlab::role_disk::RoleDisk;
+use wolfpack_vmlab::scenario::with_cluster;
+use wolfpack_vmlab::{Debian, commands, roles};
 
 const PACKAGES: [&str; 9] = [
     "cron",
@@ -29,25 +27,22 @@ for version in 1 2; do
 done
 dpkg -i 1.deb; { cat p/DEBIAN/control; echo Filename: ./2.deb; stat -c 'Size: %s' 2.deb; printf 'SHA256: %.64s\\n' \"$(sha256sum 2.deb)\"; } > Packages";
 
-/// # Errors
-/// A command does not do what the page says, or a write is lost.
-pub fn play(mut options: ClusterOptions) -> Result<()> {
-    let containers = options.lab.containers;
+#[test]
+fn the_wiki_of_the_manual_keeps_every_write() -> Result<()> {
+    let mut options = roles::containers(Debian::Thirteen);
     options.lab.packages = PACKAGES.into();
     with_cluster("wiki", options, |cluster| {
-        let _disk = containers.then(|| RoleDisk::attach(&mut cluster.lab)).transpose()?;
+        let _disk = RoleDisk::attach(&mut cluster.lab)?;
         cluster.make_with_witness()?;
-        if !containers {
-            volume_groups(cluster)?;
-        }
-        let client =
-            format!("keep_writing {}; has_every_write", if containers { ".3" } else { "45" });
-        tell(cluster, "wiki", &[("a", "install_wiki"), (WITNESS, &client)])?;
+        tell(
+            cluster,
+            "wiki",
+            &[("a", "install_wiki"), (WITNESS, "keep_writing .3; has_every_write")],
+        )?;
         let adapt = |command: &str| match command {
             "offer-an-update" => {
                 format!("{OFFER}; {}", commands::SOURCES.replace("/share/repository", "/srv/offer"))
             }
-            _ if !containers => command.replace("20G", "400M"),
             _ if command.contains("vg0") && !command.contains("--mirror") => "true".into(),
             _ => command.replace("--mirror 20G --on a:vg0,b:vg0", "--disk lab"),
         };
