@@ -17,7 +17,7 @@ use wolfpack_types::secrets::Secret;
 
 use crate::answer::{Answer, unexpected};
 use crate::body::body;
-use crate::call::{Call, malformed};
+use crate::call::{Call, invalid};
 use crate::password;
 use crate::problem::{Kind, Problem};
 use crate::server::{Body, Peer, Server, sent};
@@ -103,7 +103,7 @@ pub(crate) async fn log_in(
             let from = peer.from.to_canonical().to_string();
             by_password(server, peer, Login { user, password, from }).await?
         }
-        _ => return Err(malformed("the body has 'token', or 'user' and 'password'")),
+        _ => return Err(invalid("the body has 'token', or 'user' and 'password'")),
     };
     welcome(server, peer, &token, of_browser).await
 }

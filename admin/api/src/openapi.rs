@@ -137,7 +137,6 @@ fn credentials(schemas: &mut Schemas) -> Value {
     let given = json!({ "type": "string" });
     let absent = json!({ "type": "null" });
     let mut body = schemas["Credentials"].clone();
-    body["minProperties"] = 1.into();
     body["if"] = json!({ "required": ["token"], "properties": { "token": given } });
     body["then"] = json!({ "properties": { "user": absent, "password": absent } });
     body["else"] = json!({
@@ -148,11 +147,8 @@ fn credentials(schemas: &mut Schemas) -> Value {
 }
 
 fn socket_request(_: &mut Schemas) -> Value {
-    let mut body = object(
-        &json!({ "verb": text("The manual's page on the local socket has each verb's fields") }),
-    );
-    body["additionalProperties"] = true.into();
-    body
+    let verb = text("The manual's page on the local socket has each verb's fields");
+    json!({ "type": "object", "properties": { "verb": verb }, "additionalProperties": true })
 }
 
 fn health(_: &mut Schemas) -> Value {

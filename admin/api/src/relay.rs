@@ -77,12 +77,9 @@ pub(crate) async fn relay(
 ) -> Result<Channel<Bytes>, Problem> {
     let call = Call::from_json(request).map_err(|e| {
         let what = format!("this is not a valid request: {e}");
-        let object = serde_json::from_slice::<serde_json::Value>(request);
-        if object.is_ok_and(|object| object["verb"].is_string()) {
-            invalid(what)
-        } else {
-            malformed(what)
-        }
+        let is_object = request.trim_ascii_start().starts_with(b"{")
+            && serde_json::from_slice::<serde::de::IgnoredAny>(request).is_ok();
+        if is_object || request.is_empty() { invalid(what) } else { malformed(what) }
     })?;
     if call.caller.is_some() || call.token.is_some() {
         return Err(invalid("'caller' and 'token' come from the header: leave them out"));

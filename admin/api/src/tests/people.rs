@@ -104,6 +104,6 @@ fn a_cookie_is_as_good_as_a_token_for_own_pages_alone() {
     let call = lab.post("/v1/login", &body).without_token();
     assert_eq!(call.header("Origin", "https://evil.example.com").send().status, 403);
     for wrong in ["{}", r#"{"user":"anna"}"#, r#"{"token":"a","user":"b","password":"c"}"#] {
-        assert_eq!(lab.post("/v1/login", wrong).without_token().send().status, 400, "{wrong}");
+        assert_eq!(lab.post("/v1/login", wrong).without_token().send().status, 422, "{wrong}");
     }
 }

@@ -111,12 +111,11 @@ fn nobody_speaks_for_others() {
     let call =
         r#"{"caller":{"user":"root","right":"superuser","way":"local"},"verb":"cluster-status"}"#;
     assert_eq!(lab.post("/v1/socket", call).send().status, 422);
-    assert_eq!(lab.post("/v1/socket", r#"{"verb":"eclipse"}"#).send().status, 422);
     for verb in ["key-reload", "api-keys"] {
         assert_eq!(lab.post("/v1/socket", &format!(r#"{{"verb":"{verb}"}}"#)).send().status, 403);
     }
-    for wrong in ["", "{}", "[]"] {
-        assert_eq!(lab.post("/v1/socket", wrong).send().status, 400, "{wrong}");
+    for (wrong, status) in [("", 422), ("{}", 422), (r#"{"verb":"eclipse"}"#, 422), ("[]", 400)] {
+        assert_eq!(lab.post("/v1/socket", wrong).send().status, status, "{wrong}");
     }
     assert!(lab.asked().is_empty());
 }
