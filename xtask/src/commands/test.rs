@@ -108,7 +108,7 @@ pub(crate) fn run(options: &Options) -> Result<()> {
 
 /// What needs nothing but the lab in namespaces.
 fn basic(run: &Run) -> Result<()> {
-    eprintln!("On two cores the first build takes about 9 minutes, and the tests 7.");
+    eprintln!("On two cores the first build takes about 6 minutes, and the tests as long.");
     setup::basic_tests()?;
     let tests = catalogue::build(&[BASIC_TARGETS])?;
     run.note("set-up and build", true, step::age()?)?;
