@@ -1,4 +1,5 @@
-//! The counter that shares the scenarios in containers and on machines among runs of CI. Whoever lands a change adds one to `tests/turn`.
+//! The counter that shares the scenarios in containers and on machines among runs of CI.
+//! Whoever lands a change adds one to `tests/turn`.
 //!
 //! Each turn plays one shard, and a round plays all shards. Rounds differ in what scenarios draw: their
 //! release of Debian, and the steps of a job that are interrupted.

@@ -9,6 +9,10 @@ use wolfpack_vmlab::{Cluster, Debian, roles};
 
 const UNIT: &str = "postgresql@$(ls /etc/postgresql)-main";
 const SELECT: &str = "su - postgres -c \"psql shop -c 'SELECT n FROM orders'\"";
+/// The image starts no server at boot, unlike Debian's package.
+const AS_INSTALLED: &str = "systemctl add-wants multi-user.target postgresql
+systemctl start postgresql
+sync -f /etc";
 const MOVE_IN: &str =
     "su - postgres -c \"createdb shop; psql shop -c 'CREATE TABLE orders AS SELECT 42 n'\"
 wolfpack role create postgresql shop --address 10.77.0.50/24 --disk lab --from a";
@@ -19,7 +23,7 @@ fn a_database_is_restarted_updated_and_removed() -> Result<()> {
         let _disk = RoleDisk::attach(&mut cluster.lab)?;
         cluster.make_with_witness()?;
         for node in ["a", "b"] {
-            cluster.shown(node, "systemctl add-wants multi-user.target postgresql; systemctl start postgresql; sync -f /etc")?;
+            cluster.shown(node, AS_INSTALLED)?;
         }
         cluster.shown("a", MOVE_IN)?;
         cluster.lab.machine_mut("b").power_cut()?;
