@@ -286,4 +286,8 @@ pub const SEEDS: &[(u64, &str)] = &[
         4_503_599_627_370_608,
         "P10.35: a leader whose cables were back still let the others coordinate first, so a failover was late",
     ),
+    (
+        90_205_992_445_457_421,
+        "P10.9: the judge overlooked a take-over whose view was stored, but replaced before it was established",
+    ),
 ];

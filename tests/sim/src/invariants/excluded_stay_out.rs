@@ -8,6 +8,14 @@ use crate::oracle::{Established, Oracle};
 
 const NAME: &str = "P10.9 the excluded stay out";
 
+/// A force stands once all members of its view have stored it, even if the next regroup begins before
+/// that view is established.
+fn is_decided(oracle: &Oracle, view: &View) -> bool {
+    let stores = oracle.accepted_in.get(&view.ballot);
+    let has_stored = |member: &Member| stores.is_some_and(|stores| stores.contains(&member.store));
+    oracle.established.contains_key(&view.ballot) || view.members.values().all(has_stored)
+}
+
 /// A view is durably accepted somewhere.
 pub fn accepted(oracle: &Oracle, view: &View) -> Verdict {
     // A forced quorum goes on from the newest copy that is left (P9). What stood before the force in
@@ -18,7 +26,8 @@ pub fn accepted(oracle: &Oracle, view: &View) -> Verdict {
         let is_forced = |later: &&View| {
             later.forces.len() > earlier.view.forces.len() && view.forces.starts_with(&later.forces)
         };
-        let forced = oracle.established.values().map(|e| &e.view).find(is_forced).unwrap_or(view);
+        let mut decided = oracle.views.values().filter(|view| is_decided(oracle, view));
+        let forced = decided.find(is_forced).unwrap_or(view);
         earlier.view.forces == view.forces || forced.members.values().any(here)
     };
     for member in view.instances() {
