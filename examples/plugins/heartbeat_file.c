@@ -1,5 +1,5 @@
 /* A resource type in C: a file whose time a thread renews while the resource is online; it is alive as
- * long as the file is young. Build: cc -shared -fPIC -O2 -pthread -I resource/include -o
+ * long as the file is young. Build: cc -shared -fPIC -O2 -pthread -o
  * heartbeat_file.so heartbeat_file.c */
 #include <errno.h>
 #include <pthread.h>

@@ -363,7 +363,7 @@ fn fill(stage: &Stage<'_>, programs: &Path, work: &Path, packing: Packing) -> Re
         stage.program(&programs.join(name), "usr/sbin")?;
     }
     stage.program(&programs.join("wolfpack"), "usr/bin")?;
-    let podman = stage.sources.join("admin/jobs/src/scripts/podman.py");
+    let podman = stage.sources.join("crates/jobs/src/scripts/podman.py");
     stage.copy(&podman, "usr/lib/wolfpack/podman", 0o755)?;
     stage.all("systemd", "service", "usr/lib/systemd/system")?;
     // They run beside the service and wait until they are switched on: nobody enables them.
@@ -432,10 +432,10 @@ fn fill(stage: &Stage<'_>, programs: &Path, work: &Path, packing: Packing) -> Re
 
 /// What plug-ins and clients are written with, at the paths that the manual names.
 fn for_developers(stage: &Stage<'_>, doc: &str) -> Result<()> {
-    stage.all("resource/include", "h", "usr/include")?;
+    stage.all("crates/plugin/include", "h", "usr/include")?;
+    stage.all("crates/plugin/include", "h", &format!("{doc}/resource/include"))?;
+    stage.all("crates/plugin/src", "rs", &format!("{doc}/resource/sdk/src"))?;
     for (dir, extension) in [
-        ("resource/include", "h"),
-        ("resource/sdk/src", "rs"),
         ("examples/clients", "c"),
         ("examples/clients", "py"),
         ("examples/plugins", "c"),

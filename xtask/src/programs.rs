@@ -14,7 +14,7 @@ use crate::step::{self, Steps};
 pub const BUILD: [&str; 2] = ["build", "--bins"];
 
 /// The packages whose programs run a cluster in network namespaces.
-const CLUSTER: [&str; 4] = ["wolfpack-service", "wolfpack-resmon", "wolfpack-cli", "wolfpack-lab"];
+const CLUSTER: [&str; 4] = ["wolfpack-service", "wolfpack-resmon", "wolfpack-cli", "wolfpack-demo"];
 
 /// Names the directory with the programs that the labs test, where they are not beside the running one.
 pub const DIRECTORY_VARIABLE: &str = "WOLFPACK_BIN_DIR";
@@ -63,8 +63,10 @@ pub fn to_measure(steps: &mut Steps, given: Option<&Path>, more: &[&str]) -> Res
 }
 
 /// Cargo's arguments for the optimised build: the product, the simulator, and the tests that simulate.
-pub const OPTIMISED: [&str; 8] = [
+pub const OPTIMISED: [&str; 10] = [
     "--profile=checked",
+    "--exclude=wolfpack-demo",
+    "--exclude=wolfpack-tests-*",
     "--exclude=wolfpack-lab",
     "--exclude=wolfpack-vmlab",
     "--exclude=wolfpack-bench",

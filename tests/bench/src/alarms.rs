@@ -1,5 +1,5 @@
 //! `cargo xtask bench alarms`: whether real roles restart or move at default settings, while their owner is
-//! overloaded and its networks lose packets. The story is in `tests/vm/stories/overload.sh`.
+//! overloaded and its networks lose packets. The story is in `tests/containers/stories/overload.sh`.
 
 use std::path::PathBuf;
 

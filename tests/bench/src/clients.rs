@@ -1,5 +1,5 @@
 //! `cargo xtask bench clients`: how long real client libraries wait for real applications, beside the peers.
-//! The story is in `tests/vm/stories/clients.sh`. The clients run on the witness's machine.
+//! The story is in `tests/containers/stories/clients.sh`. The clients run on the witness's machine.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -17,7 +17,7 @@ use crate::containers;
 use crate::failover::machine;
 use crate::spread::spread;
 
-const CLIENTS: &[u8] = include_bytes!("../../vm/container/clients.py");
+const CLIENTS: &[u8] = include_bytes!("../../lab/machines/container/clients.py");
 const VERSIONS: &str =
     "dpkg-query -W corosync haproxy keepalived nginx pacemaker patroni postgresql-17 redis-server";
 /// A node that returns needs two snapshots of Redis on its small disk.

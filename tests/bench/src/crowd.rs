@@ -1,5 +1,5 @@
 //! `cargo xtask bench crowd`: what many units, addresses and agents cost a node with systemd. The story is in
-//! `tests/vm/stories/crowd.sh`.
+//! `tests/containers/stories/crowd.sh`.
 
 use std::path::PathBuf;
 

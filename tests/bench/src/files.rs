@@ -1,5 +1,5 @@
 //! `cargo xtask bench files`: a large tree that follows its group, beside rsync. The story is in
-//! `tests/vm/stories/many_files.sh`.
+//! `tests/containers/stories/many_files.sh`.
 
 use std::path::PathBuf;
 use std::time::Duration;

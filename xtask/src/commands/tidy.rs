@@ -20,7 +20,7 @@ const MARKS: [&str; 6] = [
 /// What a test would print to say that it is skipped. Nobody sees the output of a test that passes.
 const SKIP_WORDS: [&str; 2] = [concat!("SKIP", "PED"), concat!("NOT", " RUN")];
 /// The crate that prints a skip, and records it too.
-const SKIP_CRATE: &str = "tests/skip/";
+const SKIP_CRATE: &str = "tests/lab/skip/";
 
 /// Everything untidy below `root`, as `file:line: what`.
 ///

@@ -54,7 +54,7 @@ pub(crate) fn scripts() -> Result<()> {
         &["-Swarning", "-eSC2187"],
     )?;
     let tsc = npm::modules()?.join(".bin/tsc");
-    run(&tsc.to_string_lossy(), &["-p", "admin/api/src/console"])
+    run(&tsc.to_string_lossy(), &["-p", "crates/api/src/console"])
 }
 
 pub(crate) fn fix() -> Result<()> {

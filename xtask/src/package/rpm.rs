@@ -34,7 +34,7 @@ pub(super) const WITNESS: Spec = Spec {
     name: super::witness::NAME,
     summary: "Witness for Wolfpack clusters",
     requires: "systemd",
-    scripts: "witness/package",
+    scripts: "crates/witness/package",
     directories: "",
 };
 

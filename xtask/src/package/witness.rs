@@ -8,7 +8,7 @@ use super::{About, Parts, Stage, manual, rpm, work_dir};
 use crate::step::output;
 
 pub(super) const NAME: &str = "wolfpack-witness";
-const FROM: &str = "witness/package";
+const FROM: &str = "crates/witness/package";
 
 const FIELDS: &str = "\
 Description: witness for Wolfpack clusters

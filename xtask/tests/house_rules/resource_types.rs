@@ -7,32 +7,35 @@ use xtask::step::{output, root};
 /// Code that names built-in resource types, and why it must. All other code of the product knows types by their
 /// schemas, so that a new type needs no change there.
 const NAMES_TYPES: [(&str, &str); 26] = [
-    ("types/src/kinds/", "their schemas"),
-    ("types/src/kinds.rs", "the table of them"),
-    ("types/src/properties/outside.rs", "advice: what to use instead of some commands"),
-    ("node/resmon/src/kinds/", "what their resources do"),
-    ("node/replica/", "what the resources of one type do"),
-    ("node/guests/", "the same"),
+    ("crates/types/src/kinds/", "their schemas"),
+    ("crates/types/src/kinds.rs", "the table of them"),
+    ("crates/types/src/properties/outside.rs", "advice: what to use instead of some commands"),
+    ("crates/resmon/src/kinds/", "what their resources do"),
+    ("crates/replica/", "what the resources of one type do"),
+    ("crates/guests/", "the same"),
     ("ipowner/src/balance", "the same"),
     ("core/src/database/balancers.rs", "checks the resources of one type against other objects"),
-    ("node/resmon/src/sentry/units.rs", "the start guards and strays of one type"),
-    ("node/resmon/src/sentry/guests.rs", "the same"),
-    ("node/resmon/src/systemd/permits.rs", "the permits of one type"),
-    ("node/resmon/src/systemd/components.rs", "the units of one type, which are no components"),
-    ("node/resmon/src/daemons.rs", "advice"),
-    ("node/resmon/src/storage/", "mounts and checks what is on a disk"),
-    ("node/rehearsal/src/subject.rs", "what the properties of each type say about its needs"),
-    ("node/files/src/assignment.rs", "which paths travel otherwise, and which units are reloaded"),
-    ("node/files/src/sandbox.rs", "the addresses that a test may bind"),
-    ("admin/cli/src/import.rs", "makes resources of what other clusters have"),
-    ("admin/cli/src/import/", "the same"),
-    ("admin/jobs/src/role/", "gives every role its address and disk, and guards its units"),
-    ("admin/jobs/src/replicas", "the jobs of one type"),
-    ("admin/jobs/src/keeper.rs", "the same"),
-    ("admin/insight/src/instances.rs", "the problems of one type"),
-    ("node/service/src/records/replicas.rs", "the instructions for the keepers of one type"),
-    ("admin/cli/src/validate/", "advice"),
-    ("admin/api/src/openapi/operation.rs", "an example"),
+    ("crates/resmon/src/sentry/units.rs", "the start guards and strays of one type"),
+    ("crates/resmon/src/sentry/guests.rs", "the same"),
+    ("crates/resmon/src/systemd/permits.rs", "the permits of one type"),
+    ("crates/resmon/src/systemd/components.rs", "the units of one type, which are no components"),
+    ("crates/resmon/src/daemons.rs", "advice"),
+    ("crates/resmon/src/storage/", "mounts and checks what is on a disk"),
+    ("crates/rehearsal/src/subject.rs", "what the properties of each type say about its needs"),
+    (
+        "crates/files/src/assignment.rs",
+        "which paths travel otherwise, and which units are reloaded",
+    ),
+    ("crates/files/src/sandbox.rs", "the addresses that a test may bind"),
+    ("crates/cli/src/import.rs", "makes resources of what other clusters have"),
+    ("crates/cli/src/import/", "the same"),
+    ("crates/jobs/src/role/", "gives every role its address and disk, and guards its units"),
+    ("crates/jobs/src/replicas", "the jobs of one type"),
+    ("crates/jobs/src/keeper.rs", "the same"),
+    ("crates/insight/src/instances.rs", "the problems of one type"),
+    ("crates/service/src/records/replicas.rs", "the instructions for the keepers of one type"),
+    ("crates/cli/src/validate/", "advice"),
+    ("crates/api/src/openapi/operation.rs", "an example"),
 ];
 
 /// What is not part of the product creates resources of any type.
@@ -98,7 +101,7 @@ fn a_resource_type_is_named_in_its_own_files_only() {
     };
     assert_eq!(named("core/src/resource.rs"), [2, 3]);
     for file in
-        ["core/src/resource/tests.rs", "core/tests/cluster/rig/mod.rs", "admin/cli/src/import.rs"]
+        ["core/src/resource/tests.rs", "core/tests/cluster/rig/mod.rs", "crates/cli/src/import.rs"]
     {
         assert!(named(file).is_empty(), "{file}");
     }

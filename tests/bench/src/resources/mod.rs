@@ -1,7 +1,7 @@
 //! `cargo xtask bench resources`: what resource monitors cost, and how long a cluster of two nodes takes
 //! to start many resources and to start those of a dead node on the other, beside Pacemaker.
 //!
-//! The monitor alone is measured in `node/resmon/tests/node/figures.rs`, where a guard and a monitor run without a
+//! The monitor alone is measured in `crates/resmon/tests/node/figures.rs`, where a guard and a monitor run without a
 //! cluster around them.
 
 mod ours;

@@ -102,7 +102,8 @@ fn plugins(stage: &Stage<'_>) -> Result<std::path::PathBuf> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
     let file = dir.join("bad.so");
     let mut cc = Command::new("cc");
-    cc.args(["-shared", "-fPIC", "-O2", "-w", "-pthread", "-I"]).arg(root.join("resource/include"));
+    cc.args(["-shared", "-fPIC", "-O2", "-w", "-pthread", "-I"])
+        .arg(root.join("crates/plugin/include"));
     cc.arg("-o").arg(&file).arg(root.join("examples/plugins/bad.c"));
     ensure!(cc.status().context("starting cc")?.success(), "the plug-in cannot be built");
     // Root's alone, whatever the umask.

@@ -31,9 +31,11 @@ impl Lab {
         match (folder, program) {
             ("tests/sim", _) | ("core", "cluster") => Self::Simulator,
             _ if !is_integration => Self::Crate,
-            ("tests/vm", "machines") => Self::Machines,
-            ("tests/vm", _) => Self::Containers,
-            ("tests" | "node/resmon" | "diskarb" | "ipowner" | "netdrv", _) => Self::Namespaces,
+            ("tests/machines", _) => Self::Machines,
+            ("tests/containers", _) => Self::Containers,
+            ("tests/namespaces" | "crates/resmon" | "diskarb" | "ipowner" | "netdrv", _) => {
+                Self::Namespaces
+            }
             _ => Self::Crate,
         }
     }
@@ -178,10 +180,12 @@ mod tests {
             "machines::mirror::grows",
             "machines::mirror::xfs_through_faults",
         ];
-        let scenario = |(program, name): (&str, &str)| Test {
-            lab: Lab::of("tests/vm", program, true),
+        let folder =
+            |program| if program == "machines" { "tests/machines" } else { "tests/containers" };
+        let scenario = |(program, name): (&'static str, &str)| Test {
+            lab: Lab::of(folder(program), program, true),
             tier: if name == "by_hand" { Tier::ByHand } else { Tier::Extended },
-            folder: "tests/vm".into(),
+            folder: folder(program).into(),
             program: program.into(),
             name: name.into(),
             executable: PathBuf::new(),
