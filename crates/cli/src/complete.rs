@@ -61,7 +61,8 @@ impl Kind {
         };
         match session.service().ask(&request) {
             Ok(Reply::Cluster(status)) => {
-                let shared = crate::disk::all(&session).into_iter().flatten().map(|d| d.name);
+                let shared =
+                    crate::commands::disk::all(&session).into_iter().flatten().map(|d| d.name);
                 shared.chain(status.mirrors.into_iter().map(|m| m.name)).collect()
             }
             Ok(Reply::Groups { groups }) => groups.into_iter().map(|g| g.name).collect(),

@@ -1,5 +1,7 @@
 //! Exit codes by kind of failure, and the error messages that go with them.
 
+use std::io;
+use std::path::Path;
 use std::process::ExitCode;
 
 use wolfpack_client::ClientError;
@@ -110,4 +112,13 @@ impl From<ClientError> for Failure {
         let reason = if let ClientError::Refused(refusal) = &error { refusal.reason } else { None };
         Self { exit, what, advice: error.advice().to_owned(), reason }
     }
+}
+
+pub(crate) fn file_failure(act: &str, path: &Path, e: &io::Error) -> Failure {
+    let exit = match e.kind() {
+        io::ErrorKind::NotFound => Exit::Unknown,
+        io::ErrorKind::AlreadyExists => Exit::Invalid,
+        _ => Exit::Internal,
+    };
+    Failure::new(exit, format!("cannot {act} {}: {e}", path.display()), "")
 }

@@ -46,7 +46,7 @@ pub(crate) fn witness(place: &str) -> Result<String, String> {
     if place != "-" {
         return Ok(place.to_owned());
     }
-    let line = crate::login::read_secret("-".as_ref()).map_err(|failure| failure.what)?;
+    let line = crate::commands::login::read_secret("-".as_ref()).map_err(|failure| failure.what)?;
     let line = line.trim_start_matches('\u{feff}').trim();
     if line.is_empty() { Err("standard input is empty".into()) } else { Ok(line.to_owned()) }
 }

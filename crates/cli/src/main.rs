@@ -6,74 +6,25 @@
 
 #![forbid(unsafe_code)]
 
-mod access;
-mod address;
-mod api;
 mod args;
-mod capture;
-mod check;
-mod checkpoint;
+mod commands;
 mod complete;
-mod config;
-mod console;
-mod database;
-mod demo;
-mod diagnose;
-mod disk;
-mod drill;
-mod equipment;
-mod events;
 mod exit;
-mod files;
 #[cfg(test)]
 #[path = "../../insight/src/fixtures.rs"]
 mod fixtures;
 mod flags;
-mod generate;
 mod help;
-mod if_owner;
-mod import;
-mod interrupt;
-mod job;
-mod join;
-mod keys;
-mod kinds;
-mod life;
-mod local;
-mod log;
-mod login;
-mod machine;
-mod membership;
-mod network;
-mod notify;
 mod output;
-mod overview;
 #[cfg(test)]
 mod pages;
 mod policy;
-mod problem;
 mod reach;
 mod remote;
-mod render;
-mod replicas;
-mod resources;
-mod restore;
-mod role;
-mod rotate;
-mod run;
-mod screen;
 mod session;
 mod setup;
-mod status;
-mod table;
 mod text_file;
-mod tree;
-mod units;
-mod update;
-mod validate;
 mod wait;
-mod what_if;
-mod why;
 
 use std::process::ExitCode;
 
@@ -81,6 +32,7 @@ use clap::{CommandFactory, FromArgMatches};
 use wolfpack_insight::{clock, declared, incident, lines, moment, problems, readiness, story};
 
 use crate::args::{Args, Command};
+use crate::commands::check;
 use crate::output::Output;
 
 /// Of a command line that clap refuses.
@@ -103,7 +55,7 @@ fn main() -> ExitCode {
     if let Command::Check { group } = &args.command {
         return check::run(&args, &mut output, group.as_deref());
     }
-    match run::run(&args, &mut output) {
+    match commands::run(&args, &mut output) {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => {
             output.failure(&failure);

@@ -1,6 +1,14 @@
 //! Command output: results go to standard output (text or JSON), progress and errors to standard
 //! error. A closed pipe ends the command quietly.
 
+pub(crate) mod keys;
+pub(crate) mod network;
+pub(crate) mod overview;
+pub(crate) mod render;
+pub(crate) mod screen;
+pub(crate) mod table;
+pub(crate) mod tree;
+
 use std::fs::{File, OpenOptions};
 use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt;

@@ -9,13 +9,13 @@ use wolfpack_types::objects::ResourceState;
 use wolfpack_types::schema::AGENT_PREFIX;
 use wolfpack_types::values::parse_switch;
 
-use crate::address::Place;
+use crate::commands::cluster::address::Place;
+use crate::commands::resource_type;
 use crate::exit::{Exit, Failure};
 use crate::flags::{properties, property};
-use crate::kinds;
 use crate::output::Output;
+use crate::output::table::clean;
 use crate::session::Session;
-use crate::table::clean;
 
 type Pairs = BTreeMap<String, String>;
 
@@ -269,7 +269,7 @@ pub(crate) fn resource(
     let done = said("resource", &pairs)?;
     let reply = session.ask(&request)?;
     if let Some(former) = former.as_ref().filter(|_| !flags.unchecked) {
-        crate::replicas::await_settings(session, former, &pairs)?;
+        crate::commands::group::replicas::await_settings(session, former, &pairs)?;
     }
     output.reply(&reply, || done)?;
     let schema = former.as_ref().and_then(|r| wolfpack_types::kinds::built_in(&r.kind));
@@ -300,7 +300,7 @@ fn validate(session: &Session, name: &str, changes: &Pairs) -> Result<(), Failur
         properties.extend(changes.clone());
         // An empty value takes a property away.
         properties.retain(|_, value| !value.is_empty());
-        kinds::validate(name, &resource.kind, &properties)?;
+        resource_type::validate(name, &resource.kind, &properties)?;
     }
     Ok(())
 }
@@ -325,7 +325,7 @@ pub(crate) fn cluster(
 ) -> Result<(), Failure> {
     let pairs = given([("maintenance", &flags.maintenance), ("patience_ms", &flags.patience)]);
     if flags.place.is_given() {
-        crate::address::set(session, output, &flags.place)?;
+        crate::commands::cluster::address::set(session, output, &flags.place)?;
         if pairs.is_empty() {
             return Ok(());
         }

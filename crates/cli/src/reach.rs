@@ -1,9 +1,10 @@
 //! Determines a command's target: a cluster, which may be remote, or this machine.
 
-use crate::args::{Args, Cluster, Command};
-use crate::database::Database;
+use crate::args::{Args, Command};
+use crate::commands::cluster::Cluster;
+use crate::commands::database::Database;
+use crate::commands::node::Node;
 use crate::exit::{Exit, Failure};
-use crate::membership::Node;
 use crate::session::Session;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -210,7 +210,7 @@ pub(crate) fn dial(
     opening: &Opening,
     patience: Duration,
 ) -> Result<(UnixStream, Greeting), ClientError> {
-    let program = crate::api::program(None);
+    let program = crate::commands::api::program(None);
     let failed = |e: io::Error| ClientError::Unreachable {
         what: format!("{} did not connect to {}: {e}", program.display(), opening.url),
         advice: "install wolfpack-api of the same release on this machine".into(),

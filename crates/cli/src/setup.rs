@@ -3,7 +3,12 @@
 //! rolled back.
 
 mod files;
+pub(crate) mod interrupt;
+pub(crate) mod join;
+pub(crate) mod life;
+pub(crate) mod machine;
 mod settings;
+pub(crate) mod units;
 
 use std::io::{BufRead, IsTerminal, Read, Write};
 use std::path::{Path, PathBuf};
@@ -20,10 +25,9 @@ use wolfpack_types::pair::OwnerLoss;
 pub(crate) use files::{Places, as_root, make_directory, own_key, write_secret};
 
 use crate::exit::{Exit, Failure};
-use crate::machine::{self, Candidate, Interface};
 use crate::output::{Output, SETUP_LOG};
 use crate::session::Session;
-use crate::units;
+use crate::setup::machine::{Candidate, Interface};
 
 /// What comes after the first node.
 pub(crate) const NEXT: &str = "\
@@ -113,13 +117,11 @@ pub(crate) fn create(
     if !options.yes && !confirmed("Create it?") {
         return Err(Failure::new(Exit::Usage, "nothing was done", ""));
     }
-    crate::interrupt::advise(format!(
-        "to undo the set-up, run '{START_OVER}'; then repeat the command"
-    ));
+    interrupt::advise(format!("to undo the set-up, run '{START_OVER}'; then repeat the command"));
     let start = |output: &mut Output| {
         let status = start(session, output, name, overwrite)?;
         if options.on_loss.is_some() {
-            session.ask(&crate::membership::by_majority(options.on_loss))?;
+            session.ask(&crate::commands::quorum::by_majority(options.on_loss))?;
         }
         Ok(status)
     };
@@ -147,7 +149,7 @@ fn set_up<T>(
     }
     // Only one command can make the key. Whoever has not made it has nothing to take back: what is there
     // is another one's.
-    crate::local::new_key(&places.key)?;
+    crate::commands::key::new_key(&places.key)?;
     let started = write_secret(&places.config, &text).and_then(|()| start(output));
     if started.is_err() {
         output.progress("undoing the setup");

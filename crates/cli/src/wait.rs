@@ -13,8 +13,8 @@ use wolfpack_types::event::{EventFilter, EventQuery, Severity, StampedEvent};
 use crate::exit::{Exit, Failure};
 use crate::flags::seconds;
 use crate::output::Output;
+use crate::output::table::clean;
 use crate::session::Session;
-use crate::table::clean;
 
 /// Between two questions.
 const PERIOD: Duration = Duration::from_millis(100);

@@ -27,14 +27,14 @@ const NAMES_TYPES: [(&str, &str); 26] = [
         "which paths travel otherwise, and which units are reloaded",
     ),
     ("crates/files/src/sandbox.rs", "the addresses that a test may bind"),
-    ("crates/cli/src/import.rs", "makes resources of what other clusters have"),
-    ("crates/cli/src/import/", "the same"),
+    ("crates/cli/src/commands/import.rs", "makes resources of what other clusters have"),
+    ("crates/cli/src/commands/import/", "the same"),
     ("crates/jobs/src/role/", "gives every role its address and disk, and guards its units"),
     ("crates/jobs/src/replicas", "the jobs of one type"),
     ("crates/jobs/src/keeper.rs", "the same"),
     ("crates/insight/src/instances.rs", "the problems of one type"),
     ("crates/service/src/records/replicas.rs", "the instructions for the keepers of one type"),
-    ("crates/cli/src/validate/", "advice"),
+    ("crates/cli/src/commands/validate/", "advice"),
     ("crates/api/src/openapi/operation.rs", "an example"),
 ];
 
@@ -100,9 +100,11 @@ fn a_resource_type_is_named_in_its_own_files_only() {
         found.into_iter().map(|(n, _)| n).collect::<Vec<_>>()
     };
     assert_eq!(named("core/src/resource.rs"), [2, 3]);
-    for file in
-        ["core/src/resource/tests.rs", "core/tests/cluster/rig/mod.rs", "crates/cli/src/import.rs"]
-    {
+    for file in [
+        "core/src/resource/tests.rs",
+        "core/tests/cluster/rig/mod.rs",
+        "crates/cli/src/commands/import.rs",
+    ] {
         assert!(named(file).is_empty(), "{file}");
     }
 }

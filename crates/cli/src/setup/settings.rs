@@ -7,8 +7,8 @@ use toml::{Table, Value};
 use wolfpack_types::config::{Config, ConfigError};
 
 use crate::exit::{Exit, Failure};
-use crate::machine::Interface;
 use crate::output::Output;
+use crate::setup::machine::Interface;
 use crate::text_file;
 
 /// Keys that this command writes, and where their values come from.
