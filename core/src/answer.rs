@@ -1,20 +1,19 @@
-//! Answers read-only requests: collects this node's state for `status`.
+//! Answers read-only requests: collects this node's state for [`crate::Control`].
 
-pub(crate) mod tree;
-
-use wolfpack_types::api::{NodeState, QuorumExplanation, Reply, Request, ServiceState, refused};
+use wolfpack_database::Database;
+use wolfpack_types::api::{ClusterStatus, NodeState, Reply, Request, ServiceState};
 use wolfpack_types::backup::{Backup, BackupHeader};
 use wolfpack_types::heartbeat::Reach;
 use wolfpack_types::membership::Stage;
+use wolfpack_types::objects::Node;
 use wolfpack_types::pair::{OwnerLoss, PairStatus};
 use wolfpack_types::register::is_sealed;
 use wolfpack_types::update::Refusal;
-use wolfpack_types::{Instant, NodeId, Rule};
+use wolfpack_types::{Incarnation, Instant, NodeId};
 
+use crate::control::Facts;
 use crate::membership::Peer;
-use crate::status::{self, Facts};
-use crate::update::room::Room;
-use crate::{Core, Database, Output};
+use crate::{Core, Output};
 
 impl Core {
     /// The stage of a regroup under way.
@@ -106,15 +105,18 @@ impl Core {
         let state = |node: NodeId| {
             let member = m.installed.as_ref().and_then(|v| v.members.get(&node)).map(|m| m.inc);
             if node == self.config.me.node {
-                return status::state_of(member, Some(self.config.me.inc), true);
+                return state_of(member, Some(self.config.me.inc), true);
             }
             let peer = m.peers.get(&node);
             let alive = peer.is_some_and(|p| matches!(p.reach, Reach::Up | Reach::Suspected));
-            status::state_of(member, peer.map(|p| p.inc), alive)
+            state_of(member, peer.map(|p| p.inc), alive)
         };
-        let marks = &self.database.nodes;
-        let marked = |node: NodeId| status::marked(marks.get(&node), state(node));
-        self.config.nodes.keys().map(|&node| (node, marked(node))).collect()
+        let marks = self.database.nodes();
+        self.config
+            .nodes
+            .keys()
+            .map(|&node| (node, marked(marks.get(&node), state(node))))
+            .collect()
     }
 
     fn pair_status(&self, database: &Database) -> Option<PairStatus> {
@@ -122,7 +124,7 @@ impl Core {
         let decides = |node: &NodeId| self.tables().iter().all(|t| t.exceeds_half([*node], false));
         let decider = self.config.nodes.keys().copied().find(decides);
         let chosen = database.owner_loss();
-        let obstacle = database.owner_loss_obstacle(&self.config);
+        let obstacle = database.owner_loss_obstacle(|name| self.config.heartbeat_network(name));
         let obstacle = obstacle.or_else(|| database.survivor_obstacle(decider?));
         let applies = if obstacle.is_some() { OwnerLoss::Wait } else { chosen };
         Some(PairStatus {
@@ -191,76 +193,44 @@ impl Core {
             witness_slow: self.witness_is_slow(),
             without_witness: &without_witness,
             new_at_witness: &new_at_witness,
-            dynamic: self.database.cluster.as_ref().is_some_and(|c| c.quorum.dynamic),
+            dynamic: self.database.cluster().is_some_and(|c| c.quorum.dynamic),
             since: &self.since,
-            marks: &self.database.nodes,
+            marks: self.database.nodes(),
         };
-        let database = &self.database;
-        let listed = match request {
-            Request::GroupStatus { group } => status::groups(&facts, database, group.as_deref())
-                .map(|groups| Reply::Groups { groups }),
-            Request::ResourceStatus { resource } => {
-                status::resources(&facts, database, resource.as_deref())
-                    .map(|resources| Reply::Resources { resources })
-            }
-            Request::ResourceTypeStatus { kind: None } => {
-                Ok(Reply::ResourceTypes { types: database.resource_types().cloned().collect() })
-            }
-            Request::ResourceTypeStatus { kind: Some(kind) } => database
-                .type_by_name(kind)
-                .map(|(_, schema)| Reply::ResourceTypes { types: vec![schema.clone()] }),
-            Request::NodeStatus => Ok(Reply::Nodes { nodes: status::nodes(&facts) }),
-            Request::QuorumShow => {
-                let mut quorum = status::quorum(&facts);
-                if let Some(room) = Room::of(database, facts.view) {
-                    quorum.explanation += &room.words(database.row_bytes());
-                }
-                Ok(Reply::Quorum(quorum))
-            }
-            Request::QuorumExplain => Ok(Reply::Explanation(QuorumExplanation {
-                quorum: status::quorum(&facts),
-                lines: status::explain(&facts).into_iter().chain(self.witness_time()).collect(),
-            })),
-            Request::WhatIf(what) => {
-                let holds = |f| status::holds::add(f, database, what, &facts);
-                status::forecast(&facts, database, what).map(holds).map(Reply::Forecast)
-            }
-            Request::TreeGet { .. } | Request::TreeList { .. } => Ok(tree::read(database, request)),
-            Request::ObjectLog => Ok(Reply::Objects { objects: database.object_log() }),
-            Request::ClusterStatus | Request::ClusterSummary => {
-                let mut status = status::cluster(&facts, logged.as_ref().unwrap_or(database));
-                status.stuck = self.stuck(now);
-                status.joining = self.events.joining.status(self, now);
-                let misplaced = self.networks.interfaces.misplaced(&self.config, database);
-                status.unready.extend(misplaced.iter().map(ToString::to_string));
-                status.lacks.extend(misplaced);
-                let members = m.installed.iter().flat_map(|v| v.members.keys().copied());
-                let possible = self.versions.level(members);
-                // Nothing is known of the release of a node that is away.
-                let whole =
-                    facts.view.is_some_and(|v| database.active_nodes().all(|n| v.has_node(n.id)));
-                status.next_protocol =
-                    Some(possible).filter(|next| whole && *next > status.protocol);
-                if self.config.rules.holds(Rule::Exposure) {
-                    status.exposed = status::exposed(&facts, database);
-                }
-                status.refused.clone_from(self.nodes.illegal());
-                status.watchdog.clone_from(&self.watchdog);
-                status.held_ms =
-                    self.manager.held_since().map(|at| wolfpack_types::millis(now - at));
-                status.budget = Some(self.config.times.budget().into());
-                Ok(Reply::Cluster(Box::new(status)))
-            }
-            _ => return None,
-        };
-        Some(listed.unwrap_or_else(|refusal| Reply::Error(refused(&refusal))))
+        let database = logged.as_ref().unwrap_or(&self.database);
+        let mut reply = self.control.answer(&facts, database, request)?;
+        match &mut reply {
+            Reply::Cluster(status) => self.complete(now, status),
+            Reply::Explanation(explanation) => explanation.lines.extend(self.witness_time()),
+            _ => {}
+        }
+        Some(reply)
+    }
+
+    /// Adds what only this node's managers know.
+    fn complete(&self, now: Instant, status: &mut ClusterStatus) {
+        status.stuck = self.stuck(now);
+        status.joining = self.events.joining.status(self, now);
+        let misplaced = self.networks.interfaces.misplaced(&self.config, &self.database);
+        status.unready.extend(misplaced.iter().map(ToString::to_string));
+        status.lacks.extend(misplaced);
+        // Nothing is known of the release of a node that is away.
+        if let Some(view) = &self.membership.installed
+            && self.database.active_nodes().all(|n| view.has_node(n.id))
+        {
+            let possible = self.versions.level(view.members.keys().copied());
+            status.next_protocol = (possible > status.protocol).then_some(possible);
+        }
+        status.refused.clone_from(self.nodes.illegal());
+        status.watchdog.clone_from(&self.watchdog);
+        status.held_ms = self.manager.held_since().map(|at| wolfpack_types::millis(now - at));
     }
 }
 
 impl Core {
     /// A consistent copy of the database, as it is applied here.
     pub(crate) fn back_up(&mut self, now: Instant, id: u64) {
-        let Some(cluster) = &self.database.cluster else {
+        let Some(cluster) = self.database.cluster() else {
             let why = "there is no cluster yet, so there is nothing to back up";
             return self.reply_refusal(id, &Refusal::Invalid(why.into()));
         };
@@ -274,5 +244,25 @@ impl Core {
         };
         let backup = Backup { header, snapshot: self.database.snapshot() };
         self.output(Output::Backup { id, backup: Box::new(backup) });
+    }
+}
+
+/// The state of a node with what an administrator made of it.
+pub fn marked(node: Option<&Node>, state: NodeState) -> NodeState {
+    match node {
+        Some(n) if n.evicted => NodeState::Evicted,
+        Some(n) if n.paused && state == NodeState::Up => NodeState::Paused,
+        _ => state,
+    }
+}
+
+/// The state of a node: as a member of the view in this instance, as heard in that one, alive or not.
+pub fn state_of(member: Option<Incarnation>, heard: Option<Incarnation>, alive: bool) -> NodeState {
+    match (member, heard) {
+        // A newer instance than the member's knocks at the door.
+        (Some(inc), Some(now)) if now > inc && alive => NodeState::Joining,
+        (Some(_), _) => NodeState::Up,
+        (None, Some(_)) if alive => NodeState::Joining,
+        (None, _) => NodeState::Down,
     }
 }

@@ -1,12 +1,12 @@
 //! What follows when this instance gains or loses its authority to run groups (P6, P13): its
 //! resources are held, or the instance ends.
 
+use wolfpack_ownership::resource::ResourceInput;
 use wolfpack_types::event::{EventKind, Severity};
 use wolfpack_types::heartbeat::Reach;
 use wolfpack_types::hold::HoldCommand;
 use wolfpack_types::{Instant, Rule};
 
-use crate::resource::ResourceInput;
 use crate::{Core, ExitReason, Output};
 
 impl Core {

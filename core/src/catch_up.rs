@@ -19,6 +19,7 @@
 
 use std::time::Duration;
 
+use wolfpack_database::Database;
 use wolfpack_types::heartbeat::Reach;
 use wolfpack_types::peer::{CopyMessage, PeerMessage};
 use wolfpack_types::store::{CopyStep, Persist};
@@ -26,7 +27,6 @@ use wolfpack_types::update::LogEntry;
 use wolfpack_types::{Ballot, Instant, NodeId, NodeInc, Seq};
 
 use crate::Core;
-use crate::database::Database;
 use crate::durable::After;
 use crate::log::Log;
 

@@ -64,7 +64,7 @@ fn since(node: &Node) -> Option<Seq> {
 impl Core {
     /// The database was changed or replaced: who is in it is known from now on.
     pub(crate) fn know_nodes(&mut self, now: Instant) {
-        let joined = self.database.nodes.values().filter(|n| n.contact.is_some());
+        let joined = self.database.nodes().values().filter(|n| n.contact.is_some());
         for node in joined.cloned().collect::<Vec<_>>() {
             if since(&node) <= self.contacts.known.get(&node.id).copied() {
                 continue;
@@ -81,7 +81,8 @@ impl Core {
     /// configuration may have been edited since then.
     pub(crate) fn on_readdressed(&mut self, now: Instant, node: NodeId) {
         self.know_nodes(now);
-        if let Some(own) = self.database.nodes.get(&node).filter(|_| node == self.config.me.node) {
+        if let Some(own) = self.database.nodes().get(&node).filter(|_| node == self.config.me.node)
+        {
             self.output(Output::Meet(own.clone()));
         }
     }
@@ -105,7 +106,7 @@ impl Core {
             return;
         }
         for node in nodes {
-            let own = self.database.nodes.get(&node.id).and_then(since);
+            let own = self.database.nodes().get(&node.id).and_then(since);
             let known = own.max(self.contacts.said.get(&node.id).and_then(since));
             let news = node.id != self.config.me.node && !node.evicted && since(&node) > known;
             if !news || !self.database.is_possible_contact(&node) {
@@ -119,7 +120,7 @@ impl Core {
 
     /// An instance is heard for the first time: it may have been away while others came.
     pub(crate) fn tell_contacts(&mut self, to: NodeId) {
-        let joined = self.database.nodes.values().filter(|n| n.contact.is_some() && !n.evicted);
+        let joined = self.database.nodes().values().filter(|n| n.contact.is_some() && !n.evicted);
         let nodes: Vec<Node> = joined.cloned().collect();
         if !nodes.is_empty() {
             self.send(to, PeerMessage::Contacts(nodes));
@@ -169,7 +170,7 @@ impl Core {
         }
         self.contacts.evicted.clear();
         for id in std::mem::take(&mut self.contacts.said).into_keys() {
-            match self.database.nodes.get(&id).cloned() {
+            match self.database.nodes().get(&id).cloned() {
                 // (Told twice where it came with the view: who is heard so already is left alone.)
                 Some(node) => {
                     self.config.nodes.insert(id, node.name.clone());
@@ -252,7 +253,7 @@ mod tests {
         core.tell_contacts(node(2));
         assert!(core.poll_output().is_none());
 
-        core.database.nodes.insert(node(3), joined(3, "n3", 3, 4));
+        core.database.nodes_mut().insert(node(3), joined(3, "n3", 3, 4));
         core.know_nodes(START);
         core.membership.installed = Some(view);
         core.membership.lease_end = Instant::FAR;

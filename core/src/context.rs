@@ -6,17 +6,16 @@
 
 use std::collections::VecDeque;
 
-use wolfpack_types::api::Reply;
-use wolfpack_types::api::refused;
+use wolfpack_database::Database;
+use wolfpack_ownership::failover::LocalTime;
+use wolfpack_types::api::{Reply, refused};
 use wolfpack_types::event::{Event, EventKind, Severity};
 use wolfpack_types::objects::ResourceState;
 use wolfpack_types::peer::PeerMessage;
 use wolfpack_types::update::Refusal;
 use wolfpack_types::{Instant, NodeId, View, micros, millis};
 
-use crate::database::Database;
 use crate::events::{Events, about};
-use crate::failover::LocalTime;
 use crate::io::{CoreConfig, Output};
 use crate::membership::Membership;
 

@@ -1,62 +1,130 @@
-//! Control codes: forwards a request to the plug-in of a locally running resource and returns its
-//! reply.
+//! The border to the part above the core, which serves administrators.
+//!
+//! That part words answers and translates requests into updates. It sees only the database and [`Facts`],
+//! and changes nothing: the locker checks each of its updates again. So no rule of safety depends on it.
 
-use wolfpack_types::api::Reply;
-use wolfpack_types::monitor::{
-    CONTROL_BYTES_MAX, CONTROL_OUTPUT, CONTROL_OWN, DEFAULT_MONITOR, MonitorCommand,
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Debug;
+
+use wolfpack_database::Database;
+use wolfpack_types::api::{Reply, Request, ServiceState};
+use wolfpack_types::heartbeat::Reach;
+use wolfpack_types::membership::{QuorumType, Stage};
+use wolfpack_types::objects::Node;
+use wolfpack_types::pair::PairStatus;
+use wolfpack_types::register::Exclusion;
+use wolfpack_types::update::Update;
+use wolfpack_types::{
+    ClusterId, Incarnation, Instant, NetworkId, NodeId, NodeInc, Rules, Seq, Times, View, VoteTable,
 };
-use wolfpack_types::update::Refusal;
 
-use crate::{Core, Output};
+use crate::lengths::Lengths;
+use crate::since::Since;
 
-/// Refuses a code that is no plug-in's, and too much input.
-pub(crate) fn check(code: u32, input: &str) -> Result<(), Refusal> {
-    if code < CONTROL_OWN {
-        return Err(Refusal::Invalid(format!(
-            "code {code} is reserved for the cluster: those of plug-ins begin at {CONTROL_OWN}"
-        )));
-    }
-    if input.len() > CONTROL_BYTES_MAX {
-        let why = format!("the input has {} bytes; the limit is {CONTROL_BYTES_MAX}", input.len());
-        return Err(Refusal::Invalid(why));
-    }
-    Ok(())
-}
+/// What the core asks of that part.
+pub trait Control: Debug + Sync {
+    /// The answer to a question about the cluster. None: the request is no such question.
+    fn answer(&self, facts: &Facts<'_>, database: &Database, request: &Request) -> Option<Reply>;
 
-impl Core {
-    /// Passes the code on.
+    /// The update that does what a request asks for. None: the request makes no update.
+    ///
+    /// `up` has the members that do not want to leave. `entropy` makes new identities and random placement.
+    /// Changes may be tried on the database, which is as before afterwards.
     ///
     /// # Errors
-    /// The resource does not run here.
-    pub(crate) fn control(
-        &mut self,
-        request: u64,
-        name: &str,
-        code: u32,
-        input: &str,
-    ) -> Result<(), Refusal> {
-        let resource = self.database.resource_by_name(name)?;
-        // Any monitor can read the output that another has kept at a failure.
-        let any = (code == CONTROL_OUTPUT).then_some(DEFAULT_MONITOR);
-        let Some(monitor) = self.manager.monitor_of_online(resource.id).or(any) else {
-            let elsewhere =
-                resource.state_by.map(|by| by.node).filter(|n| *n != self.config.me.node);
-            let advice =
-                elsewhere.map_or_else(String::new, |n| format!(": try node '{}'", self.name(n)));
-            return Err(Refusal::Invalid(format!(
-                "resource '{name}' is not online on this node{advice}"
-            )));
-        };
-        let (resource, input) = (resource.id, input.to_owned());
-        let command = MonitorCommand::Control { request, resource, code, input };
-        self.output(Output::Monitor { monitor, command });
-        Ok(())
+    /// The reply that refuses the request.
+    fn translate(
+        &self,
+        database: &mut Database,
+        up: &BTreeSet<NodeId>,
+        request: &Request,
+        entropy: u128,
+    ) -> Result<Option<Update>, Box<Reply>>;
+}
+
+/// What this node knows beside the database.
+#[derive(Clone, Copy, Debug)]
+pub struct Facts<'a> {
+    /// Policies are left out: they are most of what a large cluster has to say.
+    pub brief: bool,
+    pub me: NodeInc,
+    pub now: Instant,
+    pub wall_ms: u64,
+    pub cluster: ClusterId,
+    pub state: ServiceState,
+    /// In words, when the node is no member.
+    pub waiting_for: Option<&'a str>,
+    /// Configured nodes.
+    pub names: &'a BTreeMap<NodeId, String>,
+    /// By position.
+    pub networks: &'a [String],
+    pub view: Option<&'a View>,
+    pub stage: Option<Stage>,
+    /// Own time at which the lease ends.
+    pub lease_end: Instant,
+    pub lengths: &'a Lengths,
+    pub times: &'a Times,
+    pub rules: &'a Rules,
+    pub commit_seq: Seq,
+    /// What the cluster speaks.
+    pub protocol: u16,
+    /// Instances heard, by node.
+    pub heard: &'a BTreeMap<NodeId, Incarnation>,
+    pub reach: &'a BTreeMap<NodeId, Reach>,
+    pub paths: &'a BTreeMap<(NodeId, NetworkId), bool>,
+    /// Lost owners that are waited for (own time).
+    pub waits: &'a BTreeMap<NodeId, Instant>,
+    pub votes: &'a VoteTable,
+    pub quorum: QuorumType,
+    pub witness: Option<&'a str>,
+    /// Only the cluster's nodes can read and change it.
+    pub witness_sealed: bool,
+    pub exclusion: Exclusion,
+    /// The witness answers, as far as is known.
+    pub witness_ok: bool,
+    /// It answers too late for a failover.
+    pub witness_slow: bool,
+    /// Members, and this node, that do not reach it.
+    pub without_witness: &'a BTreeSet<NodeId>,
+    /// Members that it does not serve yet.
+    pub new_at_witness: &'a BTreeSet<NodeId>,
+    pub dynamic: bool,
+    pub pair: Option<&'a PairStatus>,
+    /// Since when resources are in their states.
+    pub since: &'a Since,
+    /// Nodes as the database has them: paused, evicted.
+    pub marks: &'a BTreeMap<NodeId, Node>,
+}
+
+impl Facts<'_> {
+    #[must_use]
+    pub fn name(&self, node: NodeId) -> String {
+        self.names.get(&node).cloned().unwrap_or_else(|| format!("node {node}"))
     }
 
-    pub(crate) fn controlled(&mut self, id: u64, outcome: Result<String, String>) {
-        match outcome {
-            Ok(output) => self.output(Output::Reply { id, reply: Reply::Controlled { output } }),
-            Err(why) => self.reply_refusal(id, &Refusal::Invalid(why)),
-        }
+    /// The members, empty without an installed view.
+    #[must_use]
+    pub fn members(&self) -> BTreeSet<NodeId> {
+        self.view.map(|v| v.members.keys().copied().collect()).unwrap_or_default()
+    }
+
+    /// The view, while its quorum holds: a node that is cut off still has its last one.
+    #[must_use]
+    pub fn living_view(&self) -> Option<&View> {
+        self.view.filter(|_| self.lease_end > self.now)
+    }
+
+    /// Whether the witness would count for these nodes: one of them must reach it, and it must serve all.
+    #[must_use]
+    pub fn reach_witness(&self, nodes: impl IntoIterator<Item = NodeId>) -> bool {
+        let nodes: BTreeSet<NodeId> = nodes.into_iter().collect();
+        self.witness_ok
+            && !nodes.is_subset(self.without_witness)
+            && nodes.is_disjoint(self.new_at_witness)
+    }
+
+    #[must_use]
+    pub fn in_view(&self, who: NodeInc) -> bool {
+        self.view.is_some_and(|v| v.has(who))
     }
 }

@@ -3,6 +3,8 @@
 
 use std::collections::BTreeSet;
 
+use wolfpack_database::Change;
+use wolfpack_ownership::resource::{Here, ResourceInput, ResourceOutput, look_after};
 use wolfpack_types::api::Request;
 use wolfpack_types::event::{EventKind, Proof, Severity};
 use wolfpack_types::heartbeat::{HeartbeatCommand, HeartbeatNotice};
@@ -13,11 +15,9 @@ use wolfpack_types::update::{Refusal, Update};
 use wolfpack_types::{Instant, NodeId, NodeInc, Rules, millis};
 
 use crate::context::context;
-use crate::database::Change;
 use crate::failover::false_alarm;
 use crate::lengths::Needs;
 use crate::networks::tell_delays;
-use crate::resource::{Here, ResourceInput, ResourceOutput, look_after};
 use crate::{Core, ExitReason, Input, Output};
 
 impl Core {
@@ -50,7 +50,7 @@ impl Core {
             Input::StoreFailed { error } => self.store_failed(&error),
             Input::Register(event) => self.on_register(now, event),
             Input::Monitor(MonitorEvent::Controlled { request, outcome })
-                if request < crate::resource::prepare::FIRST_REQUEST =>
+                if request < wolfpack_ownership::resource::prepare::FIRST_REQUEST =>
             {
                 self.controlled(request, outcome)
             }
@@ -74,7 +74,8 @@ impl Core {
             Input::Hold(event) => self.manage(now, ResourceInput::Hold(&event)),
             Input::Lineage(forces) => self.membership.inherit(forces),
             Input::FirstOfBoot(first) => {
-                self.failover.succession.begin(&context!(self, now), first)
+                let accepted = self.config.loaded.record.accepted.as_ref();
+                self.failover.succession.begin(self.config.me, accepted, first);
             }
             Input::Challenged(result) => self.membership.pair.challenged(now, result),
             Input::Interfaces(reports) => self.networks.interfaces.report(reports),
@@ -107,7 +108,9 @@ impl Core {
             self.contacts_settle(now);
             self.failover.note_returned(&context!(self, now));
         }
-        if let Some(update) = self.failover.succession.vouch(&context!(self, now)) {
+        if let Some(view) = &self.membership.installed
+            && let Some(update) = self.failover.succession.vouch(&self.database, view)
+        {
             self.submit(now, update, None);
         }
         self.open_wanted_witness();
@@ -242,7 +245,13 @@ impl Core {
                 self.on_heard(now, from, standing, (row, networks));
             }
             HeartbeatNotice::Reach { node, reach, silence } => {
-                self.failover.silences.note(&context!(self, now), node, reach, silence);
+                self.failover.silences.note(
+                    now,
+                    self.membership.installed.as_ref(),
+                    node,
+                    reach,
+                    silence,
+                );
                 self.on_reach(now, node, reach, silence);
             }
             HeartbeatNotice::Returned { who, silence, stood_still } => {
@@ -375,7 +384,7 @@ impl Core {
                 Change::NodeChanged(node) => self.node_changed(now, *node),
                 Change::Readdressed(node) => self.on_readdressed(now, *node),
                 Change::ResourceChanged(id) => {
-                    self.since.note(now, *id, self.database.resources.get(id));
+                    self.since.note(now, *id, self.database.resources().get(id));
                     if self.database.runs_outside(*id) {
                         self.tell_proofs(now);
                     }
@@ -390,7 +399,7 @@ impl Core {
         }
         self.manage(now, ResourceInput::Database(changes));
         match changes.iter().all(Change::is_of_a_resource) {
-            true => self.failover.look_at(now + look_after(self.database.resources.len())),
+            true => self.failover.look_at(now + look_after(self.database.resources().len())),
             false => self.plan_soon(now),
         }
     }

@@ -13,6 +13,7 @@ mod witness;
 
 use std::collections::BTreeMap;
 
+use wolfpack_database::{Change, Database};
 use wolfpack_types::api::NodeState;
 use wolfpack_types::call::Call;
 use wolfpack_types::event::{About, Event, EventId, EventKind, Severity, StampedEvent};
@@ -22,7 +23,6 @@ use wolfpack_types::{GroupId, Instant, NodeId, NodeInc};
 
 use crate::Core;
 use crate::context::{Clock, Outbox, context};
-use crate::database::{Change, Database};
 use crate::io::{CoreConfig, Output};
 use cause::Causes;
 pub(crate) use mirrors::tell_mirror;
@@ -97,7 +97,7 @@ impl Events {
                     self.causes.node_changed(self.next, *node, cause);
                 }
                 Change::ResourceChanged(id) | Change::Retry(id) | Change::NextAttempt(id) => {
-                    if let Some(r) = db.resources.get(id) {
+                    if let Some(r) = db.resources().get(id) {
                         self.causes.drives(self.next, r.group, cause);
                     }
                 }
@@ -105,13 +105,13 @@ impl Events {
             }
         }
         let gone = |c: &Change| match c {
-            Change::GroupChanged(id) => !db.groups.contains_key(id),
-            Change::ResourceChanged(id) => !db.resources.contains_key(id),
+            Change::GroupChanged(id) => !db.groups().contains_key(id),
+            Change::ResourceChanged(id) => !db.resources().contains_key(id),
             _ => false,
         };
         if changes.iter().any(gone) {
             self.causes
-                .forget(|id| db.groups.contains_key(&id), |id| db.resources.contains_key(&id));
+                .forget(|id| db.groups().contains_key(&id), |id| db.resources().contains_key(&id));
         }
     }
 
@@ -282,8 +282,8 @@ pub(crate) fn about(
         EventKind::ResourceState { resource, name, .. }
         | EventKind::ResourceRestart { resource, name, .. } => {
             about.resource = Some(name.clone());
-            id = database.resources.get(resource).map(|r| r.group);
-            let group = id.and_then(|id| database.groups.get(&id));
+            id = database.resources().get(resource).map(|r| r.group);
+            let group = id.and_then(|id| database.groups().get(&id));
             about.group = group.map(|g| g.name.clone());
         }
         EventKind::MirrorChanged { disk, .. } => {

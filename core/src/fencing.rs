@@ -16,6 +16,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
+use wolfpack_ownership::failover::{FENCE_AGAIN, Plan, Silences, waits_for_proof};
 use wolfpack_types::event::{EventKind, Severity};
 use wolfpack_types::fence::FenceReport;
 use wolfpack_types::objects::{GroupState, Wanted};
@@ -23,14 +24,10 @@ use wolfpack_types::{GroupId, Instant, NodeId, NodeInc, Rule};
 
 use crate::Output;
 use crate::context::Context;
-use crate::failover::{Plan, Silences};
 
 /// A node that was fenced so often within this time is not fenced again.
 const OFTEN: Duration = Duration::from_secs(3600);
 const OFTEN_MAX: usize = 3;
-/// After so long agents that have failed are tried again, where groups wait for their proof.
-pub(crate) const FENCE_AGAIN: Duration = Duration::from_secs(60);
-
 /// What this leader has asked for.
 #[derive(Debug, Default)]
 pub(crate) struct Fencing {
@@ -48,22 +45,6 @@ pub(crate) struct Fencing {
     failed: BTreeMap<NodeId, Instant>,
     /// Groups of which was said that they wait for a proof, and of whom.
     waiting: BTreeMap<GroupId, NodeInc>,
-}
-
-/// Why a group stays with a node that is lost, or is `back` and takes no groups; and what ends that.
-pub(crate) fn waits_for_proof(node: &str, resource: &str, back: bool) -> String {
-    if back {
-        return format!(
-            "'{resource}' may still run on node '{node}'; the node has \
-             returned, but takes no groups: run 'wolfpack node resume {node}'"
-        );
-    }
-    format!(
-        "node '{node}' is lost, and '{resource}' may still run there; the \
-         group moves when a fencing agent has switched the node off, when its guard reports that \
-         nothing runs, or when the node returns. If you have checked that the machine is off, run \
-         'wolfpack node remove {node}'"
-    )
 }
 
 impl Fencing {
@@ -179,7 +160,7 @@ impl Fencing {
     pub(crate) fn note_unproven(&mut self, cx: &mut Context<'_>, plan: &Plan) {
         self.waiting.retain(|group, who| plan.unproven.get(group) == Some(who));
         let database = cx.database;
-        let wanted = |id| database.groups.get(id).is_some_and(|g| g.wanted == Wanted::Online);
+        let wanted = |id| database.groups().get(id).is_some_and(|g| g.wanted == Wanted::Online);
         for (&group, &who) in plan.unproven.iter().filter(|(group, _)| wanted(group)) {
             if self.waiting.insert(group, who).is_some() {
                 continue;

@@ -275,6 +275,13 @@ impl CoreConfig {
         name.cloned().unwrap_or_else(|| network.0.to_string())
     }
 
+    /// The network of this name, if it carries heartbeats.
+    pub(crate) fn heartbeat_network(&self, name: &str) -> Option<NetworkId> {
+        let position = self.networks.iter().position(|network| network == name)?;
+        let network = NetworkId(u8::try_from(position).ok()?);
+        (!self.client_networks.contains(&network)).then_some(network)
+    }
+
     /// The witness of the configuration: open at the start, and that of the first view.
     #[must_use]
     pub fn configured_witness(&self) -> Option<WitnessSpec> {

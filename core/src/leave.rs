@@ -7,13 +7,13 @@ mod rest;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use wolfpack_ownership::resource::ResourceInput;
 use wolfpack_types::event::{EventKind, Severity};
 use wolfpack_types::objects::{Resource, ResourceState};
 use wolfpack_types::peer::PeerMessage;
 use wolfpack_types::update::Update;
 use wolfpack_types::{Instant, NodeId, NodeInc, Rule, View};
 
-use crate::resource::ResourceInput;
 use crate::{Core, ExitReason};
 pub(crate) use rest::Newcomers;
 use rest::Rest;
@@ -251,7 +251,7 @@ impl Core {
             let ended = matches!(r.state, ResourceState::Offline | ResourceState::Failed);
             !ended && r.state_by.is_some_and(&instances)
         };
-        self.database.resources.values().filter(runs).fold((0, Duration::ZERO), |(n, most), r| {
+        self.database.resources().values().filter(runs).fold((0, Duration::ZERO), |(n, most), r| {
             (n + 1, most.max(Duration::from_millis(r.policy.pending_timeout_ms.into())))
         })
     }

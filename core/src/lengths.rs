@@ -24,12 +24,12 @@ pub(crate) struct Needs {
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct Lengths {
+pub struct Lengths {
     pub(crate) guard_can_hold: bool,
     pub(crate) no_realtime: bool,
     /// When an instance was last heard for the first time. A voter that restarts takes all its
     /// former grants for long ones.
-    pub(crate) newest_voter: Instant,
+    pub newest_voter: Instant,
     /// What the database allows, and when it is read next.
     allowed: Length,
     next_read: Instant,
@@ -94,7 +94,7 @@ impl Lengths {
         self.asked.insert(node, (length, now));
     }
 
-    pub(crate) fn of(&self, node: NodeId) -> Length {
+    pub fn of(&self, node: NodeId) -> Length {
         self.asked.get(&node).map_or(Length::Long, |&(length, _)| length)
     }
 
@@ -103,7 +103,7 @@ impl Lengths {
     }
 
     /// What is left of the last long lease of a node that now asks for short ones, with its margin.
-    pub(crate) fn long_left(&self, now: Instant, node: NodeId, times: &Times) -> Duration {
+    pub fn long_left(&self, now: Instant, node: NodeId, times: &Times) -> Duration {
         let since = self.asked.get(&node).map_or(now, |&(_, since)| since);
         (since + times.budget().failover).since(now)
     }
@@ -112,11 +112,11 @@ impl Lengths {
 fn allowed(cx: &Context<'_>) -> Length {
     let (me, database) = (cx.config.me, cx.database);
     // Without the database, a node does not know what it will have to run.
-    if database.cluster.is_none() {
+    if database.cluster().is_none() {
         return Length::Long;
     }
     let mine =
-        database.groups.values().filter(|g| g.owner == Some(me) && g.wanted == Wanted::Online);
+        database.groups().values().filter(|g| g.owner == Some(me) && g.wanted == Wanted::Online);
     // Only a long lease takes such a group through the next stall.
     if database.after_stalls(cx.clock.wall_ms(cx.now)).is_some()
         && mine.clone().any(|g| database.not_held(g).next().is_some())

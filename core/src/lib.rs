@@ -1,5 +1,8 @@
-//! The compact failover core: membership, quorum, global update, database, failover, resources and
-//! events behind one [`Core::handle`].
+//! The compact failover core: membership, quorum and global update behind one [`Core::handle`].
+//!
+//! This crate is the consensus, and drives two others: `wolfpack_database` is what the nodes agree on, and
+//! `wolfpack_ownership` decides who runs each group. Neither can read the state of the consensus. Whatever
+//! only serves administrators is above all three, behind [`Control`].
 //!
 //! Pure: no socket, file, thread, clock or OS randomness. The daemon and the simulator drive the
 //! same code.
@@ -12,17 +15,14 @@
 //! `now` must never decrease.
 #![forbid(unsafe_code)]
 
-mod administration;
 mod answer;
 mod authority;
-pub mod backup;
 mod catch_up;
-pub mod checkpoint;
 mod communicate;
 mod contacts;
 mod context;
 mod control;
-mod database;
+mod control_codes;
 mod drive;
 mod durable;
 mod events;
@@ -39,16 +39,18 @@ mod message_checks;
 mod networks;
 mod nodes;
 mod observe;
-mod random;
+mod proofs;
 mod requests;
-mod resource;
 mod restore;
-mod status;
+mod since;
 mod update;
 mod watch;
 
 use std::time::Duration;
 
+use wolfpack_database::Database;
+use wolfpack_ownership::Random;
+use wolfpack_ownership::resource::ResourceManager;
 use wolfpack_types::event::{EventKind, Severity};
 use wolfpack_types::membership::Stage;
 use wolfpack_types::monitor::WatchdogState;
@@ -56,9 +58,13 @@ use wolfpack_types::peer::PeerMessage;
 use wolfpack_types::store::Snapshot;
 use wolfpack_types::{Ballot, Instant, NodeId, Rule};
 
-pub use database::{Applied, Change, Database};
+pub use answer::{marked, state_of};
+pub use control::{Control, Facts};
 pub use io::{CoreConfig, EventStart, ExitReason, Input, Output};
+pub use lengths::Lengths;
+pub use membership::pair::HEAD_START;
 pub use observe::{Glance, Observation};
+pub use since::Since;
 
 use catch_up::Copies;
 use communicate::Versions;
@@ -68,15 +74,12 @@ use durable::Durable;
 use events::Events;
 use failover::Failover;
 use leave::{Leave, Newcomers};
-use lengths::Lengths;
 use log::Log;
 use membership::Membership;
 use membership::witness::Witness;
 use networks::Networks;
 use nodes::Nodes;
 use observe::Decisions;
-use random::Random;
-use resource::ResourceManager;
 use update::Updates;
 use watch::Watches;
 
@@ -84,6 +87,7 @@ use watch::Watches;
 #[derive(Debug)]
 pub struct Core {
     config: CoreConfig,
+    control: &'static dyn Control,
     clock: Clock,
     random: Random,
     out: Outbox,
@@ -104,7 +108,7 @@ pub struct Core {
     manager: ResourceManager,
     watches: Watches,
     /// Since when resources are in their states.
-    since: status::Since,
+    since: Since,
     /// How this node's watchdog timer is, as the guard says.
     watchdog: Option<WatchdogState>,
     /// The resource manager was told that it may run groups.
@@ -119,7 +123,7 @@ pub struct Core {
 impl Core {
     /// A new instance, with what the store holds.
     #[must_use]
-    pub fn new(mut config: CoreConfig, now: Instant) -> Self {
+    pub fn new(mut config: CoreConfig, control: &'static dyn Control, now: Instant) -> Self {
         let loaded = config.loaded.clone();
         let base = (loaded.database.ballot, loaded.database.seq);
         let events = Events::new(&config, now);
@@ -144,7 +148,7 @@ impl Core {
             failover: Failover::default(),
             manager: ResourceManager::new(config.me, random.next()),
             watches: Watches::default(),
-            since: status::Since::default(),
+            since: Since::default(),
             watchdog: None,
             told_authority: false,
             leave: None,
@@ -154,6 +158,7 @@ impl Core {
             decisions: Decisions::default(),
             random,
             config,
+            control,
         };
         core.load_database(now, &loaded.database);
         core.event(
@@ -218,7 +223,7 @@ impl Core {
     /// The name of the cluster, if this node knows of one.
     #[must_use]
     pub fn cluster_name(&self) -> Option<&str> {
-        self.database.cluster.as_ref().map(|c| c.name.as_str())
+        self.database.cluster().map(|c| c.name.as_str())
     }
 
     fn name(&self, node: NodeId) -> &str {

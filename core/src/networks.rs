@@ -16,6 +16,7 @@ mod tests;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use wolfpack_ownership::resource::ResourceInput;
 use wolfpack_types::api::{
     DelayStatus, ErrorKind, ErrorReply, GapStatus, InterfaceStatus, NetworkStatus, PathDetail,
     Reply, Request, RoundTripStatus,
@@ -33,7 +34,6 @@ use wolfpack_types::{
 
 use crate::context::{Context, Outbox, context};
 use crate::membership::Membership;
-use crate::resource::ResourceInput;
 use crate::{Core, CoreConfig, Output};
 use judge::{Reports, judge};
 use own::Interfaces;

@@ -67,7 +67,7 @@ impl Core {
 
     /// The database was replaced, or loaded: who is evicted is known from it.
     pub(crate) fn evicted_anew(&mut self, now: Instant) {
-        let evicted = self.database.nodes.values().filter(|n| n.evicted).map(|n| (n.id, now));
+        let evicted = self.database.nodes().values().filter(|n| n.evicted).map(|n| (n.id, now));
         self.membership.evicted = evicted.collect();
         self.nodes.unwanted &= self.database.is_evicted(self.config.me.node);
         self.know_nodes(now);
@@ -229,7 +229,7 @@ impl Core {
 
     /// The quorum type in force, or to be.
     pub(crate) fn quorum_type(&self) -> QuorumType {
-        self.database.cluster.as_ref().map_or(self.config.quorum, |c| c.quorum.kind)
+        self.database.cluster().map_or(self.config.quorum, |c| c.quorum.kind)
     }
 }
 
@@ -237,10 +237,13 @@ impl Core {
 pub(crate) mod tests {
     use std::time::Duration;
 
+    use wolfpack_database::Database;
+    use wolfpack_types::api::{Reply, Request};
     use wolfpack_types::heartbeat::{HeartbeatNotice, Standing};
     use wolfpack_types::objects::Node;
     use wolfpack_types::register::Exclusion;
     use wolfpack_types::store::{Loaded, Record};
+    use wolfpack_types::update::Update;
     use wolfpack_types::{
         Ballot, ClusterId, Force, Guid, Incarnation, Member, Members, Rules, Seq, StoreId, Times,
         View, VoteTable,
@@ -248,7 +251,7 @@ pub(crate) mod tests {
 
     use super::*;
     use crate::membership::Peer;
-    use crate::{CoreConfig, EventStart, Input};
+    use crate::{Control, CoreConfig, EventStart, Facts, Input};
 
     pub(crate) const START: Instant = Instant(1_000_000_000);
 
@@ -258,6 +261,26 @@ pub(crate) mod tests {
 
     fn instance(i: u8, inc: u64) -> NodeInc {
         NodeInc::new(node(i), Incarnation(inc))
+    }
+
+    /// These tests make no requests.
+    #[derive(Debug)]
+    struct NoControl;
+
+    impl Control for NoControl {
+        fn answer(&self, _: &Facts<'_>, _: &Database, _: &Request) -> Option<Reply> {
+            None
+        }
+
+        fn translate(
+            &self,
+            _: &mut Database,
+            _: &BTreeSet<NodeId>,
+            _: &Request,
+            _: u128,
+        ) -> Result<Option<Update>, Box<Reply>> {
+            Ok(None)
+        }
     }
 
     /// Node 1, alone in its view; node 2 is evicted.
@@ -281,7 +304,7 @@ pub(crate) mod tests {
             fencing: BTreeMap::new(),
             versions: wolfpack_types::VersionRange::OWN,
         };
-        let mut core = Core::new(config, START);
+        let mut core = Core::new(config, &NoControl, START);
         let member = Member { inc: Incarnation(1), store: StoreId(Guid(1)) };
         core.membership.installed = Some(View {
             ballot: Ballot::new(Force::default(), 1, node(1)),
@@ -296,7 +319,7 @@ pub(crate) mod tests {
         });
         let mut evicted = Node::new(node(2), "n2".into());
         evicted.evicted = true;
-        core.database.nodes.insert(node(2), evicted);
+        core.database.nodes_mut().insert(node(2), evicted);
         core.evicted_anew(START);
         core
     }
@@ -392,7 +415,7 @@ pub(crate) mod tests {
         hears(&mut core, instance(2, 6), Reach::Up);
         assert_eq!(gets(&mut core, &mut now, instance(2, 6), 4), (3, 1));
         // Added again, it is left in peace.
-        core.database.nodes.get_mut(&node(2)).unwrap().evicted = false;
+        core.database.nodes_mut().get_mut(&node(2)).unwrap().evicted = false;
         core.node_changed(now, node(2));
         assert_eq!(gets(&mut core, &mut now, instance(2, 6), 4), (0, 0));
     }

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use wolfpack_database::room;
 use wolfpack_types::membership::{Illegal, WitnessSpec};
 use wolfpack_types::{Ballot, GroupId, Instant, NodeId, NodeInc, Seq, View};
 
@@ -101,7 +102,7 @@ impl Core {
     #[must_use]
     pub fn absent_nodes(&self) -> BTreeSet<NodeId> {
         let members = self.membership.installed.as_ref().map(|view| &view.members);
-        let nodes = self.database.nodes.values().filter(|node| !node.evicted).map(|node| node.id);
+        let nodes = self.database.nodes().values().filter(|node| !node.evicted).map(|node| node.id);
         nodes.filter(|id| members.is_none_or(|members| !members.contains_key(id))).collect()
     }
 
@@ -138,7 +139,7 @@ impl Core {
         let me = self.config.me;
         // A group that is released, or offered for it, is its owner's by name only.
         self.database
-            .groups
+            .groups()
             .iter()
             .filter(|(_, g)| g.owner == Some(me) && !g.released)
             .map(|(&id, _)| id)
@@ -163,7 +164,7 @@ impl Core {
             log_last: self.log.last(),
             not_before: m.not_before.clone(),
             leader: self.can_lead(),
-            owners: self.database.groups.iter().map(|(&id, g)| (id, g.owner)).collect(),
+            owners: self.database.groups().iter().map(|(&id, g)| (id, g.owner)).collect(),
             authority: self.authorised(now),
             exiting: self.exiting,
             illegal: self.nodes.illegal().clone(),
@@ -192,7 +193,16 @@ impl Core {
 
     /// The replicated database, as applied here.
     #[must_use]
-    pub fn database(&self) -> &crate::Database {
+    pub fn database(&self) -> &wolfpack_database::Database {
         &self.database
+    }
+}
+
+impl Core {
+    /// Bytes that a disk must keep for each node to be made the witness now, for those who prepare
+    /// it.
+    #[must_use]
+    pub fn witness_bytes_needed(&self) -> u64 {
+        room::needed(self.database.row_bytes()) as u64
     }
 }

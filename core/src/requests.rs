@@ -7,14 +7,12 @@ use std::collections::BTreeSet;
 use wolfpack_types::api::{ErrorKind, ErrorReply, Reply, Request, refused};
 use wolfpack_types::call::Call;
 use wolfpack_types::codec::encoded_bytes;
-use wolfpack_types::config::valid_name;
 use wolfpack_types::monitor::CONTROL_OUTPUT;
 use wolfpack_types::tree::is_clusters_own;
 use wolfpack_types::update::{Refusal, UPDATE_BYTES_MAX, Update};
 use wolfpack_types::{Instant, NodeId, Rule};
 
-use crate::administration::{together, translate, with_notes};
-use crate::{Core, Output, control};
+use crate::{Core, Output, control_codes};
 
 /// What is answered at once; none where the answer comes later.
 type Answer = Option<Reply>;
@@ -43,7 +41,7 @@ impl Core {
                 None
             }
             Request::ResourceOutput { resource, .. } => {
-                self.control(id, resource, CONTROL_OUTPUT, "").err().map(|why| refuse(&why))
+                self.pass_code(id, resource, CONTROL_OUTPUT, "").err().map(|why| refuse(&why))
             }
             Request::TreeGet { key, .. } | Request::TreeList { key, .. }
                 if !is_clusters_own(key) && self.config.rules.holds(Rule::ReadBarrier) =>
@@ -85,8 +83,8 @@ impl Core {
             }
             Request::ResourceControl { resource, code, input } if !trial => {
                 let input = input.expose();
-                let passed = control::check(*code, input)
-                    .and_then(|()| self.control(id, resource, *code, input));
+                let passed = control_codes::check(*code, input)
+                    .and_then(|()| self.pass_code(id, resource, *code, input));
                 return passed.err().map(|why| refuse(&why));
             }
             Request::NodeDiscard if trial => return Some(judged(self.may_discard(now))),
@@ -127,21 +125,11 @@ impl Core {
         let request = placed.as_ref().unwrap_or(request);
         self.partner_must_know(request).map_err(|why| refuse(&why))?;
         let up = self.members_that_stay();
-        match request {
-            Request::ClusterUpgrade => {
-                self.raised().map_err(|why| refuse(&Refusal::Invalid(why)).into())
-            }
-            Request::ConfigApply { changes, text, .. } => {
-                let text = text.as_deref().filter(|text| valid_name(text)).unwrap_or_default();
-                together(&mut self.database, &up, changes, text, entropy)
-                    .map_err(|mistakes| Box::new(Reply::Mistakes { mistakes }))
-            }
-            _ => match translate(&self.database, &up, request, entropy) {
-                Ok(Some(update)) => Ok(with_notes(&self.database, update)),
-                Ok(None) => Err(not_here(request).into()),
-                Err(error) => Err(Reply::Error(error).into()),
-            },
+        if *request == Request::ClusterUpgrade {
+            return self.raised().map_err(|why| refuse(&Refusal::Invalid(why)).into());
         }
+        let update = self.control.translate(&mut self.database, &up, request, entropy)?;
+        update.ok_or_else(|| not_here(request).into())
     }
 
     /// Empty without a view.

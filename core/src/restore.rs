@@ -11,6 +11,8 @@
 
 use std::collections::BTreeSet;
 
+use wolfpack_database::Database;
+use wolfpack_database::newer_nodes::nodes_in;
 use wolfpack_types::backup::Backup;
 use wolfpack_types::heartbeat::{Reach, Standing};
 use wolfpack_types::mirror::Good;
@@ -20,8 +22,6 @@ use wolfpack_types::update::Refusal;
 use wolfpack_types::{Ballot, Instant, NodeId, Seq};
 
 use crate::Core;
-use crate::database::Database;
-use crate::database::newer_nodes::nodes_in;
 
 /// Positions left out: more updates than a lost member can be ahead.
 const GAP: u64 = 1_000_000_000;
@@ -37,7 +37,9 @@ impl Core {
         foreign: bool,
     ) {
         let refuse = |core: &mut Self, why: String| core.reply_refusal(id, &Refusal::Invalid(why));
-        if let Err(why) = crate::backup::fits(&backup.header, self.config.cluster, foreign) {
+        if let Err(why) =
+            wolfpack_database::backup::fits(&backup.header, self.config.cluster, foreign)
+        {
             return refuse(self, why.to_string());
         }
         let mut heard = self.membership.peers.iter().filter(|(_, p)| p.reach != Reach::Unreachable);
@@ -57,7 +59,7 @@ impl Core {
             );
         }
         // The files that travel with resources are the backup's too, wherever they have run last.
-        crate::checkpoint::forget_runs(&mut backup.snapshot);
+        wolfpack_database::backup::forget_runs(&mut backup.snapshot);
         let database = match Database::from_snapshot(&backup.snapshot) {
             Ok(database) => database,
             Err(e) => return refuse(self, format!("the backup cannot be restored: {e}")),
@@ -80,7 +82,7 @@ impl Core {
         dead: &BTreeSet<NodeId>,
         foreign: bool,
     ) -> Result<(), String> {
-        crate::backup::fits(&backup.header, self.config.cluster, foreign)
+        wolfpack_database::backup::fits(&backup.header, self.config.cluster, foreign)
             .map_err(|e| e.to_string())?;
         let Some(view) = self.membership.installed.as_ref().filter(|_| self.leave.is_none()) else {
             return Err("no cluster runs on this node: omit --stop-cluster".into());

@@ -14,10 +14,12 @@
 
 mod initiator;
 mod progress;
-pub(crate) mod room;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
+use room::Room;
+use wolfpack_database::{Change, Undo, mirror_name, room};
+use wolfpack_ownership::resource::asks_for_a_copy;
 use wolfpack_types::api::{Reply, WaitingFor};
 use wolfpack_types::codec::encoded_bytes;
 use wolfpack_types::disks::READINESS_PREFIX;
@@ -30,15 +32,11 @@ use wolfpack_types::update::{LogEntry, Refusal, UPDATE_BYTES_MAX, Update};
 use wolfpack_types::{Ballot, Instant, NodeId, NodeInc, RequestId, Seq, View};
 
 use crate::context::context;
-use crate::database::mirror_name;
-use crate::database::{Change, Undo};
 use crate::durable::After;
 use crate::events::tell_mirror;
 use crate::failover::tell_ownership;
-use crate::resource::asks_for_a_copy;
 use crate::{Core, Output};
 use initiator::Asker;
-use room::Room;
 
 /// Updates of one batch: enough for group commit.
 const BATCH_MAX: usize = 256;
@@ -483,7 +481,7 @@ impl Core {
                 }
             }
             changes.extend(applied.changes);
-            self.applied_rows(self.database.seq(), self.database.ballot, applied.rows);
+            self.applied_rows(self.database.seq(), self.database.ballot(), applied.rows);
         }
         if !objects.is_empty() {
             self.output(Output::Objects(objects));

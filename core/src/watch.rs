@@ -4,13 +4,13 @@
 
 use std::collections::BTreeMap;
 
+use wolfpack_database::Change;
 use wolfpack_types::Seq;
 use wolfpack_types::api::Reply;
 use wolfpack_types::tree::{TreeChange, TreeChangeKind, check_key};
 use wolfpack_types::update::Refusal;
 
 use crate::context::Outbox;
-use crate::database::Change;
 use crate::{Core, Output};
 
 /// Watches at a time; each change of the tree is held against all of them.

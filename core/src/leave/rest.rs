@@ -4,10 +4,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use wolfpack_database::Database;
 use wolfpack_types::membership::{QuorumType, WitnessSpec, is_remote_witness};
 use wolfpack_types::{Guid, Instant, NodeId, NodeInc, Times, View, VoteTable};
-
-use crate::database::Database;
 
 /// The members that a witness on another machine does not serve yet: it gives nothing for L_r to a
 /// node that has just come to it (P4). Nodes do not report that wait, so it is counted from when
@@ -81,7 +80,7 @@ impl Rest {
 
     /// Whether they suffice once all have joined, and the votes are those that the database asks for.
     fn will_go_on(&self, database: &Database, view: &View) -> bool {
-        let Some(config) = database.cluster.as_ref().map(|c| &c.quorum) else { return false };
+        let Some(config) = database.cluster().map(|c| &c.quorum) else { return false };
         let mut votes = database.full_table(config);
         if config.dynamic && config.kind != QuorumType::Disk || database.is_pair() {
             return votes.sum(self.running.iter().copied(), false) > 0;

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use wolfpack_database::level;
 use wolfpack_types::membership::{Stage, WitnessKind};
 use wolfpack_types::objects::Node;
 use wolfpack_types::peer::{Accept, PeerMessage, Promise};
@@ -15,7 +16,7 @@ use super::Membership;
 use super::attempt::{Promises, Register};
 use super::choose::{Choice, Purpose, Source};
 use super::voter::span;
-use crate::{Core, level};
+use crate::Core;
 
 /// A larger database is never sent within an `Accept`: it would not fit into a message.
 const ALONG_BYTES_MAX: usize = 8 << 20;

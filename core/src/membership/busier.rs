@@ -5,6 +5,7 @@ use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use wolfpack_database::instances::node_of_instance;
 use wolfpack_types::event::{EventKind, Severity};
 use wolfpack_types::objects::Wanted;
 use wolfpack_types::peer::PeerMessage;
@@ -12,7 +13,6 @@ use wolfpack_types::{Instant, NodeId, Rule};
 
 use super::regroup::Reason;
 use crate::Core;
-use crate::database::instances::node_of_instance;
 
 /// The lead follows after this time, when the groups have mostly started.
 const STEADY: Duration = Duration::from_secs(2);
@@ -26,7 +26,7 @@ impl Core {
     pub(super) fn runs(&self) -> Runs {
         let wanted = self
             .database
-            .groups
+            .groups()
             .values()
             .filter(|g| g.wanted == Wanted::Online && node_of_instance(g).is_none());
         let mut runs = Runs::new();

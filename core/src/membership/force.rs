@@ -8,6 +8,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use wolfpack_database::Database;
 use wolfpack_types::api::{ErrorKind, ErrorReply, Reply};
 use wolfpack_types::event::{EventKind, Severity};
 use wolfpack_types::heartbeat::Reach;
@@ -17,7 +18,6 @@ use wolfpack_types::{Force, Instant, NodeId, Times, VoteTable};
 use super::Membership;
 use super::attempt::{Forcing, Proposal};
 use super::choose::Purpose;
-use crate::database::Database;
 use crate::message_checks::FORCES_MAX;
 use crate::{Core, ExitReason, Output};
 
@@ -274,7 +274,7 @@ impl Core {
         let set = self.pruned_of(self.alive());
         let members = self.members_of(&set);
         let database = self.membership.restoring().unwrap_or(&self.database);
-        let weight = |n: NodeId| database.cluster.as_ref().map_or(1, |c| c.quorum.weight(n));
+        let weight = |n: NodeId| database.cluster().map_or(1, |c| c.quorum.weight(n));
         // This node provides the database, so it gets a vote even if that database lists it as
         // evicted. It leaves again once other nodes have the database and votes of their own.
         let me = self.config.me.node;

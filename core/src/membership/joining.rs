@@ -87,7 +87,7 @@ impl Core {
         let Some(view) = &m.installed else { return BTreeSet::new() };
         // A node that falls silent often has learned patience for that, and its groups wait for it.
         let awaited = |n: NodeId| {
-            self.database.groups.values().any(|g| g.owner.is_some_and(|owner| owner.node == n))
+            self.database.groups().values().any(|g| g.owner.is_some_and(|owner| owner.node == n))
         };
         let is_flaky = |e: &Exits| e.pruned && e.marks.len() >= LOST_OFTEN;
         let ripe =

@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use wolfpack_database::Database;
 use wolfpack_types::event::{EventKind, Proof, Severity};
 use wolfpack_types::fence::FenceReport;
 use wolfpack_types::pair::{Challenge, Challenged, OwnerLoss};
@@ -11,11 +12,10 @@ use wolfpack_types::{Ballot, Instant, NodeId, NodeInc, Rule, Seq, Times, millis}
 use super::Peer;
 use super::choose::Purpose;
 use crate::context::context;
-use crate::database::Database;
 use crate::{Core, ExitReason, Output};
 
 /// The survivor runs no agent for this long after its lease, so that a living owner fences first.
-pub(crate) const HEAD_START: Duration = Duration::from_secs(5);
+pub const HEAD_START: Duration = Duration::from_secs(5);
 /// An agent's success counts for this long after the survivor's lease. The owner waits as long (T4).
 const RACE: Duration = Duration::from_secs(40);
 const FENCE_AGAIN: Duration = Duration::from_secs(5);
@@ -123,10 +123,14 @@ impl Core {
         // The stored database of a node without a view is merely old.
         let is_agreed = self.membership.installed.is_none() && newest.is_pair()
             || states.iter().all(|state| *state == states[0]);
-        let addresses = newest.defended_addresses(&self.config);
+        let addresses = newest.defended_addresses(|name| self.config.heartbeat_network(name));
         let choice = match newest.owner_loss() {
             _ if !is_agreed => OwnerLoss::Wait,
-            OwnerLoss::TakeOver if newest.owner_loss_obstacle(&self.config).is_some() => {
+            OwnerLoss::TakeOver
+                if newest
+                    .owner_loss_obstacle(|name| self.config.heartbeat_network(name))
+                    .is_some() =>
+            {
                 OwnerLoss::Wait
             }
             choice => choice,

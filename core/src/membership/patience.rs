@@ -5,12 +5,12 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use wolfpack_database::Database;
 use wolfpack_types::membership::WitnessKind;
 use wolfpack_types::register::Exclusion;
 use wolfpack_types::{Ballot, Instant, Members, NodeInc, View};
 
 use crate::Core;
-use crate::database::Database;
 use crate::membership::{Peer, T_STABLE};
 
 /// Maximum number of doublings of an attempt's timeout.

@@ -8,13 +8,13 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use wolfpack_database::Database;
 use wolfpack_types::membership::{QuorumType, WitnessKind, WitnessSpec};
 use wolfpack_types::{Instant, NodeId, Rule, View, VoteTable};
 
 use super::T_STABLE;
 use super::choose::Table;
 use crate::Core;
-use crate::database::Database;
 
 /// Minimum time between two attempts to change the votes.
 pub(crate) const TABLE_PERIOD: Duration = Duration::from_secs(2);
@@ -41,7 +41,7 @@ pub(crate) fn target(
     leaving: &BTreeSet<NodeId>,
     health: Health,
 ) -> Option<Table> {
-    let config = &database.cluster.as_ref()?.quorum;
+    let config = &database.cluster()?.quorum;
     let counts_nodes = !matches!(config.kind, QuorumType::Disk | QuorumType::Local);
     let dynamic = config.dynamic && counts_nodes;
     let stays = |n: NodeId| view.has_node(n) && !leaving.contains(&n);
@@ -185,7 +185,7 @@ impl Core {
     /// Lets evicted nodes keep their votes if the simulator has disabled [`Rule::Eviction`].
     fn kept(&self, mut target: Table) -> Table {
         if !self.config.rules.holds(Rule::Eviction) {
-            let evicted = self.database.nodes.values().filter(|n| n.evicted).map(|n| (n.id, 1));
+            let evicted = self.database.nodes().values().filter(|n| n.evicted).map(|n| (n.id, 1));
             target.votes.nodes.extend(evicted);
         }
         target
@@ -229,12 +229,13 @@ impl Core {
 mod tests {
     use std::collections::BTreeMap;
 
-    use super::*;
-    use crate::database::tests::cluster;
+    use wolfpack_database::fixtures::cluster;
     use wolfpack_types::membership::QuorumConfig;
     use wolfpack_types::objects::Cluster;
     use wolfpack_types::register::Exclusion;
     use wolfpack_types::{Ballot, ClusterId, Force, Guid, Incarnation, Member, Seq, StoreId};
+
+    use super::*;
 
     fn n(i: u8) -> NodeId {
         NodeId::new(i).unwrap()
@@ -256,7 +257,7 @@ mod tests {
         let witness = kind.has_witness().then(|| spec(1));
         let quorum = QuorumConfig { dynamic, ..QuorumConfig::of(kind, witness) };
         let (id, name) = (ClusterId(Guid(1)), "pack".into());
-        db.cluster = Some(Cluster { id, name, quorum, maintenance: false });
+        *db.cluster_mut() = Some(Cluster { id, name, quorum, maintenance: false });
         db
     }
 
@@ -336,7 +337,7 @@ mod tests {
     #[test]
     fn a_witness_is_replaced_by_way_of_a_view_without_one() {
         let mut db = database(2, QuorumType::NodeAndDisk, false);
-        db.cluster.as_mut().unwrap().quorum.witness = Some(spec(2));
+        db.cluster_mut().as_mut().unwrap().quorum.witness = Some(spec(2));
         let v = view(&[1, 2], &[(1, 1), (2, 1)], 1);
         let first = step(&v, target(&db, &v, Health::Doubtful).unwrap()).unwrap();
         assert_eq!(votes(&first), (vec![1, 0], 0), "the leader alone, for the moment");
@@ -351,7 +352,7 @@ mod tests {
     #[test]
     fn members_that_are_no_majority_take_a_witness_in_before_it_votes() {
         let mut db = database(2, QuorumType::NodeAndDisk, false);
-        db.cluster.as_mut().unwrap().quorum.witness = Some(spec(2));
+        db.cluster_mut().as_mut().unwrap().quorum.witness = Some(spec(2));
         let mut v = view(&[1], &[(1, 1), (2, 0)], 0);
         v.witness = Some(spec(1));
         let first = step(&v, target(&db, &v, Health::Good).unwrap()).unwrap();
@@ -364,10 +365,10 @@ mod tests {
     #[test]
     fn an_evicted_node_loses_its_vote_and_a_new_one_gets_it_as_a_member() {
         let mut db = database(3, QuorumType::Majority, false);
-        db.nodes.get_mut(&n(3)).unwrap().evicted = true;
+        db.nodes_mut().get_mut(&n(3)).unwrap().evicted = true;
         let v = view(&[1, 2], &[(1, 1), (2, 1), (3, 1)], 0);
         assert_eq!(votes(&target(&db, &v, Health::Good).unwrap()), (vec![1, 1], 0));
-        db.nodes.get_mut(&n(3)).unwrap().evicted = false;
+        db.nodes_mut().get_mut(&n(3)).unwrap().evicted = false;
         let v = view(&[1, 2], &[(1, 1), (2, 1)], 0);
         assert_eq!(step(&v, target(&db, &v, Health::Good).unwrap()), None);
         let v = view(&[1, 2, 3], &[(1, 1), (2, 1)], 0);
@@ -377,7 +378,7 @@ mod tests {
     #[test]
     fn weights_are_votes() {
         let mut db = database(2, QuorumType::NodeAndDisk, false);
-        db.cluster.as_mut().unwrap().quorum.weights = BTreeMap::from([(n(1), 3)]);
+        db.cluster_mut().as_mut().unwrap().quorum.weights = BTreeMap::from([(n(1), 3)]);
         let v = view(&[1, 2], &[(1, 1), (2, 1)], 1);
         assert_eq!(votes(&target(&db, &v, Health::Doubtful).unwrap()), (vec![3, 1], 1));
     }

@@ -225,7 +225,7 @@ mod tests {
     fn sixty_four_nodes_with_random_holes_end_in_time() {
         let ids: Vec<u8> = (1..=64).collect();
         let mut rows = full(&ids);
-        let mut random = crate::random::Random::new(7);
+        let mut random = wolfpack_ownership::Random::new(7);
         for _ in 0..900 {
             let a = u8::try_from(random.next() % 64).unwrap() + 1;
             let b = u8::try_from(random.next() % 64).unwrap() + 1;
@@ -274,7 +274,7 @@ mod tests {
     #[test]
     fn of_ten_nodes_the_best_set_is_found() {
         let ids: Vec<u8> = (1..=10).collect();
-        let mut random = crate::random::Random::new(3);
+        let mut random = wolfpack_ownership::Random::new(3);
         for round in 0..60 {
             let mut rows = full(&ids);
             for _ in 0..round {

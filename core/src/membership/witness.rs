@@ -172,7 +172,7 @@ impl Core {
     /// The register that should be open: the one that the newest view counts or, if it counts none,
     /// the one that is to be counted next.
     fn wanted_witness(&self) -> Option<&WitnessSpec> {
-        let target = self.database.cluster.as_ref().map(|c| c.quorum.witness.as_ref());
+        let target = self.database.cluster().map(|c| c.quorum.witness.as_ref());
         match self.membership.newest() {
             Some(view) if self.tables().iter().any(|t| t.witness > 0) => view.witness.as_ref(),
             Some(_) => target.unwrap_or(self.witness.open.as_ref()),

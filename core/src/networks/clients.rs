@@ -49,7 +49,7 @@ fn is_cut_off(cx: &Context<'_>, reports: &[InterfaceReport]) -> bool {
     }
     let database = cx.database;
     let used: BTreeSet<String> =
-        database.groups.keys().flat_map(|&group| database.networks_of(group)).collect();
+        database.groups().keys().flat_map(|&group| database.networks_of(group)).collect();
     let name = |report: &InterfaceReport| cx.config.network_name(report.network);
     let has_clients = |report: &&InterfaceReport| match used.is_empty() {
         true => !report.internal,
@@ -57,7 +57,7 @@ fn is_cut_off(cx: &Context<'_>, reports: &[InterfaceReport]) -> bool {
     };
     // Hosts that another node does not reach either are down themselves.
     let is_shared = |report: &InterfaceReport| {
-        let mut others = database.nodes.keys().filter(|&&node| node != cx.config.me.node);
+        let mut others = database.nodes().keys().filter(|&&node| node != cx.config.me.node);
         others.any(|&node| database.network_fault(node, &name(report)) == report.fault)
     };
     let mut networks = reports.iter().filter(has_clients).peekable();

@@ -15,6 +15,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use wolfpack_ownership::failover::{Badness, Need, Nodes, random_for};
 use wolfpack_types::event::Cause;
 use wolfpack_types::heartbeat::Reach;
 use wolfpack_types::interfaces::NetworkFault;
@@ -24,7 +25,6 @@ use wolfpack_types::{GroupId, Instant, NetworkId, NodeId, Rule, Seq, Times};
 
 use super::own::REPEAT;
 use crate::context::Context;
-use crate::failover::{Badness, Need, Nodes, random_for};
 
 /// A node that shared the fault must have been free of it for this time.
 pub(super) const GRACE: Duration = Duration::from_secs(5);
@@ -94,7 +94,7 @@ impl Outages {
                 let there = Badness::of(database.network_fault(*node, &name));
                 current && members.contains(node) && there < Badness::of([fault])
             };
-            let others = database.nodes.keys().filter(|node| !better(node));
+            let others = database.nodes().keys().filter(|node| !better(node));
             outage.no_better.extend(others.map(|&node| (node, cx.now)));
             if !cx.config.rules.holds(Rule::Carrier) {
                 outage = Outage { begun: outage.begun, ..new(cx.now) };
@@ -108,7 +108,7 @@ impl Outages {
         let wall_ms = cx.clock.wall_ms(cx.now);
         let mut nodes = Nodes::new(database, &members, &cx.membership.leaving, wall_ms);
         let mut mine: Vec<&Group> =
-            database.groups.values().filter(|g| g.owner == Some(me)).collect();
+            database.groups().values().filter(|g| g.owner == Some(me)).collect();
         mine.sort_by_key(|g| std::cmp::Reverse(g.policy.priority));
         mine.into_iter().filter_map(|group| self.send_away(cx, &mut nodes, group)).collect()
     }

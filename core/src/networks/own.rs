@@ -53,7 +53,7 @@ impl Interfaces {
     pub(crate) fn take_announcement(&mut self, cx: &Context<'_>) -> bool {
         std::mem::take(&mut self.back).into_iter().any(|network| {
             let name = Some(cx.config.network_name(network));
-            cx.database.resources.values().any(|r| cx.database.network_of(r) == name)
+            cx.database.resources().values().any(|r| cx.database.network_of(r) == name)
         })
     }
 
@@ -132,7 +132,7 @@ impl Interfaces {
 
     /// The update that brings this node's record up to date.
     fn record(&mut self, cx: &Context<'_>) -> Option<Update> {
-        cx.database.cluster.as_ref()?;
+        cx.database.cluster()?;
         let entry = |(&network, fault): (&NetworkId, &NetworkFault)| {
             format!("{} {}", cx.config.network_name(network), fault.code())
         };

@@ -7,6 +7,7 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
+use wolfpack_database::Database;
 use wolfpack_types::api::Request;
 use wolfpack_types::condition::ConcernKind;
 use wolfpack_types::interfaces::{InterfaceReport, Subnet};
@@ -16,7 +17,6 @@ use wolfpack_types::objects::{Resource, ResourceState};
 
 use super::Interfaces;
 use crate::CoreConfig;
-use crate::database::Database;
 
 /// The property of an address that names its network.
 const NETWORK: &str = "network";
@@ -90,7 +90,7 @@ fn address(database: &Database, resource: &Resource) -> Option<Subnet> {
 
 impl Interfaces {
     fn machine(&self, config: &CoreConfig, database: &Database) -> Machine {
-        let addresses = database.resources.values().filter_map(|r| address(database, r));
+        let addresses = database.resources().values().filter_map(|r| address(database, r));
         let ours: BTreeSet<IpAddr> = addresses.map(|a| a.ip).collect();
         let one = |report: &InterfaceReport| {
             let mut report = report.clone();
@@ -134,7 +134,7 @@ impl Interfaces {
             let (node, group) = (config.node_name(me).into(), database.group_name(r.group));
             database.may_own(r.group, me).then_some(Lack { node, group, of })
         };
-        database.resources.values().filter_map(line).collect()
+        database.resources().values().filter_map(line).collect()
     }
 }
 

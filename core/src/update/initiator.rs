@@ -10,6 +10,7 @@
 
 use std::collections::BTreeMap;
 
+use wolfpack_database::{REQUESTS_KEPT, read};
 use wolfpack_types::api::{ErrorReply, Reply, Request, refused};
 use wolfpack_types::event::EventId;
 use wolfpack_types::peer::PeerMessage;
@@ -17,9 +18,7 @@ use wolfpack_types::update::{Refusal, Update};
 use wolfpack_types::{Instant, NodeInc, RequestId, Rule, Seq, View};
 
 use super::QUEUE_MAX;
-use crate::answer::tree;
 use crate::context::{Context, context};
-use crate::database::REQUESTS_KEPT;
 use crate::io::REQUEST_PATIENCE;
 use crate::{Core, Output};
 
@@ -107,7 +106,9 @@ impl Asker {
         if let Some(Waiter { id, read }) = outstanding.api {
             let reply = match (result, read) {
                 (Ok(seq), None) => Reply::Done { seq: seq.0 },
-                (Ok(seq), Some(read)) if cx.database.seq() >= seq => tree::read(cx.database, &read),
+                (Ok(seq), Some(asked)) if cx.database.seq() >= seq => {
+                    read::read(cx.database, &asked)
+                }
                 (Ok(_), Some(_)) => Reply::Error(refused(&Refusal::Regrouping)),
                 (Err(_), None) if outstanding.may_be_doubled => {
                     Reply::Error(ErrorReply::in_doubt("it was sent again after a regroup"))

@@ -133,7 +133,7 @@ fn a_node_that_joined_after_a_backup_is_no_member_of_the_restored_cluster() {
     rig.start(1);
     rig.run(Duration::from_secs(2));
     let known = (1..=4).map(|i| Node::new(n(i), format!("node{i}"))).collect();
-    wolfpack_core::backup::evict_newer(&mut backup.snapshot, known);
+    wolfpack_database::backup::evict_newer(&mut backup.snapshot, known);
     let dead = [n(2), n(3), n(4)].into();
     rig.input(n(1), Input::Restore { id: 902, backup, dead, foreign });
     rig.until(LONG, "it is restored", |r| members(r, 1) == 1);

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use proptest::prelude::*;
+use wolfpack_control::Administration;
 use wolfpack_core::{Core, CoreConfig, Input, Output};
 use wolfpack_types::heartbeat::{HeartbeatCommand, HeartbeatNotice, Standing};
 use wolfpack_types::membership::{Illegal, QuorumConfig, QuorumType};
@@ -60,7 +61,7 @@ impl Bench {
             versions: wolfpack_types::VersionRange::OWN,
         };
         let now = Instant(1_000_000_000);
-        Self { core: Core::new(config, now), now, helpful: true }
+        Self { core: Core::new(config, &Administration, now), now, helpful: true }
     }
 
     fn step(&mut self, input: Input) {

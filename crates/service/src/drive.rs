@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use crossbeam_channel::{RecvTimeoutError, bounded};
+use wolfpack_control::Administration;
 use wolfpack_core::{Core, CoreConfig, EventStart, Input};
 use wolfpack_host::boottime;
 use wolfpack_netdrv::ClusterKey;
@@ -31,14 +32,14 @@ use crate::guard::{self, Guard};
 use crate::journal::Journal;
 use crate::lease::Lease;
 use crate::monitor::Monitor;
-use crate::post::Turn;
+use crate::post::{self, Turn};
 use crate::recorder::{Recorder, give_way};
 use crate::signals::{self, Blocked, SignalRequests};
 use crate::supervise::Supervision;
 use crate::twin::Boot;
 use crate::witness::OpenWitness;
 use crate::{
-    deputy, known_disks, missing_disks, missing_equipment, pace, post, setup, surroundings, systemd,
+    deputy, known_disks, missing_disks, missing_equipment, pace, setup, surroundings, systemd,
 };
 
 /// Notices of the driver that may wait. It makes a few hundred a second at most.
@@ -218,7 +219,7 @@ fn start(
     let recorder = recorder(&config, &core_config, born);
     // What the new core says at once is the first step.
     recorder.input(born, None);
-    let core = Core::new(core_config, born);
+    let core = Core::new(core_config, &Administration, born);
     let inbox = Inbox {
         turn: Turn::default(),
         driver: driver_events,

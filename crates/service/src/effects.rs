@@ -426,7 +426,7 @@ impl Effects {
             Request::Restore { file, dead, foreign, access_from } => {
                 let known = self.config.known_nodes();
                 self.restore(id, (&file, access_from.as_deref()), &dead, move |mut backup, dead| {
-                    wolfpack_core::backup::evict_newer(&mut backup.snapshot, known);
+                    wolfpack_database::backup::evict_newer(&mut backup.snapshot, known);
                     Input::Restore { id, backup, dead, foreign }
                 })
             }

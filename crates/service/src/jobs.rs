@@ -10,7 +10,8 @@ use std::path::{Path, PathBuf};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use wolfpack_core::{Input, backup};
+use wolfpack_core::Input;
+use wolfpack_database::backup;
 use wolfpack_diskarb::format::Overwrite;
 use wolfpack_netdrv::ClusterKey;
 use wolfpack_types::api::{ErrorKind, ErrorReply, Reply, Request};
@@ -30,10 +31,10 @@ use wolfpack_types::register::{Exclusion, sealed};
 use wolfpack_types::{ClusterId, Guid, NodeId, NodeInc};
 
 use crate::effects::{Effects, entropy, refusal};
+use crate::fence;
 use crate::key_change::News;
 use crate::proving::Kept;
-use crate::witness::Found;
-use crate::{fence, witness};
+use crate::witness::{self, Found};
 
 /// Backups that may be under way: each is a whole copy of the database in memory.
 const BACKUPS_AT_ONCE: usize = 2;

@@ -27,6 +27,8 @@ pub fn key(resource: impl fmt::Display) -> String {
 
 /// The key of all of them.
 pub const KEY: &str = "Checkpoints";
+/// Of the key of a resource: the node that has run it last, and so has the newest files.
+pub const RUN_BY: &str = "RunBy";
 
 /// What is no file of an application.
 const FOREIGN: [&str; 6] =

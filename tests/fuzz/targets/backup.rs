@@ -4,5 +4,5 @@
 use libfuzzer_sys::fuzz_target;
 
 fuzz_target!(|data: &[u8]| {
-    let _ = wolfpack_core::backup::decode(data);
+    let _ = wolfpack_database::backup::decode(data);
 });

@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use wolfpack_control::Administration;
 use wolfpack_core::flight::Header;
 use wolfpack_core::{Core, CoreConfig};
 use wolfpack_diskarb::register::{Register, RegisterConfig};
@@ -245,7 +246,7 @@ impl Node {
             config: core,
         };
         recordings.begin(&header);
-        let mut core = Core::new(header.config, local);
+        let mut core = Core::new(header.config, &Administration, local);
         // A recording does not know it.
         if let Some(bytes) = params.copies_above.filter(|_| !recordings.wanted) {
             core.copy_databases_above(bytes);

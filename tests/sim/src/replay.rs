@@ -6,6 +6,7 @@
 
 use std::collections::BTreeMap;
 
+use wolfpack_control::Administration;
 use wolfpack_core::flight::{self, FlightError, Frame, Header, Reader, Step};
 use wolfpack_core::{Core, Input, Output};
 use wolfpack_types::{Instant, NodeInc};
@@ -107,7 +108,7 @@ impl Replay {
             damage: None,
             lines: Vec::new(),
         };
-        let core = Core::new(header.config, header.started);
+        let core = Core::new(header.config, &Administration, header.started);
         Self { core, first: header.started, story, report }
     }
 

@@ -14,7 +14,7 @@ const NAMES_TYPES: [(&str, &str); 26] = [
     ("crates/replica/", "what the resources of one type do"),
     ("crates/guests/", "the same"),
     ("ipowner/src/balance", "the same"),
-    ("core/src/database/balancers.rs", "checks the resources of one type against other objects"),
+    ("core/database/src/balancers.rs", "checks the resources of one type against other objects"),
     ("crates/resmon/src/sentry/units.rs", "the start guards and strays of one type"),
     ("crates/resmon/src/sentry/guests.rs", "the same"),
     ("crates/resmon/src/systemd/permits.rs", "the permits of one type"),
@@ -99,9 +99,9 @@ fn a_resource_type_is_named_in_its_own_files_only() {
         let found = types_named(file, &format!("{code}{tests}"));
         found.into_iter().map(|(n, _)| n).collect::<Vec<_>>()
     };
-    assert_eq!(named("core/src/resource.rs"), [2, 3]);
+    assert_eq!(named("core/ownership/src/resource.rs"), [2, 3]);
     for file in [
-        "core/src/resource/tests.rs",
+        "core/ownership/src/resource/tests.rs",
         "core/tests/cluster/rig/mod.rs",
         "crates/cli/src/commands/import.rs",
     ] {

@@ -6,15 +6,15 @@ mod paper;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
+use wolfpack_control::Administration;
 use wolfpack_core::{Core, CoreConfig, ExitReason, Input, Observation, Output};
 use wolfpack_heartbeat::{Detector, DetectorConfig, Input as Pulse, Output as Beat};
 use wolfpack_types::api::Reply;
 use wolfpack_types::backup::Backup;
 use wolfpack_types::call::Call;
 use wolfpack_types::event::{Proof, StampedEvent};
-use wolfpack_types::membership::{QuorumConfig, QuorumType, WitnessSpec};
-
 use wolfpack_types::hold::HoldCommand;
+use wolfpack_types::membership::{QuorumConfig, QuorumType, WitnessSpec};
 use wolfpack_types::monitor::{MonitorCommand, MonitorEvent};
 use wolfpack_types::objects::Cluster;
 use wolfpack_types::peer::PeerMessage;
@@ -231,7 +231,7 @@ impl Rig {
             self.now,
         );
         self.open.insert(n(i), config.configured_witness());
-        let core = Core::new(config, self.now);
+        let core = Core::new(config, &Administration, self.now);
         let node = Node {
             me,
             core,

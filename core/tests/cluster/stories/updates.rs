@@ -3,7 +3,8 @@
 
 use std::time::Duration;
 
-use wolfpack_core::{Input, backup};
+use wolfpack_core::Input;
+use wolfpack_database::backup;
 use wolfpack_types::api::{Reply, Request, WaitingFor};
 use wolfpack_types::tree::{Bytes, Precondition, Transaction, TreeChangeKind, TreeOp, TreeValue};
 

@@ -1,17 +1,18 @@
 //! Accesses checkpoints in the cluster database through the service's local API, like any other
-//! program on this node. `wolfpack_core::checkpoint` defines the keys.
+//! program on this node. `super::manager` defines the keys.
 
 use std::path::Path;
 use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
 use wolfpack_client::{Client, ClientError};
-use wolfpack_core::checkpoint::{self, CheckpointError, CheckpointId, Saved};
 use wolfpack_host::lock;
 use wolfpack_types::ResourceId;
 use wolfpack_types::api::{ErrorKind, Reply, Request};
 use wolfpack_types::properties::checkpoints;
 use wolfpack_types::tree::{Transaction, TreeOp, TreeValue};
+
+use crate::checkpoint::manager::{self, CheckpointError, CheckpointId, Saved};
 
 /// The service answers a change within 10 s, or says that it cannot make it.
 const TIMEOUT: Duration = Duration::from_secs(15);
@@ -63,7 +64,7 @@ impl<'a> Cluster<'a> {
     /// Who holds the copies, and as whose the resource has run last.
     pub(super) fn holders(&mut self) -> Result<(Option<String>, Option<String>), String> {
         let resource = self.resource;
-        checkpoint::holders(&mut |key, name| self.value(key, name), resource)
+        manager::holders(&mut |key, name| self.value(key, name), resource)
     }
 
     /// What the cluster has of the paths; what it has of others is forgotten.
@@ -73,9 +74,9 @@ impl<'a> Cluster<'a> {
         paths: &[String],
     ) -> Result<Vec<(u32, String, Option<Saved>)>, CheckpointError> {
         let known = self.known().map_err(CheckpointError::Unread)?;
-        let (assigned, gone) = checkpoint::assign(paths, &known);
+        let (assigned, gone) = manager::assign(paths, &known);
         for number in gone {
-            let forget = checkpoint::forget((self.resource, number), holder);
+            let forget = manager::forget((self.resource, number), holder);
             self.carry_out(forget).map_err(CheckpointError::Unread)?;
         }
         let resource = self.resource;
@@ -88,7 +89,7 @@ impl<'a> Cluster<'a> {
 
     /// What the cluster has of one file.
     pub(super) fn copy(&mut self, id: CheckpointId) -> Result<Option<Saved>, CheckpointError> {
-        checkpoint::read(&mut |key, name| self.value(key, name), id)
+        manager::read(&mut |key, name| self.value(key, name), id)
     }
 
     /// The numbers in use, with their paths.
@@ -100,7 +101,7 @@ impl<'a> Cluster<'a> {
         };
         let mut known = Vec::new();
         for number in found.subkeys.iter().filter_map(|name| name.parse::<u32>().ok()) {
-            let key = checkpoint::key((self.resource, number));
+            let key = manager::key((self.resource, number));
             let path = match self.value(&key, "Path")? {
                 Some(TreeValue::Sz(path)) => path,
                 // Its first copy was never finished.

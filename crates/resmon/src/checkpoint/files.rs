@@ -17,11 +17,11 @@ use std::path::Path;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use wolfpack_core::checkpoint::BYTES_MAX;
 use wolfpack_resource::kind::Fault;
 use wolfpack_types::codec;
 
 use super::directory::{BESIDE, DEPTH_MAX, Directory, above};
+use crate::checkpoint::manager::BYTES_MAX;
 
 /// Of one copy.
 const ENTRIES_MAX: usize = 4096;

@@ -2,13 +2,14 @@
 //! before it comes online here, watched and saved while it is online, and saved once more after it
 //! has stopped.
 //!
-//! This module drives `wolfpack_core::checkpoint`, which decides when to save and which version is
+//! This module drives [`manager`], which decides when to save and which version is
 //! newer. Each resource with checkpoints has its own thread for them, so that a hung directory
 //! blocks no other resource.
 
 mod cluster;
 mod directory;
 mod files;
+mod manager;
 mod record;
 mod watch;
 
@@ -23,7 +24,6 @@ use std::thread;
 use std::time::Duration;
 
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
-use wolfpack_core::checkpoint::{CheckpointInput, CheckpointManager, CheckpointOutput, hold, run};
 use wolfpack_host::{boottime, lock};
 use wolfpack_resource::kind::{Authority, Fault};
 use wolfpack_types::condition::{Concern, ConcernKind};
@@ -34,6 +34,7 @@ use wolfpack_types::{Instant, ResourceId};
 use self::cluster::Cluster;
 use self::record::Record;
 use self::watch::Watch;
+use crate::checkpoint::manager::{CheckpointInput, CheckpointManager, CheckpointOutput, hold, run};
 use crate::node::Setup;
 
 /// Everything is read this often, noticed or not: what is written through a mapping, or by another

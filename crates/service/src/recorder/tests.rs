@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use wolfpack_control::Administration;
 use wolfpack_core::Core;
 use wolfpack_core::flight::{Frame, Reader};
 use wolfpack_types::membership::QuorumType;
@@ -51,7 +52,7 @@ fn header(inc: u64) -> Header {
 fn live(recorder: &Recorder, inc: u64, steps: u64) {
     let mut now = Instant::ZERO;
     recorder.input(now, None);
-    let mut core = Core::new(config(inc), now);
+    let mut core = Core::new(config(inc), &Administration, now);
     let drain = |core: &mut Core| {
         while let Some(output) = core.poll_output() {
             recorder.output(&output);
@@ -97,7 +98,7 @@ fn a_recorded_instance_runs_again_step_by_step() {
     let mut frames = frames(dir.path(), "00000003-00000.flight").into_iter();
     let Some(Frame::Header(header)) = frames.next() else { panic!("no header") };
     assert_eq!((header.wall_ms, header.started), (5, Instant::ZERO));
-    let mut core = Core::new(header.config, header.started);
+    let mut core = Core::new(header.config, &Administration, header.started);
     for (steps, frame) in frames.enumerate() {
         let step = match frame {
             Frame::Step(step) => step,

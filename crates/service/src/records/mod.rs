@@ -14,7 +14,7 @@ use std::cell::RefCell;
 use std::collections::BTreeSet;
 
 use serde::de::DeserializeOwned;
-use wolfpack_core::Database;
+use wolfpack_database::Database;
 use wolfpack_types::NodeId;
 use wolfpack_types::api::{ClusterStatus, ErrorKind, ErrorReply, Request};
 use wolfpack_types::call::Call;

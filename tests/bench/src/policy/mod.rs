@@ -2,7 +2,7 @@
 //! beside Pacemaker's scheduler on an equal cluster in the same run; and how long `wolfpack status`
 //! takes with as many resources.
 //!
-//! The planner is measured where it is, in `core/src/failover/figures.rs`.
+//! The planner is measured where it is, in `core/ownership/src/failover/figures.rs`.
 
 mod pacemaker;
 mod status;
@@ -18,7 +18,7 @@ use xtask::{setup, step};
 
 pub(crate) use status::fill;
 
-/// The shape of the cluster, as in `core/src/failover/figures.rs`.
+/// The shape of the cluster, as in `core/ownership/src/failover/figures.rs`.
 const NODES: usize = 64;
 pub(crate) const GROUPS: usize = 1000;
 /// Of each group; each depends on the one before it.

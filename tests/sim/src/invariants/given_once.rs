@@ -1,7 +1,7 @@
 //! P7: what only one resource may have is given to one, and used by one at a time. (A disk stands for all such
 //! things here.)
 
-use wolfpack_core::Database;
+use wolfpack_database::Database;
 use wolfpack_types::NodeInc;
 
 use super::{Verdict, holds};

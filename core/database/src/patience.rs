@@ -1,0 +1,148 @@
+//! How much patience a group has (P13, H16): what is set, or else what false alarms and the cost of its
+//! start suggest. False alarms are kept in the tree, so that every leader learns from them.
+
+use std::time::Duration;
+
+use wolfpack_types::objects::Group;
+use wolfpack_types::policy::{PATIENCE, POLICIES_KEY, SHARED_LOSSES_KEY};
+use wolfpack_types::tree::{Transaction, TreeOp, TreeValue};
+use wolfpack_types::update::Update;
+use wolfpack_types::{GroupId, NodeId, NodeInc, millis};
+
+use crate::Database;
+
+/// A longer silence is an outage, not a false alarm.
+const ALARM_MAX: Duration = Duration::from_secs(10);
+/// Of a node's alarms only the longest count, so only so many are stored.
+const ALARMS_MAX: usize = 8;
+/// A start that takes this long, like the boot of a guest, earns the patience of [`ALARM_MAX`].
+const COSTLY_START: Duration = Duration::from_mins(1);
+
+/// A key that has, by the number of each node, its alarms as wall clock and length in milliseconds.
+#[derive(Clone, Copy)]
+struct Alarms {
+    key: &'static str,
+    kept: Duration,
+}
+
+const SILENCES: Alarms = Alarms { key: "FalseAlarms", kept: Duration::from_hours(7 * 24) };
+/// Hosts may be updated only once a quarter.
+const STALLS: Alarms = Alarms { key: "Stalls", kept: Duration::from_hours(100 * 24) };
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub enum PatienceCause {
+    Setting,
+    Silences,
+    Stall(NodeId),
+    CostlyStart,
+}
+
+impl Database {
+    /// The update that stores a node's silence or stall as a false alarm. None: it was an outage.
+    pub fn false_alarm(
+        &self,
+        node: NodeId,
+        length: Duration,
+        is_stall: bool,
+        wall_ms: u64,
+    ) -> Option<Update> {
+        if length > ALARM_MAX {
+            return None;
+        }
+        let kind = if is_stall { STALLS } else { SILENCES };
+        let mut alarms = self.alarms(kind, node, wall_ms);
+        alarms.truncate(ALARMS_MAX - 1);
+        alarms.push((millis(length), wall_ms));
+        let texts = alarms.iter().map(|(ms, at)| format!("{at} {ms}")).collect();
+        Some(set(kind.key, node, TreeValue::MultiSz(texts)))
+    }
+
+    /// The patience that is set for a group, or for the cluster if `group` is none.
+    pub(crate) fn configured_patience(&self, group: Option<GroupId>) -> Option<Duration> {
+        let key = group.map_or_else(|| POLICIES_KEY.into(), |id| format!("{POLICIES_KEY}/{id}"));
+        match self.content(&key, PATIENCE) {
+            Some(TreeValue::Dword(ms)) => Some(Duration::from_millis((*ms).into())),
+            _ => None,
+        }
+    }
+
+    /// For how long after its last heartbeat `node` keeps a group.
+    pub fn patience(&self, group: &Group, node: NodeId, wall_ms: u64) -> Duration {
+        self.patience_with_cause(group, node, wall_ms)
+            .map_or(Duration::ZERO, |(patience, _)| patience)
+    }
+
+    pub fn patience_with_cause(
+        &self,
+        group: &Group,
+        node: NodeId,
+        wall_ms: u64,
+    ) -> Option<(Duration, PatienceCause)> {
+        let own = self.patience_with_networks(group, node, wall_ms);
+        let is_set = matches!(own, Some((_, PatienceCause::Setting)));
+        if is_set {
+            return own;
+        }
+        let start =
+            self.guest_of(group.id).map(|_| COSTLY_START).or_else(|| self.slow_start(group.id));
+        let cost = start.map(|start| (start.min(COSTLY_START) / 6, PatienceCause::CostlyStart));
+        // No wait would save a group that cannot be held.
+        own.max(
+            self.after_stalls(wall_ms).max(cost).filter(|_| self.not_held(group).next().is_none()),
+        )
+    }
+
+    /// The part of a group's patience that also applies while its clients' network is lost.
+    pub fn patience_with_networks(
+        &self,
+        group: &Group,
+        node: NodeId,
+        wall_ms: u64,
+    ) -> Option<(Duration, PatienceCause)> {
+        let set =
+            self.configured_patience(Some(group.id)).or_else(|| self.configured_patience(None));
+        // The second longest: one pulled cable teaches nothing.
+        set.map(|set| (set, PatienceCause::Setting))
+            .or_else(|| Some((self.learned(SILENCES, node, 1, wall_ms)?, PatienceCause::Silences)))
+    }
+
+    /// The patience that the stalls of all nodes suggest.
+    pub fn after_stalls(&self, wall_ms: u64) -> Option<(Duration, PatienceCause)> {
+        self.active_nodes()
+            .filter_map(|n| {
+                Some((self.learned(STALLS, n.id, 0, wall_ms)?, PatienceCause::Stall(n.id)))
+            })
+            .max()
+    }
+
+    fn learned(&self, kind: Alarms, node: NodeId, rank: usize, wall_ms: u64) -> Option<Duration> {
+        self.alarms(kind, node, wall_ms).get(rank).map(|&(ms, _)| Duration::from_millis(ms) * 3 / 2)
+    }
+
+    /// Length and time of a node's recent false alarms, the longest first.
+    fn alarms(&self, kind: Alarms, node: NodeId, wall_ms: u64) -> Vec<(u64, u64)> {
+        let Some(TreeValue::MultiSz(texts)) = self.content(kind.key, &node.to_string()) else {
+            return Vec::new();
+        };
+        let read = |text: &String| {
+            let (at, ms) = text.split_once(' ')?;
+            Some((ms.parse::<u64>().ok()?.min(millis(ALARM_MAX)), at.parse::<u64>().ok()?))
+        };
+        let recent = |&(_, at): &(u64, u64)| wall_ms.abs_diff(at) < millis(kind.kept);
+        let mut alarms: Vec<_> = texts.iter().filter_map(read).filter(recent).collect();
+        alarms.sort_unstable_by(|a, b| b.cmp(a));
+        alarms
+    }
+}
+
+impl Database {
+    /// Whether the loss of this instance counts against no node.
+    pub(crate) fn is_shared_loss(&self, who: NodeInc) -> bool {
+        self.content(SHARED_LOSSES_KEY, &who.node.to_string()) == Some(&TreeValue::Qword(who.inc.0))
+    }
+}
+
+pub fn set(key: &str, node: NodeId, value: TreeValue) -> Update {
+    let ops = vec![TreeOp::SetValue { key: key.to_owned(), name: node.to_string(), value }];
+    Update::Tree(Transaction { preconditions: Vec::new(), ops })
+}
