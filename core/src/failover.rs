@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use wolfpack_database::Change;
 use wolfpack_ownership::failover::{
-    CutOff, Returned, Silences, Situation, Succession, plan, plan_stopped,
+    CutOff, Loss, Returned, Silences, Situation, Succession, all_patience_over, plan, plan_stopped,
 };
 use wolfpack_types::event::{Cause, EventKind, Proof, Severity};
 use wolfpack_types::fence::FenceReport;
@@ -54,10 +54,15 @@ impl Failover {
 
     /// Until when some group waits for its lost owner `who` (H10).
     pub(crate) fn patience_ends(&self, cx: &Context<'_>, who: NodeInc) -> Instant {
-        let wall_ms = cx.clock.wall_ms(cx.now);
-        let owned = cx.database.groups().values().filter(|group| group.owner == Some(who));
-        let patience = owned.map(|group| cx.database.patience(group, who.node, wall_ms)).max();
-        self.silences.until(who, patience.unwrap_or_default(), &cx.config.rules)
+        let loss = Loss {
+            owner: who,
+            not_before: None,
+            silences: &self.silences,
+            short_gain: cx.config.times.short_gain(),
+            wall_ms: cx.clock.wall_ms(cx.now),
+            rules: &cx.config.rules,
+        };
+        all_patience_over(cx.database, &loss)
     }
 
     /// A view is installed.

@@ -1,14 +1,13 @@
 //! What would prove that a node's work in another daemon has ended (P7): this node records its watchdog and
 //! its fencing agents, and refuses updates that would make the cluster forget such work.
 
-use wolfpack_database::outside::WATCHDOGS;
+use wolfpack_types::facts::{FENCES, WATCHDOG};
 use wolfpack_types::monitor::WatchdogState;
-use wolfpack_types::policy::FENCING_KEY;
-use wolfpack_types::properties::outside::{self};
+use wolfpack_types::properties::outside;
 use wolfpack_types::schema::TypeSchema;
-use wolfpack_types::tree::{Transaction, TreeOp, TreeValue};
+use wolfpack_types::tree::{Transaction, TreeOp};
 use wolfpack_types::update::{Object, PropertyChange, Refusal, Update};
-use wolfpack_types::{Instant, ResourceId};
+use wolfpack_types::{Incarnation, Instant, ResourceId};
 
 use crate::Core;
 
@@ -88,29 +87,23 @@ impl Core {
             return;
         }
         let me = self.config.me;
-        let name = me.node.to_string();
         let mut wanted = Vec::new();
-        let ends: Vec<String> = self.config.fencing.keys().map(ToString::to_string).collect();
-        if !ends.is_empty() || database.content(FENCING_KEY, &name).is_some() {
-            wanted.push((FENCING_KEY, TreeValue::MultiSz(ends)));
+        let fenced: Vec<String> = self.config.fencing.keys().map(ToString::to_string).collect();
+        if fenced != database.entries(FENCES, me.node) {
+            wanted.push(FENCES.set(me.node, fenced));
         }
         let works = match self.watchdog {
             Some(WatchdogState::Rests { .. } | WatchdogState::Counts { .. }) => true,
             Some(WatchdogState::Failed { .. }) | None => false,
         };
-        if works {
-            wanted.push((WATCHDOGS, TreeValue::Qword(me.inc.0)));
-        } else if database.has_watchdog(me) {
-            wanted.push((WATCHDOGS, TreeValue::Qword(0)));
+        if works != database.has_watchdog(me) {
+            wanted.push(WATCHDOG.set(me.node, if works { me.inc } else { Incarnation(0) }));
         }
-        wanted.retain(|(key, value)| database.content(key, &name) != Some(value));
         if wanted.is_empty() {
             return;
         }
-        let ops = wanted.into_iter().flat_map(|(key, value)| {
-            let (key, name) = (key.to_owned(), name.clone());
-            [TreeOp::CreateKey { key: key.clone() }, TreeOp::SetValue { key, name, value }]
-        });
+        let ops =
+            wanted.into_iter().flat_map(|set| [TreeOp::CreateKey { key: set.key().into() }, set]);
         let update = Update::Tree(Transaction { preconditions: Vec::new(), ops: ops.collect() });
         if !self.has_asked_for(&update) {
             self.submit(now, update, None);

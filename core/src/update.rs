@@ -22,8 +22,8 @@ use wolfpack_database::{Change, Undo, mirror_name, room};
 use wolfpack_ownership::resource::asks_for_a_copy;
 use wolfpack_types::api::{Reply, WaitingFor};
 use wolfpack_types::codec::encoded_bytes;
-use wolfpack_types::disks::READINESS_PREFIX;
 use wolfpack_types::event::EventId;
+use wolfpack_types::facts::READINESS_KEY;
 use wolfpack_types::peer::PeerMessage;
 use wolfpack_types::register::RegisterCommand;
 use wolfpack_types::schema::REGISTRY_KEY;
@@ -501,8 +501,8 @@ impl Core {
             Change::Tree(change) => {
                 asks_for_a_copy(change)
                     || mirror_name(&change.key).is_some()
+                    || change.key.split_once('/').is_some_and(|(top, _)| top == READINESS_KEY)
                     || [
-                        READINESS_PREFIX,
                         REGISTRY_KEY,
                         wolfpack_types::policy::POLICIES_KEY,
                         wolfpack_types::replica::KEY,

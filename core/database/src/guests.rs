@@ -48,7 +48,7 @@ impl Database {
         let silent = || Way::Impossible("wolfpack-guests has not answered there".into());
         Some(
             if_readable(self.content(&key, &guest::way_value(&self.node_name(node))))
-                .filter(|_| self.reporting([&node], GUESTS.silent_value).is_empty())
+                .filter(|_| self.reporting([&node], GUESTS.silent).is_empty())
                 .unwrap_or_else(silent),
         )
     }
@@ -69,9 +69,8 @@ impl Database {
             _ => (None, None),
         };
         let value = |name| self.content(&guest::key(resource.id), name);
-        let is_silent = !self
-            .reporting(group.owner.iter().map(|owner| &owner.node), GUESTS.silent_value)
-            .is_empty();
+        let is_silent =
+            !self.reporting(group.owner.iter().map(|owner| &owner.node), GUESTS.silent).is_empty();
         let trouble = match is_silent {
             true => {
                 Some("wolfpack-guests does not work on its owner, so no change is recorded".into())

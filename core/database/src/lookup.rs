@@ -1,10 +1,11 @@
 //! Looks up objects by name, and suggests a similar existing name if there is no match.
 
-use wolfpack_types::Seq;
 use wolfpack_types::disks::Disk;
+use wolfpack_types::facts::{Content, Fact, Readiness, Subject};
 use wolfpack_types::objects::{Group, Node, Resource};
-use wolfpack_types::tree::TreeValue;
+use wolfpack_types::tree::{Precondition, TreeValue};
 use wolfpack_types::update::Refusal;
+use wolfpack_types::{NodeId, Seq};
 
 use super::Database;
 
@@ -47,9 +48,31 @@ impl Database {
         self.tree.value(key, name).map(|v| &v.value)
     }
 
-    /// The same, with the update that has set it.
-    pub fn dated_content(&self, key: &str, name: &str) -> Option<(&TreeValue, Seq)> {
-        self.tree.value(key, name).map(|v| (&v.value, v.changed))
+    /// None: the fact is not recorded.
+    pub fn get<S: Subject, T: Content>(&self, fact: Fact<S, T>, subject: S) -> Option<T::Read<'_>> {
+        let (key, name) = fact.place(subject);
+        fact.read(self.content(&key, &name)?)
+    }
+
+    /// A list that is not recorded is empty.
+    pub fn entries<S: Subject>(&self, fact: Fact<S, Vec<String>>, subject: S) -> &[String] {
+        self.get(fact, subject).unwrap_or_default()
+    }
+
+    /// What a node has reported, and the update that has recorded it.
+    pub fn dated_entries(&self, fact: Readiness, node: NodeId) -> (&[String], Seq) {
+        let (key, name) = fact.place(node);
+        let changed = self.tree.value(&key, &name).map(|value| value.changed);
+        (self.entries(fact, node), changed.unwrap_or_default())
+    }
+
+    /// The precondition that a fact is still as in this copy.
+    pub fn unchanged<S: Subject, T: Content>(&self, fact: Fact<S, T>, subject: S) -> Precondition {
+        let (key, name) = fact.place(subject);
+        match self.content(&key, &name).cloned() {
+            Some(value) => Precondition::ValueEquals { key: key.into(), name: name.into(), value },
+            None => Precondition::ValueAbsent { key: key.into(), name: name.into() },
+        }
     }
 
     /// A disk of the cluster; none if there is none of this name, or what is in its place in the tree

@@ -3,24 +3,19 @@
 use std::collections::BTreeSet;
 
 use wolfpack_types::condition::ConcernKind;
-use wolfpack_types::disks::readiness_key;
 use wolfpack_types::equipment::Equipment;
-use wolfpack_types::interfaces::{FAULTS_VALUE, NetworkFault};
+use wolfpack_types::facts::{NETWORK_FAULTS, REACHES};
+use wolfpack_types::interfaces::NetworkFault;
 use wolfpack_types::objects::{Group, Resource, Wanted};
-use wolfpack_types::sightings::REACHES_VALUE;
-use wolfpack_types::tree::TreeValue;
-use wolfpack_types::{GroupId, NodeId, Seq};
+use wolfpack_types::{GroupId, NodeId};
 
 use crate::Database;
 
 impl Database {
     /// The networks that do not work on a node, as it has recorded.
     pub fn network_faults(&self, node: NodeId) -> Vec<(&str, NetworkFault)> {
-        let Some(TreeValue::MultiSz(said)) = self.content(&readiness_key(node), FAULTS_VALUE)
-        else {
-            return Vec::new();
-        };
-        let entries = said.iter().filter_map(|entry| entry.split_once(' '));
+        let entries =
+            self.entries(NETWORK_FAULTS, node).iter().filter_map(|entry| entry.split_once(' '));
         entries
             .filter_map(|(network, code)| Some((network, NetworkFault::of_code(code)?)))
             .collect()
@@ -78,10 +73,7 @@ impl Database {
     /// The resources whose servers or routers a node reaches. A report from before the present ownership
     /// does not count: its sentry may have ended.
     pub fn reached_by(&self, node: NodeId) -> impl Iterator<Item = (&Group, &Resource)> {
-        let (names, reported) = match self.dated_content(&readiness_key(node), REACHES_VALUE) {
-            Some((TreeValue::MultiSz(names), at)) => (names.as_slice(), at),
-            _ => (&[][..], Seq::default()),
-        };
+        let (names, reported) = self.dated_entries(REACHES, node);
         names.iter().filter_map(move |name| {
             let resource = self.resource_by_name(name).ok()?;
             let group = self.groups.get(&resource.group)?;

@@ -9,18 +9,14 @@
 use std::collections::BTreeSet;
 
 use wolfpack_types::event::{Cause, Proof};
+use wolfpack_types::facts::{FENCES, WATCHDOG};
 use wolfpack_types::kinds::held_disk;
 use wolfpack_types::objects::Resource;
 use wolfpack_types::pair::OwnerLoss;
-use wolfpack_types::policy::FENCING_KEY;
 use wolfpack_types::properties::outside::{self, Outside};
-use wolfpack_types::tree::TreeValue;
 use wolfpack_types::{GroupId, NodeId, NodeInc, ResourceId, hold, instances};
 
 use crate::Database;
-
-/// By the number of each node: its newest instance whose watchdog works.
-pub const WATCHDOGS: &str = "Watchdogs";
 
 impl Database {
     /// The resource of a group that may go on when its owner's lease has ended. Of several the one whose
@@ -118,16 +114,13 @@ impl Database {
     }
 
     pub fn has_watchdog(&self, who: NodeInc) -> bool {
-        let instance = self.content(WATCHDOGS, &who.node.to_string());
-        matches!(instance, Some(TreeValue::Qword(instance)) if *instance == who.inc.0)
+        self.get(WATCHDOG, who.node) == Some(who.inc)
     }
 
     /// Whether another node has a fencing agent for this one.
     pub fn is_fenced(&self, node: NodeId) -> bool {
-        let others = self.nodes.values().filter(|n| n.id != node && !n.evicted);
-        others.filter_map(|by| self.content(FENCING_KEY, &by.id.to_string())).any(
-            |ends| matches!(ends, TreeValue::MultiSz(nodes) if nodes.contains(&node.to_string())),
-        )
+        let mut others = self.active_nodes().filter(|other| other.id != node);
+        others.any(|by| self.entries(FENCES, by.id).contains(&node.to_string()))
     }
 
     /// What would keep a group with its owner if that were lost now: no watchdog is armed there, and no

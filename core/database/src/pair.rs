@@ -2,15 +2,12 @@
 
 use std::collections::BTreeSet;
 
-use wolfpack_types::disks::readiness_key;
-use wolfpack_types::kinds;
+use wolfpack_types::facts::{FENCING_AGENTS, OWNER_LOSS};
 use wolfpack_types::membership::QuorumType;
 use wolfpack_types::objects::{Group, Resource, Wanted};
-use wolfpack_types::pair::{AGENTS_VALUE, CHOICE_VALUE, Challenged, OwnerLoss};
+use wolfpack_types::pair::{Challenged, OwnerLoss};
 use wolfpack_types::properties::outside;
-use wolfpack_types::tree::TreeValue;
-use wolfpack_types::version::LEVEL_KEY;
-use wolfpack_types::{NetworkId, NodeId, View};
+use wolfpack_types::{NetworkId, NodeId, View, kinds};
 
 use super::Database;
 use super::instances::node_of_instance;
@@ -31,10 +28,7 @@ impl Database {
 
     /// A value that this release does not know counts as the choice that is always safe.
     pub fn owner_loss(&self) -> OwnerLoss {
-        match self.content(LEVEL_KEY, CHOICE_VALUE) {
-            Some(TreeValue::Sz(name)) => OwnerLoss::parse(name).unwrap_or_default(),
-            _ => OwnerLoss::Wait,
-        }
+        self.get(OWNER_LOSS, ()).unwrap_or(OwnerLoss::Wait)
     }
 
     /// The member that should have the deciding vote (T1).
@@ -141,9 +135,7 @@ impl Database {
         let nodes = self.active_nodes();
         let mut pairs = nodes.flat_map(|by| self.active_nodes().map(move |of| (by, of)));
         let (by, of) = pairs.find(|(by, of)| {
-            let tried = self.content(&readiness_key(by.id), AGENTS_VALUE);
-            by.id != of.id
-                && !matches!(tried, Some(TreeValue::MultiSz(all)) if all.contains(&of.name))
+            by.id != of.id && !self.entries(FENCING_AGENTS, by.id).contains(&of.name)
         })?;
         Some(format!(
             "node '{}' has no fencing agent for node '{}' that has passed its test",

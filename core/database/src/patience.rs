@@ -3,9 +3,10 @@
 
 use std::time::Duration;
 
+use wolfpack_types::facts::{
+    self, Alarm, DEFAULT_PATIENCE, FALSE_ALARMS, Fact, GROUP_PATIENCE, SHARED_LOSS,
+};
 use wolfpack_types::objects::Group;
-use wolfpack_types::policy::{PATIENCE, POLICIES_KEY, SHARED_LOSSES_KEY};
-use wolfpack_types::tree::{Transaction, TreeOp, TreeValue};
 use wolfpack_types::update::Update;
 use wolfpack_types::{GroupId, NodeId, NodeInc, millis};
 
@@ -18,16 +19,16 @@ const ALARMS_MAX: usize = 8;
 /// A start that takes this long, like the boot of a guest, earns the patience of [`ALARM_MAX`].
 const COSTLY_START: Duration = Duration::from_mins(1);
 
-/// A key that has, by the number of each node, its alarms as wall clock and length in milliseconds.
+/// A kind of alarm, and for how long it counts.
 #[derive(Clone, Copy)]
 struct Alarms {
-    key: &'static str,
+    fact: Fact<NodeId, Vec<Alarm>>,
     kept: Duration,
 }
 
-const SILENCES: Alarms = Alarms { key: "FalseAlarms", kept: Duration::from_hours(7 * 24) };
+const SILENCES: Alarms = Alarms { fact: FALSE_ALARMS, kept: Duration::from_hours(7 * 24) };
 /// Hosts may be updated only once a quarter.
-const STALLS: Alarms = Alarms { key: "Stalls", kept: Duration::from_hours(100 * 24) };
+const STALLS: Alarms = Alarms { fact: facts::STALLS, kept: Duration::from_hours(100 * 24) };
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum PatienceCause {
@@ -52,18 +53,17 @@ impl Database {
         let kind = if is_stall { STALLS } else { SILENCES };
         let mut alarms = self.alarms(kind, node, wall_ms);
         alarms.truncate(ALARMS_MAX - 1);
-        alarms.push((millis(length), wall_ms));
-        let texts = alarms.iter().map(|(ms, at)| format!("{at} {ms}")).collect();
-        Some(set(kind.key, node, TreeValue::MultiSz(texts)))
+        alarms.push(Alarm { length_ms: millis(length), wall_ms });
+        Some(kind.fact.update(node, alarms))
     }
 
     /// The patience that is set for a group, or for the cluster if `group` is none.
     pub(crate) fn configured_patience(&self, group: Option<GroupId>) -> Option<Duration> {
-        let key = group.map_or_else(|| POLICIES_KEY.into(), |id| format!("{POLICIES_KEY}/{id}"));
-        match self.content(&key, PATIENCE) {
-            Some(TreeValue::Dword(ms)) => Some(Duration::from_millis((*ms).into())),
-            _ => None,
-        }
+        let ms = match group {
+            Some(group) => self.get(GROUP_PATIENCE, group),
+            None => self.get(DEFAULT_PATIENCE, ()),
+        };
+        ms.map(|ms| Duration::from_millis(ms.into()))
     }
 
     /// For how long after its last heartbeat `node` keeps a group.
@@ -116,33 +116,24 @@ impl Database {
     }
 
     fn learned(&self, kind: Alarms, node: NodeId, rank: usize, wall_ms: u64) -> Option<Duration> {
-        self.alarms(kind, node, wall_ms).get(rank).map(|&(ms, _)| Duration::from_millis(ms) * 3 / 2)
+        self.alarms(kind, node, wall_ms)
+            .get(rank)
+            .map(|alarm| Duration::from_millis(alarm.length_ms) * 3 / 2)
     }
 
-    /// Length and time of a node's recent false alarms, the longest first.
-    fn alarms(&self, kind: Alarms, node: NodeId, wall_ms: u64) -> Vec<(u64, u64)> {
-        let Some(TreeValue::MultiSz(texts)) = self.content(kind.key, &node.to_string()) else {
-            return Vec::new();
-        };
-        let read = |text: &String| {
-            let (at, ms) = text.split_once(' ')?;
-            Some((ms.parse::<u64>().ok()?.min(millis(ALARM_MAX)), at.parse::<u64>().ok()?))
-        };
-        let recent = |&(_, at): &(u64, u64)| wall_ms.abs_diff(at) < millis(kind.kept);
-        let mut alarms: Vec<_> = texts.iter().filter_map(read).filter(recent).collect();
+    /// A node's recent false alarms, the longest first.
+    fn alarms(&self, kind: Alarms, node: NodeId, wall_ms: u64) -> Vec<Alarm> {
+        let mut alarms = self.get(kind.fact, node).unwrap_or_default();
+        alarms.retain(|alarm| wall_ms.abs_diff(alarm.wall_ms) < millis(kind.kept));
+        for alarm in &mut alarms {
+            alarm.length_ms = alarm.length_ms.min(millis(ALARM_MAX));
+        }
         alarms.sort_unstable_by(|a, b| b.cmp(a));
         alarms
     }
-}
 
-impl Database {
     /// Whether the loss of this instance counts against no node.
     pub(crate) fn is_shared_loss(&self, who: NodeInc) -> bool {
-        self.content(SHARED_LOSSES_KEY, &who.node.to_string()) == Some(&TreeValue::Qword(who.inc.0))
+        self.get(SHARED_LOSS, who.node) == Some(who.inc)
     }
-}
-
-pub fn set(key: &str, node: NodeId, value: TreeValue) -> Update {
-    let ops = vec![TreeOp::SetValue { key: key.to_owned(), name: node.to_string(), value }];
-    Update::Tree(Transaction { preconditions: Vec::new(), ops })
 }

@@ -17,7 +17,7 @@ use wolfpack_types::policy::{
 };
 use wolfpack_types::tree::TreeValue;
 use wolfpack_types::update::{Object, PropertyChange, Refusal};
-use wolfpack_types::{GroupId, NodeId, millis};
+use wolfpack_types::{GroupId, NodeId, facts, millis};
 
 use super::check::invalid;
 use super::{Database, STRING_BYTES_MAX, circle};
@@ -97,10 +97,7 @@ impl Database {
 
     /// How often a group returns to a preferred owner within its failover period.
     pub fn failback_limit(&self, group: GroupId) -> u32 {
-        match self.content(&format!("{POLICIES_KEY}/{group}"), FAILBACK_LIMIT) {
-            Some(TreeValue::Dword(limit)) => *limit,
-            _ => FAILBACK_LIMIT_DEFAULT,
-        }
+        self.get(facts::FAILBACK_LIMIT, group).unwrap_or(FAILBACK_LIMIT_DEFAULT)
     }
 
     /// The property [`PATHS`] or [`EXCEPTIONS`] of a group.

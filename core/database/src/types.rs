@@ -4,20 +4,16 @@
 
 use std::collections::BTreeMap;
 
-use wolfpack_types::disks::readiness_key;
-use wolfpack_types::equipment::LACKING_VALUE;
-use wolfpack_types::files;
+use wolfpack_types::facts::{DOUBTS, LACKED_DATA, LACKING, LOCAL_DATA, Readiness};
 use wolfpack_types::instances::is_instance;
-use wolfpack_types::kinds;
 use wolfpack_types::objects::{Group, Resource, ResourceType};
-use wolfpack_types::rehearsal::{DOUBTS_VALUE, LACKED_DATA_VALUE, LOCAL_DATA_VALUE};
 use wolfpack_types::schema::{
     REGISTRY_KEY, SCHEMA_VALUE, TRAITS_VALUE, Traits, TypeSchema, UNIQUE_VALUE,
 };
 use wolfpack_types::sole::Sole;
-use wolfpack_types::tree::{TreeOp, TreeValue};
+use wolfpack_types::tree::TreeOp;
 use wolfpack_types::update::Refusal;
-use wolfpack_types::{GroupId, NodeId};
+use wolfpack_types::{GroupId, NodeId, files, kinds};
 
 use super::Database;
 use super::lookup::unknown;
@@ -74,11 +70,7 @@ impl Database {
 
     /// What a node says that it lacks for resources, in words, with their groups.
     pub fn lacking(&self, node: NodeId) -> impl Iterator<Item = (GroupId, &str)> {
-        let said = match self.content(&readiness_key(node), LACKING_VALUE) {
-            Some(TreeValue::MultiSz(said)) => said.as_slice(),
-            _ => &[],
-        };
-        said.iter().filter_map(|entry| {
+        self.entries(LACKING, node).iter().filter_map(|entry| {
             let (name, what) = entry.split_once(' ')?;
             Some((self.resources.get(&self.index.resource(name)?)?.group, what))
         })
@@ -94,27 +86,23 @@ impl Database {
         {
             return Some("the newest files");
         }
-        let TreeValue::MultiSz(said) = self.content(&readiness_key(node), DOUBTS_VALUE)? else {
-            return None;
-        };
+        let said = self.entries(DOUBTS, node);
         said.iter().find_map(|entry| entry.strip_prefix(&group.name)?.strip_prefix(' '))
     }
 
     /// The place of data that only the group's owner has, by its own report. An eviction gives that data up.
     pub fn local_data(&self, group: &Group) -> Option<&str> {
         let owner = self.nodes.get(&group.owner?.node).filter(|node| !node.evicted)?;
-        self.said_of(group, owner.id, LOCAL_DATA_VALUE)
+        self.said_of(group, owner.id, LOCAL_DATA)
     }
 
     /// What the node lacks to use the group's data, such as the mount of a NAS, by its own report.
     pub fn lacked_data(&self, group: &Group, node: NodeId) -> Option<&str> {
-        self.said_of(group, node, LACKED_DATA_VALUE)
+        self.said_of(group, node, LACKED_DATA)
     }
 
-    fn said_of(&self, group: &Group, node: NodeId, value: &str) -> Option<&str> {
-        let TreeValue::MultiSz(said) = self.content(&readiness_key(node), value)? else {
-            return None;
-        };
+    fn said_of(&self, group: &Group, node: NodeId, fact: Readiness) -> Option<&str> {
+        let said = self.entries(fact, node);
         let id = group.id.to_string();
         said.iter().find_map(|entry| entry.strip_prefix(&id)?.strip_prefix(' '))
     }
@@ -123,11 +111,9 @@ impl Database {
     pub fn reporting<'a>(
         &self,
         nodes: impl IntoIterator<Item = &'a NodeId>,
-        value: &str,
+        fact: Readiness,
     ) -> Vec<String> {
-        let reports = |node: &&NodeId| {
-            self.content(&readiness_key(**node), value).is_some_and(|v| v.bytes() > 0)
-        };
+        let reports = |node: &&NodeId| !self.entries(fact, **node).is_empty();
         nodes.into_iter().filter(reports).map(|&node| self.node_name(node)).collect()
     }
 

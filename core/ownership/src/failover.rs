@@ -19,6 +19,7 @@ mod outside_tests;
 mod placement;
 #[cfg(test)]
 mod policy_tests;
+mod release;
 mod room;
 #[cfg(test)]
 mod room_tests;
@@ -46,6 +47,7 @@ pub use connected::Badness;
 pub use cut_off::CutOff;
 pub use failback::{LocalTime, Returned, has_failback_left};
 pub use placement::{Need, Nodes};
+pub use release::{Loss, Release, all_patience_over, release};
 pub use silences::{Silence, Silences};
 pub use stopped::plan_stopped;
 pub use succession::Succession;
@@ -85,10 +87,16 @@ pub struct Situation<'a> {
 }
 
 impl Situation<'_> {
-    /// When a group has ended on a lost owner whose lease is over, with its margin, at `bound`.
-    fn ended_by(&self, group: &Group, bound: Instant) -> Instant {
-        let is_long = self.database.has_long_wait(group) && self.rules.holds(Rule::LongWait);
-        if is_long { bound + self.short_gain } else { bound }
+    fn release(&self, group: &Group, owner: NodeInc, not_before: Option<Instant>) -> Release {
+        let loss = Loss {
+            owner,
+            not_before,
+            silences: self.silences,
+            short_gain: self.short_gain,
+            wall_ms: self.local.wall_ms,
+            rules: self.rules,
+        };
+        release(self.database, group, &loss)
     }
 }
 
@@ -202,10 +210,11 @@ impl<'a> Planner<'a> {
         let proven = s.dead.get(&owner).copied();
         let outside = s.database.unproven(group.id, owner, proven).is_some()
             && s.rules.holds(Rule::ProvenEnd);
-        if self.awaits_owner(group, owner) {
+        let release = s.release(group, owner, s.not_before.get(&owner.node).copied());
+        if self.awaits_owner(owner, release.patience_over) {
             return;
         }
-        match may_replace(s, group, owner, outside) {
+        match may_replace(s, owner, release.lease_over, outside) {
             Ok(cause @ Cause::OwnerRestarted { .. })
                 if outside && s.database.leaves_strays(group.id) =>
             {
@@ -244,10 +253,8 @@ impl<'a> Planner<'a> {
 
     /// Whether a lost owner may still return to a group that it holds (H10, H11). Fencing agents
     /// wait as long.
-    fn awaits_owner(&mut self, group: &Group, owner: NodeInc) -> bool {
+    fn awaits_owner(&mut self, owner: NodeInc, until: Instant) -> bool {
         let s = self.s;
-        let patience = s.database.patience(group, owner.node, s.local.wall_ms);
-        let until = s.silences.until(owner, patience, s.rules);
         let gone = s.dead.contains_key(&owner) || s.view.has_node(owner.node);
         if gone || s.now >= until {
             return false;
@@ -375,8 +382,8 @@ impl<'a> Planner<'a> {
 /// `outside`: that what it ran has ended needs a proof beyond that, which is not there.
 fn may_replace(
     s: &Situation<'_>,
-    group: &Group,
     owner: NodeInc,
+    lease_over: Option<Instant>,
     outside: bool,
 ) -> Result<Cause, Option<Instant>> {
     let node = owner.node;
@@ -393,7 +400,7 @@ fn may_replace(
     {
         return Ok(lost());
     }
-    match s.not_before.get(&node).map(|&bound| s.ended_by(group, bound)) {
+    match lease_over {
         Some(at) if s.now >= at && !outside => Ok(lost()),
         at => Err(at),
     }

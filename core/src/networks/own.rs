@@ -8,11 +8,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use wolfpack_types::api::{InterfaceStatus, NetworkStatus};
-use wolfpack_types::disks::readiness_key;
 use wolfpack_types::event::{EventKind, Severity};
-use wolfpack_types::interfaces::{FAULTS_VALUE, InterfaceReport, NetworkFault};
+use wolfpack_types::facts::NETWORK_FAULTS;
+use wolfpack_types::interfaces::{InterfaceReport, NetworkFault};
 use wolfpack_types::networks::{InterfaceState, NetworkState, NetworkVerdict};
-use wolfpack_types::tree::{Transaction, TreeOp, TreeValue};
 use wolfpack_types::update::Update;
 use wolfpack_types::{Instant, NetworkId, NodeId};
 
@@ -137,12 +136,7 @@ impl Interfaces {
             format!("{} {}", cx.config.network_name(network), fault.code())
         };
         let entries: Vec<String> = self.faults.iter().map(entry).collect();
-        let key = readiness_key(cx.config.me.node);
-        let recorded = match cx.database.content(&key, FAULTS_VALUE) {
-            Some(TreeValue::MultiSz(recorded)) => recorded.as_slice(),
-            _ => &[],
-        };
-        if recorded == entries {
+        if cx.database.entries(NETWORK_FAULTS, cx.config.me.node) == entries {
             self.proposed = None;
             return None;
         }
@@ -154,9 +148,7 @@ impl Interfaces {
             return None;
         }
         self.proposed = Some((entries.clone(), cx.now));
-        let (name, value) = (FAULTS_VALUE.to_owned(), TreeValue::MultiSz(entries));
-        let ops = vec![TreeOp::SetValue { key, name, value }];
-        Some(Update::Tree(Transaction { preconditions: Vec::new(), ops }))
+        Some(NETWORK_FAULTS.update(cx.config.me.node, entries))
     }
 }
 

@@ -2,9 +2,10 @@
 
 use serde::de::DeserializeOwned;
 use wolfpack_types::api::{ErrorKind, Reply, Request};
+use wolfpack_types::facts::{FUNCTIONAL_LEVEL, Fact};
 use wolfpack_types::record::decode;
 use wolfpack_types::tree::{Precondition, Transaction, TreeKey, TreeOp, TreeValue};
-use wolfpack_types::version::{self, LEVEL_KEY, LEVEL_VALUE};
+use wolfpack_types::{NodeId, version};
 
 use crate::{ClientError, Service};
 
@@ -54,7 +55,23 @@ impl Service {
     /// # Errors
     /// As [`Self::ask`].
     pub fn level(&self) -> Result<u16, ClientError> {
-        Ok(version::level(self.value(LEVEL_KEY, LEVEL_VALUE)?.as_ref()))
+        let (key, name) = FUNCTIONAL_LEVEL.place(());
+        let stored = self.value(&key, &name)?;
+        Ok(version::level(stored.and_then(|value| FUNCTIONAL_LEVEL.read(&value))))
+    }
+
+    /// A list that is not recorded is empty.
+    ///
+    /// # Errors
+    /// As [`Self::ask`].
+    pub fn entries(
+        &self,
+        fact: Fact<NodeId, Vec<String>>,
+        node: NodeId,
+    ) -> Result<Vec<String>, ClientError> {
+        let (key, name) = fact.place(node);
+        let stored = self.value(&key, &name)?;
+        Ok(stored.as_ref().and_then(|value| fact.read(value)).unwrap_or_default().to_vec())
     }
 
     /// # Errors

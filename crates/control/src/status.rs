@@ -150,13 +150,14 @@ fn groups_of<'a>(
     let nodes = Nodes::new(database, &up, &nobody, 0);
     let mut times = BTreeMap::new();
     let mut failover = |g: &Group| {
-        let node = g.owner.filter(|&o| facts.living_view().is_some_and(|v| v.has(o)))?.node;
+        let owner = g.owner.filter(|&o| facts.living_view().is_some_and(|v| v.has(o)))?;
+        let node = owner.node;
         let moves = g.wanted == Wanted::Online
             && !database.in_maintenance(g)
             && up.iter().any(|&other| other != node && nodes.bars(g, other).is_none());
         let time =
             times.entry(node).or_insert_with(|| failover_time::of_node(facts, database, node));
-        moves.then(|| failover_time::of_group(facts, database, g, node, time.clone()))
+        moves.then(|| failover_time::of_group(facts, database, g, owner, time.clone()))
     };
     let mut list: Vec<_> = groups
         .into_iter()

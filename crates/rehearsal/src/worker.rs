@@ -14,11 +14,11 @@ use wolfpack_jobs::stored;
 use wolfpack_types::VersionRange;
 use wolfpack_types::api::{ClusterStatus, GroupStatus, Reply, Request};
 use wolfpack_types::disks::readiness_key;
+use wolfpack_types::facts::{API_BLOCKED, DOUBTS, LACKED_DATA, LOCAL_DATA, Readiness};
 use wolfpack_types::programs::REHEARSAL;
 use wolfpack_types::record::{encode, if_readable, set};
 use wolfpack_types::rehearsal::{
-    self, API_BLOCKED_VALUE, ASKED_VALUE, DOUBTS_VALUE, DriftCode, KEY, LACKED_DATA_VALUE,
-    LOCAL_DATA_VALUE, Rehearsal, Report, report_value,
+    self, ASKED_VALUE, DriftCode, KEY, Rehearsal, Report, report_value,
 };
 use wolfpack_types::tree::{TreeKey, TreeOp, TreeValue};
 
@@ -321,27 +321,24 @@ impl Worker<'_> {
     }
 
     fn obstacles(&self, s: &ClusterStatus) -> Result<Vec<TreeOp>> {
-        let local = self.lasting(LOCAL_DATA_VALUE, |before| role_data::local(s, before))?;
-        let lacked = self.lasting(LACKED_DATA_VALUE, |before| role_data::lacked(s, before))?;
+        let local = self.lasting(LOCAL_DATA, |before| role_data::local(s, before))?;
+        let lacked = self.lasting(LACKED_DATA, |before| role_data::lacked(s, before))?;
         Ok([self.doubts(s)?, local, lacked].into_iter().flatten().collect())
     }
 
     /// As [`Self::readiness`], for a value that depends on its last entries.
     fn lasting(
         &self,
-        name: &str,
+        fact: Readiness,
         renew: impl FnOnce(&[String]) -> Vec<String>,
     ) -> Result<Option<TreeOp>> {
-        let key = readiness_key(self.machine.config.me);
-        let before = match self.service.value(&key, name)? {
-            Some(TreeValue::MultiSz(entries)) => entries,
-            _ => Vec::new(),
-        };
+        let me = self.machine.config.me;
+        let before = self.service.entries(fact, me)?;
         let entries = renew(&before);
         if entries == before {
             return Ok(None);
         }
-        Ok(Some(TreeOp::SetValue { key, name: name.into(), value: TreeValue::MultiSz(entries) }))
+        Ok(Some(fact.set(me, entries)))
     }
 
     /// Tells the core which groups are better kept off this node.
@@ -358,7 +355,7 @@ impl Worker<'_> {
                 _ => format!("{} a passed test", r.group),
             })
         });
-        self.readiness(DOUBTS_VALUE, doubts.take(DOUBTS_MAX).collect())
+        self.readiness(DOUBTS, doubts.take(DOUBTS_MAX).collect())
     }
 
     /// Records whether this node's firewall shuts all clients out of the API.
@@ -372,15 +369,12 @@ impl Worker<'_> {
                 Clients { machine: &mut self.machine, subject, report: &mut Report::default() };
             remedy = clients.remedy_if_closed(port);
         }
-        self.readiness(API_BLOCKED_VALUE, Vec::from_iter(remedy))
+        self.readiness(API_BLOCKED, Vec::from_iter(remedy))
     }
 
     /// The update of a value of this node's readiness, if it has changed.
-    fn readiness(&self, name: &str, entries: Vec<String>) -> Result<Option<TreeOp>> {
-        let key = readiness_key(self.machine.config.me);
-        let value = TreeValue::MultiSz(entries);
-        let known = self.service.value(&key, name)?.unwrap_or(TreeValue::MultiSz(Vec::new()));
-        Ok((known != value).then(|| TreeOp::SetValue { key, name: name.into(), value }))
+    fn readiness(&self, fact: Readiness, entries: Vec<String>) -> Result<Option<TreeOp>> {
+        self.lasting(fact, |_| entries)
     }
 
     /// Makes the key by which the service knows of this program. The leader deletes the records of former groups.

@@ -10,14 +10,14 @@ use wolfpack_client::{Client, ClientError, Service};
 use wolfpack_replica::comparison::Position;
 use wolfpack_replica::control::{Kept, Setup};
 use wolfpack_types::api::{ErrorKind, NodeState, NodeStatus, Reply, Request, ResourceStatus};
+use wolfpack_types::facts::FUNCTIONAL_LEVEL;
 use wolfpack_types::kinds::replica::Options;
 use wolfpack_types::mirror::report_value;
 use wolfpack_types::objects::ResourceState;
 use wolfpack_types::record::{if_readable, set};
 use wolfpack_types::replica::{self, Instruction, Record, instruction_value};
 use wolfpack_types::tree::{Precondition, Transaction, TreeKey, TreeOp, TreeValue};
-use wolfpack_types::version::{self, LEVEL_KEY, LEVEL_VALUE};
-use wolfpack_types::{NodeId, VersionRange, instances};
+use wolfpack_types::{NodeId, VersionRange, instances, version};
 
 use crate::agent::notice::Notice;
 use crate::engine::Series;
@@ -252,9 +252,11 @@ impl<'a> Cluster<'a> {
         if self.view.level == VersionRange::OWN.max {
             return Ok(self.view.level);
         }
-        let get = Request::TreeGet { key: LEVEL_KEY.into(), name: None };
-        Ok(match self.ask(&get)? {
-            Some(Reply::TreeKey(key)) => version::level(key.value(LEVEL_VALUE)),
+        let (key, name) = FUNCTIONAL_LEVEL.place(());
+        Ok(match self.ask(&Request::TreeGet { key: key.into(), name: None })? {
+            Some(Reply::TreeKey(key)) => {
+                version::level(key.value(&name).and_then(|value| FUNCTIONAL_LEVEL.read(value)))
+            }
             _ => version::level(None),
         })
     }

@@ -15,20 +15,18 @@ mod news;
 mod syns;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io;
 use std::net::IpAddr;
-use std::thread;
 use std::time::Duration;
+use std::{io, thread};
 
 use crossbeam_channel::{Receiver, Sender, bounded};
 use wolfpack_core::Core;
 use wolfpack_host::boottime;
 use wolfpack_ipowner::drain::stop_passing_back;
-use wolfpack_types::connections::{Connection, DRAINS_VALUE};
-use wolfpack_types::disks::readiness_key;
+use wolfpack_types::connections::Connection;
+use wolfpack_types::facts::DRAINS;
 use wolfpack_types::monitor::MonitorEvent;
 use wolfpack_types::peer::{Class, PeerMessage};
-use wolfpack_types::tree::TreeValue;
 use wolfpack_types::{Instant, NodeId};
 
 use crate::api::ApiCall;
@@ -60,7 +58,7 @@ enum Errand {
     },
     Tickle(IpAddr, Vec<Connection>),
     EndDrain(IpAddr),
-    /// The entries of [`DRAINS_VALUE`].
+    /// The entries of [`DRAINS`].
     Record(Vec<String>),
 }
 
@@ -134,11 +132,7 @@ impl Effects {
         let own = &mut self.connections;
         let entry = |(address, former)| format!("{address} {}", self.config.name_of(former));
         let entries = Vec::from_iter(own.lists.draining().map(entry));
-        let is_recorded = match core.database().content(&readiness_key(self.me.node), DRAINS_VALUE)
-        {
-            Some(TreeValue::MultiSz(recorded)) => *recorded == entries,
-            _ => entries.is_empty(),
-        };
+        let is_recorded = core.database().entries(DRAINS, self.me.node) == entries;
         let is_asked =
             |(asked, at): &(Vec<String>, Instant)| *asked == entries && now < *at + RECORD_AGAIN;
         if !is_recorded && !own.recorded.as_ref().is_some_and(is_asked) {
@@ -171,7 +165,7 @@ fn work(errands: &Receiver<Errand>, done: &Post<Done>, (me, calls): (NodeId, &Po
                 })
             }
             Errand::Record(entries) => {
-                keep(calls, me, DRAINS_VALUE, entries);
+                keep(calls, me, DRAINS, entries);
                 continue;
             }
             Errand::EndDrain(address) => {

@@ -18,9 +18,9 @@ use wolfpack_host::{boottime, lock};
 use wolfpack_types::api::{Reply, Request};
 use wolfpack_types::config::Config;
 use wolfpack_types::event::{Event, EventKind, Severity};
+use wolfpack_types::facts::FENCING_AGENTS;
 use wolfpack_types::fence::{FenceAgent, FenceReport, FenceTry};
 use wolfpack_types::heartbeat::Reach;
-use wolfpack_types::pair::AGENTS_VALUE;
 use wolfpack_types::{Instant, NodeId, NodeInc, millis};
 
 pub(crate) use self::agent::{AgentError, examine};
@@ -215,7 +215,7 @@ fn look(
             }
         }
         let passed = trials.iter().filter(|trial| trial.has_passed());
-        keep(calls, me, AGENTS_VALUE, passed.map(|trial| trial.name.clone()).collect())?;
+        keep(calls, me, FENCING_AGENTS, passed.map(|trial| trial.name.clone()).collect())?;
     }
     None
 }

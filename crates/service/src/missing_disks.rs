@@ -13,20 +13,17 @@
 //! This is an ordinary client of the core on its own thread.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::thread;
 use std::time::Duration;
+use std::{io, thread};
 
 use wolfpack_diskarb::device::{Naming, OpenError, Purpose, open_known};
 use wolfpack_diskarb::locate::{LocateError, locate};
 use wolfpack_diskarb::proof::refusal_to_register;
 use wolfpack_types::api::{Reply, Request};
-use wolfpack_types::disks::{
-    DISK_TRIALS_VALUE, Disk, DiskId, DiskSpec, MISSING_VALUE, readiness_key,
-};
+use wolfpack_types::disks::{Disk, DiskId, DiskSpec};
+use wolfpack_types::facts::{DISK_TRIALS, MISSING_DISKS, Readiness};
 use wolfpack_types::register::Exclusion;
-use wolfpack_types::tree::{Transaction, TreeOp, TreeValue};
 use wolfpack_types::{ClusterId, NodeId};
 
 use crate::api::ApiCall;
@@ -97,9 +94,9 @@ pub(crate) fn start(cluster: ClusterId, me: NodeId, calls: Post<ApiCall>) -> io:
             let missing = disks.iter().filter(|d| is_missing(d) || unreached.contains(&d.name));
             let missing: Vec<String> = missing.map(|d| d.name.clone()).collect();
             misses = !missing.is_empty();
-            keep(&calls, me, MISSING_VALUE, missing)?;
+            keep(&calls, me, MISSING_DISKS, missing)?;
             if step % SELDOM == LOOK {
-                keep(&calls, me, DISK_TRIALS_VALUE, refusals(&mut trials, &disks, step, &naming))?;
+                keep(&calls, me, DISK_TRIALS, refusals(&mut trials, &disks, step, &naming))?;
             }
         }
         None
@@ -166,22 +163,19 @@ fn is_missing(disk: &Disk) -> bool {
 pub(crate) fn keep(
     calls: &Post<ApiCall>,
     me: NodeId,
-    value: &str,
-    missing: Vec<String>,
+    fact: Readiness,
+    entries: Vec<String>,
 ) -> Option<()> {
-    let (key, name) = (readiness_key(me), value.to_owned());
-    let get = Request::TreeGet { key: key.clone(), name: Some(name.clone()) };
-    let known = match ask(calls, get)? {
-        Some(Reply::TreeValue(entry)) => entry.value,
+    let (key, name) = fact.place(me);
+    let reply = ask(calls, Request::TreeGet { key: key.into(), name: Some(name.into()) })?;
+    let known = match &reply {
+        Some(Reply::TreeValue(entry)) => fact.read(&entry.value).unwrap_or_default(),
         // There was never one, or it cannot be said now.
-        _ => TreeValue::MultiSz(Vec::new()),
+        _ => &[],
     };
-    let value = TreeValue::MultiSz(missing);
-    if known != value {
-        let ops = vec![TreeOp::SetValue { key, name, value }];
-        let transaction = Transaction { preconditions: Vec::new(), ops };
+    if known != entries {
         // Without a quorum it is written after a later look.
-        ask(calls, Request::TreeApply { transaction })?;
+        ask(calls, Request::TreeApply { transaction: fact.transaction(me, entries) })?;
     }
     Some(())
 }

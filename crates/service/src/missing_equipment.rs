@@ -5,16 +5,16 @@
 //! This is an ordinary client of the core on its own thread, which may hang in a file system.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::thread;
 use std::time::Duration;
+use std::{io, thread};
 
 use wolfpack_resource::equipment::{lack, may_travel};
 use wolfpack_types::api::{Reply, Request, ResourceStatus};
 use wolfpack_types::config::Config;
-use wolfpack_types::equipment::{Equipment, LACKING_VALUE};
+use wolfpack_types::equipment::Equipment;
+use wolfpack_types::facts::LACKING;
 use wolfpack_types::schema::TypeSchema;
 
 use crate::api::ApiCall;
@@ -69,7 +69,7 @@ pub(crate) fn start(
             let entries: Vec<String> = entries.take(NAMED_MAX).collect();
             // If it is not written for want of a quorum, the next view is stored, and it is tried again.
             if kept.as_ref() != Some(&entries) {
-                keep(&calls, config.me, LACKING_VALUE, entries.clone())?;
+                keep(&calls, config.me, LACKING, entries.clone())?;
                 kept = Some(entries);
             }
         }

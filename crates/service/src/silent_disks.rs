@@ -15,7 +15,8 @@ use wolfpack_types::ClusterId;
 use wolfpack_types::api::{Reply, Request, ResourceStatus};
 use wolfpack_types::condition::ConcernKind;
 use wolfpack_types::config::Config;
-use wolfpack_types::disks::{ANSWERING_VALUE, DiskSpec};
+use wolfpack_types::disks::DiskSpec;
+use wolfpack_types::facts::ANSWERING_DISKS;
 use wolfpack_types::forecast::Supposition;
 use wolfpack_types::kinds::held_disk;
 
@@ -65,7 +66,7 @@ pub(crate) fn start(cluster: ClusterId, config: &Config, calls: Post<ApiCall>) -
                     steady.push(resource.name.clone());
                 }
             }
-            keep(&calls, naming.node, ANSWERING_VALUE, steady)?;
+            keep(&calls, naming.node, ANSWERING_DISKS, steady)?;
             let pause = if with_disks.is_empty() && !all.is_empty() { IDLE } else { LOOK };
             thread::sleep(pause + EACH * u32::try_from(all.len()).unwrap_or_default());
         }

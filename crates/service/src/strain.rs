@@ -9,7 +9,7 @@ use std::{fs, io, thread};
 
 use wolfpack_types::NodeId;
 use wolfpack_types::api::{Reply, Request};
-use wolfpack_types::equipment::SHORT_VALUE;
+use wolfpack_types::facts::SHORT_OF;
 
 use crate::api::ApiCall;
 use crate::known_disks::ask;
@@ -38,7 +38,7 @@ pub(crate) fn start(me: NodeId, calls: Post<ApiCall>) -> io::Result<()> {
                 true => short_of(&short, |file| fs::read_to_string(file).ok()),
                 false => Vec::new(),
             };
-            keep(&calls, me, SHORT_VALUE, short.clone())?;
+            keep(&calls, me, SHORT_OF, short.clone())?;
         }
     };
     thread::Builder::new().name("strain".into()).spawn(work).map(drop)

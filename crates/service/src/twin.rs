@@ -11,7 +11,7 @@ use crossbeam_channel::{Receiver, bounded};
 use wolfpack_host::boottime;
 use wolfpack_netdrv::roll_call::{Heard, RollCall, Word};
 use wolfpack_types::config::Config;
-use wolfpack_types::equipment::TWIN_VALUE;
+use wolfpack_types::facts::TWIN;
 use wolfpack_types::{Incarnation, NodeId};
 
 use crate::api::ApiCall;
@@ -99,7 +99,7 @@ impl Boot {
             loop {
                 // A twin has an address on each network: keeping the first one spares updates.
                 twin = twins.recv_timeout(GONE).ok().map(|heard| twin.unwrap_or(heard));
-                keep(&calls, me, TWIN_VALUE, twin.into_iter().map(mac).collect())?;
+                keep(&calls, me, TWIN, twin.into_iter().map(mac).collect())?;
             }
         };
         thread::Builder::new().name("roll-call".into()).spawn(answer)?;

@@ -13,9 +13,7 @@ use nix::sys::statvfs::{FsFlags, statvfs};
 use wolfpack_host::{beat, boottime};
 use wolfpack_types::api::{Reply, Request};
 use wolfpack_types::config::Config;
-use wolfpack_types::equipment::{
-    FULL_VALUE, LOCAL_WITNESS_VALUE, UNWRITABLE_COMMON_VALUE, UNWRITABLE_OWN_VALUE,
-};
+use wolfpack_types::facts::{LOCAL_WITNESS, NEARLY_FULL, UNWRITABLE_COMMON, UNWRITABLE_OWN};
 use wolfpack_types::membership::is_remote_witness;
 use wolfpack_types::programs::{self, Program, SENTRY};
 use wolfpack_types::{Instant, sightings};
@@ -55,7 +53,7 @@ impl Upkeep {
         // At every call, so that it is known before a node that has just joined gets its first group.
         if let Some(Reply::Quorum(quorum)) = ask(calls, Request::QuorumShow)? {
             let local = quorum.witness.filter(|place| is_local_witness(place));
-            keep(calls, config.me, LOCAL_WITNESS_VALUE, Vec::from_iter(local))?;
+            keep(calls, config.me, LOCAL_WITNESS, Vec::from_iter(local))?;
         }
         if boottime() < self.next {
             return Some(());
@@ -69,10 +67,10 @@ impl Upkeep {
             few_bytes || room.files() > 0 && room.files_available() < FREE_FILES_MIN
         });
         let full = Vec::from_iter(full.then(|| config.state_dir.display().to_string()));
-        keep(calls, config.me, FULL_VALUE, full)?;
+        keep(calls, config.me, NEARLY_FULL, full)?;
         let own = [&config.run_dir, &config.state_dir];
-        keep(calls, config.me, UNWRITABLE_OWN_VALUE, unwritable(&own))?;
-        keep(calls, config.me, UNWRITABLE_COMMON_VALUE, unwritable(&COMMON_DIRECTORIES))?;
+        keep(calls, config.me, UNWRITABLE_OWN, unwritable(&own))?;
+        keep(calls, config.me, UNWRITABLE_COMMON, unwritable(&COMMON_DIRECTORIES))?;
 
         for program in programs::ALL {
             let is_needed = match program.key {
@@ -88,7 +86,7 @@ impl Upkeep {
                 }
             };
             let silent = (is_needed && !works(program, &config.run_dir)).then(|| "yes".into());
-            keep(calls, config.me, program.silent_value, Vec::from_iter(silent))?;
+            keep(calls, config.me, program.silent, Vec::from_iter(silent))?;
         }
         Some(())
     }

@@ -12,7 +12,8 @@ use wolfpack_core::Core;
 use wolfpack_diskarb::proof::{Side, take_witness};
 use wolfpack_diskarb::thread::Defence;
 use wolfpack_host::boottime;
-use wolfpack_types::disks::{DiskSpec, WITNESS_TRIAL_VALUE};
+use wolfpack_types::disks::DiskSpec;
+use wolfpack_types::facts::WITNESS_TRIAL;
 use wolfpack_types::membership::WitnessSpec;
 use wolfpack_types::proof::{ProofAnswer, ProofStep};
 use wolfpack_types::register::Exclusion;
@@ -71,7 +72,7 @@ impl Effects {
                 return false;
             };
             let has_succeeded = result.is_ok();
-            keep(&calls, who.node, WITNESS_TRIAL_VALUE, Vec::from_iter(result.err()));
+            keep(&calls, who.node, WITNESS_TRIAL, Vec::from_iter(result.err()));
             has_succeeded
         };
         match thread::Builder::new().name("witness-trial".into()).spawn(work) {

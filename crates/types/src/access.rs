@@ -53,8 +53,6 @@ pub const TOKENS_MAX: usize = 1000;
 pub const TOKEN_PREFIX: &str = "wolfpack_";
 /// The values of [`AUTHORITY_KEY`] and [`CERTIFICATE_KEY`] that are private keys.
 pub const PRIVATE_VALUES: [&str; 2] = ["key", "sessions"];
-/// The value of a node's readiness with the port of its API, and after it why the API cannot listen there.
-pub const LISTENING_VALUE: &str = "Api";
 /// Seconds between two reports of a node's API to its service.
 pub const REPORT_S: u64 = 5;
 /// `status` warns so many seconds before a token or certificate expires.

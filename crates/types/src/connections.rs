@@ -5,10 +5,6 @@ use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
 
-/// The value under a node's [`crate::disks::readiness_key`] with the addresses whose older connections
-/// it passes back. Each entry has the address, a blank, and the name of the former owner.
-pub const DRAINS_VALUE: &str = "Drains";
-
 /// Connections that one node reports at most, over all its addresses: 250 kB with IPv6.
 pub const CONNECTIONS_MAX: usize = 10_000;
 

@@ -11,6 +11,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::api::ResourceStatus;
 use crate::disk::Exclusion;
+use crate::facts::READINESS_KEY;
 use crate::membership::{PASSWORD_ELSEWHERE, has_password, shown_place};
 use crate::tree::{TreeOp, TreeValue};
 use crate::{ClusterId, Incarnation, NodeId, NodeInc};
@@ -19,24 +20,12 @@ use crate::{ClusterId, Incarnation, NodeId, NodeInc};
 pub const DISK_TEXT_MAX: usize = 512;
 /// The key of the tree below which disks are kept.
 pub const DISKS_KEY: &str = "Disks";
-/// The value under a node's [`readiness_key`] that says why it failed its trial of the witness disk.
-pub const WITNESS_TRIAL_VALUE: &str = "WitnessTrial";
-/// The same for data disks. Each entry has the disk's name, a blank, and the reason.
-pub const DISK_TRIALS_VALUE: &str = "DiskTrials";
 /// The concern of a resource whose array says "not now", or nothing.
 pub const DISK_IS_SILENT: &str = "its disk does not answer, and its applications wait";
-/// Under a node's [`readiness_key`]: the resources whose disks answer there, and not on their owner.
-pub const ANSWERING_VALUE: &str = "AnsweringDisks";
-/// The value that names disks which a node does not have, under its [`readiness_key`].
-pub const MISSING_VALUE: &str = "MissingDisks";
-
-/// What each [`readiness_key`] begins with.
-pub const READINESS_PREFIX: &str = "Readiness/";
-
 /// The key of the tree where a node says what it could not do if it had to.
 #[must_use]
 pub fn readiness_key(node: NodeId) -> String {
-    format!("{READINESS_PREFIX}{node}")
+    format!("{READINESS_KEY}/{node}")
 }
 
 /// A disk as an administrator names it.

@@ -11,22 +11,6 @@ use crate::properties::variables;
 use crate::schema::{Origin, TypeSchema};
 use crate::secrets::FILE_PREFIX;
 
-/// The value under a node's [`crate::disks::readiness_key`]: for each resource that it could not run a string of its
-/// name, a blank, and what is missing in words.
-pub const LACKING_VALUE: &str = "Lacking";
-/// Beside it, of a node with a capacity: what its machine has been short of for minutes, in words.
-pub const SHORT_VALUE: &str = "Short";
-/// Beside it: the node's state directory, while that has little room left.
-pub const FULL_VALUE: &str = "NearlyFull";
-/// There too: Wolfpack's own directories that are full or read-only.
-pub const UNWRITABLE_OWN_VALUE: &str = "UnwritableOwn";
-/// The same for the directories that most applications write to.
-pub const UNWRITABLE_COMMON_VALUE: &str = "UnwritableCommon";
-/// There too: the witness's place, if the witness is on the node's own machine.
-pub const LOCAL_WITNESS_VALUE: &str = "LocalWitness";
-/// Beside it: the MAC address of a second machine with the node's identity, while that is heard.
-pub const TWIN_VALUE: &str = "Twin";
-
 /// One thing.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Equipment {

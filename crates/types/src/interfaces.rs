@@ -10,9 +10,6 @@ use serde::{Deserialize, Serialize};
 
 use crate::NetworkId;
 
-/// The value under a node's [`crate::disks::readiness_key`]: for each network that does not work
-/// there, its name, a blank, and the [`NetworkFault::code`].
-pub const FAULTS_VALUE: &str = "NetworkFaults";
 /// How `status` ends a line about a group whose owner has a certain fault.
 pub const CUT_OFF: &str = "is cut off from its clients";
 

@@ -25,6 +25,7 @@ pub mod domain;
 pub mod drill;
 pub mod equipment;
 pub mod event;
+pub mod facts;
 pub mod fence;
 pub mod files;
 pub mod forecast;

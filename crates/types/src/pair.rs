@@ -8,13 +8,8 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::NetworkId;
-use crate::tree::{Transaction, TreeOp, TreeValue};
-use crate::version::LEVEL_KEY;
-
-/// The value beside the functional level that has the [`OwnerLoss`].
-pub const CHOICE_VALUE: &str = "OwnerLoss";
-/// The value under a node's readiness that lists the nodes for which its fencing agents answer.
-pub const AGENTS_VALUE: &str = "FencingAgents";
+use crate::facts;
+use crate::tree::Transaction;
 
 /// What a node does when it loses the node with the deciding vote.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize, JsonSchema)]
@@ -60,9 +55,7 @@ impl OwnerLoss {
     /// The transaction that stores this choice.
     #[must_use]
     pub fn transaction(self) -> Transaction {
-        let value = TreeValue::Sz(self.name().into());
-        let set = TreeOp::SetValue { key: LEVEL_KEY.into(), name: CHOICE_VALUE.into(), value };
-        Transaction { preconditions: Vec::new(), ops: vec![set] }
+        facts::OWNER_LOSS.transaction((), self)
     }
 }
 

@@ -21,11 +21,6 @@ pub const PERIOD_HOURS_MAX: u16 = 1193;
 pub const FAILBACK_LIMIT_DEFAULT: u32 = 3;
 /// Below it, in a key named by the identity of a group: policies for which [`GroupPolicy`] has no field.
 pub const POLICIES_KEY: &str = "Policies";
-/// By the number of each node: the numbers of the nodes for which it has a fencing agent.
-pub const FENCING_KEY: &str = "Fencing";
-/// By the number of each node: its last incarnation whose loss is not its fault, because the leader
-/// was cut off too, or a drill has silenced it.
-pub const SHARED_LOSSES_KEY: &str = "SharedLosses";
 /// A property of groups, and its value in that key.
 pub const FAILBACK_LIMIT: &str = "failback_limit";
 /// A property of groups, and its value in that key; of the cluster, and its value in [`POLICIES_KEY`] itself.

@@ -14,17 +14,6 @@ use crate::silence::Silence;
 pub const KEY: &str = "ClusterRehearsals";
 /// In a group's key. The update that has set it numbers the request for a rehearsal.
 pub const ASKED_VALUE: &str = "Asked";
-/// Under a node's [`crate::disks::readiness_key`]: for each group that is better kept off the node, a
-/// string of its name, a blank, and what the node lacks.
-pub const DOUBTS_VALUE: &str = "Doubts";
-/// There too: for each of the node's groups that has data which would not move, a string of the group's
-/// identity, a blank, and the place of that data.
-pub const LOCAL_DATA_VALUE: &str = "LocalData";
-/// There too, in that form: for each group whose data the node could not use, what it lacks for that.
-pub const LACKED_DATA_VALUE: &str = "LackedData";
-/// There too: the remedy, if the node's firewall admits no client to the API's port.
-pub const API_BLOCKED_VALUE: &str = "ApiBlocked";
-
 #[must_use]
 pub fn key(group: impl fmt::Display) -> String {
     format!("{KEY}/{group}")

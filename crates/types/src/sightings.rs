@@ -5,8 +5,6 @@ use serde::{Deserialize, Serialize};
 
 /// Under a node's [`crate::disks::readiness_key`]: a list of [`Sighting`]s, as JSON.
 pub const VALUE: &str = "Sightings";
-/// Beside it: the resources whose servers or routers the node reaches, while their owner does not.
-pub const REACHES_VALUE: &str = "Reaches";
 /// In the run directory. The sentry closes a connection when its start guards match the database.
 pub const SOCKET: &str = "sentry.sock";
 /// In the run directory. The guard makes it; beside a guard of a former release no sentry runs.

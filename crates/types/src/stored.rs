@@ -5,7 +5,6 @@ use serde::{Deserialize, Serialize};
 
 use crate::VersionRange;
 use crate::event::{Event, EventKind};
-use crate::tree::TreeValue;
 
 /// The content of a variant that no node sends any more. Postcard numbers variants by their position.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -14,8 +13,8 @@ pub enum Retired {}
 /// Whether a cluster with this value of its level was last run at a level below the oldest of this release.
 /// Raising a level has never converted anything, so such a database is read like one of the oldest level.
 #[must_use]
-pub fn predates_oldest_level(value: Option<&TreeValue>) -> bool {
-    !matches!(value, Some(&TreeValue::Dword(level)) if level >= VersionRange::FIFTH.into())
+pub fn predates_oldest_level(level: Option<u32>) -> bool {
+    level.is_none_or(|level| level < VersionRange::FIFTH.into())
 }
 
 /// Adds the values that an old event log has only in its sentences.

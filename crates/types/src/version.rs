@@ -5,8 +5,6 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use crate::tree::TreeValue;
-
 /// The versions of the protocol between nodes that a release can speak, both ends included.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct VersionRange {
@@ -14,9 +12,6 @@ pub struct VersionRange {
     pub max: u16,
 }
 
-/// Where the functional level of the cluster is kept in its tree: every release can read it there.
-pub const LEVEL_KEY: &str = "Cluster";
-pub const LEVEL_VALUE: &str = "FunctionalLevel";
 /// Follows the name of what a lower level refuses.
 pub const UPGRADE_FIRST: &str = "needs a newer protocol version: install this release on all nodes, then run \
                                  'wolfpack cluster upgrade'";
@@ -25,16 +20,11 @@ pub const UPGRADE_FIRST: &str = "needs a newer protocol version: install this re
 pub const TWO_WAYS: &str = "upgrade all nodes to 0.4.0 and run 'wolfpack cluster upgrade' first, or stop all \
                             nodes and upgrade them at once";
 
-/// The functional level by whose rules a cluster with this [`LEVEL_VALUE`] runs.
+/// The functional level by whose rules a cluster with this stored level runs.
 #[must_use]
-pub fn level(stored: Option<&TreeValue>) -> u16 {
-    match stored {
-        // More than any release speaks is refused like the version after the next.
-        Some(&TreeValue::Dword(level)) => {
-            u16::try_from(level).unwrap_or(u16::MAX).max(VersionRange::FIFTH)
-        }
-        _ => VersionRange::FIFTH,
-    }
+pub fn level(stored: Option<u32>) -> u16 {
+    // More than any release speaks is refused like the version after the next.
+    u16::try_from(stored.unwrap_or(0)).unwrap_or(u16::MAX).max(VersionRange::FIFTH)
 }
 
 impl VersionRange {

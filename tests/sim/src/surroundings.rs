@@ -10,9 +10,8 @@ use std::time::Duration;
 
 use wolfpack_core::Input as CoreInput;
 use wolfpack_types::api::Request;
-use wolfpack_types::disks::{MISSING_VALUE, readiness_key};
+use wolfpack_types::facts::MISSING_DISKS;
 use wolfpack_types::monitor::{MonitorCommand, MonitorEvent, Obstacle};
-use wolfpack_types::tree::{Transaction, TreeOp, TreeValue};
 use wolfpack_types::{NodeId, NodeInc};
 
 use crate::cluster::Cluster;
@@ -95,10 +94,7 @@ impl Cluster {
             self.after(LOOK, Event::LookAtDisk(id));
         }
         if news {
-            let (key, name) = (readiness_key(id), MISSING_VALUE.to_owned());
-            let value = TreeValue::MultiSz(missing.into_iter().collect());
-            let ops = vec![TreeOp::SetValue { key, name, value }];
-            let transaction = Transaction { preconditions: Vec::new(), ops };
+            let transaction = MISSING_DISKS.transaction(id, missing.into_iter().collect());
             self.ask_at(id, Request::TreeApply { transaction });
         }
     }

@@ -32,12 +32,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use wolfpack_database::Database;
 use wolfpack_database::instances::node_of_instance;
-use wolfpack_types::disks::{MISSING_VALUE, readiness_key};
-use wolfpack_types::equipment::SHORT_VALUE;
 use wolfpack_types::event::Cause;
+use wolfpack_types::facts::{MISSING_DISKS, SHORT_OF};
 use wolfpack_types::objects::{Group, Wanted};
 use wolfpack_types::policy::{Choice, Decision, Rejection};
-use wolfpack_types::tree::TreeValue;
 use wolfpack_types::{GroupId, NodeId};
 
 /// What the group needs another node for.
@@ -440,10 +438,7 @@ impl<'a> Nodes<'a> {
         let near = |n: &&NodeId| home.is_some() && site(**n) == home;
         let there: Vec<NodeId> = left.iter().filter(near).copied().collect();
         let there = if there.is_empty() { left.iter().copied().collect() } else { there };
-        let strained = |n: NodeId| {
-            let said = self.database.content(&readiness_key(n), SHORT_VALUE);
-            matches!(said, Some(TreeValue::MultiSz(of)) if !of.is_empty())
-        };
+        let strained = |n: NodeId| !self.database.entries(SHORT_OF, n).is_empty();
         let load = |n: &NodeId| (strained(*n), self.loads.get(n).copied().unwrap_or_default());
         let least = there.iter().map(load).min()?;
         let least: Vec<NodeId> = there.into_iter().filter(|n| load(n) == least).collect();
@@ -457,11 +452,8 @@ fn missing<'a>(
     database: &'a Database,
     members: &BTreeSet<NodeId>,
 ) -> BTreeMap<NodeId, &'a [String]> {
-    let said = |&node: &NodeId| match database.content(&readiness_key(node), MISSING_VALUE) {
-        Some(TreeValue::MultiSz(names)) if !names.is_empty() => Some((node, names.as_slice())),
-        _ => None,
-    };
-    members.iter().filter_map(said).collect()
+    let missing = members.iter().map(|&node| (node, database.entries(MISSING_DISKS, node)));
+    missing.filter(|(_, disks)| !disks.is_empty()).collect()
 }
 
 /// What members say that they lack for a group.

@@ -17,14 +17,12 @@ use wolfpack_database::fixtures::{ballot, cluster};
 use wolfpack_database::{Database, new_resource};
 use wolfpack_types::api::Request;
 use wolfpack_types::condition::ConcernKind;
-use wolfpack_types::disks::{MISSING_VALUE, readiness_key};
-use wolfpack_types::equipment::SHORT_VALUE;
 use wolfpack_types::event::{Cause, Proof};
+use wolfpack_types::facts::{
+    DOUBTS, LACKED_DATA, LOCAL_DATA, MISSING_DISKS, REACHES, Readiness, SHORT_OF,
+};
 use wolfpack_types::objects::{Cluster, Node, ResourceState, ResourceType, Wanted};
 use wolfpack_types::policy::Decision;
-use wolfpack_types::rehearsal::{DOUBTS_VALUE, LACKED_DATA_VALUE, LOCAL_DATA_VALUE};
-use wolfpack_types::sightings::REACHES_VALUE;
-use wolfpack_types::tree::{Transaction, TreeOp, TreeValue};
 use wolfpack_types::update::{LogEntry, Update};
 use wolfpack_types::{
     GroupId, Guid, Incarnation, Instant, Member, Members, NodeId, NodeInc, ResourceId, Rules,
@@ -167,9 +165,9 @@ impl World {
                 let set = pairs(properties);
                 self.ask(&Request::ClusterSet { set, expect: BTreeMap::new() }).unwrap();
             }
-            ["lacks", node, ref disks @ ..] => self.says(node, MISSING_VALUE, disks),
-            ["doubts", node, group] => self.says(node, DOUBTS_VALUE, &[&format!("{group} a file")]),
-            ["short", node, ref of @ ..] => self.says(node, SHORT_VALUE, of),
+            ["lacks", node, ref disks @ ..] => self.says(node, MISSING_DISKS, disks),
+            ["doubts", node, group] => self.says(node, DOUBTS, &[&format!("{group} a file")]),
+            ["short", node, ref of @ ..] => self.says(node, SHORT_OF, of),
             ["random", seed] => self.random = seed.parse().expect("a number"),
             ["time", hour] => {
                 let (hour, minute) = hour.split_once(':').expect("HH:MM");
@@ -301,18 +299,18 @@ impl World {
             ["online", group] => self.ask(&Request::GroupOnline { group: group.into() }),
             ["offline", group] => self.ask(&Request::GroupOffline { group: group.into() }),
             ["reaches", node, resource] => {
-                self.says(node, REACHES_VALUE, &[]);
-                self.says(node, REACHES_VALUE, &[resource]);
+                self.says(node, REACHES, &[]);
+                self.says(node, REACHES, &[resource]);
                 Ok(())
             }
             ["writes", node, group] => {
                 let entry = format!("{} /var/lib/{group}", self.group(group));
-                self.says(node, LOCAL_DATA_VALUE, &[&entry]);
+                self.says(node, LOCAL_DATA, &[&entry]);
                 Ok(())
             }
             ["unmounted", node, group] => {
                 let entry = format!("{} mount /nas", self.group(group));
-                self.says(node, LACKED_DATA_VALUE, &[&entry]);
+                self.says(node, LACKED_DATA, &[&entry]);
                 Ok(())
             }
             ["start", resource] => self.ask(&Request::ResourceOnline { resource: resource.into() }),
@@ -414,11 +412,9 @@ impl World {
     }
 
     /// What a machine says that it misses.
-    fn says(&mut self, node: &str, name: &str, words: &[&str]) {
-        let (key, name) = (readiness_key(self.node(node)), name.to_owned());
-        let value = TreeValue::MultiSz(words.iter().map(|d| (*d).to_owned()).collect());
-        let ops = vec![TreeOp::SetValue { key, name, value }];
-        self.apply(Update::Tree(Transaction { preconditions: Vec::new(), ops })).unwrap();
+    fn says(&mut self, node: &str, fact: Readiness, words: &[&str]) {
+        let entries = words.iter().map(|&word| word.to_owned()).collect();
+        self.apply(fact.update(self.node(node), entries)).unwrap();
     }
 
     /// Beyond its restarts: what its owner proposes then.

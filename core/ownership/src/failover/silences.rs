@@ -8,10 +8,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use wolfpack_database::patience::set;
+use wolfpack_types::facts::SHARED_LOSS;
 use wolfpack_types::heartbeat::Reach;
-use wolfpack_types::policy::SHARED_LOSSES_KEY;
-use wolfpack_types::tree::TreeValue;
 use wolfpack_types::update::Update;
 use wolfpack_types::{Instant, NodeId, NodeInc, Rule, Rules, View};
 
@@ -43,6 +41,13 @@ pub struct Silences {
 }
 
 impl Silences {
+    /// For a forecast: only `who` is silent, since that time.
+    #[must_use]
+    pub fn supposed(who: NodeInc, since: Instant) -> Self {
+        let silence = Silence { who, since, over: None, excused: false };
+        Self { of: BTreeMap::from([(who.node, silence)]), ..Self::default() }
+    }
+
     /// Records a report of the failure detector.
     pub fn note(
         &mut self,
@@ -96,11 +101,7 @@ impl Silences {
             // A node that was heard again before had a trouble of its own.
             let shared = lost.since <= doubted && lost.over.is_none_or(|at| at >= doubted);
             if shared && !std::mem::replace(&mut lost.excused, true) {
-                updates.push(set(
-                    SHARED_LOSSES_KEY,
-                    lost.who.node,
-                    TreeValue::Qword(lost.who.inc.0),
-                ));
+                updates.push(SHARED_LOSS.update(lost.who.node, lost.who.inc));
             }
         }
         updates
@@ -112,7 +113,7 @@ impl Silences {
     }
 
     /// Until when a group with this `patience` waits for its lost owner.
-    pub fn until(&self, owner: NodeInc, patience: Duration, rules: &Rules) -> Instant {
+    pub(super) fn until(&self, owner: NodeInc, patience: Duration, rules: &Rules) -> Instant {
         let Some(lost) = self.of.get(&owner.node).filter(|_| self.saw(owner)) else {
             return Instant::ZERO;
         };

@@ -8,23 +8,14 @@ use std::collections::BTreeSet;
 
 use wolfpack_database::Database;
 use wolfpack_database::instances::node_of_instance;
-use wolfpack_database::stops::{KEY, SET_OFFLINE};
 use wolfpack_types::event::Cause;
+use wolfpack_types::facts::{LASTING_STOP, Stop};
 use wolfpack_types::objects::{Group, Resource, Wanted};
 use wolfpack_types::policy::RestartAction;
-use wolfpack_types::tree::{Transaction, TreeOp, TreeValue};
 use wolfpack_types::update::Update;
 
 use super::placement::Need;
 use super::{Nodes, Plan, Situation};
-
-fn write(op: TreeOp) -> Update {
-    Update::Tree(Transaction { preconditions: Vec::new(), ops: vec![op] })
-}
-
-fn record(name: String, text: &str) -> Update {
-    write(TreeOp::SetValue { key: KEY.into(), name, value: TreeValue::Sz(text.into()) })
-}
 
 /// Any other type may bring data, as a script that mounts a file system does.
 fn has_no_data(database: &Database, resource: &Resource, unit: &Resource) -> bool {
@@ -61,17 +52,11 @@ pub fn plan_stopped(s: &Situation<'_>, plan: &mut Plan) {
 fn keep_stops(database: &Database, plan: &mut Plan) {
     let lasts = |r: &&Resource| is_stopped_with_data(database, r) || database.has_lasting_stop(r);
     let stopped = Vec::from_iter(database.resources().values().filter(lasts));
-    let wanted = BTreeSet::from_iter(stopped.iter().map(|r| r.id.to_string()));
-    let recorded = BTreeSet::from_iter(database.value_names(KEY).cloned());
-    let new = wanted.difference(&recorded).map(|name| record(name.clone(), ""));
-    let over = recorded
-        .difference(&wanted)
-        .map(|name| write(TreeOp::DeleteValue { key: KEY.into(), name: name.clone() }));
-    let mut updates = Vec::from_iter(new.chain(over));
+    let mut updates = database.record_stops(&stopped);
     for unit in stopped.iter().filter(|unit| unit.wanted == Wanted::Online) {
         let assigns = |update: &Update| matches!(update, Update::AssignOwner { group, .. } if *group == unit.group);
         if plan.updates.iter().any(assigns) {
-            updates.push(record(unit.id.to_string(), SET_OFFLINE));
+            updates.push(LASTING_STOP.update(unit.id, Stop::SetOffline));
             updates.push(Update::SetResourceWanted { resource: unit.id, wanted: Wanted::Offline });
         }
     }

@@ -6,16 +6,12 @@
 use std::collections::BTreeMap;
 
 use wolfpack_database::Database;
-use wolfpack_database::patience::set;
+use wolfpack_types::facts::SILENCED;
 use wolfpack_types::objects::Group;
-use wolfpack_types::tree::TreeValue;
 use wolfpack_types::update::Update;
 use wolfpack_types::{Incarnation, Instant, NodeId, NodeInc, Rule, View};
 
 use super::Planner;
-
-/// By the number of each node: an incarnation that had a successor within its boot.
-const SILENCED_KEY: &str = "Silenced";
 
 #[derive(Debug, Default)]
 pub struct Succession {
@@ -39,7 +35,7 @@ impl Succession {
     pub fn vouch(&mut self, database: &Database, view: &View) -> Option<Update> {
         let who = self.predecessor.take_if(|_| database.seq() >= view.base_seq)?;
         let owns = owners(database).any(|owner| owner == who);
-        owns.then(|| set(SILENCED_KEY, who.node, TreeValue::Qword(who.inc.0)))
+        owns.then(|| SILENCED.update(who.node, who.inc))
     }
 
     /// Keeps the bounds of the owners outside a view that this node leads.
@@ -66,12 +62,13 @@ impl Planner<'_> {
     /// asked: it would end the node that has just booted.
     pub(super) fn awaits_original(&mut self, group: &Group, owner: NodeInc) -> bool {
         let s = self.s;
-        let until = s.bounds.get(&owner).map(|&bound| s.ended_by(group, bound));
+        let until =
+            s.bounds.get(&owner).and_then(|&bound| s.release(group, owner, Some(bound)).lease_over);
         let Some(until) = until.filter(|&until| s.now < until) else {
             return false;
         };
-        let vouched = s.database.content(SILENCED_KEY, &owner.node.to_string());
-        let silent = vouched == Some(&TreeValue::Qword(owner.inc.0)) || s.dead.contains_key(&owner);
+        let vouched = s.database.get(SILENCED, owner.node);
+        let silent = vouched == Some(owner.inc) || s.dead.contains_key(&owner);
         if silent || !s.view.has_node(owner.node) || !s.rules.holds(Rule::OneBoot) {
             return false;
         }

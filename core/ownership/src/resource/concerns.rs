@@ -5,9 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use wolfpack_database::Database;
 use wolfpack_types::condition::{Concern, ConcernKind};
-use wolfpack_types::disks::{ANSWERING_VALUE, readiness_key};
+use wolfpack_types::facts::ANSWERING_DISKS;
 use wolfpack_types::properties::{outside, resolved};
-use wolfpack_types::tree::TreeValue;
 use wolfpack_types::{Instant, NodeId, ResourceId, hold};
 
 use super::local::{Local, Phase};
@@ -21,8 +20,7 @@ impl Local {
 
     /// Whether `node` has reported during this ownership that the resource's disk answers there.
     fn answers_on(&self, database: &Database, node: NodeId) -> bool {
-        let report = database.dated_content(&readiness_key(node), ANSWERING_VALUE);
-        let Some((TreeValue::MultiSz(names), at)) = report else { return false };
+        let (names, at) = database.dated_entries(ANSWERING_DISKS, node);
         names.contains(&self.name)
             && database.groups().get(&self.group).is_some_and(|group| at > group.owned_since)
     }

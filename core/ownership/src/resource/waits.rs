@@ -8,10 +8,10 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use wolfpack_database::Database;
-use wolfpack_database::waits::{LONG_WAIT, NOT_HELD, SLOW_START, key};
+use wolfpack_types::facts::{LONG_WAIT, NOT_HELD, SLOW_START};
 use wolfpack_types::monitor::MonitorCommand;
 use wolfpack_types::objects::Group;
-use wolfpack_types::tree::{Precondition, Transaction, TreeOp, TreeValue};
+use wolfpack_types::tree::Transaction;
 use wolfpack_types::update::Update;
 use wolfpack_types::{GroupId, Instant, ResourceId, Rule};
 
@@ -110,24 +110,19 @@ impl ResourceManager {
 
 /// What differs from the tree.
 fn record(database: &Database, group: &Group, running: &Running, gains: bool) -> Transaction {
-    let set = |name: &str, value| TreeOp::SetValue { key: key(group.id), name: name.into(), value };
-    let (mut preconditions, mut ops) = (Vec::new(), Vec::new());
+    let mut transaction = Transaction { preconditions: Vec::new(), ops: Vec::new() };
     if gains && !running.need_long.is_empty() && !database.has_long_wait(group) {
-        let (key, name) = (key(group.id), LONG_WAIT.into());
-        preconditions.push(match database.content(&key, LONG_WAIT).cloned() {
-            Some(value) => Precondition::ValueEquals { key, name, value },
-            None => Precondition::ValueAbsent { key, name },
-        });
-        ops.push(set(LONG_WAIT, TreeValue::Qword(group.owned_since.0)));
+        transaction.preconditions.push(database.unchanged(LONG_WAIT, group.id));
+        transaction.ops.push(LONG_WAIT.set(group.id, group.owned_since));
     }
-    if running.not_held != database.found_not_held(group.id) {
-        ops.push(set(NOT_HELD, TreeValue::MultiSz(running.not_held.clone())));
+    if running.not_held != database.entries(NOT_HELD, group.id) {
+        transaction.ops.push(NOT_HELD.set(group.id, running.not_held.clone()));
     }
-    let seconds = running.start.map(|took| if took < SLOW { 0 } else { took.as_secs() });
-    if let Some(seconds) =
-        seconds.filter(|&s| s != database.slow_start(group.id).map_or(0, |took| took.as_secs()))
-    {
-        ops.push(set(SLOW_START, TreeValue::Qword(seconds)));
+    if let Some(took) = running.start {
+        let seconds = if took < SLOW { 0 } else { took.as_secs() };
+        if seconds != database.get(SLOW_START, group.id).unwrap_or(0) {
+            transaction.ops.push(SLOW_START.set(group.id, seconds));
+        }
     }
-    Transaction { preconditions, ops }
+    transaction
 }

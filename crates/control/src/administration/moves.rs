@@ -5,11 +5,10 @@ use std::collections::BTreeSet;
 
 use wolfpack_database::Database;
 use wolfpack_ownership::failover::{Need, Nodes, random_for, reasons};
-use wolfpack_types::disks::{MISSING_VALUE, readiness_key};
 use wolfpack_types::event::Cause;
+use wolfpack_types::facts::MISSING_DISKS;
 use wolfpack_types::objects::Wanted;
 use wolfpack_types::policy::Decision;
-use wolfpack_types::tree::TreeValue;
 use wolfpack_types::update::{Refusal, Update};
 use wolfpack_types::{GroupId, NodeId};
 
@@ -108,8 +107,7 @@ fn lost_network(database: &Database, group: GroupId) -> Option<String> {
 /// What the node has reported as missing for the group.
 fn lacking(database: &Database, group: GroupId, node: NodeId) -> Option<String> {
     let disk = || {
-        let content = database.content(&readiness_key(node), MISSING_VALUE)?;
-        let TreeValue::MultiSz(missing) = content else { return None };
+        let missing = database.entries(MISSING_DISKS, node);
         let mut disks = database.resources_in(group).filter_map(|r| database.disk_of(r));
         disks.find(|disk| missing.contains(disk)).map(|disk| format!("disk '{disk}'"))
     };

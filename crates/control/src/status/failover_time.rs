@@ -5,12 +5,13 @@ use std::time::Duration;
 use wolfpack_core::HEAD_START;
 use wolfpack_database::Database;
 use wolfpack_database::patience::PatienceCause;
+use wolfpack_ownership::failover::{Loss, Silences, release};
 use wolfpack_ownership::resource::hold::needs_long_lease;
 use wolfpack_types::forecast::FailoverTime;
 use wolfpack_types::lease::Length;
 use wolfpack_types::objects::{Group, ResourceState};
 use wolfpack_types::pair::{OwnerLoss, PairStatus};
-use wolfpack_types::{NodeId, Rule, Times, millis};
+use wolfpack_types::{NodeId, NodeInc, Rule, Rules, Times, millis};
 
 use super::Facts;
 
@@ -48,20 +49,31 @@ pub(super) fn of_node(facts: &Facts<'_>, database: &Database, node: NodeId) -> F
     time
 }
 
-/// The time of a group, given that of its owner `node`.
+/// The time of a group, given that of its owner.
 pub(super) fn of_group(
     facts: &Facts<'_>,
     database: &Database,
     group: &Group,
-    node: NodeId,
+    owner: NodeInc,
     mut time: FailoverTime,
 ) -> FailoverTime {
-    if database.has_long_wait(group) {
+    let loss = Loss {
+        owner,
+        not_before: Some(facts.now + Duration::from_millis(time.ms)),
+        silences: &Silences::supposed(owner, facts.now),
+        short_gain: facts.times.short_gain(),
+        wall_ms: facts.wall_ms,
+        rules: &Rules::ALL,
+    };
+    let release = release(database, group, &loss);
+    if release.waits_long
+        && let Some(over) = release.lease_over
+    {
         let because = long_resource(database, group)
             .unwrap_or_else(|| "it ran a resource that cannot be held".into());
-        time = FailoverTime { ms: time.ms + millis(facts.times.short_gain()), because };
+        time = FailoverTime { ms: millis(over - facts.now), because };
     }
-    if let Some((patience, cause)) = database.patience_with_cause(group, node, facts.wall_ms) {
+    if let Some((patience, cause)) = release.patience {
         let because = match cause {
             PatienceCause::Setting => "it has that much patience with its owner".into(),
             PatienceCause::Silences => "its owner was silent twice within a week; 'wolfpack cluster set --patience' overrides that".into(),
@@ -72,7 +84,7 @@ pub(super) fn of_group(
             ),
             PatienceCause::CostlyStart => "a new start would take longer; 'wolfpack group set --patience' overrides that".into(),
         };
-        prolong(&mut time, patience, &because);
+        prolong(&mut time, release.patience_over - facts.now, &because);
     }
     time
 }

@@ -18,9 +18,9 @@ pub(crate) fn add(
     for node in super::forecast::lost_nodes(database, what).unwrap_or_default() {
         let of_node = failover_time::of_node(facts, database, node);
         forecast.wait_ms = forecast.wait_ms.max(of_node.ms);
-        let groups = database.groups().values().filter(|g| g.owner.is_some_and(|o| o.node == node));
-        for group in groups.filter(|g| g.wanted == Wanted::Online) {
-            let time = failover_time::of_group(facts, database, group, node, of_node.clone());
+        for group in database.groups().values().filter(|g| g.wanted == Wanted::Online) {
+            let Some(owner) = group.owner.filter(|owner| owner.node == node) else { continue };
+            let time = failover_time::of_group(facts, database, group, owner, of_node.clone());
             forecast.wait_ms = forecast.wait_ms.max(time.ms);
             forecast.failover.insert(group.name.clone(), time);
             let named = database

@@ -353,16 +353,13 @@ fn a_member_without_the_witness_cannot_go_on_alone() {
 
 #[test]
 fn a_member_without_the_disk_of_a_group_is_named() {
-    use wolfpack_types::disks::{MISSING_VALUE, readiness_key};
-    use wolfpack_types::tree::{Transaction, TreeOp, TreeValue};
+    use wolfpack_types::facts::MISSING_DISKS;
+
     let mut db = running(1);
     let scene = Scene::new(2, &[1, 2], 1, false);
     assert!(cluster(&scene.facts(), &db).unready.is_empty());
     db.resources_mut().get_mut(&rid(1)).unwrap().properties.insert("disk".into(), "data".into());
-    let (key, name) = (readiness_key(node(2)), MISSING_VALUE.to_owned());
-    let value = TreeValue::MultiSz(vec!["data".into(), "other".into()]);
-    let ops = vec![TreeOp::SetValue { key, name, value }];
-    apply(&mut db, Update::Tree(Transaction { preconditions: Vec::new(), ops }));
+    apply(&mut db, MISSING_DISKS.update(node(2), vec!["data".into(), "other".into()]));
     let said = ["node 'n2' does not have disk 'data': group 'web' cannot run there"];
     assert_eq!(cluster(&scene.facts(), &db).unready, said);
     let lost = wolfpack_types::forecast::Supposition::NodeFails { node: "n1".into() };

@@ -3,11 +3,10 @@
 use std::collections::BTreeSet;
 
 use wolfpack_database::Database;
-use wolfpack_types::disks::{MISSING_VALUE, readiness_key};
+use wolfpack_types::facts::MISSING_DISKS;
 use wolfpack_types::lack::{Lack, Lacking};
 use wolfpack_types::objects::Wanted;
 use wolfpack_types::policy::Rejection;
-use wolfpack_types::tree::TreeValue;
 use wolfpack_types::{GroupId, NodeId};
 
 use super::Facts;
@@ -30,7 +29,8 @@ pub(super) fn lacks(facts: &Facts<'_>, database: &Database) -> Vec<Lack> {
 
 fn absent(database: &Database, node: NodeId) -> Vec<(GroupId, Lacking)> {
     let mut all = Vec::new();
-    if let Some(TreeValue::MultiSz(names)) = database.content(&readiness_key(node), MISSING_VALUE) {
+    let names = database.entries(MISSING_DISKS, node);
+    if !names.is_empty() {
         for resource in database.resources().values() {
             let disk = database.disk_of(resource).filter(|disk| names.contains(disk));
             all.extend(disk.map(|disk| (resource.group, Lacking::Disk { disk: disk.clone() })));

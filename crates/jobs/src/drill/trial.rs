@@ -17,13 +17,13 @@ use wolfpack_ipowner::{Undelivered, blackout};
 use wolfpack_types::api::{ClusterStatus, GroupStatus, NodeState, Request};
 use wolfpack_types::copies::Health;
 use wolfpack_types::drill::{DrillResult, NewDrill, result_value};
+use wolfpack_types::facts::{FENCES, SHARED_LOSS};
 use wolfpack_types::objects::{GroupState, Wanted};
 use wolfpack_types::pair::OwnerLoss;
-use wolfpack_types::policy::{FENCING_KEY, SHARED_LOSSES_KEY};
 use wolfpack_types::record::set;
-use wolfpack_types::rehearsal;
 use wolfpack_types::tree::{TreeOp, TreeValue};
 use wolfpack_types::verdict::{Scenario, Verdict};
+use wolfpack_types::{Incarnation, NodeId, rehearsal};
 
 use super::{Drill, Stage, Subject, client, schedule};
 use crate::goal::{self, Delay, Goal, PATIENCE, resources};
@@ -82,7 +82,7 @@ pub(crate) fn open(service: &Service, order: &NewDrill, job: &mut Job) -> Result
 
 fn plan(service: &Service, order: &NewDrill, job: &mut Job) -> Result<(), Trouble> {
     let s = service.status()?;
-    let agents = service.key(FENCING_KEY)?.map(|key| key.values).unwrap_or_default();
+    let agents = service.key(FENCES.key())?.map(|key| key.values).unwrap_or_default();
     let is_fenced = |node: &str| {
         let ids = s.nodes.iter().filter(|n| n.name == node).map(|n| n.id.to_string());
         let is_chosen = s.quorum.pair.as_ref().is_some_and(|pair| pair.chosen == OwnerLoss::Fence);
@@ -90,7 +90,7 @@ fn plan(service: &Service, order: &NewDrill, job: &mut Job) -> Result<(), Troubl
             || ids.into_iter().any(|id| {
                 agents
                     .iter()
-                    .any(|by| matches!(&by.value, TreeValue::MultiSz(ends) if ends.contains(&id)))
+                    .any(|by| FENCES.read(&by.value).is_some_and(|fenced| fenced.contains(&id)))
             })
     };
     let steps = super::plan(&s, &source::story(service)?, order, clock::now_us(), is_fenced, job)?;
@@ -282,10 +282,9 @@ impl Trial {
         if !self.mark.exists() && !machine::has_rebooted(job) {
             super::check_cluster(s, &s.node).map_err(super::refusal)?;
             // The loss must not count against the node.
-            let value = TreeValue::Qword(s.incarnation);
             let excuse =
-                TreeOp::SetValue { key: SHARED_LOSSES_KEY.into(), name: own.id.to_string(), value };
-            service.apply(Vec::new(), vec![excuse])?;
+                NodeId::new(own.id).map(|me| SHARED_LOSS.set(me, Incarnation(s.incarnation)));
+            service.apply(Vec::new(), Vec::from_iter(excuse))?;
             fs::create_dir_all(self.mark.with_file_name(""))
                 .and_then(|()| File::create(&self.mark))
                 .map_err(|e| format!("cannot create {}: {e}", self.mark.display()))?;

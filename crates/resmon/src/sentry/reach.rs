@@ -8,9 +8,7 @@ use wolfpack_client::{ClientError, Service};
 use wolfpack_types::api::ResourceStatus;
 use wolfpack_types::condition::ConcernKind;
 use wolfpack_types::config::Config;
-use wolfpack_types::disks::readiness_key;
-use wolfpack_types::sightings::REACHES_VALUE;
-use wolfpack_types::tree::{TreeOp, TreeValue};
+use wolfpack_types::facts::REACHES;
 
 use crate::steering::trial;
 
@@ -39,12 +37,11 @@ impl Reach {
             }
         }
         let steady = self.0.iter().filter(|(_, since)| since.elapsed() >= STEADY);
-        let value = TreeValue::MultiSz(steady.map(|((name, _), _)| name.clone()).collect());
+        let reached: Vec<String> = steady.map(|((name, _), _)| name.clone()).collect();
         let service = Service::of_node(&config.run_dir);
-        let key = readiness_key(config.me);
-        if service.value(&key, REACHES_VALUE)?.unwrap_or(TreeValue::MultiSz(Vec::new())) == value {
+        if service.entries(REACHES, config.me)? == reached {
             return Ok(());
         }
-        service.apply(Vec::new(), vec![TreeOp::SetValue { key, name: REACHES_VALUE.into(), value }])
+        service.apply(Vec::new(), vec![REACHES.set(config.me, reached)])
     }
 }

@@ -7,7 +7,8 @@ use std::{io, thread};
 
 use crossbeam_channel::{RecvTimeoutError, Sender, bounded};
 use wolfpack_types::NodeId;
-use wolfpack_types::access::{LISTENING_VALUE, REPORT_S};
+use wolfpack_types::access::REPORT_S;
+use wolfpack_types::facts::API_LISTENING;
 
 use super::ApiCall;
 use crate::missing_disks::keep;
@@ -16,7 +17,7 @@ use crate::post::Post;
 /// An API that has missed two reports does not run.
 const SILENCE: Duration = Duration::from_secs(3 * REPORT_S);
 
-/// Starts the thread, which takes the content of [`LISTENING_VALUE`]. It ends with the service.
+/// Starts the thread, which takes the content of [`API_LISTENING`]. It ends with the service.
 ///
 /// # Errors
 /// There can be no thread.
@@ -28,7 +29,7 @@ pub(crate) fn start(me: NodeId, calls: Post<ApiCall>) -> io::Result<Sender<Vec<S
                 Err(RecvTimeoutError::Disconnected) => return None,
                 report => report.unwrap_or_default(),
             };
-            keep(&calls, me, LISTENING_VALUE, report)?;
+            keep(&calls, me, API_LISTENING, report)?;
         }
     };
     thread::Builder::new().name("listening".into()).spawn(work).map(|_| reports)

@@ -1,7 +1,7 @@
 //! The status of the Cluster API.
 
-use wolfpack_types::access::{ACCESS_KEY, API_KEY, Access, ApiStatus, LISTENING_VALUE, NOTICE_S};
-use wolfpack_types::disks::readiness_key;
+use wolfpack_types::access::{ACCESS_KEY, API_KEY, Access, ApiStatus, NOTICE_S};
+use wolfpack_types::facts::API_LISTENING;
 use wolfpack_types::tree::TreeValue;
 
 use super::Records;
@@ -18,8 +18,8 @@ impl Records<'_> {
             .filter_map(|key| self.database.tree_key(key).ok());
         let access = Access::read(&keys.collect::<Vec<_>>());
         let port = access.api.port.to_string();
-        let report = |node| match self.database.content(&readiness_key(node), LISTENING_VALUE)? {
-            TreeValue::MultiSz(said) if said.first() == Some(&port) => Some(said[1..].concat()),
+        let report = |node| match self.database.entries(API_LISTENING, node) {
+            [said, why @ ..] if *said == port => Some(why.concat()),
             _ => None,
         };
         let nodes = || self.database.active_nodes();

@@ -91,7 +91,7 @@ impl<'a> Records<'a> {
     }
 
     fn silent(&self, program: Program) -> Vec<String> {
-        self.database.reporting(&self.members, program.silent_value)
+        self.database.reporting(&self.members, program.silent)
     }
 }
 

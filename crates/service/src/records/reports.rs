@@ -2,16 +2,14 @@
 
 use wolfpack_types::api::{AddressDrain, ClusterStatus, FailedTrial, FullDirectory, QuorumStatus};
 use wolfpack_types::balance::{self, SERVERS_VALUE, ServerStatus};
-use wolfpack_types::connections::DRAINS_VALUE;
-use wolfpack_types::disks::{DISK_TRIALS_VALUE, WITNESS_TRIAL_VALUE, readiness_key};
-use wolfpack_types::equipment::{
-    FULL_VALUE, LOCAL_WITNESS_VALUE, TWIN_VALUE, UNWRITABLE_COMMON_VALUE, UNWRITABLE_OWN_VALUE,
+use wolfpack_types::disks::readiness_key;
+use wolfpack_types::facts::{
+    API_BLOCKED, DISK_TRIALS, DRAINS, LOCAL_WITNESS, NEARLY_FULL, TWIN, UNWRITABLE_COMMON,
+    UNWRITABLE_OWN, WITNESS_TRIAL,
 };
 use wolfpack_types::mirror::MIRRORS_KEY;
 use wolfpack_types::programs::SENTRY;
-use wolfpack_types::rehearsal::API_BLOCKED_VALUE;
 use wolfpack_types::sightings::{self, Sighting};
-use wolfpack_types::tree::TreeValue;
 use wolfpack_types::{guest, replica};
 
 use super::Records;
@@ -33,7 +31,7 @@ fn share_machine(quorum: &mut QuorumStatus, node: &String) {
 impl Records<'_> {
     pub(super) fn add_reports(&self, status: &mut ClusterStatus) {
         let database = self.database;
-        status.nearly_full = database.reporting(&self.members, FULL_VALUE);
+        status.nearly_full = database.reporting(&self.members, NEARLY_FULL);
         status.unsearched = self.silent(SENTRY);
         for &node in &self.members {
             let key = readiness_key(node);
@@ -41,53 +39,37 @@ impl Records<'_> {
                 .sightings
                 .extend(self.read::<Vec<Sighting>>(&key, sightings::VALUE).unwrap_or_default());
             let name = database.node_name(node);
-            let entries = |value| match database.content(&key, value) {
-                Some(TreeValue::MultiSz(entries)) => entries.as_slice(),
-                _ => &[],
-            };
-            let pairs = |value| entries(value).iter().filter_map(|entry| entry.split_once(' '));
+            let entries = |fact| database.entries(fact, node);
+            let pairs = |fact| entries(fact).iter().filter_map(|entry| entry.split_once(' '));
             // A leader has the witness, and is tested again when it is a standby.
             let is_standby = status.quorum.witness.is_some()
                 && status.view.as_ref().is_some_and(|view| view.leader != name);
-            let of_witness = entries(WITNESS_TRIAL_VALUE).iter().filter(|_| is_standby);
-            let of_disks = pairs(DISK_TRIALS_VALUE).map(|(disk, why)| (Some(disk.to_owned()), why));
+            let of_witness = entries(WITNESS_TRIAL).iter().filter(|_| is_standby);
+            let of_disks = pairs(DISK_TRIALS).map(|(disk, why)| (Some(disk.to_owned()), why));
             status.failed_trials.extend(
                 of_witness.map(|why| (None, why.as_str())).chain(of_disks).map(|(disk, why)| {
                     FailedTrial { node: name.clone(), disk, why: why.to_owned() }
                 }),
             );
-            status.drains.extend(pairs(DRAINS_VALUE).map(|(address, from)| AddressDrain {
+            status.drains.extend(pairs(DRAINS).map(|(address, from)| AddressDrain {
                 address: address.to_owned(),
                 from: from.to_owned(),
                 to: name.clone(),
             }));
-            for (value, is_vital) in
-                [(UNWRITABLE_OWN_VALUE, true), (UNWRITABLE_COMMON_VALUE, false)]
-            {
-                status.full_directories.extend(entries(value).iter().map(|path| FullDirectory {
+            for (fact, is_vital) in [(UNWRITABLE_OWN, true), (UNWRITABLE_COMMON, false)] {
+                status.full_directories.extend(entries(fact).iter().map(|path| FullDirectory {
                     node: name.clone(),
                     path: path.clone(),
                     is_vital,
                 }));
             }
-            if let Some(remedy) =
-                entries(API_BLOCKED_VALUE).first().filter(|_| status.api.is_some())
-            {
+            if let Some(remedy) = entries(API_BLOCKED).first().filter(|_| status.api.is_some()) {
                 status.api_blocked.insert(name.clone(), remedy.clone());
             }
-            if status
-                .quorum
-                .witness
-                .iter()
-                .any(|place| entries(LOCAL_WITNESS_VALUE).contains(place))
-            {
+            if status.quorum.witness.iter().any(|place| entries(LOCAL_WITNESS).contains(place)) {
                 share_machine(&mut status.quorum, &name);
             }
-            if let Some(TreeValue::MultiSz(macs)) = database.content(&key, TWIN_VALUE) {
-                status
-                    .twins
-                    .extend(macs.first().map(|mac| (database.node_name(node), mac.clone())));
-            }
+            status.twins.extend(entries(TWIN).first().map(|mac| (name.clone(), mac.clone())));
         }
         let disks =
             database.paths_below(MIRRORS_KEY).filter_map(|key| Some(key.split_once('/')?.1));

@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 
 use wolfpack_core::Input as CoreInput;
 use wolfpack_types::api::Request;
-use wolfpack_types::disks::readiness_key;
+use wolfpack_types::facts::FENCING_AGENTS;
 use wolfpack_types::membership::QuorumType;
-use wolfpack_types::pair::{AGENTS_VALUE, OwnerLoss};
+use wolfpack_types::pair::OwnerLoss;
 use wolfpack_types::properties::outside;
 use wolfpack_types::register::Exclusion;
-use wolfpack_types::tree::{Transaction, TreeOp, TreeValue};
+use wolfpack_types::tree::Transaction;
 use wolfpack_types::{NodeId, Rule};
 
 use super::blips::move_to;
@@ -188,11 +188,7 @@ fn busy_node_cut_off(cluster: &mut Cluster) {
 /// Where the survivor could not keep the promise, the status makes none.
 fn unseen_work(cluster: &mut Cluster) {
     // The service records that, not the core.
-    let has_agent = |(by, of)| TreeOp::SetValue {
-        key: readiness_key(n(by)),
-        name: AGENTS_VALUE.into(),
-        value: TreeValue::MultiSz(vec![name_of(n(of))]),
-    };
+    let has_agent = |(by, of)| FENCING_AGENTS.set(n(by), vec![name_of(n(of))]);
     let ops = [(1, 2), (2, 1)].map(has_agent).into();
     let transaction = Transaction { preconditions: Vec::new(), ops };
     ask(cluster, 1, Request::TreeApply { transaction });

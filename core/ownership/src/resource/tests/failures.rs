@@ -5,11 +5,10 @@ use std::time::Duration;
 use wolfpack_database::Change;
 use wolfpack_database::fixtures::{assign, gid, instance, node, resource, rid, web};
 use wolfpack_types::condition::ConcernKind;
-use wolfpack_types::disks::{ANSWERING_VALUE, readiness_key};
 use wolfpack_types::event::Cause;
+use wolfpack_types::facts::ANSWERING_DISKS;
 use wolfpack_types::monitor::MonitorEvent;
 use wolfpack_types::objects::{GroupState, Resource, ResourceState, Wanted};
-use wolfpack_types::tree::{Transaction, TreeOp, TreeValue};
 use wolfpack_types::update::Update;
 
 use super::{Rig, go, me, want};
@@ -390,9 +389,7 @@ fn an_administrator_can_make_it_fail() {
 
 /// Node 2 reports that the disk answers there.
 fn disk_answers_elsewhere() -> Update {
-    let value = TreeValue::MultiSz(vec!["disk".into()]);
-    let set = TreeOp::SetValue { key: readiness_key(node(2)), name: ANSWERING_VALUE.into(), value };
-    Update::Tree(Transaction { preconditions: Vec::new(), ops: vec![set] })
+    ANSWERING_DISKS.update(node(2), vec!["disk".into()])
 }
 
 /// Whether the disk is given up after its monitor's report.

@@ -3,13 +3,10 @@
 use std::collections::BTreeMap;
 
 use wolfpack_database::fixtures::{gid, node, rid};
-use wolfpack_types::disks::readiness_key;
-use wolfpack_types::equipment::LACKING_VALUE;
+use wolfpack_types::facts::LACKING;
 use wolfpack_types::monitor::{MonitorEvent, Obstacle};
 use wolfpack_types::objects::{Group, ResourceState, Wanted};
 use wolfpack_types::policy::{Rejection, RestartAction};
-use wolfpack_types::tree::{Transaction, TreeOp, TreeValue};
-use wolfpack_types::update::Update;
 
 use super::{Rig, want};
 use crate::resource::ResourceInput;
@@ -57,10 +54,9 @@ impl Rig {
     }
 
     fn lacks(&mut self, at: u8, what: &[&str]) -> Vec<String> {
-        let value = TreeValue::MultiSz(what.iter().map(|what| format!("app {what}")).collect());
-        let (key, name) = (readiness_key(node(at)), LACKING_VALUE.into());
-        let ops = vec![TreeOp::SetValue { key, name, value }];
-        self.update(Update::Tree(Transaction { preconditions: Vec::new(), ops }))
+        self.update(
+            LACKING.update(node(at), what.iter().map(|what| format!("app {what}")).collect()),
+        )
     }
 
     fn pause_node(&mut self, paused: bool) -> Vec<String> {
