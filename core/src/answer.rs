@@ -181,6 +181,7 @@ impl Core {
             commit_seq: self.database.seq(),
             protocol: self.database.functional_level(),
             heard: &heard,
+            mismatches: &self.versions.mismatches,
             reach: &reach,
             paths: &paths,
             waits: self.failover.waits(),

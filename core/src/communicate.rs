@@ -7,6 +7,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use wolfpack_types::version::Mismatch;
 use wolfpack_types::{Incarnation, Instant, NodeId, NodeInc, VersionRange};
 
 /// What the peers speak.
@@ -16,6 +17,8 @@ pub(crate) struct Versions {
     peers: BTreeMap<NodeId, (Incarnation, VersionRange)>,
     /// Instances that were refused, said once each.
     refused: BTreeSet<NodeInc>,
+    /// Why, for `status`.
+    pub(crate) mismatches: BTreeMap<NodeId, Mismatch>,
 }
 
 /// What a peer's versions mean for it.
@@ -30,7 +33,7 @@ pub(crate) enum Compatibility {
 
 impl Versions {
     pub(crate) const fn new(own: VersionRange) -> Self {
-        Self { own, peers: BTreeMap::new(), refused: BTreeSet::new() }
+        Self { own, peers: BTreeMap::new(), refused: BTreeSet::new(), mismatches: BTreeMap::new() }
     }
 
     /// A peer says what it speaks; `ours`: what is spoken in this cluster.
@@ -45,6 +48,7 @@ impl Versions {
             return Compatibility::Refused { news: self.refused.insert(from) };
         }
         self.refused.retain(|who| who.node != from.node);
+        self.mismatches.remove(&from.node);
         self.peers.insert(from.node, (from.inc, theirs));
         Compatibility::Understood
     }

@@ -14,6 +14,7 @@ use wolfpack_types::objects::Node;
 use wolfpack_types::pair::PairStatus;
 use wolfpack_types::register::Exclusion;
 use wolfpack_types::update::Update;
+use wolfpack_types::version::Mismatch;
 use wolfpack_types::{
     ClusterId, Incarnation, Instant, NetworkId, NodeId, NodeInc, Rules, Seq, Times, View, VoteTable,
 };
@@ -70,6 +71,7 @@ pub struct Facts<'a> {
     pub protocol: u16,
     /// Instances heard, by node.
     pub heard: &'a BTreeMap<NodeId, Incarnation>,
+    pub mismatches: &'a BTreeMap<NodeId, Mismatch>,
     pub reach: &'a BTreeMap<NodeId, Reach>,
     pub paths: &'a BTreeMap<(NodeId, NetworkId), bool>,
     /// Lost owners that are waited for (own time).

@@ -3,7 +3,7 @@
 use wolfpack_types::event::{EventKind, Severity};
 use wolfpack_types::heartbeat::{self, Reach};
 use wolfpack_types::networks::NetworkRows;
-use wolfpack_types::version::TWO_WAYS;
+use wolfpack_types::version::Mismatch;
 use wolfpack_types::{Ballot, Instant, NodeInc, NodeSet, StoreId, VersionRange};
 
 use super::Peer;
@@ -79,16 +79,19 @@ impl Core {
         };
         self.membership.peers.remove(&from.node);
         if news {
-            let is_too_old =
-                theirs.max < VersionRange::FIFTH || self.database.predates_oldest_level();
-            let advice = if is_too_old {
-                TWO_WAYS
+            let has_no_cluster = self.database.cluster().is_none();
+            let mismatch = if theirs.min > ours.max {
+                Mismatch::NewerCluster
+            } else if self.database.predates_oldest_level() || has_no_cluster {
+                Mismatch::OlderCluster
             } else {
-                "install releases that have a version in common"
+                Mismatch::OlderRelease
             };
+            self.versions.mismatches.insert(from.node, mismatch);
             let text = format!(
-                "node {} uses protocol version {theirs} and this node {ours}: it is ignored; {advice}",
-                self.name(from.node)
+                "node {} uses protocol version {theirs} and this node {ours}: it is ignored; {}",
+                self.name(from.node),
+                mismatch.advice()
             );
             let kind = EventKind::VersionRefused { who: from, theirs, ours };
             self.event(Severity::Error, kind, text);

@@ -100,6 +100,7 @@ fn node(facts: &Facts<'_>, id: NodeId) -> NodeStatus {
         machine: contact.map(|contact| contact.machine),
         avoided_ms: facts.marks.get(&id).and_then(|node| node.losses.avoided_ms(facts.wall_ms)),
         policy: facts.marks.get(&id).map(Database::node_properties).unwrap_or_default(),
+        mismatch: facts.mismatches.get(&id).copied(),
         id: id.get(),
         name: facts.name(id),
         state,

@@ -27,6 +27,7 @@ pub(crate) fn node(id: u8, name: &str, state: NodeState) -> NodeStatus {
         incarnation: Some(3),
         machine: None,
         avoided_ms: None,
+        mismatch: None,
         policy: BTreeMap::new(),
         paths: vec![
             PathStatus { network: "private".into(), up: state == NodeState::Up },

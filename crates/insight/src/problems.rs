@@ -129,6 +129,12 @@ fn service(s: &ClusterStatus) -> Option<Problem> {
             let advice = waiting.map_or_else(|| help.into(), |w| format!("it is waiting for {w}"));
             Some(Code::NoCluster.error(&[&s.node], what, advice))
         }
+        _ if !s.quorum.has_quorum
+            && let Some((node, mismatch)) = crate::waiting::mismatch(s) =>
+        {
+            let what = format!("no quorum: node '{node}' {}", mismatch.what());
+            Some(Code::NoQuorum.error(&[&s.node], what, mismatch.advice()))
+        }
         _ if !s.quorum.has_quorum => {
             let missing = waiting.unwrap_or(&s.quorum.explanation);
             let held = |ms| format!("has held its groups frozen for {} s", ms / 1000);
@@ -443,6 +449,11 @@ fn nodes(s: &ClusterStatus) -> Vec<Problem> {
     for n in &s.nodes {
         let name = &n.name;
         match n.state {
+            NodeState::Down if let Some(mismatch) = n.mismatch => {
+                let what = format!("node '{name}' {}", mismatch.what());
+                out.push(Code::NodeDown.warning(&[name], what, mismatch.advice()));
+                continue;
+            }
             NodeState::Down => {
                 let advice = format!(
                     "check its console and, if it is running, 'systemctl status wolfpackd \

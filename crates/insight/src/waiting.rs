@@ -4,6 +4,7 @@ use wolfpack_types::api::{ClusterStatus, NodeState, ServiceState};
 use wolfpack_types::copies::Health;
 use wolfpack_types::heartbeat::Reach;
 use wolfpack_types::objects::{GroupState, Wanted};
+use wolfpack_types::version::Mismatch;
 use wolfpack_types::waiting::{do_others_run, witness_trust_command};
 
 use crate::clean;
@@ -16,6 +17,11 @@ pub(crate) fn in_words(s: &ClusterStatus) -> Option<String> {
             "waiting for its own address {ip}; if that has changed, run 'wolfpack cluster readdress {ip}=NEW'"
         ));
     }
+    if !s.quorum.has_quorum
+        && let Some((node, _)) = mismatch(s)
+    {
+        return Some(clean(&format!("waiting for node {node}, which runs another release")));
+    }
     if !s.quorum.has_quorum && s.waiting_for.as_deref().is_some_and(do_others_run) {
         return Some(
             "waiting for the other nodes, which have gone on with the witness; check the networks to them"
@@ -25,6 +31,12 @@ pub(crate) fn in_words(s: &ClusterStatus) -> Option<String> {
     let (nodes, command) = if s.quorum.has_quorum { for_copy(s) } else { for_quorum(s) }?;
     let subject = if nodes.contains(',') { "nodes" } else { "node" };
     Some(clean(&format!("waiting for {subject} {nodes}; if certainly off for good, run {command}")))
+}
+
+/// A node that is kept apart by its release. It runs, so a forced quorum would be a split brain.
+pub(crate) fn mismatch(s: &ClusterStatus) -> Option<(&str, Mismatch)> {
+    let mut nodes = s.nodes.iter().filter(|node| node.state != NodeState::Evicted);
+    nodes.find_map(|node| Some((node.name.as_str(), node.mismatch?)))
 }
 
 fn for_quorum(s: &ClusterStatus) -> Option<(String, String)> {
@@ -71,6 +83,21 @@ fn for_copy(s: &ClusterStatus) -> Option<(String, String)> {
 mod tests {
     use super::*;
     use crate::fixtures::status;
+
+    #[test]
+    fn a_node_of_another_release_is_named_with_its_remedy() {
+        let mut s = status();
+        s.nodes[1].state = NodeState::Down;
+        s.nodes[1].mismatch = Some(Mismatch::OlderRelease);
+        let advised = |s: &ClusterStatus, words| {
+            crate::problems::present(s).iter().any(|p| p.advice.contains(words))
+        };
+        assert!(advised(&s, "on that node, run"));
+        s.quorum.has_quorum = false;
+        s.nodes[1].mismatch = Some(Mismatch::OlderCluster);
+        assert_eq!(in_words(&s).unwrap(), "waiting for node b, which runs another release");
+        assert!(advised(&s, "reinstall") && !advised(&s, "force"));
+    }
 
     #[test]
     fn the_absent_node_and_the_safest_command_are_named() {

@@ -303,6 +303,10 @@ impl<'a> Scene<'a> {
         answer.notes.extend(avoided.map(|p| format!("The {}; {}.", p.what, p.advice)));
         let joining = self.status.and_then(|s| s.joining.iter().find(|j| j.node == name));
         answer.notes.extend(joining.map(|j| format!("It waits for {}.", j.waiting_for)));
+        if let Some(mismatch) = node.and_then(|n| n.mismatch) {
+            answer.notes.push(format!("It {}: {}.", mismatch.what(), mismatch.advice()));
+            return answer;
+        }
         let Some(state) = state else { return answer };
         answer.parts.push(self.steps("Reported by other nodes:", state.id));
         if is == "down" {

@@ -121,7 +121,7 @@ typedef struct wolfpack_callbacks {
     /* Waits; 0: it waited so long; 1: end what you do (terminate was called, or no authority). */
     int32_t (*wait)(wolfpack_host host, uint32_t ms);
 
-    /* Release 0.1.0 has none of the following: look at `size`. The first three ask the cluster service, which takes
+    /* The next three ask the cluster service, which takes
      * milliseconds, and many seconds while the cluster regroups: do not call them in `terminate`. Those with `out`
      * write there like snprintf, and return the length of the whole text, WOLFPACK_NONE or WOLFPACK_UNKNOWN. */
 

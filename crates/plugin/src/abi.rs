@@ -72,13 +72,6 @@ pub struct Callbacks {
     pub property: unsafe extern "C" fn(u64, *const c_char) -> *const c_char,
     pub authority_ms: unsafe extern "C" fn(u64) -> u64,
     pub wait: unsafe extern "C" fn(u64, u32) -> i32,
-}
-
-/// The whole table. Monitors of release 0.1.0 have only its first part.
-#[repr(C)]
-#[derive(Clone, Copy, Debug)]
-pub struct AllCallbacks {
-    pub first: Callbacks,
     pub get_value: unsafe extern "C" fn(u64, *const c_char, *mut c_char, u32) -> i32,
     pub set_value: unsafe extern "C" fn(u64, *const c_char, *const c_char) -> i32,
     pub dependency: unsafe extern "C" fn(u64, u32, *const c_char, *mut c_char, u32) -> i32,

@@ -220,7 +220,7 @@ impl Host {
     /// may take many seconds: not for [`Resource::terminate`].
     ///
     /// # Errors
-    /// The service has not answered, or is of release 0.1.0.
+    /// The service has not answered.
     pub fn value(self, name: &str) -> Result<Option<String>, String> {
         sys::get_value(self.0, name)
     }

@@ -8,7 +8,7 @@ use std::ptr;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicPtr, Ordering};
 
-use crate::abi::{self, AllCallbacks, Callbacks, Handle};
+use crate::abi::{self, Callbacks, Handle};
 use crate::{Host, Kind, Mode, Progress, Property, Resource};
 
 static CALLBACKS: AtomicPtr<Callbacks> = AtomicPtr::new(ptr::null_mut());
@@ -49,12 +49,8 @@ pub(crate) fn property(host: u64, name: &str) -> Option<String> {
     }
 }
 
-fn all_callbacks() -> Result<&'static AllCallbacks, String> {
-    if callbacks().is_none_or(|c| (c.size as usize) < size_of::<AllCallbacks>()) {
-        return Err("this release of Wolfpack is too old for the plug-in".into());
-    }
-    // SAFETY: what `startup` was given, which stays for ever and says that it is so large.
-    Ok(unsafe { &*CALLBACKS.load(Ordering::Acquire).cast() })
+fn started() -> Result<&'static Callbacks, String> {
+    callbacks().ok_or_else(|| "no monitor has started the plug-in".into())
 }
 
 /// A text that a callback writes like `snprintf`.
@@ -75,13 +71,13 @@ fn text(mut get: impl FnMut(*mut c_char, u32) -> i32) -> Result<Option<String>, 
 }
 
 pub(crate) fn get_value(host: u64, name: &str) -> Result<Option<String>, String> {
-    let (c, name) = (all_callbacks()?, c_string(name));
+    let (c, name) = (started()?, c_string(name));
     // SAFETY: a C string that outlives the call, and a buffer of that size.
     text(|out, size| unsafe { (c.get_value)(host, name.as_ptr(), out, size) })
 }
 
 pub(crate) fn set_value(host: u64, name: &str, value: Option<&str>) -> Result<(), String> {
-    let (c, value) = (all_callbacks()?, value.map(c_string));
+    let (c, value) = (started()?, value.map(c_string));
     let value = value.as_ref().map_or(ptr::null(), |value| value.as_ptr());
     // SAFETY: C strings that outlive the call, which copies them; or null.
     match unsafe { (c.set_value)(host, c_string(name).as_ptr(), value) } {
@@ -95,14 +91,14 @@ pub(crate) fn dependency(
     index: u32,
     property: Option<&str>,
 ) -> Result<Option<String>, String> {
-    let (c, property) = (all_callbacks()?, property.map(c_string));
+    let (c, property) = (started()?, property.map(c_string));
     let property = property.as_ref().map_or(ptr::null(), |name| name.as_ptr());
     // SAFETY: null or a C string that outlives the call, and a buffer of that size.
     text(|out, size| unsafe { (c.dependency)(host, index, property, out, size) })
 }
 
 pub(crate) fn report_load(host: u64, load: u32) {
-    if let Ok(c) = all_callbacks() {
+    if let Some(c) = callbacks() {
         // SAFETY: takes numbers.
         unsafe { (c.report_load)(host, load) }
     }
@@ -154,6 +150,11 @@ const fn code(progress: Progress) -> i32 {
 }
 
 unsafe extern "C" fn startup(callbacks: *const Callbacks) -> i32 {
+    // SAFETY: the table of every release begins with its size.
+    let size = unsafe { *callbacks.cast::<u32>() };
+    if (size as usize) < size_of::<Callbacks>() {
+        return abi::FAILED;
+    }
     CALLBACKS.store(callbacks.cast_mut(), Ordering::Release);
     abi::OK
 }

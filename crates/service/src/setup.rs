@@ -5,10 +5,11 @@ use std::os::unix::net::UnixStream;
 use std::path::Path;
 use std::time::Duration;
 
+use serde_json::Value;
 use wolfpack_netdrv::{ClusterKey, DriverConfig, DriverNetwork, NodeKey, Security};
 use wolfpack_types::api::REPLY_BYTES_MAX;
 use wolfpack_types::config::{Config, Role, joined_path};
-use wolfpack_types::version::TWO_WAYS;
+use wolfpack_types::version::{Mismatch, TWO_WAYS};
 use wolfpack_types::{NodeInc, Rules, VersionRange};
 
 use crate::args::exit;
@@ -57,7 +58,14 @@ pub(crate) fn check(path: &Path) -> Result<u8, StartError> {
 /// Whether this release could take the place of the service that runs here, as an exit code.
 fn fits_the_cluster(socket: &Path) -> u8 {
     let own = VersionRange::OWN;
-    match running_level(socket) {
+    let status = running_status(socket);
+    if let Ok(status) = &status
+        && let Some((node, mismatch)) = kept_out_by(status)
+    {
+        tracing::error!("node '{node}' {}: {}", mismatch.what(), mismatch.advice());
+        return exit::OUTDATED;
+    }
+    match status.and_then(|status| level_of(&status)) {
         Err(e) => {
             tracing::info!("no cluster service answers here ({e}): versions are not compared");
             0
@@ -79,17 +87,28 @@ fn fits_the_cluster(socket: &Path) -> u8 {
     }
 }
 
-/// The functional level. Only this field is read: the service is of another release.
-fn running_level(socket: &Path) -> io::Result<u64> {
+/// Untyped, because the service may be of another release.
+fn running_status(socket: &Path) -> io::Result<Value> {
     let mut service = UnixStream::connect(socket)?;
     service.set_read_timeout(Some(Duration::from_secs(15)))?;
     service.write_all(b"{\"verb\":\"cluster-status\"}\n")?;
     let mut line = Vec::new();
     BufReader::new(service.take(REPLY_BYTES_MAX as u64)).read_until(b'\n', &mut line)?;
-    let reply: serde_json::Value = serde_json::from_slice(&line)?;
+    Ok(serde_json::from_slice(&line)?)
+}
+
+/// The node whose cluster the running service cannot join. That service's own level then says nothing.
+fn kept_out_by(status: &Value) -> Option<(&str, Mismatch)> {
+    status["nodes"].as_array()?.iter().find_map(|node| {
+        let mismatch = serde_json::from_value(node["mismatch"].clone()).ok()?;
+        (mismatch != Mismatch::OlderRelease).then_some((node["name"].as_str()?, mismatch))
+    })
+}
+
+fn level_of(reply: &Value) -> io::Result<u64> {
     let refused = || io::Error::other(reply["what"].as_str().unwrap_or("it names no version"));
     let level = reply["protocol"].as_u64().ok_or_else(refused)?;
-    if reply.get("name").is_some_and(serde_json::Value::is_null) {
+    if reply.get("name").is_some_and(Value::is_null) {
         return Err(io::Error::other("it has no cluster"));
     }
     Ok(level)

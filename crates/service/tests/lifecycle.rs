@@ -435,6 +435,7 @@ fn a_release_is_checked_against_the_running_cluster() {
     for (fields, expected, words) in [
         (r#""protocol":99"#, 72, "uses protocol version 99"),
         (r#""name":"shop","protocol":4"#, 72, "upgrade them at once"),
+        (r#""protocol":5,"nodes":[{"name":"a","mismatch":"older-cluster"}]"#, 72, "reinstall"),
         (r#""name":null,"protocol":1"#, 0, "it has no cluster"),
     ] {
         let dir = tempfile::tempdir().unwrap();

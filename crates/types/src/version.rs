@@ -3,6 +3,7 @@
 
 use std::fmt;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// The versions of the protocol between nodes that a release can speak, both ends included.
@@ -25,6 +26,45 @@ pub const TWO_WAYS: &str = "upgrade all nodes to 0.4.0 and run 'wolfpack cluster
 pub fn level(stored: Option<u32>) -> u16 {
     // More than any release speaks is refused like the version after the next.
     u16::try_from(stored.unwrap_or(0)).unwrap_or(u16::MAX).max(VersionRange::FIFTH)
+}
+
+/// Why a node that is heard cannot be in one cluster with this one.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "kebab-case")]
+pub enum Mismatch {
+    /// Its release is too old for this cluster.
+    OlderRelease,
+    /// Its cluster is too new for this node's release.
+    NewerCluster,
+    /// Its cluster is below the oldest functional level of this node's release.
+    OlderCluster,
+}
+
+impl Mismatch {
+    /// What is wrong, as the predicate of a sentence about that node.
+    #[must_use]
+    pub const fn what(self) -> &'static str {
+        match self {
+            Self::OlderRelease => "has a release that is too old for this cluster",
+            Self::NewerCluster => "runs a cluster that is too new for this node's release",
+            Self::OlderCluster => "runs a cluster that is too old for this node's release",
+        }
+    }
+
+    #[must_use]
+    pub fn advice(self) -> String {
+        match self {
+            Self::OlderRelease => {
+                "on that node, run 'systemctl stop wolfpackd wolfpack-guard', install the release \
+                                   of this node, and run 'systemctl start wolfpackd'"
+                    .into()
+            }
+            Self::NewerCluster => "install that node's release on this one".into(),
+            Self::OlderCluster => {
+                format!("reinstall that node's release on this one; then {TWO_WAYS}")
+            }
+        }
+    }
 }
 
 impl VersionRange {

@@ -138,12 +138,13 @@ fn an_older_cluster_keeps_todays_node_out_until_all_are_upgraded() {
     };
     install(&mut stage.lab, 1);
     let is_told = || {
-        let events = stage.lab.wolfpack("b", &["log"]).map_err(|e| format!("{e:#}"))?;
-        if events.contains(TWO_WAYS) { Ok(()) } else { Err(events) }
+        let said = stage.lab.wolfpack("b", &["problem", "list"]).map_err(|e| format!("{e:#}"))?;
+        if said.contains("runs a cluster that is too old") { Ok(()) } else { Err(said) }
     };
-    wait_for("the two ways forward", PATIENCE, is_told).unwrap();
+    wait_for("the reason", PATIENCE, is_told).unwrap();
     stage.lab.wait_online("a", GROUP).unwrap();
     assert!(!stage.lab.status("b").unwrap().quorum.has_quorum);
+    assert!(stage.lab.wolfpack("b", &["log"]).unwrap().contains(TWO_WAYS));
 
     install(&mut stage.lab, 0);
     stage.lab.wait_members(&NODES).unwrap();

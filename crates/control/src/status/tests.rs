@@ -78,6 +78,7 @@ impl Scene {
         Facts {
             pair: None,
             brief: false,
+            mismatches: const { &BTreeMap::new() },
             lengths: &self.lengths,
             times: &Times::STANDARD,
             rules: &self.rules,

@@ -279,19 +279,17 @@ unsafe extern "C" fn report_load(number: u64, load: u32) {
 }
 
 /// The callbacks of this process.
-pub(super) fn callbacks() -> &'static abi::AllCallbacks {
+pub(super) fn callbacks() -> &'static abi::Callbacks {
     #[expect(clippy::cast_possible_truncation, reason = "a few dozen bytes")]
-    static CALLBACKS: abi::AllCallbacks = abi::AllCallbacks {
-        first: abi::Callbacks {
-            size: size_of::<abi::AllCallbacks>() as u32,
-            abi: abi::ABI,
-            log,
-            set_status,
-            explain,
-            property,
-            authority_ms,
-            wait,
-        },
+    static CALLBACKS: abi::Callbacks = abi::Callbacks {
+        size: size_of::<abi::Callbacks>() as u32,
+        abi: abi::ABI,
+        log,
+        set_status,
+        explain,
+        property,
+        authority_ms,
+        wait,
         get_value,
         set_value,
         dependency,

@@ -224,9 +224,9 @@ impl Functions {
         })
     }
 
-    pub(super) fn startup(&self, callbacks: &'static abi::AllCallbacks) -> i32 {
+    pub(super) fn startup(&self, callbacks: &'static abi::Callbacks) -> i32 {
         // SAFETY: as the header says; the callbacks stay for ever.
-        self.startup.map_or(abi::OK, |f| unsafe { f(ptr::from_ref(callbacks).cast()) })
+        self.startup.map_or(abi::OK, |f| unsafe { f(callbacks) })
     }
 
     /// None: refused.

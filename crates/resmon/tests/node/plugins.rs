@@ -113,7 +113,7 @@ fn the_tables_of_c_and_rust_are_laid_out_alike() {
          wolfpack_type.resource_type_control {}\nwolfpack_property.choices {}\n\
          wolfpack_property.flags {}\nwolfpack_callbacks.wait {}\n",
         size_of::<abi::Property>(),
-        size_of::<abi::AllCallbacks>(),
+        size_of::<abi::Callbacks>(),
         size_of::<abi::Type>(),
         offset_of!(abi::Type, properties),
         offset_of!(abi::Type, requires),

@@ -17,6 +17,7 @@ use crate::membership::{Illegal, NodeState, QuorumType, Stage};
 use crate::notify::NotifyStatus;
 use crate::objects::{GroupState, ResourceState, Wanted};
 use crate::update::WaitingFor;
+use crate::version::Mismatch;
 use crate::{Guid, millis};
 
 /// The cluster at a glance.
@@ -286,6 +287,9 @@ pub struct NodeStatus {
     /// For how much longer it is avoided as an owner, because it was lost too often.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub avoided_ms: Option<u64>,
+    /// Why its release kept it apart from the node that answers, when it was last heard.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub mismatch: Option<Mismatch>,
     /// Its properties, as 'node set' takes them.
     #[serde(default)]
     pub policy: BTreeMap<String, String>,

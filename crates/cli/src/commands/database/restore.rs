@@ -87,7 +87,7 @@ impl Restore {
             }
             reply
         };
-        output.reply(&reply, || "the cluster restarts from the backup".to_owned())
+        output.reply(&reply, || "the cluster restarts from the backup; see 'wolfpack status' for groups that wait for you".to_owned())
     }
 
     /// Saves the database, says where, and waits until this node has none.
