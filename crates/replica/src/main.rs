@@ -55,7 +55,9 @@ fn run() -> Result<ExitCode> {
 
 fn main() -> ExitCode {
     run().unwrap_or_else(|e| {
-        eprintln!("{}{e:#}", control::FAILURE_PREFIX);
+        // One write: the server shares this stream, and its lines would come between the parts.
+        let line = format!("{}{e:#}\n", control::FAILURE_PREFIX);
+        eprint!("{line}");
         ExitCode::FAILURE
     })
 }
