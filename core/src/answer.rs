@@ -1,7 +1,7 @@
 //! Answers read-only requests: collects this node's state for [`crate::Control`].
 
+use wolfpack_admin::api::{ClusterStatus, NodeState, Reply, Request, ServiceState};
 use wolfpack_database::Database;
-use wolfpack_types::api::{ClusterStatus, NodeState, Reply, Request, ServiceState};
 use wolfpack_types::backup::{Backup, BackupHeader};
 use wolfpack_types::heartbeat::Reach;
 use wolfpack_types::membership::Stage;

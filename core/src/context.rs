@@ -6,9 +6,9 @@
 
 use std::collections::VecDeque;
 
+use wolfpack_admin::api::{Reply, refused};
 use wolfpack_database::Database;
 use wolfpack_ownership::failover::LocalTime;
-use wolfpack_types::api::{Reply, refused};
 use wolfpack_types::event::{Event, EventKind, Severity};
 use wolfpack_types::objects::ResourceState;
 use wolfpack_types::peer::PeerMessage;

@@ -6,8 +6,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
 
+use wolfpack_admin::api::{Reply, Request, ServiceState};
 use wolfpack_database::Database;
-use wolfpack_types::api::{Reply, Request, ServiceState};
 use wolfpack_types::heartbeat::Reach;
 use wolfpack_types::membership::{QuorumType, Stage};
 use wolfpack_types::objects::Node;

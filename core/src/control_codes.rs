@@ -1,7 +1,7 @@
 //! Control codes: forwards a request to the plug-in of a locally running resource and returns its
 //! reply.
 
-use wolfpack_types::api::Reply;
+use wolfpack_admin::api::Reply;
 use wolfpack_types::monitor::{
     CONTROL_BYTES_MAX, CONTROL_OUTPUT, CONTROL_OWN, DEFAULT_MONITOR, MonitorCommand,
 };

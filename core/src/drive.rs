@@ -3,14 +3,14 @@
 
 use std::collections::BTreeSet;
 
+use wolfpack_admin::api::Request;
 use wolfpack_database::Change;
+use wolfpack_kinds::schema::REGISTRY_KEY;
 use wolfpack_ownership::resource::{Here, ResourceInput, ResourceOutput, look_after};
-use wolfpack_types::api::Request;
 use wolfpack_types::event::{EventKind, Proof, Severity};
 use wolfpack_types::heartbeat::{HeartbeatCommand, HeartbeatNotice};
 use wolfpack_types::monitor::{MonitorEvent, WatchdogState};
 use wolfpack_types::peer::PeerMessage;
-use wolfpack_types::schema::REGISTRY_KEY;
 use wolfpack_types::update::{Refusal, Update};
 use wolfpack_types::{Instant, NodeId, NodeInc, Rules, millis};
 

@@ -13,9 +13,9 @@ mod witness;
 
 use std::collections::BTreeMap;
 
+use wolfpack_admin::api::NodeState;
+use wolfpack_admin::call::Call;
 use wolfpack_database::{Change, Database};
-use wolfpack_types::api::NodeState;
-use wolfpack_types::call::Call;
 use wolfpack_types::event::{About, Event, EventId, EventKind, Severity, StampedEvent};
 use wolfpack_types::peer::PeerMessage;
 use wolfpack_types::update::Update;
@@ -299,7 +299,7 @@ pub(crate) fn about(
     }
     // Instances are shown as their definition.
     for name in about.group.iter_mut().chain(&mut about.resource) {
-        name.truncate(wolfpack_types::instances::definition(name).len());
+        name.truncate(wolfpack_admin::instances::definition(name).len());
     }
     (about, id)
 }

@@ -5,9 +5,9 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use wolfpack_types::api::Reply;
+use wolfpack_admin::api::Reply;
+use wolfpack_admin::call::Call;
 use wolfpack_types::backup::Backup;
-use wolfpack_types::call::Call;
 use wolfpack_types::event::{Event, Proof, StampedEvent};
 use wolfpack_types::fence::FenceReport;
 use wolfpack_types::heartbeat::{HeartbeatCommand, HeartbeatNotice};
@@ -62,7 +62,7 @@ pub enum Input {
         id: u64,
         entropy: u128,
         /// With who asks. (Its tagged form needs a format that describes itself: recorded as JSON.)
-        #[serde(with = "crate::flight::json")]
+        #[serde(with = "crate::json")]
         call: Call,
     },
     /// The service is to leave cleanly (SIGTERM).
@@ -91,14 +91,14 @@ pub enum Input {
         foreign: bool,
     },
     /// Something happened in another part of the service: to be logged as an event of this node.
-    Report(#[serde(with = "crate::flight::json")] Event),
+    Report(#[serde(with = "crate::json")] Event),
     /// The agents that [`Output::Fence`] asked for have ended.
     Fenced {
         node: NodeId,
         report: FenceReport,
     },
     /// The guard says how this node's watchdog timer is.
-    Watchdog(#[serde(with = "crate::flight::json")] WatchdogState),
+    Watchdog(#[serde(with = "crate::json")] WatchdogState),
     /// The running cluster is to make way for this backup ([`Self::Restore`] follows in the next instance).
     StopForRestore {
         id: u64,
@@ -144,13 +144,13 @@ pub enum Output {
     },
     Reply {
         id: u64,
-        #[serde(serialize_with = "crate::flight::json::serialize")]
+        #[serde(serialize_with = "crate::json::serialize")]
         reply: Reply,
     },
     /// To be logged: an event of this node.
-    Event(#[serde(serialize_with = "crate::flight::json::serialize")] Box<StampedEvent>),
+    Event(#[serde(serialize_with = "crate::json::serialize")] Box<StampedEvent>),
     /// To be logged: events of other nodes, each for the first time as far as is known here.
-    Replicated(#[serde(serialize_with = "crate::flight::json::serialize")] Vec<StampedEvent>),
+    Replicated(#[serde(serialize_with = "crate::json::serialize")] Vec<StampedEvent>),
     /// From now on the register commands go to this witness, or to none; until it is open they
     /// fail. At the start the witness of the configuration is open, and this comes only if the
     /// views speak of another one (told apart by `id`).
@@ -260,7 +260,7 @@ pub struct EventStart {
     pub wall_ms: u64,
     /// The newest events that the log has kept, of all nodes, in any order: what the others need
     /// not send again, and what can be sent to them.
-    #[serde(with = "crate::flight::json")]
+    #[serde(with = "crate::json")]
     pub recent: Vec<StampedEvent>,
 }
 

@@ -16,11 +16,11 @@ mod tests;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use wolfpack_ownership::resource::ResourceInput;
-use wolfpack_types::api::{
+use wolfpack_admin::api::{
     DelayStatus, ErrorKind, ErrorReply, GapStatus, InterfaceStatus, NetworkStatus, PathDetail,
     Reply, Request, RoundTripStatus,
 };
+use wolfpack_ownership::resource::ResourceInput;
 use wolfpack_types::event::{EventKind, Severity};
 use wolfpack_types::heartbeat::{HeartbeatCommand, Reach};
 use wolfpack_types::networks::{

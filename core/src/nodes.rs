@@ -4,7 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use wolfpack_types::api::Request;
+use wolfpack_admin::api::Request;
 use wolfpack_types::event::{EventKind, Severity};
 use wolfpack_types::heartbeat::Reach;
 use wolfpack_types::membership::{Illegal, QuorumType};
@@ -237,8 +237,8 @@ impl Core {
 pub(crate) mod tests {
     use std::time::Duration;
 
+    use wolfpack_admin::api::{Reply, Request};
     use wolfpack_database::Database;
-    use wolfpack_types::api::{Reply, Request};
     use wolfpack_types::heartbeat::{HeartbeatNotice, Standing};
     use wolfpack_types::objects::Node;
     use wolfpack_types::register::Exclusion;

@@ -1,10 +1,10 @@
 //! What would prove that a node's work in another daemon has ended (P7): this node records its watchdog and
 //! its fencing agents, and refuses updates that would make the cluster forget such work.
 
+use wolfpack_kinds::properties::outside;
+use wolfpack_kinds::schema::TypeSchema;
 use wolfpack_types::facts::{FENCES, WATCHDOG};
 use wolfpack_types::monitor::WatchdogState;
-use wolfpack_types::properties::outside;
-use wolfpack_types::schema::TypeSchema;
 use wolfpack_types::tree::{Transaction, TreeOp};
 use wolfpack_types::update::{Object, PropertyChange, Refusal, Update};
 use wolfpack_types::{Incarnation, Instant, ResourceId};
@@ -119,10 +119,10 @@ mod tests {
     use wolfpack_database::fixtures::{
         apply, assign, cluster, group, instance, node, plug_in, resource, rid,
     };
+    use wolfpack_kinds::properties::outside;
+    use wolfpack_kinds::schema::{Traits, TypeSchema};
     use wolfpack_types::event::Cause;
     use wolfpack_types::objects::{Group, Resource, ResourceType, Wanted};
-    use wolfpack_types::properties::outside;
-    use wolfpack_types::schema::{Traits, TypeSchema};
     use wolfpack_types::tree::Transaction;
     use wolfpack_types::update::{Object, PropertyChange, Update};
 

@@ -1,11 +1,11 @@
 //! Request dispatch: every request to the core enters here and is answered by the manager
-//! responsible for its verb. The verb table ([`wolfpack_types::verbs`]) lists what each verb
+//! responsible for its verb. The verb table ([`wolfpack_admin::verbs`]) lists what each verb
 //! requires and does. The service has already checked the caller's rights.
 
 use std::collections::BTreeSet;
 
-use wolfpack_types::api::{ErrorKind, ErrorReply, Reply, Request, refused};
-use wolfpack_types::call::Call;
+use wolfpack_admin::api::{ErrorKind, ErrorReply, Reply, Request, refused};
+use wolfpack_admin::call::Call;
 use wolfpack_types::codec::encoded_bytes;
 use wolfpack_types::monitor::CONTROL_OUTPUT;
 use wolfpack_types::tree::is_clusters_own;

@@ -11,11 +11,11 @@
 
 use std::collections::BTreeSet;
 
+use wolfpack_admin::mirror::Good;
 use wolfpack_database::Database;
 use wolfpack_database::newer_nodes::nodes_in;
 use wolfpack_types::backup::Backup;
 use wolfpack_types::heartbeat::{Reach, Standing};
-use wolfpack_types::mirror::Good;
 use wolfpack_types::objects::Node;
 use wolfpack_types::store::Snapshot;
 use wolfpack_types::update::Refusal;

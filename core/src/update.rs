@@ -18,15 +18,15 @@ mod progress;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use room::Room;
+use wolfpack_admin::api::{Reply, WaitingFor};
 use wolfpack_database::{Change, Undo, mirror_name, room};
+use wolfpack_kinds::schema::REGISTRY_KEY;
 use wolfpack_ownership::resource::asks_for_a_copy;
-use wolfpack_types::api::{Reply, WaitingFor};
 use wolfpack_types::codec::encoded_bytes;
 use wolfpack_types::event::EventId;
 use wolfpack_types::facts::READINESS_KEY;
 use wolfpack_types::peer::PeerMessage;
 use wolfpack_types::register::RegisterCommand;
-use wolfpack_types::schema::REGISTRY_KEY;
 use wolfpack_types::store::Persist;
 use wolfpack_types::update::{LogEntry, Refusal, UPDATE_BYTES_MAX, Update};
 use wolfpack_types::{Ballot, Instant, NodeId, NodeInc, RequestId, Seq, View};
@@ -505,9 +505,9 @@ impl Core {
                     || [
                         REGISTRY_KEY,
                         wolfpack_types::policy::POLICIES_KEY,
-                        wolfpack_types::replica::KEY,
-                        wolfpack_types::guest::KEY,
-                        wolfpack_types::files::KEY,
+                        wolfpack_admin::replica::KEY,
+                        wolfpack_admin::guest::KEY,
+                        wolfpack_admin::files::KEY,
                     ]
                     .iter()
                     .any(|k| change.key.starts_with(k))

@@ -4,9 +4,9 @@
 
 use std::collections::BTreeMap;
 
+use wolfpack_admin::api::Reply;
 use wolfpack_database::Change;
 use wolfpack_types::Seq;
-use wolfpack_types::api::Reply;
 use wolfpack_types::tree::{TreeChange, TreeChangeKind, check_key};
 use wolfpack_types::update::Refusal;
 

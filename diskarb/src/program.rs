@@ -59,7 +59,7 @@ impl Session {
         let mut words = command.split_whitespace();
         let path = words.next().map(Path::new).filter(|path| path.is_absolute());
         let path = path.ok_or("the program must be named by an absolute path")?;
-        wolfpack_resource::trust::program(path, 0)?;
+        wolfpack_host::trust::program(path, 0)?;
         let start = || {
             let (ours, theirs) = UnixStream::pair()?;
             let (input, output) = (OwnedFd::from(theirs.try_clone()?), OwnedFd::from(theirs));

@@ -7,8 +7,8 @@ mod rules;
 
 use std::net::{IpAddr, SocketAddr};
 
+use wolfpack_types::balancer::{BalancerProperties, Mode};
 use wolfpack_types::interfaces::Subnet;
-use wolfpack_types::kinds::load_balancer::{BalancerProperties, Mode};
 
 use crate::filter::run_nft;
 use crate::route::Route;

@@ -1,6 +1,6 @@
 //! The rows of the Cluster API, which outlive a restore.
 
-use wolfpack_types::access::ACCESS_KEY;
+use wolfpack_admin::access::ACCESS_KEY;
 use wolfpack_types::store::Snapshot;
 
 use super::Key;

@@ -14,9 +14,8 @@
 //! operation as a forced view, with the backup as the newest database (P9).
 
 use wolfpack_types::backup::{Backup, BackupHeader};
-use wolfpack_types::properties::checkpoints;
 use wolfpack_types::store::Snapshot;
-use wolfpack_types::{ClusterId, codec};
+use wolfpack_types::{ClusterId, checkpoints, codec};
 
 use crate::{Database, is_value_below};
 

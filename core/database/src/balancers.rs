@@ -1,10 +1,11 @@
 //! What load balancers need of the other objects, and what their monitors have stored.
 
+use wolfpack_admin::balance::{self, SERVERS_VALUE, ServerStatus};
+use wolfpack_kinds::load_balancer;
+use wolfpack_kinds::properties::resolved;
 use wolfpack_types::ResourceId;
-use wolfpack_types::balance::{self, SERVERS_VALUE, ServerStatus};
-use wolfpack_types::kinds::load_balancer::{self, BalancerProperties};
+use wolfpack_types::balancer::BalancerProperties;
 use wolfpack_types::objects::Resource;
-use wolfpack_types::properties::resolved;
 use wolfpack_types::record::if_readable;
 
 use super::Database;

@@ -6,15 +6,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use wolfpack_admin::instances::{definition, is_instance};
+use wolfpack_kinds as kinds;
+use wolfpack_kinds::properties::outside;
+use wolfpack_kinds::schema::{TypeSchema, check_properties};
 use wolfpack_types::config::valid_name;
-use wolfpack_types::hold;
-use wolfpack_types::instances::{definition, is_instance};
-use wolfpack_types::kinds;
 use wolfpack_types::objects::{
     Cluster, Group, Node, OBJECTS_MAX, Policy, Resource, ResourceState, ResourceType, Wanted,
 };
-use wolfpack_types::properties::outside;
-use wolfpack_types::schema::{TypeSchema, check_properties};
 use wolfpack_types::tree::{
     Transaction, TreeOp, check_key, check_name as check_name_of_value, check_value,
 };
@@ -188,7 +187,7 @@ impl Database {
     /// already stay as they are.
     fn check_outside(&self, new: &Resource, old: Option<&Resource>) -> Result<(), Refusal> {
         let refuse = |why: String| Err(invalid(format!("resource '{}': {why}", new.name)));
-        for name in [outside::NAME, hold::PROPERTY] {
+        for name in [outside::NAME, wolfpack_kinds::hold::PROPERTY] {
             let Some(value) = new.properties.get(name) else { continue };
             let mark = BTreeMap::from([(name.to_owned(), value.clone())]);
             if let Err(e) = check_properties("a resource", outside::SCHEMA.iter(), &mark) {

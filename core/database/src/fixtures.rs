@@ -2,14 +2,16 @@
 
 use std::collections::BTreeMap;
 
+use wolfpack_kinds as kinds;
+use wolfpack_kinds::schema::{Traits, TypeSchema, optional};
 use wolfpack_types::event::Cause;
 use wolfpack_types::membership::{QuorumConfig, QuorumType};
 use wolfpack_types::objects::{Cluster, Group, Node, Resource, ResourceType, Wanted};
 use wolfpack_types::policy::{Decision, GroupPolicy};
-use wolfpack_types::schema::{Origin, Traits, TypeSchema, optional};
+use wolfpack_types::resource_type::Origin;
 use wolfpack_types::update::{LogEntry, Update};
 use wolfpack_types::{
-    Ballot, ClusterId, Force, GroupId, Guid, Incarnation, NodeId, NodeInc, ResourceId, Seq, kinds,
+    Ballot, ClusterId, Force, GroupId, Guid, Incarnation, NodeId, NodeInc, ResourceId, Seq,
 };
 
 use super::{Change, Database};

@@ -1,11 +1,11 @@
 //! Virtual machines, read from the tree (P15). The core only waits for their records.
 
-use wolfpack_types::event::Cause;
-use wolfpack_types::guest::{
+use wolfpack_admin::guest::{
     self, GuestStatus, NEEDS_VALUE, PROGRESS_VALUE, RECORD_VALUE, Record, Stage, Way,
 };
+use wolfpack_admin::programs::GUESTS;
+use wolfpack_types::event::Cause;
 use wolfpack_types::objects::{Group, Resource, ResourceState};
-use wolfpack_types::programs::GUESTS;
 use wolfpack_types::record::if_readable;
 use wolfpack_types::update::{Refusal, Update};
 use wolfpack_types::{GroupId, NodeId};

@@ -1,9 +1,9 @@
 //! Describes the effects of updates on objects, for the object log file that each node writes. No
 //! decision depends on it.
 
+use wolfpack_kinds::schema::REGISTRY_KEY;
 use wolfpack_types::disks::DISKS_KEY;
 use wolfpack_types::log::ObjectChange;
-use wolfpack_types::schema::REGISTRY_KEY;
 use wolfpack_types::tree::TreeChangeKind;
 use wolfpack_types::update::{LogEntry, Object, Update};
 use wolfpack_types::{GroupId, NodeId, ResourceId};

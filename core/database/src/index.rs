@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use wolfpack_types::mirror::Mirror;
+use wolfpack_admin::mirror::Mirror;
 use wolfpack_types::{GroupId, ResourceId};
 
 use super::instances::Definitions;

@@ -5,14 +5,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use wolfpack_types::instances::{self, ALL, EVERY, ON_STANDBY};
+use wolfpack_admin::instances::{self, ALL, EVERY, ON_STANDBY};
+use wolfpack_kinds::sole::Sole;
 use wolfpack_types::objects::{Group, Resource, Wanted};
 use wolfpack_types::policy::{POLICIES_KEY, Rejection};
-use wolfpack_types::properties::checkpoints;
-use wolfpack_types::sole::Sole;
 use wolfpack_types::tree::TreeValue;
 use wolfpack_types::update::{Object, Refusal, Update};
-use wolfpack_types::{GroupId, Guid, NodeId, ResourceId};
+use wolfpack_types::{GroupId, Guid, NodeId, ResourceId, checkpoints};
 
 use super::Database;
 use super::check::invalid;

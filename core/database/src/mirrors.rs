@@ -6,16 +6,17 @@
 
 use std::collections::BTreeSet;
 
+use wolfpack_admin::copies::{left_in_words, to_go};
+use wolfpack_admin::mirror::{CopyState, Good, MIRRORS_KEY, Mirror, MirrorRecord, PLAN_VALUE};
+use wolfpack_admin::replica;
 use wolfpack_types::codec::DecodeError;
-use wolfpack_types::copies::{left_in_words, to_go};
 use wolfpack_types::disks::DISKS_KEY;
-use wolfpack_types::mirror::{CopyState, Good, MIRRORS_KEY, Mirror, MirrorRecord, PLAN_VALUE};
 use wolfpack_types::objects::Resource;
 use wolfpack_types::policy::Rejection;
 use wolfpack_types::store::Snapshot;
 use wolfpack_types::tree::{Precondition, Transaction, TreeOp};
 use wolfpack_types::update::{LogEntry, Refusal, Update};
-use wolfpack_types::{Force, GroupId, NodeId, replica};
+use wolfpack_types::{Force, GroupId, NodeId};
 
 use super::Database;
 use super::check::invalid;

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
+use wolfpack_kinds::equipment::Equipment;
 use wolfpack_types::condition::ConcernKind;
-use wolfpack_types::equipment::Equipment;
 use wolfpack_types::facts::{NETWORK_FAULTS, REACHES};
 use wolfpack_types::interfaces::NetworkFault;
 use wolfpack_types::objects::{Group, Resource, Wanted};

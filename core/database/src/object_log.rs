@@ -2,7 +2,7 @@
 //! remains readable after its object is gone.
 
 use serde::{Deserialize, Serialize};
-use wolfpack_types::api::ObjectName;
+use wolfpack_admin::api::ObjectName;
 use wolfpack_types::update::LogEntry;
 use wolfpack_types::{Guid, Seq};
 

@@ -8,13 +8,14 @@
 
 use std::collections::BTreeSet;
 
+use wolfpack_admin::instances;
+use wolfpack_kinds::held_disk;
+use wolfpack_kinds::properties::outside::{self, Outside};
 use wolfpack_types::event::{Cause, Proof};
 use wolfpack_types::facts::{FENCES, WATCHDOG};
-use wolfpack_types::kinds::held_disk;
 use wolfpack_types::objects::Resource;
 use wolfpack_types::pair::OwnerLoss;
-use wolfpack_types::properties::outside::{self, Outside};
-use wolfpack_types::{GroupId, NodeId, NodeInc, ResourceId, hold, instances};
+use wolfpack_types::{GroupId, NodeId, NodeInc, ResourceId};
 
 use crate::Database;
 
@@ -51,7 +52,8 @@ impl Database {
             !self.is_behind_gate(resource)
         } else {
             outside::is_unknown(kind)
-                && hold::obstacle(kind, self.schema(resource.kind), properties).is_some()
+                && wolfpack_kinds::hold::obstacle(kind, self.schema(resource.kind), properties)
+                    .is_some()
         };
         may_stop_late
             && !properties.contains_key(outside::NAME)

@@ -2,12 +2,13 @@
 
 use std::collections::BTreeSet;
 
+use wolfpack_kinds as kinds;
+use wolfpack_kinds::properties::outside;
 use wolfpack_types::facts::{FENCING_AGENTS, OWNER_LOSS};
 use wolfpack_types::membership::QuorumType;
 use wolfpack_types::objects::{Group, Resource, Wanted};
 use wolfpack_types::pair::{Challenged, OwnerLoss};
-use wolfpack_types::properties::outside;
-use wolfpack_types::{NetworkId, NodeId, View, kinds};
+use wolfpack_types::{NetworkId, NodeId, View};
 
 use super::Database;
 use super::instances::node_of_instance;

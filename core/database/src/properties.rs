@@ -8,9 +8,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::str::FromStr;
 
+use wolfpack_admin::files::{self, EXCEPTIONS, PATHS};
+use wolfpack_admin::instances::{EVERY, NEEDS, ON_STANDBY, is_instance};
 use wolfpack_types::config::valid_name;
-use wolfpack_types::files::{self, EXCEPTIONS, PATHS};
-use wolfpack_types::instances::{EVERY, NEEDS, ON_STANDBY, is_instance};
 use wolfpack_types::objects::{Cluster, Group, Node, Resource};
 use wolfpack_types::policy::{
     FAILBACK_LIMIT, FAILBACK_LIMIT_DEFAULT, PATIENCE, PERIOD_HOURS_MAX, POLICIES_KEY, PRIORITY_MAX,
@@ -336,7 +336,8 @@ impl Database {
         self.resources.get(&id).is_some_and(|resource| {
             let common =
                 name == "depends_on" || self.resource_properties(resource).contains_key(name);
-            !common && wolfpack_types::secrets::is_secret_property(&resource.kind.to_string(), name)
+            !common
+                && wolfpack_kinds::redaction::is_secret_property(&resource.kind.to_string(), name)
         })
     }
 
@@ -376,7 +377,7 @@ impl Database {
             }
             let kind =
                 if let Changed::Resource(resource) = &changed { resource.kind.name() } else { "" };
-            let limit = wolfpack_types::kinds::bytes_max(kind, name).unwrap_or(STRING_BYTES_MAX);
+            let limit = wolfpack_kinds::bytes_max(kind, name).unwrap_or(STRING_BYTES_MAX);
             if name.len().max(value.len()) > limit {
                 return Err(invalid(format!("a property has at most {limit} bytes")));
             }

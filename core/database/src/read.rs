@@ -2,7 +2,7 @@
 
 use std::ops::ControlFlow;
 
-use wolfpack_types::api::{LINE_BYTES_MAX, Reply, Request, refused};
+use wolfpack_admin::api::{LINE_BYTES_MAX, Reply, Request, refused};
 use wolfpack_types::tree::{TreeKey, check_key};
 use wolfpack_types::update::Refusal;
 

@@ -1,8 +1,8 @@
 //! Renames existing objects and changes their dependencies.
 
+use wolfpack_admin::scope::Scope;
 use wolfpack_types::ResourceId;
 use wolfpack_types::objects::{Resource, ResourceState};
-use wolfpack_types::scope::Scope;
 use wolfpack_types::tree::{Precondition, Transaction, TreeOp};
 use wolfpack_types::update::{Object, Refusal, Update};
 

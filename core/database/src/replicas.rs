@@ -3,15 +3,16 @@
 
 use std::collections::BTreeSet;
 
-use wolfpack_types::instances::is_instance;
-use wolfpack_types::mirror::report_value;
+use wolfpack_admin::instances::is_instance;
+use wolfpack_admin::mirror::report_value;
+use wolfpack_admin::replica::{self, PROMOTED, PromotionCost, Record, Report, Role};
+use wolfpack_kinds::schema::TypeSchema;
 use wolfpack_types::objects::{Group, Resource, Wanted};
 use wolfpack_types::policy::Rejection;
 use wolfpack_types::record::if_readable;
-use wolfpack_types::replica::{self, PROMOTED, PromotionCost, Record, Report, Role};
-use wolfpack_types::schema::{Origin, TypeSchema};
+use wolfpack_types::resource_type::Origin;
 use wolfpack_types::update::{Refusal, Update};
-use wolfpack_types::{GroupId, NodeId, hold};
+use wolfpack_types::{GroupId, NodeId};
 
 use super::check::invalid;
 use super::{Database, is_down};
@@ -129,8 +130,11 @@ impl Database {
                 return Err(format!("its group does not run on a node '{}'", first.escape_debug()));
             }
         } else if self.every(resource.group).is_some()
-            && let Some(why) =
-                hold::obstacle(resource.kind.name(), Some(schema), &resource.properties)
+            && let Some(why) = wolfpack_kinds::hold::obstacle(
+                resource.kind.name(),
+                Some(schema),
+                &resource.properties,
+            )
         {
             return Err(format!(
                 "a lost primary is stopped by killing its processes, but {why}; if they do all its work, add '--hold yes'"

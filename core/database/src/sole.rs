@@ -6,11 +6,11 @@
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 
+use wolfpack_kinds as kinds;
+use wolfpack_kinds::sole::{Sole, place};
 use wolfpack_types::ResourceId;
 use wolfpack_types::disks::{DISKS_KEY, DiskSpec};
-use wolfpack_types::kinds;
 use wolfpack_types::objects::{Node, Resource, ResourceState};
-use wolfpack_types::sole::{Sole, place};
 use wolfpack_types::update::{Object, Refusal, Update};
 
 use super::check::invalid;

@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
+use wolfpack_kinds as kinds;
+use wolfpack_kinds::schema::{Traits, optional};
 use wolfpack_types::disks::{Disk, DiskId, DiskSpec};
-use wolfpack_types::kinds;
 use wolfpack_types::objects::{OBJECTS_MAX, Resource, ResourceType};
 use wolfpack_types::register::Exclusion;
-use wolfpack_types::schema::{Traits, optional};
 use wolfpack_types::tree::Transaction;
 use wolfpack_types::update::{Object, PropertyChange, Refusal, Update};
 
@@ -127,7 +127,7 @@ fn what_an_agent_calls_unique_is_given_once() {
     let kind = "ocf:heartbeat:IPaddr2";
     let mut schema = kinds::built_in("ip-address").unwrap().clone();
     (schema.name, schema.requires) = (kind.into(), Vec::new());
-    schema.origin = wolfpack_types::schema::Origin::Agent {
+    schema.origin = wolfpack_types::resource_type::Origin::Agent {
         agent: "heartbeat/IPaddr2".into(),
         version: "1".into(),
     };

@@ -122,7 +122,7 @@ impl Tree {
             Precondition::ValueAbsent { key, name } if self.value(key, name).is_none() => Ok(()),
             Precondition::ValueEquals { key, name, .. }
             | Precondition::ValueAbsent { key, name }
-                if wolfpack_types::secrets::is_secret_value(key, name) =>
+                if wolfpack_admin::hiding::is_secret_value(key, name) =>
             {
                 Err(Refusal::other_secret(format!("value '{name}' of key '{key}'")))
             }

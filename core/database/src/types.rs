@@ -4,16 +4,18 @@
 
 use std::collections::BTreeMap;
 
-use wolfpack_types::facts::{DOUBTS, LACKED_DATA, LACKING, LOCAL_DATA, Readiness};
-use wolfpack_types::instances::is_instance;
-use wolfpack_types::objects::{Group, Resource, ResourceType};
-use wolfpack_types::schema::{
+use wolfpack_admin::files;
+use wolfpack_admin::instances::is_instance;
+use wolfpack_kinds as kinds;
+use wolfpack_kinds::schema::{
     REGISTRY_KEY, SCHEMA_VALUE, TRAITS_VALUE, Traits, TypeSchema, UNIQUE_VALUE,
 };
-use wolfpack_types::sole::Sole;
+use wolfpack_kinds::sole::Sole;
+use wolfpack_types::facts::{DOUBTS, LACKED_DATA, LACKING, LOCAL_DATA, Readiness};
+use wolfpack_types::objects::{Group, Resource, ResourceType};
 use wolfpack_types::tree::TreeOp;
 use wolfpack_types::update::Refusal;
-use wolfpack_types::{GroupId, NodeId, files, kinds};
+use wolfpack_types::{GroupId, NodeId};
 
 use super::Database;
 use super::lookup::unknown;

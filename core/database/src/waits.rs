@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
+use wolfpack_types::GroupId;
 use wolfpack_types::facts::{LONG_WAIT, NOT_HELD, SLOW_START};
 use wolfpack_types::objects::{Group, Resource, Wanted};
-use wolfpack_types::{GroupId, hold};
 
 use crate::Database;
 
@@ -33,5 +33,9 @@ impl Database {
 
 /// Why a resource cannot be held, as a clause.
 pub fn obstacle(database: &Database, resource: &Resource) -> Option<&'static str> {
-    hold::obstacle(resource.kind.name(), database.schema(resource.kind), &resource.properties)
+    wolfpack_kinds::hold::obstacle(
+        resource.kind.name(),
+        database.schema(resource.kind),
+        &resource.properties,
+    )
 }

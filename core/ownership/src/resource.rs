@@ -41,16 +41,17 @@ mod waits;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
+use wolfpack_admin::instances::definition;
 use wolfpack_database::instances::{counterpart, node_of_instance};
 use wolfpack_database::{Change, Database};
+use wolfpack_kinds::properties::{outside, resolved};
+use wolfpack_kinds::schema::TypeSchema;
 use wolfpack_types::event::{Cause, Event, EventKind, Severity};
 use wolfpack_types::hold::{HoldCommand, HoldEvent};
-use wolfpack_types::instances::definition;
 use wolfpack_types::monitor::{MonitorCommand, MonitorEvent, ResourceSpec};
 use wolfpack_types::objects::{Group, GroupState, Wanted};
 use wolfpack_types::policy::RestartAction;
-use wolfpack_types::properties::{outside, resolved};
-use wolfpack_types::schema::{Origin, TypeSchema};
+use wolfpack_types::resource_type::Origin;
 use wolfpack_types::update::Update;
 use wolfpack_types::{GroupId, Instant, NodeId, NodeInc, ResourceId, Rules, Seq};
 
@@ -713,7 +714,7 @@ fn spec(
         resolved::add_mirror(&mut properties);
     }
     let group = database.groups().get(&resource.group)?;
-    if wolfpack_types::health::is_lenient(&properties)
+    if wolfpack_kinds::health::is_lenient(&properties)
         && matches!(&group.because, Cause::ResourceFailed { resource: name } if *name == resource.name)
     {
         properties.insert(resolved::MOVED.into(), String::new());

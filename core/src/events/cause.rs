@@ -8,7 +8,7 @@
 
 use std::collections::BTreeMap;
 
-use wolfpack_types::api::NodeState;
+use wolfpack_admin::api::NodeState;
 use wolfpack_types::event::{Cause, EventId, EventKind, Proof, Severity};
 use wolfpack_types::heartbeat::Reach;
 use wolfpack_types::membership::Stage;

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use wolfpack_types::api::{JoiningNode, NodeState};
+use wolfpack_admin::api::{JoiningNode, NodeState};
 use wolfpack_types::{Instant, NodeId, millis};
 
 use crate::Core;

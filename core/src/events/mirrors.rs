@@ -1,9 +1,9 @@
 //! Events for mirrored disks: which copies are good, and when a copy has failed or diverged.
 //! Progress belongs in `status`, and the plan contains a secret, so neither is logged.
 
+use wolfpack_admin::mirror::{Choice, CopyState, Good, Mirror};
 use wolfpack_types::NodeId;
 use wolfpack_types::event::{EventKind, Severity};
-use wolfpack_types::mirror::{Choice, CopyState, Good, Mirror};
 
 use crate::context::Context;
 

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
+use wolfpack_admin::api::{ErrorKind, ErrorReply, Reply};
 use wolfpack_types::Instant;
-use wolfpack_types::api::{ErrorKind, ErrorReply, Reply};
 use wolfpack_types::objects::Cluster;
 
 use crate::membership::attempt::{Proposal, Step};

@@ -8,8 +8,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use wolfpack_admin::api::{ErrorKind, ErrorReply, Reply};
 use wolfpack_database::Database;
-use wolfpack_types::api::{ErrorKind, ErrorReply, Reply};
 use wolfpack_types::event::{EventKind, Severity};
 use wolfpack_types::heartbeat::Reach;
 use wolfpack_types::pair::Challenge;

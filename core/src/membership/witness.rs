@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
+use wolfpack_admin::waiting::WITNESS_IN_USE;
 use wolfpack_types::event::{EventId, EventKind, Severity};
 use wolfpack_types::heartbeat::{HeartbeatCommand, ProxyGrant};
 use wolfpack_types::membership::{WitnessSpec, is_remote_witness};
@@ -11,7 +12,6 @@ use wolfpack_types::peer::PeerMessage;
 use wolfpack_types::register::{
     ChallengeStage, Exclusion, Pace, RegisterCommand, RegisterEvent, RegisterFailure, sealed,
 };
-use wolfpack_types::waiting::WITNESS_IN_USE;
 use wolfpack_types::{Ballot, Instant, NodeId, NodeInc, Rule, View};
 
 use crate::membership::yielding::Defence;

@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use wolfpack_types::api::{InterfaceStatus, NetworkStatus};
+use wolfpack_admin::api::{InterfaceStatus, NetworkStatus};
 use wolfpack_types::event::{EventKind, Severity};
 use wolfpack_types::facts::NETWORK_FAULTS;
 use wolfpack_types::interfaces::{InterfaceReport, NetworkFault};

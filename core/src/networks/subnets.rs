@@ -7,12 +7,12 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
+use wolfpack_admin::api::Request;
+use wolfpack_admin::lack::{Lack, Lacking};
 use wolfpack_database::Database;
-use wolfpack_types::api::Request;
+use wolfpack_kinds as kinds;
 use wolfpack_types::condition::ConcernKind;
 use wolfpack_types::interfaces::{InterfaceReport, Subnet};
-use wolfpack_types::kinds;
-use wolfpack_types::lack::{Lack, Lacking};
 use wolfpack_types::objects::{Resource, ResourceState};
 
 use super::Interfaces;

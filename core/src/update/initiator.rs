@@ -10,8 +10,8 @@
 
 use std::collections::BTreeMap;
 
+use wolfpack_admin::api::{ErrorReply, Reply, Request, refused};
 use wolfpack_database::{REQUESTS_KEPT, read};
-use wolfpack_types::api::{ErrorReply, Reply, Request, refused};
 use wolfpack_types::event::EventId;
 use wolfpack_types::peer::PeerMessage;
 use wolfpack_types::update::{Refusal, Update};

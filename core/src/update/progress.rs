@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use wolfpack_types::api::{StuckNode, WaitingFor};
+use wolfpack_admin::api::{StuckNode, WaitingFor};
 use wolfpack_types::event::{EventKind, Severity};
 use wolfpack_types::peer::PeerMessage;
 use wolfpack_types::store::Persist;

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use wolfpack_admin::api::{Reply, Request};
 use wolfpack_core::{ExitReason, Input};
-use wolfpack_types::api::{Reply, Request};
 use wolfpack_types::membership::QuorumType;
 use wolfpack_types::objects::{Contact, Node};
 use wolfpack_types::peer::PeerMessage;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use wolfpack_types::api::{Reply, Request};
+use wolfpack_admin::api::{Reply, Request};
 
 use crate::rig::{Rig, n};
 

@@ -3,13 +3,13 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use wolfpack_types::api::{ClusterStatus, Reply, Request};
-use wolfpack_types::event::EventKind;
-use wolfpack_types::forecast::Supposition;
-use wolfpack_types::mirror::{
+use wolfpack_admin::api::{ClusterStatus, Reply, Request};
+use wolfpack_admin::forecast::Supposition;
+use wolfpack_admin::mirror::{
     CopyState, Good, MINOR_FIRST, Mirror, MirrorRecord, Origin, PLAN_VALUE, Plan, Replica, Report,
     Volume, report_value, set,
 };
+use wolfpack_types::event::EventKind;
 use wolfpack_types::tree::{Transaction, TreeOp};
 
 use crate::rig::{Rig, n};

@@ -4,9 +4,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use wolfpack_admin::api::{GroupStatus, Reply, Request};
 use wolfpack_core::Input;
 use wolfpack_types::NetworkId;
-use wolfpack_types::api::{GroupStatus, Reply, Request};
 use wolfpack_types::heartbeat::HeartbeatNotice;
 use wolfpack_types::interfaces::{InterfaceReport, NetworkFault};
 

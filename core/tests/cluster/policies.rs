@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
+use wolfpack_admin::api::{Reply, Request};
 use wolfpack_core::{ExitReason, Input};
-use wolfpack_types::api::{Reply, Request};
 
 use crate::rig::{Rig, n};
 

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
+use wolfpack_admin::api::{Reply, Request};
 use wolfpack_core::ExitReason;
-use wolfpack_types::api::{Reply, Request};
 use wolfpack_types::membership::QuorumType;
 use wolfpack_types::pair::OwnerLoss;
 use wolfpack_types::tree::{Bytes, Transaction, TreeOp, TreeValue};

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
+use wolfpack_admin::api::{QuorumStatus, Reply, Request};
 use wolfpack_core::Input;
-use wolfpack_types::api::{QuorumStatus, Reply, Request};
 use wolfpack_types::event::{Event, EventKind, Severity};
 use wolfpack_types::membership::QuorumType;
 

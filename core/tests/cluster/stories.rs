@@ -5,8 +5,8 @@ mod updates;
 
 use std::time::Duration;
 
+use wolfpack_admin::api::{NodeState, Reply, Request};
 use wolfpack_core::{ExitReason, Input};
-use wolfpack_types::api::{NodeState, Reply, Request};
 use wolfpack_types::event::{EventId, EventKind, StampedEvent, chain};
 use wolfpack_types::heartbeat::{HeartbeatNotice, Standing};
 use wolfpack_types::networks::NetworkRows;

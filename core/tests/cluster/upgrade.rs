@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
+use wolfpack_admin::api::{Reply, Request};
 use wolfpack_core::ExitReason;
 use wolfpack_types::VersionRange;
-use wolfpack_types::api::{Reply, Request};
 
 use crate::rig::{Rig, n};
 

@@ -7,10 +7,10 @@ use hyper::body::Bytes;
 use serde::Serialize;
 use serde_json::json;
 use sha2::{Digest, Sha256};
+use wolfpack_admin::api::{Reply, Request};
 use wolfpack_client::ClientError;
 use wolfpack_insight::Service;
 use wolfpack_insight::goal::Goal;
-use wolfpack_types::api::{Reply, Request};
 use wolfpack_types::caller::Right;
 
 use crate::call::Call;

@@ -7,8 +7,8 @@ use rcgen::{
     BasicConstraints, CertificateParams, CidrSubnet, DistinguishedName, DnType, GeneralSubtree,
     IsCa, KeyPair, KeyUsagePurpose, NameConstraints, date_time_ymd,
 };
+use wolfpack_admin::access::{Authority, Scope};
 use wolfpack_insight::clock;
-use wolfpack_types::access::{Authority, Scope};
 use wolfpack_types::tree::Bytes;
 
 use crate::tls::{TlsError, fingerprint, identity, server_config};

@@ -5,8 +5,8 @@ use std::time::Duration;
 use http_body_util::BodyExt;
 use hyper::body::{Body as _, Bytes, Incoming};
 use hyper::{Request, header};
+use wolfpack_admin::api::{REPLY_BYTES_MAX, SMALL_BYTES_MAX};
 use wolfpack_host::{Share, Shares};
-use wolfpack_types::api::{REPLY_BYTES_MAX, SMALL_BYTES_MAX};
 
 use crate::call::malformed;
 use crate::problem::{Kind, Problem};

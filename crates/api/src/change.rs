@@ -6,13 +6,13 @@ use std::collections::BTreeMap;
 use schemars::JsonSchema;
 use serde::Deserialize;
 use serde_json::Value;
+use wolfpack_admin::api::{GroupStatus, Reply, Request, users_of_disk};
 use wolfpack_insight::goal::{Goal, Target};
+use wolfpack_kinds::schema::TypeSchema;
 use wolfpack_types::Seq;
-use wolfpack_types::api::{GroupStatus, Reply, Request};
 use wolfpack_types::disks::{Disk, DiskSpec};
 use wolfpack_types::membership::QuorumType;
 use wolfpack_types::register::Exclusion;
-use wolfpack_types::schema::TypeSchema;
 use wolfpack_types::tree::{Precondition, Transaction, TreeOp};
 
 use crate::answer::{Answer, Context, done, tag};
@@ -411,7 +411,7 @@ pub(crate) fn remove_disk(context: &Context, call: &Call) -> Answered {
     let name = call.name(0);
     if let Reply::Resources { resources } =
         context.ask(&Request::ResourceStatus { resource: None })?
-        && let [first, ..] = Disk::users(&name, &resources)[..]
+        && let [first, ..] = users_of_disk(&name, &resources)[..]
     {
         let what = format!("disk '{}' is used by resource {first}", name.escape_debug());
         return Err(Problem::new(Kind::Invalid, what, "delete the resource first"));

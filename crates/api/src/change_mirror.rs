@@ -3,9 +3,9 @@
 
 use schemars::JsonSchema;
 use serde::Deserialize;
-use wolfpack_types::api::Request;
-use wolfpack_types::mirror::asked::{Line, NewCopy};
-use wolfpack_types::replica::Instruction;
+use wolfpack_admin::api::Request;
+use wolfpack_admin::mirror::asked::{Line, NewCopy};
+use wolfpack_admin::replica::Instruction;
 
 use crate::answer::{Answer, Context};
 use crate::call::Call;

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use serde_json::json;
+use wolfpack_admin::api::{ClusterStatus, ErrorKind, ErrorReply, Mistake};
 use wolfpack_insight::config::{self, Plan, Stopped};
 use wolfpack_insight::declared;
-use wolfpack_types::api::{ClusterStatus, ErrorKind, ErrorReply, Mistake};
 
 use crate::answer::{Answer, Context, TOML, tag};
 use crate::call::{Call, malformed};

@@ -6,11 +6,10 @@ use std::sync::Mutex;
 use std::time::Duration;
 
 use serde_json::json;
+use wolfpack_admin::api::{Reply, Request};
 use wolfpack_host::lock;
-use wolfpack_insight::clock;
 use wolfpack_insight::incident::incidents;
-use wolfpack_insight::source;
-use wolfpack_types::api::{Reply, Request};
+use wolfpack_insight::{clock, source};
 
 use crate::answer::{Answer, Context};
 use crate::call::Call;

@@ -4,10 +4,10 @@ use hyper::StatusCode;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
+use wolfpack_admin::api::{Reply, Request};
+use wolfpack_admin::jobs::{NewJob, Order, Removal};
 use wolfpack_jobs::role::file;
 use wolfpack_jobs::stored::{self, JobStatus, Jobs, Record};
-use wolfpack_types::api::{Reply, Request};
-use wolfpack_types::jobs::{NewJob, Order, Removal};
 
 use crate::answer::{Answer, Context, unexpected};
 use crate::call::Call;

@@ -10,9 +10,9 @@ use hyper::body::Incoming;
 use hyper::header::{self, HeaderValue};
 use hyper::{HeaderMap, Method, Request, Response};
 use serde::Deserialize;
-use wolfpack_types::access::{Login, SESSION_S};
-use wolfpack_types::api::{Reply, Request as Question};
-use wolfpack_types::remote::Credentials;
+use wolfpack_admin::access::{Login, SESSION_S};
+use wolfpack_admin::api::{Reply, Request as Question};
+use wolfpack_admin::remote::Credentials;
 use wolfpack_types::secrets::Secret;
 
 use crate::answer::{Answer, unexpected};

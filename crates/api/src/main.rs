@@ -65,9 +65,9 @@ use std::time::Duration;
 use clap::{Parser, Subcommand};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
+use wolfpack_admin::access::{Access, ApiSettings, Authority, REPORT_S};
+use wolfpack_admin::api::{ClusterStatus, Reply, Request};
 use wolfpack_insight::Service;
-use wolfpack_types::access::{Access, ApiSettings, Authority, REPORT_S};
-use wolfpack_types::api::{ClusterStatus, Reply, Request};
 
 use crate::feed::Feed;
 use crate::server::Server;

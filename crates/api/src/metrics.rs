@@ -7,18 +7,18 @@
 use std::collections::BTreeMap;
 use std::fmt::{Display, Write};
 
+use wolfpack_admin::api::{ClusterStatus, NetworkStatus, NodeState};
+use wolfpack_admin::balance::ServerState;
+use wolfpack_admin::copies::{Health, MirrorStatus};
+use wolfpack_admin::instances::InstanceStatus;
+use wolfpack_admin::replica::Role;
+use wolfpack_admin::verdict::Grade;
 use wolfpack_insight::incident::{Stage, incidents};
 use wolfpack_insight::overview::Overview;
 use wolfpack_insight::readiness;
 use wolfpack_insight::story::Story;
-use wolfpack_types::api::{ClusterStatus, NetworkStatus, NodeState};
-use wolfpack_types::balance::ServerState;
-use wolfpack_types::copies::{Health, MirrorStatus};
 use wolfpack_types::event::Severity;
-use wolfpack_types::instances::InstanceStatus;
 use wolfpack_types::objects::{GroupState, ResourceState, Wanted};
-use wolfpack_types::replica::Role;
-use wolfpack_types::verdict::Grade;
 
 use crate::counters::{Counters, Counts};
 
@@ -133,7 +133,7 @@ fn quorum(page: &mut Page, s: &ClusterStatus) {
     }
 }
 
-fn expiries(page: &mut Page, api: &wolfpack_types::access::ApiStatus) {
+fn expiries(page: &mut Page, api: &wolfpack_admin::access::ApiStatus) {
     let name = "token_expiry_timestamp_seconds";
     page.gauge(name, "When a token of the API expires.");
     api.tokens_end_s.iter().for_each(|(token, end)| page.sample(name, &[("token", token)], end));
@@ -426,7 +426,7 @@ mod tests {
 
     #[test]
     fn a_mirror_counts_the_copies_that_could_serve() {
-        use wolfpack_types::mirror::{CopyState, Good};
+        use wolfpack_admin::mirror::{CopyState, Good};
         let mut s = fixtures::status();
         s.mirrors
             .push(fixtures::shown(&fixtures::mirror(Good::Both, [CopyState::InSync; 2]), &[1]));

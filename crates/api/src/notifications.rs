@@ -3,9 +3,9 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
+use wolfpack_admin::api::Request;
+use wolfpack_admin::notify::{Channel, Options};
 use wolfpack_insight::{receivers, silences};
-use wolfpack_types::api::Request;
-use wolfpack_types::notify::{Channel, Options};
 
 use crate::answer::{Answer, Context};
 use crate::call::Call;

@@ -9,9 +9,9 @@ mod schema;
 use std::collections::BTreeSet;
 
 use serde_json::{Map, Value, json};
-use wolfpack_types::api::{ClusterStatus, DelayStatus, NetworkStatus};
+use wolfpack_admin::api::{ClusterStatus, DelayStatus, NetworkStatus};
+use wolfpack_admin::remote::Credentials;
 use wolfpack_types::event::EventKind;
-use wolfpack_types::remote::Credentials;
 use wolfpack_types::tree::TreeKey;
 
 use self::endpoints::ENDPOINTS;

@@ -8,10 +8,10 @@ use std::time::{Duration, Instant};
 
 use serde::Serialize;
 use tokio::sync::{Semaphore, watch};
+use wolfpack_admin::api::Reply;
 use wolfpack_host::lock;
 use wolfpack_insight::goal::{FAILED_FOR, Goal, Progress};
 use wolfpack_insight::{Service, clock};
-use wolfpack_types::api::Reply;
 use wolfpack_types::codec;
 use wolfpack_types::tree::Bytes;
 

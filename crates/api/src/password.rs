@@ -7,8 +7,8 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use wolfpack_admin::access::{LOGIN_SOCKET, Login, LoginReply};
 use wolfpack_host::write_json_line;
-use wolfpack_types::access::{LOGIN_SOCKET, Login, LoginReply};
 use wolfpack_types::secrets::Secret;
 
 use crate::problem::{Kind, Problem};

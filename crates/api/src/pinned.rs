@@ -17,8 +17,8 @@ use tokio_rustls::rustls::version::TLS13;
 use tokio_rustls::rustls::{
     CertificateError, ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme,
 };
+use wolfpack_admin::remote::Authorities;
 use wolfpack_host::lock;
-use wolfpack_types::remote::Authorities;
 
 use crate::authority::AUTHORITY;
 use crate::tls::{fingerprint, provider};

@@ -3,8 +3,8 @@
 
 use hyper::StatusCode;
 use serde::Serialize;
+use wolfpack_admin::api::{ErrorKind, ErrorReply, Mistake, Reason};
 use wolfpack_client::ClientError;
-use wolfpack_types::api::{ErrorKind, ErrorReply, Mistake, Reason};
 
 /// A request that was not carried out.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize)]

@@ -1,13 +1,13 @@
 //! Handlers for queries. Each becomes one or more requests to the service.
 
 use serde_json::json;
+use wolfpack_admin::api::{GroupStatus, NodeStatus, Reply, Request, ResourceStatus};
+use wolfpack_admin::forecast::Supposition;
 use wolfpack_insight::incident::incidents;
 use wolfpack_insight::why::{self, Subject};
 use wolfpack_insight::{Service, clock, readiness, source};
-use wolfpack_types::api::{GroupStatus, NodeStatus, Reply, Request, ResourceStatus};
 use wolfpack_types::disks::{DISKS_KEY, Disk};
 use wolfpack_types::event::{EventFilter, EventKind, Severity};
-use wolfpack_types::forecast::Supposition;
 
 use crate::answer::{Answer, Context, tag, unexpected};
 use crate::call::{Call, invalid, malformed};

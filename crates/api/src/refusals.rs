@@ -5,10 +5,10 @@ use std::net::IpAddr;
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
+use wolfpack_admin::api::Request;
 use wolfpack_host::net::party;
 use wolfpack_host::{Ration, lock};
 use wolfpack_insight::Service;
-use wolfpack_types::api::Request;
 use wolfpack_types::caller::{Caller, Right};
 
 #[derive(Debug)]

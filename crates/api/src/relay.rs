@@ -13,11 +13,11 @@ use http_body_util::channel::{Channel, Sender};
 use hyper::body::Bytes;
 use tokio::net::UnixStream;
 use tokio::time::{Instant, sleep, timeout};
+use wolfpack_admin::api::Request;
+use wolfpack_admin::call::Call;
+use wolfpack_admin::verbs::Server as Part;
 use wolfpack_client::ClientError;
 use wolfpack_host::{Share, Shares, json_line};
-use wolfpack_types::api::Request;
-use wolfpack_types::call::Call;
-use wolfpack_types::verbs::Server as Part;
 
 use crate::answer::forbidden;
 use crate::call::{invalid, malformed};

@@ -22,10 +22,10 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::rustls::pki_types::ServerName;
+use wolfpack_admin::access::API_PORT;
+use wolfpack_admin::api::{ErrorKind, ErrorReply, Reply};
+use wolfpack_admin::remote::{Credentials, First, LoggedIn, Opened, Opening};
 use wolfpack_host::{lock, write_json_line};
-use wolfpack_types::access::API_PORT;
-use wolfpack_types::api::{ErrorKind, ErrorReply, Reply};
-use wolfpack_types::remote::{Credentials, First, LoggedIn, Opened, Opening};
 
 use crate::pinned::{Pinned, Seen};
 

@@ -16,10 +16,10 @@ use hyper::body::{Bytes, Incoming};
 use hyper::header::{self, HeaderName, HeaderValue};
 use hyper::{HeaderMap, Request, Response, StatusCode, Uri};
 use tokio::sync::{Semaphore, watch};
+use wolfpack_admin::access::Access;
+use wolfpack_admin::api::{Reply, Request as Question, SMALL_BYTES_MAX};
 use wolfpack_host::{Share, Shares, lock};
 use wolfpack_insight::Service;
-use wolfpack_types::access::Access;
-use wolfpack_types::api::{Reply, Request as Question, SMALL_BYTES_MAX};
 use wolfpack_types::caller::Right;
 use wolfpack_types::secrets::Secret;
 

@@ -5,10 +5,10 @@ use std::thread;
 use std::time::Duration;
 
 use tokio::sync::watch;
+use wolfpack_admin::access::{ACCESS_KEY, Access};
+use wolfpack_admin::api::Request;
 use wolfpack_client::ClientError;
 use wolfpack_insight::{Service, access};
-use wolfpack_types::access::{ACCESS_KEY, Access};
-use wolfpack_types::api::Request;
 
 /// The service may just be starting anew.
 const PAUSE: Duration = Duration::from_secs(1);

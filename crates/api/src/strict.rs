@@ -165,8 +165,8 @@ impl<'de> Deserializer<'de> for Field {
 #[cfg(test)]
 mod tests {
     use serde_json::json;
-    use wolfpack_types::kinds;
-    use wolfpack_types::schema::TypeSchema;
+    use wolfpack_kinds as kinds;
+    use wolfpack_kinds::schema::TypeSchema;
     use wolfpack_types::tree::{Precondition, Transaction, TreeOp};
 
     use super::*;

@@ -12,7 +12,7 @@ mod trust;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use serde_json::{Value, json};
-use wolfpack_types::api::{ErrorKind, ErrorReply, QuorumExplanation, Reply, Request};
+use wolfpack_admin::api::{ErrorKind, ErrorReply, QuorumExplanation, Reply, Request};
 use wolfpack_types::caller::Right;
 use wolfpack_types::objects::GroupState;
 use wolfpack_types::tree::{Precondition, Transaction, TreeKey, TreeOp};

@@ -16,8 +16,8 @@ use tokio_rustls::rustls::crypto::{CryptoProvider, ring};
 use tokio_rustls::rustls::pki_types::pem::PemObject;
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer};
 use tokio_rustls::rustls::version::TLS13;
+use wolfpack_admin::access::Authority;
 use wolfpack_host::lock;
-use wolfpack_types::access::Authority;
 use wolfpack_types::tree::Bytes;
 
 use crate::authority::{issuer, named};

@@ -7,13 +7,13 @@ use std::time::{Duration, Instant};
 
 use sha2::{Digest, Sha256};
 use tokio::sync::Semaphore;
+use wolfpack_admin::access::{Access, Session};
+use wolfpack_admin::api::{ErrorKind, Request};
+use wolfpack_admin::remote::LoggedIn;
 use wolfpack_client::ClientError;
 use wolfpack_host::lock;
 use wolfpack_insight::{Service, clock};
-use wolfpack_types::access::{Access, Session};
-use wolfpack_types::api::{ErrorKind, Request};
 use wolfpack_types::caller::{Caller, Right};
-use wolfpack_types::remote::LoggedIn;
 use wolfpack_types::secrets::Secret;
 
 use crate::problem::{Kind, Problem};

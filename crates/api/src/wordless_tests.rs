@@ -3,15 +3,15 @@
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
+use wolfpack_admin::api::{ClusterStatus, NodeState, ResourceStatus, refused};
+use wolfpack_admin::lack::{Lack, Lacking};
+use wolfpack_admin::mirror::{CopyState, Good};
 use wolfpack_insight::incident::incidents;
 use wolfpack_insight::readiness;
 use wolfpack_insight::story::Story;
 use wolfpack_types::ResourceId;
-use wolfpack_types::api::{ClusterStatus, NodeState, ResourceStatus, refused};
 use wolfpack_types::condition::{ConcernKind, Failures};
 use wolfpack_types::event::{EventKind, Severity, StampedEvent};
-use wolfpack_types::lack::{Lack, Lacking};
-use wolfpack_types::mirror::{CopyState, Good};
 use wolfpack_types::objects::{GroupState, ResourceState};
 use wolfpack_types::update::Refusal;
 

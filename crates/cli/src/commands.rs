@@ -38,7 +38,7 @@ use std::io::{self, Read};
 use std::os::unix::net::UnixStream;
 
 use serde_json::json;
-use wolfpack_types::api::Request;
+use wolfpack_admin::api::Request;
 use wolfpack_types::log::LogLevel;
 
 use self::cluster::Cluster;
@@ -100,7 +100,7 @@ const fn may_release_units(command: &Command) -> bool {
 /// A script may start the unit of a deleted resource in its next line.
 fn await_start_guards(session: &Session) -> io::Result<usize> {
     let mut sentry =
-        UnixStream::connect(session.socket.with_file_name(wolfpack_types::sightings::SOCKET))?;
+        UnixStream::connect(session.socket.with_file_name(wolfpack_admin::sightings::SOCKET))?;
     sentry.set_read_timeout(Some(session.timeout()))?;
     sentry.read(&mut [0])
 }

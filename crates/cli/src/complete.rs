@@ -8,7 +8,7 @@ use std::ffi::OsStr;
 use clap::{Arg, Command, CommandFactory};
 use clap_complete::env::{Bash, EnvCompleter, Fish, Zsh};
 use clap_complete::{ArgValueCompleter, CompleteEnv, CompletionCandidate, Shell};
-use wolfpack_types::api::{Reply, Request};
+use wolfpack_admin::api::{Reply, Request};
 
 use crate::args::Args;
 use crate::session::Session;

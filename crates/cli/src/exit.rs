@@ -4,8 +4,8 @@ use std::io;
 use std::path::Path;
 use std::process::ExitCode;
 
+use wolfpack_admin::api::{ErrorKind, Reason};
 use wolfpack_client::ClientError;
-use wolfpack_types::api::{ErrorKind, Reason};
 
 /// Exit codes. Stable: scripts test for them.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

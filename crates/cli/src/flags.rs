@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use clap::builder::{PossibleValuesParser, TypedValueParser};
+use wolfpack_kinds::values::parse_duration;
 use wolfpack_types::pair::OwnerLoss;
-use wolfpack_types::values::parse_duration;
 
 /// Seconds, or a duration with its unit: `90`, `90s`, `5m`.
 pub(crate) fn seconds(text: &str, most: u64) -> Result<u64, String> {

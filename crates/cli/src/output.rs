@@ -16,7 +16,7 @@ use std::path::Path;
 
 use serde::Serialize;
 use serde_json::{Value, json};
-use wolfpack_types::api::Reply;
+use wolfpack_admin::api::Reply;
 use wolfpack_types::event::StampedEvent;
 
 use crate::clock;

@@ -4,10 +4,10 @@
 use std::collections::BTreeMap;
 
 use clap::Args as ClapArgs;
-use wolfpack_types::api::{Reply, Request};
+use wolfpack_admin::api::{Reply, Request};
+use wolfpack_kinds::schema::AGENT_PREFIX;
+use wolfpack_kinds::values::parse_switch;
 use wolfpack_types::objects::ResourceState;
-use wolfpack_types::schema::AGENT_PREFIX;
-use wolfpack_types::values::parse_switch;
 
 use crate::commands::cluster::address::Place;
 use crate::commands::resource_type;
@@ -257,7 +257,7 @@ pub(crate) fn resource(
         ("looks_alive_ms", &flags.looks_alive_ms),
         ("is_alive_ms", &flags.is_alive_ms),
         ("pending_timeout_ms", &flags.pending_timeout_ms),
-        (wolfpack_types::hold::PROPERTY, &flags.hold),
+        (wolfpack_kinds::hold::PROPERTY, &flags.hold),
     ]));
     let expect = properties(&flags.expect.expect).map_err(wrong)?;
     let request = Request::ResourceSet { resource: flags.name.clone(), set: pairs.clone(), expect };
@@ -272,7 +272,7 @@ pub(crate) fn resource(
         crate::commands::group::replicas::await_settings(session, former, &pairs)?;
     }
     output.reply(&reply, || done)?;
-    let schema = former.as_ref().and_then(|r| wolfpack_types::kinds::built_in(&r.kind));
+    let schema = former.as_ref().and_then(|r| wolfpack_kinds::built_in(&r.kind));
     let awaits_start = |key: &String| {
         key != "depends_on"
             && !crate::declared::RESOURCE.contains(&key.as_str())

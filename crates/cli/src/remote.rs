@@ -13,11 +13,11 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
+use wolfpack_admin::api::{ErrorKind, ErrorReply};
+use wolfpack_admin::remote::{Authorities, Credentials, First, LoggedIn, Opened, Opening};
 use wolfpack_client::ClientError;
 use wolfpack_host::{replace_file, write_json_line};
 use wolfpack_insight::Door;
-use wolfpack_types::api::{ErrorKind, ErrorReply};
-use wolfpack_types::remote::{Authorities, Credentials, First, LoggedIn, Opened, Opening};
 use wolfpack_types::secrets::Secret;
 
 use crate::exit::{Exit, Failure};

@@ -5,9 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use clap::Args;
+use wolfpack_admin::api::{Reply, Request};
 use wolfpack_client::DEFAULT_SOCKET;
 use wolfpack_insight::Service;
-use wolfpack_types::api::{Reply, Request};
 use wolfpack_types::caller::{Caller, Right};
 
 use crate::exit::Failure;

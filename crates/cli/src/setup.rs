@@ -17,7 +17,7 @@ use std::time::Duration;
 use clap::Args as ClapArgs;
 use serde_json::json;
 use toml::{Table, Value};
-use wolfpack_types::api::{ClusterStatus, Request};
+use wolfpack_admin::api::{ClusterStatus, Request};
 use wolfpack_types::config::{Config, GATEWAY, initiator_of, valid_name};
 use wolfpack_types::membership::{can_be_reserved, shown_place};
 use wolfpack_types::pair::OwnerLoss;

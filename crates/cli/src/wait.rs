@@ -4,9 +4,9 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use clap::Args;
+use wolfpack_admin::api::{Reply, Request};
 use wolfpack_insight::goal::{FAILED_FOR, Progress};
 pub(crate) use wolfpack_insight::goal::{Goal, Target};
-use wolfpack_types::api::{Reply, Request};
 use wolfpack_types::condition::ConcernKind;
 use wolfpack_types::event::{EventFilter, EventQuery, Severity, StampedEvent};
 
@@ -177,7 +177,7 @@ pub(crate) fn wait(
 mod tests {
     use std::collections::BTreeMap;
 
-    use wolfpack_types::api::{GroupStatus, Protection};
+    use wolfpack_admin::api::{GroupStatus, Protection};
     use wolfpack_types::objects::{GroupState, Wanted};
 
     use super::*;

@@ -8,8 +8,8 @@ use std::path::Path;
 use std::process::{Command, Output};
 use std::thread::{self, JoinHandle};
 
+use wolfpack_admin::api::{ErrorKind, ErrorReply, GroupStatus, Protection, Reply, Request};
 use wolfpack_types::NodeId;
-use wolfpack_types::api::{ErrorKind, ErrorReply, GroupStatus, Protection, Reply, Request};
 use wolfpack_types::event::{Event, EventId, EventKind, EventQuery, Severity, StampedEvent};
 use wolfpack_types::objects::{GroupState, Wanted};
 

@@ -3,7 +3,7 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use wolfpack_types::api::{ErrorReply, Reason};
+use wolfpack_admin::api::{ErrorReply, Reason};
 use wolfpack_types::record::Unreadable;
 
 /// Of the node that listens at the usual socket.

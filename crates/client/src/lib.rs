@@ -16,9 +16,9 @@ use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use wolfpack_admin::api::{ErrorReply, Reply, Request};
+use wolfpack_admin::call::Call;
 use wolfpack_host::json_line;
-use wolfpack_types::api::{ErrorReply, Reply, Request};
-use wolfpack_types::call::Call;
 use wolfpack_types::caller::Caller;
 use wolfpack_types::event::{EventQuery, StampedEvent};
 use wolfpack_types::secrets::Secret;

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use nix::errno::Errno;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
-use wolfpack_types::api::{REPLY_BYTES_MAX, REQUEST_BYTES_MAX};
+use wolfpack_admin::api::{REPLY_BYTES_MAX, REQUEST_BYTES_MAX};
 
 const CHUNK: usize = 64 * 1024;
 

@@ -1,7 +1,7 @@
 //! Reads and writes the tree. What is absent is `None`; what cannot be read is an error.
 
 use serde::de::DeserializeOwned;
-use wolfpack_types::api::{ErrorKind, Reply, Request};
+use wolfpack_admin::api::{ErrorKind, Reply, Request};
 use wolfpack_types::facts::{FUNCTIONAL_LEVEL, Fact};
 use wolfpack_types::record::decode;
 use wolfpack_types::tree::{Precondition, Transaction, TreeKey, TreeOp, TreeValue};

@@ -5,7 +5,7 @@
 //! first, so the replies that grow with the cluster are decoded directly.
 
 use serde::Deserialize;
-use wolfpack_types::api::{GroupStatus, Reply, ResourceStatus};
+use wolfpack_admin::api::{GroupStatus, Reply, ResourceStatus};
 
 #[derive(Deserialize)]
 struct Groups {

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
-use wolfpack_types::api::{ClusterStatus, Reply, Request};
+use wolfpack_admin::api::{ClusterStatus, Reply, Request};
 use wolfpack_types::caller::Caller;
 use wolfpack_types::event::EventQuery;
 use wolfpack_types::secrets::Secret;

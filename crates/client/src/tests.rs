@@ -6,8 +6,8 @@ use std::path::Path;
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
+use wolfpack_admin::api::{ErrorKind, ErrorReply, Reply, Request};
 use wolfpack_types::NodeId;
-use wolfpack_types::api::{ErrorKind, ErrorReply, Reply, Request};
 use wolfpack_types::event::{Event, EventId, EventKind, EventQuery, Severity, StampedEvent};
 
 use crate::{Client, ClientError};
@@ -137,7 +137,7 @@ fn silence_and_garbage_are_errors() {
     assert!(matches!(answered_with(b"\xff\xfe\n"), ClientError::Garbled { .. }));
     assert!(matches!(answered_with(b"half"), ClientError::Garbled { .. }));
     assert!(matches!(answered_with(b""), ClientError::Closed { .. }));
-    let endless = vec![b'x'; wolfpack_types::api::REPLY_BYTES_MAX + 2];
+    let endless = vec![b'x'; wolfpack_admin::api::REPLY_BYTES_MAX + 2];
     assert!(matches!(answered_with(&endless), ClientError::Garbled { .. }));
 }
 
@@ -147,7 +147,7 @@ fn a_change_without_an_answer_is_in_doubt() {
     let mut client = Client::connect(&path, Duration::from_secs(60)).unwrap();
     let error = client.request(&Request::GroupOnline { group: "web".into() }).unwrap_err();
     let ClientError::Refused(refusal) = error else { panic!("{error:?}") };
-    assert_eq!(refusal.reason, Some(wolfpack_types::api::Reason::InDoubt));
+    assert_eq!(refusal.reason, Some(wolfpack_admin::api::Reason::InDoubt));
     server.join().unwrap();
 }
 

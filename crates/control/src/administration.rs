@@ -20,15 +20,17 @@ use std::collections::{BTreeMap, BTreeSet};
 
 pub(crate) use noted::with_notes;
 pub(crate) use together::together;
+use wolfpack_admin::api::{ErrorKind, ErrorReply, Request, refused};
+use wolfpack_admin::{balance, guest, replica};
 use wolfpack_database::level::changes_level;
 use wolfpack_database::{Database, new_group, new_resource};
-use wolfpack_types::api::{ErrorKind, ErrorReply, Request, refused};
+use wolfpack_kinds::properties::outside;
+use wolfpack_kinds::schema::{TypeSchema, ValueKind};
+use wolfpack_kinds::values;
 use wolfpack_types::objects::{Group, Resource, ResourceState, ResourceType, Wanted};
-use wolfpack_types::properties::{checkpoints, outside};
-use wolfpack_types::schema::{TypeSchema, ValueKind};
 use wolfpack_types::tree::{Transaction, TreeOp};
 use wolfpack_types::update::{Object, PropertyChange, Refusal, Update};
-use wolfpack_types::{GroupId, Guid, NodeId, ResourceId, balance, guest, replica, stored, values};
+use wolfpack_types::{GroupId, Guid, NodeId, ResourceId, checkpoints, stored};
 
 /// Translates a request that changes something. None: it is no update (a question, or
 /// `cluster create`, which first has to prepare the witness).

@@ -1,18 +1,19 @@
 //! What the cluster service does for administrators, above the core: status, forecasts, and the
-//! translation of requests into updates.
+//! translation of requests into updates. It also has the format of the [`flight`] recorder.
 //!
 //! Pure, like the core, which calls it through [`Control`]. The daemon and the simulator run the same code.
 #![forbid(unsafe_code)]
 
 mod administration;
+pub mod flight;
 mod status;
 
 use std::collections::BTreeSet;
 
+use wolfpack_admin::api::{QuorumExplanation, Reply, Request, refused};
 use wolfpack_core::{Control, Facts};
 use wolfpack_database::room::Room;
 use wolfpack_database::{Database, read};
-use wolfpack_types::api::{QuorumExplanation, Reply, Request, refused};
 use wolfpack_types::update::Update;
 use wolfpack_types::{NodeId, Rule, valid_name};
 

@@ -19,18 +19,18 @@ mod unready;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use wolfpack_core::{Facts, marked, state_of};
-use wolfpack_database::{Database, is_down};
-use wolfpack_ownership::failover::{Nodes, has_failback_left, reasons, waits_for_proof};
-use wolfpack_types::api::{
+use wolfpack_admin::api::{
     ClusterStatus, GroupStatus, NodeState, NodeStatus, PathStatus, Protection, ResourceStatus,
     ServiceState, ViewStatus,
 };
+use wolfpack_admin::copies::STAYS;
+use wolfpack_admin::forecast::DecisionStatus;
+use wolfpack_admin::instances::is_instance;
+use wolfpack_core::{Facts, marked, state_of};
+use wolfpack_database::{Database, is_down};
+use wolfpack_ownership::failover::{Nodes, has_failback_left, reasons, waits_for_proof};
 use wolfpack_types::condition::{ConcernKind, STOPPED_ON_REQUEST};
-use wolfpack_types::copies::STAYS;
-use wolfpack_types::forecast::DecisionStatus;
 use wolfpack_types::heartbeat::Reach;
-use wolfpack_types::instances::is_instance;
 use wolfpack_types::objects::{Group, GroupState, Node, Resource, ResourceState, Wanted};
 use wolfpack_types::update::Refusal;
 use wolfpack_types::{Instant, NetworkId, NodeId, NodeInc, millis};

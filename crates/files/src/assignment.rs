@@ -3,13 +3,12 @@
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
+use wolfpack_admin::api::{ClusterStatus, NodeState, ResourceStatus};
+use wolfpack_admin::files::{Choice, GroupFiles, PORT_OFFSET};
 use wolfpack_jobs::role::Instance;
-use wolfpack_types::VersionRange;
-use wolfpack_types::api::{ClusterStatus, NodeState, ResourceStatus};
-use wolfpack_types::checkpoints;
+use wolfpack_kinds::{generic_service, physical_disk, replica};
 use wolfpack_types::config::{Config, Role};
-use wolfpack_types::files::{Choice, GroupFiles, PORT_OFFSET};
-use wolfpack_types::kinds::{generic_service, physical_disk, replica};
+use wolfpack_types::{VersionRange, checkpoints};
 
 use crate::sandbox::Test;
 use crate::scope::Scope;

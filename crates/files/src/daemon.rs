@@ -7,16 +7,16 @@ use std::sync::mpsc::sync_channel;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail, ensure};
+use wolfpack_admin::api::{ClusterStatus, Reply, Request, ResourceStatus};
+use wolfpack_admin::files::{self, GroupFiles, KEY, NEWEST_VALUE};
+use wolfpack_admin::programs::FILES;
+use wolfpack_admin::rehearsal;
 use wolfpack_client::Service;
 use wolfpack_host::{beat, load_config, lock};
 use wolfpack_jobs::role::Instance;
 use wolfpack_jobs::stored;
-use wolfpack_types::api::{ClusterStatus, Reply, Request, ResourceStatus};
-use wolfpack_types::files::{self, GroupFiles, KEY, NEWEST_VALUE};
 use wolfpack_types::policy::POLICIES_KEY;
-use wolfpack_types::programs::FILES;
 use wolfpack_types::record::set;
-use wolfpack_types::rehearsal;
 use wolfpack_types::tree::{TreeOp, TreeValue};
 
 use crate::assignment::{Assignment, peer};

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, VecDeque};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use wolfpack_types::files::{BACKUPS, Restoration};
-use wolfpack_types::rehearsal::{Drift, DriftCode};
+use wolfpack_admin::files::{BACKUPS, Restoration};
+use wolfpack_admin::rehearsal::{Drift, DriftCode};
 use wolfpack_types::text::shell_word;
 
 use crate::assignment::Assignment;

@@ -1,21 +1,20 @@
 //! The thread of one group: reads this node's files, offers them, and follows the owner.
 
 use std::collections::BTreeSet;
-use std::fs;
 use std::io::{ErrorKind, Read, Write};
 use std::os::fd::AsFd;
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
-use std::thread;
 use std::time::{Duration, Instant};
+use std::{fs, thread};
 
 use anyhow::{Context, Result, bail, ensure};
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
+use wolfpack_admin::files::{Report, Restoration, Restore};
+use wolfpack_admin::rehearsal::Drift;
 use wolfpack_client::Service;
 use wolfpack_host::lock;
-use wolfpack_types::files::{Report, Restoration, Restore};
-use wolfpack_types::rehearsal::Drift;
 
 use crate::assignment::{Assignment, Peer};
 use crate::findings::{self, Activity};

@@ -16,8 +16,8 @@ use anyhow::{Context, Result, ensure};
 use rustix::fs::statvfs;
 use serde::{Deserialize, Serialize};
 use walkdir::WalkDir;
+use wolfpack_admin::files::KEPT_DAYS;
 use wolfpack_host::{lock, replace_file};
-use wolfpack_types::files::KEPT_DAYS;
 
 use crate::index::FORMAT;
 use crate::manifest::{Content, Entry, Name};

@@ -9,12 +9,12 @@ use std::path::{Path, PathBuf};
 use anyhow::{Result, ensure};
 use rustix::fs::{CWD, FileType, Mode, mknodat};
 use tempfile::TempDir;
+use wolfpack_admin::api::ResourceStatus;
 use wolfpack_host::Program;
 use wolfpack_host::program::TIMEOUT;
 use wolfpack_jobs::role::Instance;
-use wolfpack_types::api::ResourceStatus;
+use wolfpack_kinds::ip_address;
 use wolfpack_types::config::Config;
-use wolfpack_types::kinds::ip_address;
 
 use crate::nofollow::below;
 

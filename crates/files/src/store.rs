@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use anyhow::{Context, Result, bail};
+use wolfpack_admin::files::{DIRECTORY, SWITCHING};
 use wolfpack_host::{Program, replace_file};
-use wolfpack_types::files::{DIRECTORY, SWITCHING};
 
 use crate::first_format;
 use crate::index::{FORMAT, Index};

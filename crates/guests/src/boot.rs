@@ -3,10 +3,10 @@
 use std::path::Path;
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
+use wolfpack_admin::guest::TROUBLE_VALUE;
 use wolfpack_guests::files::{FOREIGN, MEMORY};
 use wolfpack_guests::images::{Images, Sight};
 use wolfpack_types::Rules;
-use wolfpack_types::guest::TROUBLE_VALUE;
 use wolfpack_types::objects::ResourceState;
 
 use crate::followed::{Followed, checksum};

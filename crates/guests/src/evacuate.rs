@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use anyhow::Result;
+use wolfpack_admin::api::{GroupStatus, Request};
+use wolfpack_admin::guest::Way;
 use wolfpack_client::Service;
 use wolfpack_guests::files::{DAEMON, Files};
 use wolfpack_host::Program;
-use wolfpack_types::api::{GroupStatus, Request};
-use wolfpack_types::guest::Way;
 use wolfpack_types::objects::Wanted;
 
 use crate::guest::LOOK;

@@ -10,7 +10,7 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use wolfpack_diskarb::gate::stand_in;
 use wolfpack_host::replace_file;
-use wolfpack_types::domain::Domain;
+use wolfpack_kinds::domain::Domain;
 
 /// `wolfpack-guests` has the lock of this name while it runs.
 pub const DAEMON: &str = "daemon";

@@ -6,11 +6,11 @@ use std::path::Path;
 
 use anyhow::{Context, Error, Result};
 use serde::{Deserialize, Serialize};
+use wolfpack_admin::guest::Way;
 use wolfpack_diskarb::gate::stand_in;
 use wolfpack_guests::files::Files;
 use wolfpack_guests::storage;
-use wolfpack_types::domain::Domain;
-use wolfpack_types::guest::Way;
+use wolfpack_kinds::domain::Domain;
 
 use crate::guest::Guest;
 use crate::subject::{MEDIA, Subject};

@@ -8,10 +8,10 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::Result;
+use wolfpack_admin::guest::TROUBLE_VALUE;
 use wolfpack_guests::files::{HALT_MAX, UNRESUMED};
 use wolfpack_guests::images::Sight;
 use wolfpack_host::lock;
-use wolfpack_types::guest::TROUBLE_VALUE;
 
 use crate::bell::Bell;
 use crate::subject::{STATUS_FILES, Subject, definition_file};

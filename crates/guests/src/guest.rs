@@ -6,11 +6,11 @@ use std::sync::mpsc::Receiver;
 use std::time::{Duration, Instant, SystemTime};
 
 use anyhow::{Context, Result, bail};
+use wolfpack_admin::api::{GroupStatus, NodeState, Reply, Request, ResourceStatus};
+use wolfpack_admin::guest::{NEEDS_VALUE, Stage, way_value};
 use wolfpack_guests::files::Files;
 use wolfpack_guests::stored::{Stored, ask};
-use wolfpack_types::api::{GroupStatus, NodeState, Reply, Request, ResourceStatus};
 use wolfpack_types::config::Config;
-use wolfpack_types::guest::{NEEDS_VALUE, Stage, way_value};
 use wolfpack_types::objects::{ResourceState, Wanted};
 
 use crate::bell::Bell;

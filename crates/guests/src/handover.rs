@@ -3,7 +3,7 @@
 //! A *receipt* marks a QEMU that is paused and has never run on its node. It has the number of the record
 //! under which that was made.
 
-use wolfpack_types::guest::{Record, Stage};
+use wolfpack_admin::guest::{Record, Stage};
 use wolfpack_types::{Rule, Rules};
 
 /// One step of a start. The first that fails ends it.

@@ -12,7 +12,7 @@ use anyhow::{Context, Error, Result};
 use clap::ValueEnum;
 use serde::{Deserialize, Serialize};
 use wolfpack_host::{Program, replace_file};
-use wolfpack_types::domain::Domain;
+use wolfpack_kinds::domain::Domain;
 
 use crate::packed::Packed;
 use crate::state::KEPT;

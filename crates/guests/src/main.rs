@@ -37,12 +37,12 @@ use std::time::Duration;
 
 use anyhow::{Result, bail};
 use clap::Parser;
+use wolfpack_admin::api::{GroupStatus, Reply, Request};
+use wolfpack_admin::guest::KEY;
+use wolfpack_admin::programs::GUESTS;
 use wolfpack_guests::files::{DAEMON, Files};
 use wolfpack_guests::stored::{Stored, ask};
-use wolfpack_types::api::{GroupStatus, Reply, Request};
 use wolfpack_types::config::Config;
-use wolfpack_types::guest::KEY;
-use wolfpack_types::programs::GUESTS;
 
 use crate::bell::Bell;
 

@@ -6,6 +6,7 @@ use std::thread;
 
 use anyhow::{Context, Result};
 use serde::{Deserialize, Serialize};
+use wolfpack_admin::guest::{NEEDS_VALUE, Record, Stage, Way, way_value};
 use wolfpack_diskarb::gate::stand_in;
 use wolfpack_guests::files::Files;
 use wolfpack_guests::handover::is_expected;
@@ -13,7 +14,6 @@ use wolfpack_guests::port;
 use wolfpack_guests::stored::Stored;
 use wolfpack_host::lock;
 use wolfpack_tunnel::tls::Identity;
-use wolfpack_types::guest::{NEEDS_VALUE, Record, Stage, Way, way_value};
 
 use crate::evacuate::LEAVING;
 use crate::fitness::Needs;

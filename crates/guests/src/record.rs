@@ -7,13 +7,13 @@ use anyhow::{Context, Error, Result};
 use wolfpack_guests::files::RESUMED;
 use wolfpack_guests::images::Sight;
 use wolfpack_guests::storage;
-use wolfpack_types::domain::Domain;
+use wolfpack_kinds::domain::Domain;
 
 use crate::followed::{Followed, checksum};
-use crate::state::Copies;
+use crate::state::{self, Copies};
 use crate::subject::{FOLLOWED, IMAGES, MEDIA, SNAPSHOTS, STATE, Subject, definition_file};
 use crate::xml::Xml;
-use crate::{overlays, snapshots, state, virsh};
+use crate::{overlays, snapshots, virsh};
 
 /// The lock of all values but the images and the state, which must not wait for libvirt.
 pub(crate) const TURN: &str = "recording";

@@ -7,15 +7,15 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
+use wolfpack_admin::guest::{NEEDS_VALUE, PACE_VALUE, PROGRESS_VALUE, Pace, Record, Stage, Way};
 use wolfpack_guests::files::FAILURE;
 use wolfpack_guests::handover::{self, Ending};
 use wolfpack_guests::storage::saved_memory;
 use wolfpack_guests::stored::new_record;
 use wolfpack_host::lock;
+use wolfpack_kinds::domain::Domain;
 use wolfpack_tunnel::tls::Identity;
 use wolfpack_types::Rules;
-use wolfpack_types::domain::Domain;
-use wolfpack_types::guest::{NEEDS_VALUE, PACE_VALUE, PROGRESS_VALUE, Pace, Record, Stage, Way};
 
 use crate::fitness::Needs;
 use crate::guest::{Guest, LOOK};

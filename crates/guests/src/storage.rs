@@ -3,12 +3,12 @@
 use std::fs;
 use std::path::Path;
 
+use wolfpack_admin::guest::Way;
 use wolfpack_diskarb::gate;
 use wolfpack_host::DeviceNumber;
 use wolfpack_host::mountinfo::{self, Mount};
-use wolfpack_types::domain::{Disk, Domain};
-use wolfpack_types::guest::Way;
-use wolfpack_types::kinds::virtual_machine::GuestProperties;
+use wolfpack_kinds::domain::{Disk, Domain};
+use wolfpack_kinds::virtual_machine::GuestProperties;
 
 /// File systems that several nodes can mount at once.
 const SHARED: [&str; 8] =

@@ -5,10 +5,10 @@ use std::sync::Mutex;
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use wolfpack_admin::api::{Reply, Request};
+use wolfpack_admin::guest::{self, RECORD_VALUE, Record, Stage};
 use wolfpack_client::{ClientError, Service};
 use wolfpack_host::lock;
-use wolfpack_types::api::{Reply, Request};
-use wolfpack_types::guest::{self, RECORD_VALUE, Record, Stage};
 use wolfpack_types::record::{decode, encode, if_readable, set};
 use wolfpack_types::tree::{Precondition, TreeOp, TreeValue};
 

@@ -7,14 +7,14 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, Result, bail};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use wolfpack_admin::api::ResourceStatus;
 use wolfpack_client::Service;
 use wolfpack_diskarb::gate::stand_in;
 use wolfpack_guests::files::{Files, UNRESUMED};
 use wolfpack_guests::images::{Images, Sight};
 use wolfpack_guests::storage;
 use wolfpack_guests::stored::{HOST_VALUE, Stored};
-use wolfpack_types::api::ResourceStatus;
-use wolfpack_types::kinds::virtual_machine::{self, GuestProperties};
+use wolfpack_kinds::virtual_machine::{self, GuestProperties};
 use wolfpack_types::objects::ResourceState;
 
 use crate::followed::{Followed, checksum};

@@ -24,6 +24,7 @@ mod ration;
 pub mod script;
 mod shares;
 mod strangers;
+pub mod trust;
 pub mod units;
 mod user;
 

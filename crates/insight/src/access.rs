@@ -1,10 +1,10 @@
 //! Reads the Cluster API's settings and tokens from the cluster database, and says what is wrong with them.
 
-use wolfpack_client::ClientError;
-use wolfpack_types::access::{
+use wolfpack_admin::access::{
     ACCESS_KEY, API_KEY, AUTHORITY_KEY, Access, ApiStatus, CERTIFICATE_KEY, NOTICE_S,
 };
-use wolfpack_types::api::{ErrorKind, Reply, Request};
+use wolfpack_admin::api::{ErrorKind, Reply, Request};
+use wolfpack_client::ClientError;
 use wolfpack_types::tree::TreeKey;
 
 use crate::problems::{Code, Problem};

@@ -12,9 +12,11 @@ mod since;
 
 use std::collections::BTreeMap;
 
+use wolfpack_admin::api::{ClusterStatus, ErrorKind, Reply, Request, ResourceStatus};
 use wolfpack_client::ClientError;
-use wolfpack_types::api::{ClusterStatus, ErrorKind, Reply, Request, ResourceStatus};
-use wolfpack_types::{kinds, secrets, values};
+use wolfpack_kinds as kinds;
+use wolfpack_kinds::values;
+use wolfpack_types::secrets;
 
 use crate::Service;
 use crate::declared::{self, Declared, IDENTITY, Object, RESOURCE, Wrong};
@@ -47,7 +49,7 @@ impl Step {
 /// # Errors
 /// Who asks may not see all of it: what is missing in a text is taken away by it.
 pub fn export(status: &ClusterStatus, name: u32) -> Result<String, ClientError> {
-    if let Some(resource) = status.resources.iter().find(|r| secrets::is_hidden(r)) {
+    if let Some(resource) = status.resources.iter().find(|r| wolfpack_admin::hiding::is_hidden(r)) {
         let what = format!("this user may not see all properties of resource '{}'", resource.name);
         return Err(refusal(
             ErrorKind::Invalid,
@@ -223,7 +225,7 @@ fn steps(s: &ClusterStatus, wanted: &Declared, delete: bool) -> Result<Vec<Step>
         all.insert("depends_on".into(), is.depends_on.join(","));
         let own = |key: &str| {
             let private = key != "depends_on" && !RESOURCE.contains(&key);
-            let secret = private && secrets::is_secret_property(&is.kind, key);
+            let secret = private && wolfpack_kinds::redaction::is_secret_property(&is.kind, key);
             identity.iter().all(|(of_it, _)| *of_it != key).then_some(secret)
         };
         steps.extend(changed(&what, &object, &all, own, set));

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
 use toml::de::{DeTable, DeValue};
-use wolfpack_types::api::ClusterStatus;
+use wolfpack_admin::api::ClusterStatus;
 
 use crate::lines::Lines;
 
@@ -84,7 +84,7 @@ pub type Wrong = (usize, String);
 /// # Errors
 /// All that is wrong with it, by line.
 pub fn parse(text: &str) -> Result<Declared, Vec<Wrong>> {
-    parse_strictly(text).or_else(|_| parse_strictly(&wolfpack_types::values::plain_blanks(text)))
+    parse_strictly(text).or_else(|_| parse_strictly(&wolfpack_types::text::plain_blanks(text)))
 }
 
 fn parse_strictly(text: &str) -> Result<Declared, Vec<Wrong>> {

@@ -3,17 +3,17 @@
 
 use std::collections::BTreeMap;
 
-use wolfpack_types::api::{
+use wolfpack_admin::api::{
     ClusterStatus, GroupStatus, NodeState, NodeStatus, PathStatus, Protection, QuorumStatus,
     ResourceStatus, ServiceState, ViewStatus,
 };
-use wolfpack_types::copies::MirrorStatus;
+use wolfpack_admin::copies::MirrorStatus;
+use wolfpack_admin::mirror::{
+    CopyState, Good, Mirror, MirrorRecord, Origin, Plan, Replica, Report, Volume,
+};
 use wolfpack_types::event::{About, Event, EventId, EventKind, Severity, StampedEvent};
 use wolfpack_types::heartbeat::Reach;
 use wolfpack_types::membership::{QuorumType, Stage};
-use wolfpack_types::mirror::{
-    CopyState, Good, Mirror, MirrorRecord, Origin, Plan, Replica, Report, Volume,
-};
 use wolfpack_types::objects::{GroupState, ResourceState, Wanted};
 use wolfpack_types::{GroupId, Incarnation, NodeId, NodeInc};
 
@@ -148,7 +148,7 @@ pub(crate) fn shown(mirror: &Mirror, up: &[u8]) -> MirrorStatus {
 
 /// [`status`], in which node b could take the group, and both nodes have just rehearsed it.
 pub(crate) fn rehearsed() -> ClusterStatus {
-    use wolfpack_types::rehearsal::{Rehearsal, Report};
+    use wolfpack_admin::rehearsal::{Rehearsal, Report};
     let now = std::time::UNIX_EPOCH.elapsed().unwrap();
     let report = Report { at_us: wolfpack_types::micros(now), ..Report::default() };
     let rehearsal = |node: &str| Rehearsal {
@@ -160,7 +160,7 @@ pub(crate) fn rehearsed() -> ClusterStatus {
     };
     let mut s = ClusterStatus { rehearsals: vec![rehearsal("a"), rehearsal("b")], ..status() };
     let because = "node 'a' has a short lease".into();
-    s.groups[0].failover = Some(wolfpack_types::forecast::FailoverTime { ms: 900, because });
+    s.groups[0].failover = Some(wolfpack_admin::forecast::FailoverTime { ms: 900, because });
     s
 }
 

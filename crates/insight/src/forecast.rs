@@ -1,9 +1,9 @@
-//! What-if forecasts that supplement the service's own ([`wolfpack_types::api::Request::WhatIf`]).
+//! What-if forecasts that supplement the service's own ([`wolfpack_admin::api::Request::WhatIf`]).
 //! Pure.
 
 use std::collections::BTreeMap;
 
-use wolfpack_types::api::ClusterStatus;
+use wolfpack_admin::api::ClusterStatus;
 use wolfpack_types::event::{EventKind, Severity};
 
 use crate::clean;

@@ -5,7 +5,7 @@ use std::fmt;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use wolfpack_types::api::{GroupStatus, Reply, Request, ResourceStatus};
+use wolfpack_admin::api::{GroupStatus, Reply, Request, ResourceStatus};
 use wolfpack_types::objects::{GroupState, ResourceState, Wanted};
 
 use crate::guests;

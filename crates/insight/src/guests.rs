@@ -1,7 +1,7 @@
 //! What keeps a virtual machine from moving, and how far its migration is.
 
-use wolfpack_types::api::GroupStatus;
-use wolfpack_types::guest::{Pace, Way};
+use wolfpack_admin::api::GroupStatus;
+use wolfpack_admin::guest::{Pace, Way};
 use wolfpack_types::objects::GroupState;
 
 use crate::problems::{Code, Problem};

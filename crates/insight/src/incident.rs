@@ -6,7 +6,7 @@ mod attempts;
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Serialize, Serializer};
-use wolfpack_types::api::BudgetStatus;
+use wolfpack_admin::api::BudgetStatus;
 use wolfpack_types::event::{EventId, EventKind, Severity, StampedEvent};
 use wolfpack_types::heartbeat::Reach;
 use wolfpack_types::objects::ResourceState;
@@ -152,7 +152,7 @@ fn incident<'a>(
 pub fn hits(e: &StampedEvent) -> bool {
     match &e.event.kind {
         EventKind::GroupOwner { name, first, .. } => {
-            !first && !wolfpack_types::instances::is_instance(name)
+            !first && !wolfpack_admin::instances::is_instance(name)
         }
         EventKind::GroupMoving { .. } => true,
         _ => fails(e),

@@ -2,13 +2,13 @@
 
 use std::collections::BTreeSet;
 
-use wolfpack_types::api::{ClusterStatus, GroupStatus, ResourceStatus};
+use wolfpack_admin::api::{ClusterStatus, GroupStatus, ResourceStatus};
+use wolfpack_admin::copies::size;
+use wolfpack_admin::instances::{InstanceStatus, ReplicaStatus};
+use wolfpack_admin::replica::{PromotionCost, Role};
+use wolfpack_kinds::replica::{self, Options};
 use wolfpack_types::condition::{Concern, ConcernKind};
-use wolfpack_types::copies::size;
-use wolfpack_types::instances::{InstanceStatus, ReplicaStatus};
-use wolfpack_types::kinds::replica::{self, Options};
 use wolfpack_types::objects::{GroupState, ResourceState, Wanted};
-use wolfpack_types::replica::{PromotionCost, Role};
 
 use crate::problems::{Code, Problem};
 

@@ -1,9 +1,9 @@
 //! Diagnoses mirrored disks: the problem, what choosing either copy would lose, and the remedy.
 //! Pure.
 
-use wolfpack_types::api::ClusterStatus;
-use wolfpack_types::copies::{CopyStatus, Health, MirrorStatus, size};
-use wolfpack_types::mirror::CopyState;
+use wolfpack_admin::api::ClusterStatus;
+use wolfpack_admin::copies::{CopyStatus, Health, MirrorStatus, size};
+use wolfpack_admin::mirror::CopyState;
 
 use crate::clock::{self, SECOND};
 use crate::problems::{Code, Problem};

@@ -6,18 +6,18 @@ use std::net::IpAddr;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use wolfpack_types::api::{
+use wolfpack_admin::api::{
     ClusterStatus, GroupStatus, NodeState, NodeStatus, ResourceStatus, ServiceState,
 };
+use wolfpack_admin::copies::MirrorStatus;
+use wolfpack_admin::forecast::FailoverTime;
+use wolfpack_admin::replica::Role;
+use wolfpack_admin::verdict::Verdict;
+use wolfpack_kinds as kinds;
 use wolfpack_types::condition::Concern;
-use wolfpack_types::copies::MirrorStatus;
 use wolfpack_types::event::Severity;
-use wolfpack_types::forecast::FailoverTime;
-use wolfpack_types::kinds;
 use wolfpack_types::membership::QuorumType;
 use wolfpack_types::objects::{GroupState, ResourceState, Wanted};
-use wolfpack_types::replica::Role;
-use wolfpack_types::verdict::Verdict;
 
 use crate::instances::failing_check;
 use crate::problems::{Code, Problem, folded, is_silent};

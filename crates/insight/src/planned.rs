@@ -1,8 +1,8 @@
 //! Planned work among the problems: a job stands in place of what it causes. Pure.
 
-use wolfpack_types::api::{ClusterStatus, GroupStatus, NodeState};
+use wolfpack_admin::api::{ClusterStatus, GroupStatus, NodeState};
+use wolfpack_admin::jobs::{Phase, Summary};
 use wolfpack_types::event::Severity;
-use wolfpack_types::jobs::{Phase, Summary};
 use wolfpack_types::objects::GroupState;
 
 use crate::problems::{Code, Problem};

@@ -7,19 +7,19 @@ mod takeover;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use wolfpack_types::api::{
+use wolfpack_admin::api::{
     ClusterStatus, GroupStatus, JoiningNode, NodeState, NodeStatus, ResourceStatus, ServiceState,
     WaitingFor,
 };
+use wolfpack_admin::replica::AWAITS_PRIMARY;
+use wolfpack_admin::waiting::witness_remedy;
+use wolfpack_kinds::built_in;
+use wolfpack_kinds::properties::outside;
 use wolfpack_types::condition::{Concern, ConcernKind};
 use wolfpack_types::heartbeat::Reach;
-use wolfpack_types::kinds::built_in;
 use wolfpack_types::millis;
 use wolfpack_types::monitor::WatchdogState;
 use wolfpack_types::objects::{GroupState, ResourceState, Wanted};
-use wolfpack_types::properties::outside;
-use wolfpack_types::replica::AWAITS_PRIMARY;
-use wolfpack_types::waiting::witness_remedy;
 
 pub use self::code::Code;
 pub use self::problem::{About, Problem, folded};

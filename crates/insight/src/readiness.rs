@@ -1,12 +1,12 @@
 //! Finds latent problems that only the next failure would expose: nodes that could not continue
 //! alone. Pure.
 
-use wolfpack_types::api::{ClusterStatus, Exposure, FullDirectory, Misplaced, NodeState};
+use wolfpack_admin::api::{ClusterStatus, Exposure, FullDirectory, Misplaced, NodeState};
+use wolfpack_admin::lack::{Lack, Lacking};
+use wolfpack_admin::programs::{JOBS, NOTIFIER};
 use wolfpack_types::event::Severity;
-use wolfpack_types::lack::{Lack, Lacking};
 use wolfpack_types::membership::QuorumType;
 use wolfpack_types::pair::{OwnerLoss, PairStatus};
-use wolfpack_types::programs::{JOBS, NOTIFIER};
 use wolfpack_types::record::Unreadable;
 
 use crate::problems::{Code, Problem, present};

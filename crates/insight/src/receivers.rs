@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use wolfpack_client::ClientError;
-use wolfpack_types::api::ErrorKind;
-use wolfpack_types::notify::{
+use wolfpack_admin::api::ErrorKind;
+use wolfpack_admin::notify::{
     self, CHANNEL_VALUE, Channel, OPTIONS_VALUE, Options, TEST_VALUE, Test, Tested,
 };
+use wolfpack_client::ClientError;
 use wolfpack_types::record::Unreadable;
 use wolfpack_types::tree::TreeKey;
 

@@ -3,13 +3,13 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
+use wolfpack_admin::api::{ClusterStatus, Request};
+use wolfpack_admin::files::Copy;
+use wolfpack_admin::programs::{FILES, REHEARSAL};
+use wolfpack_admin::rehearsal::{Drift, DriftCode, Rehearsal, Report};
+use wolfpack_admin::verdict::Scenario;
 use wolfpack_client::ClientError;
-use wolfpack_types::api::{ClusterStatus, Request};
-use wolfpack_types::files::Copy;
 use wolfpack_types::objects::{GroupState, ResourceState};
-use wolfpack_types::programs::{FILES, REHEARSAL};
-use wolfpack_types::rehearsal::{Drift, DriftCode, Rehearsal, Report};
-use wolfpack_types::verdict::Scenario;
 
 use crate::problems::{Code, Problem};
 use crate::verdict::Judge;
@@ -160,8 +160,8 @@ pub fn before_move(
 
 #[cfg(test)]
 mod tests {
+    use wolfpack_admin::silence::Silence;
     use wolfpack_types::event::Severity;
-    use wolfpack_types::silence::Silence;
 
     use super::*;
     use crate::fixtures::status;

@@ -1,7 +1,7 @@
 //! What is wrong with the servers of a load balancer.
 
-use wolfpack_types::api::ResourceStatus;
-use wolfpack_types::balance::ServerState;
+use wolfpack_admin::api::ResourceStatus;
+use wolfpack_admin::balance::ServerState;
 
 use crate::problems::{Code, Problem};
 

@@ -1,8 +1,8 @@
 //! Strays, and what else would let a resource run twice.
 
-use wolfpack_types::api::ClusterStatus;
-use wolfpack_types::programs::SENTRY;
-use wolfpack_types::sightings::{Sighting, SightingKind};
+use wolfpack_admin::api::ClusterStatus;
+use wolfpack_admin::programs::SENTRY;
+use wolfpack_admin::sightings::{Sighting, SightingKind};
 
 use crate::problems::{Code, Problem};
 

@@ -1,10 +1,10 @@
 //! Marks the problems that are acknowledged or muted, and makes the requests for that. Pure except for
 //! reading today's date.
 
+use wolfpack_admin::api::{ClusterStatus, ErrorKind, Request};
+use wolfpack_admin::silence::Silence;
 use wolfpack_client::ClientError;
-use wolfpack_types::api::{ClusterStatus, ErrorKind, Request};
 use wolfpack_types::event::Severity;
-use wolfpack_types::silence::Silence;
 
 use crate::problems::{Code, Problem};
 use crate::source::refusal;

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use wolfpack_admin::api::{ClusterStatus, ErrorKind, ErrorReply};
 use wolfpack_client::{ClientError, Service};
-use wolfpack_types::api::{ClusterStatus, ErrorKind, ErrorReply};
 use wolfpack_types::event::{EventFilter, EventKind, EventQuery};
 
 use crate::overview::Overview;

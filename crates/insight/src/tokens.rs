@@ -3,9 +3,9 @@
 use schemars::JsonSchema;
 use serde::Serialize;
 use sha2::{Digest, Sha256};
+use wolfpack_admin::access::{TOKEN_PREFIX, TOKENS_MAX, Token, check_token_name};
+use wolfpack_admin::api::{ErrorKind, Reply, Request};
 use wolfpack_client::ClientError;
-use wolfpack_types::access::{TOKEN_PREFIX, TOKENS_MAX, Token, check_token_name};
-use wolfpack_types::api::{ErrorKind, Reply, Request};
 use wolfpack_types::caller::Right;
 use wolfpack_types::secrets::Secret;
 use wolfpack_types::tree::{Bytes, Precondition, Transaction, TreeOp};

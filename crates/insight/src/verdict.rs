@@ -8,14 +8,14 @@ mod threat;
 
 use std::collections::BTreeMap;
 
-use wolfpack_types::api::{ClusterStatus, GroupStatus, NodeState};
-use wolfpack_types::drill::DrillResult;
+use wolfpack_admin::api::{ClusterStatus, GroupStatus, NodeState};
+use wolfpack_admin::drill::DrillResult;
+use wolfpack_admin::forecast::Forecast;
+use wolfpack_admin::rehearsal::Rehearsal;
+use wolfpack_admin::verdict::{Evidence, Grade, Scenario, Verdict};
+use wolfpack_kinds::held_disk;
 use wolfpack_types::event::Severity;
-use wolfpack_types::forecast::Forecast;
-use wolfpack_types::kinds::held_disk;
 use wolfpack_types::objects::{GroupState, Wanted};
-use wolfpack_types::rehearsal::Rehearsal;
-use wolfpack_types::verdict::{Evidence, Grade, Scenario, Verdict};
 
 use crate::clock::{self, DAY_SECONDS, SECOND};
 use crate::problems::{Code, Problem};

@@ -1,11 +1,11 @@
 //! For which absent node the cluster waits, and the one command that ends the wait.
 
-use wolfpack_types::api::{ClusterStatus, NodeState, ServiceState};
-use wolfpack_types::copies::Health;
+use wolfpack_admin::api::{ClusterStatus, NodeState, ServiceState};
+use wolfpack_admin::copies::Health;
+use wolfpack_admin::waiting::{do_others_run, witness_trust_command};
 use wolfpack_types::heartbeat::Reach;
 use wolfpack_types::objects::{GroupState, Wanted};
 use wolfpack_types::version::Mismatch;
-use wolfpack_types::waiting::{do_others_run, witness_trust_command};
 
 use crate::clean;
 use crate::instances::awaited_copy;
@@ -112,7 +112,7 @@ mod tests {
         );
         s.waiting_for = Some(format!(
             "the last attempt failed: {}",
-            wolfpack_types::waiting::WITNESS_IN_USE[0]
+            wolfpack_admin::waiting::WITNESS_IN_USE[0]
         ));
         assert!(!in_words(&s).unwrap().contains("force"));
         let refusal =

@@ -4,10 +4,10 @@
 //! the database: why this node was chosen over the others, and which failures still count.
 
 use serde::Serialize;
-use wolfpack_client::ClientError;
-use wolfpack_types::api::{
+use wolfpack_admin::api::{
     ClusterStatus, ErrorKind, GroupStatus, NodeState, NodeStatus, Reply, Request, ResourceStatus,
 };
+use wolfpack_client::ClientError;
 use wolfpack_types::event::{EventId, EventKind, Severity, StampedEvent};
 use wolfpack_types::objects::{GroupState, Policy, ResourceState, Wanted};
 

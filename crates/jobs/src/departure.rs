@@ -10,13 +10,13 @@ use std::time::Duration;
 use std::{env, fs};
 
 use serde::{Deserialize, Serialize};
+use wolfpack_admin::api::ClusterStatus;
+use wolfpack_admin::copies::MirrorStatus;
+use wolfpack_admin::files::GroupFiles;
+use wolfpack_admin::jobs::{NewJob, Order, Removal};
 use wolfpack_client::ClientError;
 use wolfpack_host::{Program, load_config, update_file};
 use wolfpack_insight::{Service, clock, instances};
-use wolfpack_types::api::ClusterStatus;
-use wolfpack_types::copies::MirrorStatus;
-use wolfpack_types::files::GroupFiles;
-use wolfpack_types::jobs::{NewJob, Order, Removal};
 use wolfpack_types::objects::Wanted;
 
 use crate::farewell::{self, Answer};
@@ -286,8 +286,8 @@ pub fn run(verb: &Verb, socket: &Path) -> io::Result<()> {
 
 #[cfg(test)]
 mod tests {
-    use wolfpack_types::api::{NodeState, NodeStatus};
-    use wolfpack_types::files::Copy;
+    use wolfpack_admin::api::{NodeState, NodeStatus};
+    use wolfpack_admin::files::Copy;
 
     use super::*;
     use crate::fixtures::status;

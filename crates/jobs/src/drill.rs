@@ -13,18 +13,18 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
+use wolfpack_admin::api::{ClusterStatus, GroupStatus, NodeState};
+use wolfpack_admin::drill::{LIMIT_S_MAX, NewDrill};
+use wolfpack_admin::replica::Role;
+use wolfpack_admin::verdict::{Evidence, Scenario};
 use wolfpack_insight::forecast::{last_start, outages};
 use wolfpack_insight::instances::failing_check;
 use wolfpack_insight::problems::Code;
 use wolfpack_insight::story::Story;
 use wolfpack_insight::verdict::Judge;
 use wolfpack_insight::{clock, rehearsals};
-use wolfpack_types::api::{ClusterStatus, GroupStatus, NodeState};
+use wolfpack_kinds::held_disk;
 use wolfpack_types::disks::DiskSpec;
-use wolfpack_types::drill::{LIMIT_S_MAX, NewDrill};
-use wolfpack_types::kinds::held_disk;
-use wolfpack_types::replica::Role;
-use wolfpack_types::verdict::{Evidence, Scenario};
 
 use crate::goal::{Delay, Goal, resources, wanted};
 use crate::job::{Action, Job, Step};

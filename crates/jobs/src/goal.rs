@@ -3,13 +3,13 @@
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
+use wolfpack_admin::api::{ClusterStatus, GroupStatus, NodeState, ResourceStatus};
+use wolfpack_admin::copies::Health;
+use wolfpack_admin::replica::Role;
+use wolfpack_admin::verdict::{Grade, Scenario};
 use wolfpack_insight::verdict::Judge;
 use wolfpack_insight::{clock, instances};
-use wolfpack_types::api::{ClusterStatus, GroupStatus, NodeState, ResourceStatus};
-use wolfpack_types::copies::Health;
 use wolfpack_types::objects::{GroupState, ResourceState, Wanted};
-use wolfpack_types::replica::Role;
-use wolfpack_types::verdict::{Grade, Scenario};
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]

@@ -5,10 +5,10 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use serde::{Deserialize, Serialize};
+use wolfpack_admin::api::Request;
+use wolfpack_admin::jobs::{NewJob, Order, Summary};
+use wolfpack_admin::replica::Instruction;
 use wolfpack_insight::clean;
-use wolfpack_types::api::Request;
-use wolfpack_types::jobs::{NewJob, Order, Summary};
-use wolfpack_types::replica::Instruction;
 
 use crate::drill::{Drill, Stage};
 use crate::goal::Goal;
@@ -351,7 +351,7 @@ impl Job {
 
 #[cfg(test)]
 pub(crate) mod tests {
-    use wolfpack_types::jobs::NodeUpdate;
+    use wolfpack_admin::jobs::NodeUpdate;
 
     use super::*;
 

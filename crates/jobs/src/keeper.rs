@@ -2,14 +2,15 @@
 
 use std::time::{Duration, Instant};
 
+use wolfpack_admin::api::{ClusterStatus, ResourceStatus};
+use wolfpack_admin::mirror::report_value;
+use wolfpack_admin::replica::{self, Answers, Instruction, Role, instruction_value};
 use wolfpack_client::ClientError;
 use wolfpack_insight::Service;
+use wolfpack_kinds as kinds;
+use wolfpack_kinds::replica::Options;
 use wolfpack_types::NodeId;
-use wolfpack_types::api::{ClusterStatus, ResourceStatus};
-use wolfpack_types::kinds::{self, replica::Options};
-use wolfpack_types::mirror::report_value;
 use wolfpack_types::objects::GroupState;
-use wolfpack_types::replica::{self, Answers, Instruction, Role, instruction_value};
 
 use crate::goal::{Delay, PATIENCE};
 use crate::replicas::Replicated;

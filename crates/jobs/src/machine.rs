@@ -8,10 +8,10 @@ use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 use serde::{Deserialize, Serialize};
+use wolfpack_admin::api::ClusterStatus;
+use wolfpack_admin::jobs::{Order, Reboot};
 use wolfpack_host::{boottime, replace_file};
 use wolfpack_insight::clock;
-use wolfpack_types::api::ClusterStatus;
-use wolfpack_types::jobs::{Order, Reboot};
 
 use crate::job::{Facts, Job};
 use crate::replicas::task::Task;

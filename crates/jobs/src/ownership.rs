@@ -15,11 +15,11 @@ use nix::sys::socket::sockopt::PeerCredentials;
 use nix::sys::socket::{UnixCredentials, getsockopt};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+use wolfpack_admin::api::{ClusterStatus, GroupStatus};
+use wolfpack_admin::instances;
 use wolfpack_client::ClientError;
 use wolfpack_host::{Program, Shares, program, write_json_line};
 use wolfpack_insight::Service;
-use wolfpack_types::api::{ClusterStatus, GroupStatus};
-use wolfpack_types::instances;
 use wolfpack_types::objects::{GroupState, Wanted};
 
 use crate::stored;

@@ -1,12 +1,12 @@
 //! The rehearsals within jobs: which groups they concern, and what their findings mean for the job.
 
 use serde::{Deserialize, Serialize};
+use wolfpack_admin::api::ClusterStatus;
+use wolfpack_admin::rehearsal::Rehearsal;
+use wolfpack_admin::verdict::{Evidence, Grade, Scenario};
 use wolfpack_insight::verdict::Judge;
 use wolfpack_insight::{clock, rehearsals};
-use wolfpack_types::api::ClusterStatus;
-use wolfpack_types::rehearsal::Rehearsal;
 use wolfpack_types::text::shell_word;
-use wolfpack_types::verdict::{Evidence, Grade, Scenario};
 
 use crate::job::{Action, Job, Step};
 

@@ -4,13 +4,13 @@ pub(crate) mod restore;
 pub(crate) mod task;
 pub(crate) mod upgrade;
 
-use wolfpack_types::api::{ClusterStatus, GroupStatus, Request, ResourceStatus};
-use wolfpack_types::instances::{InstanceStatus, ReplicaStatus};
-use wolfpack_types::kinds::replica::{Options, ReplicaProperties};
-use wolfpack_types::kinds::{primary, replica};
+use wolfpack_admin::api::{ClusterStatus, GroupStatus, Request, ResourceStatus};
+use wolfpack_admin::instances::{InstanceStatus, ReplicaStatus};
+use wolfpack_admin::replica::{Instruction, Role};
+use wolfpack_kinds::primary;
+use wolfpack_kinds::properties::outside;
+use wolfpack_kinds::replica::{self, Options, ReplicaProperties};
 use wolfpack_types::objects::{GroupState, Wanted};
-use wolfpack_types::properties::outside;
-use wolfpack_types::replica::{Instruction, Role};
 
 use crate::goal::{Goal, resources};
 use crate::job::{Action, Job, Step};

@@ -27,8 +27,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use serde::{Deserialize, Serialize};
-use wolfpack_types::api::{ClusterStatus, GroupStatus, NodeState, Request, ResourceStatus};
-use wolfpack_types::jobs::{NewRole, Order};
+use wolfpack_admin::api::{ClusterStatus, GroupStatus, NodeState, Request, ResourceStatus};
+use wolfpack_admin::jobs::{NewRole, Order};
 
 use self::file::{Checks, Later, Scripts};
 pub(crate) use self::neighbours::survey_of;

@@ -5,13 +5,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::time::Instant;
 
+use wolfpack_admin::api::{ClusterStatus, ErrorKind, NodeState, Reply, Request};
+use wolfpack_admin::jobs::Order;
+use wolfpack_admin::replica::Instruction;
 use wolfpack_client::ClientError;
-use wolfpack_insight::Service;
 use wolfpack_insight::rehearsals::copying;
-use wolfpack_insight::source;
-use wolfpack_types::api::{ClusterStatus, ErrorKind, NodeState, Reply, Request};
-use wolfpack_types::jobs::Order;
-use wolfpack_types::replica::Instruction;
+use wolfpack_insight::{Service, source};
 
 use crate::drill::trial::{self, Trial};
 use crate::goal::{self, Delay, Goal, PATIENCE};
@@ -20,9 +19,8 @@ use crate::keeper::Keeper;
 use crate::machine::{self, Script};
 use crate::process::{IDLE, Process};
 use crate::rehearsal::Occasion;
-use crate::replicas;
 use crate::role::{self, Instance};
-use crate::{departure, stored, update, versions};
+use crate::{departure, replicas, stored, update, versions};
 
 /// Why a step has not ended well.
 #[derive(Debug)]

@@ -3,12 +3,12 @@
 
 use schemars::JsonSchema;
 use serde::Serialize;
+use wolfpack_admin::jobs::{
+    self, CANCEL_VALUE, FAILED_PREFIX, JOB_VALUE, KEY, NewJob, ORDER_VALUE, SUMMARY_VALUE, Summary,
+};
 use wolfpack_client::ClientError;
 use wolfpack_insight::{Service, clock, planned};
 use wolfpack_types::Seq;
-use wolfpack_types::jobs::{
-    self, CANCEL_VALUE, FAILED_PREFIX, JOB_VALUE, KEY, NewJob, ORDER_VALUE, SUMMARY_VALUE, Summary,
-};
 use wolfpack_types::record::{if_readable, set};
 use wolfpack_types::tree::{Precondition, TreeOp};
 

@@ -1,8 +1,8 @@
 //! Keeps the summary of a job, by which status, notifier and service know of planned work.
 
-use wolfpack_types::api::Request;
-use wolfpack_types::jobs::{NodeUpdate, Order, Phase, Restore, Summary};
-use wolfpack_types::redaction::Secrets;
+use wolfpack_admin::api::Request;
+use wolfpack_admin::jobs::{NodeUpdate, Order, Phase, Restore, Summary};
+use wolfpack_kinds::redaction::Secrets;
 
 use crate::drill::Stage;
 use crate::job::{Action, Job, Step};

@@ -3,12 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use wolfpack_admin::api::{ClusterStatus, NodeState, Request};
+use wolfpack_admin::instances::ON_STANDBY;
+use wolfpack_admin::jobs::{NodeUpdate, Order, Reboot};
 use wolfpack_insight::clock;
 use wolfpack_insight::forecast::outages;
 use wolfpack_insight::story::Story;
-use wolfpack_types::api::{ClusterStatus, NodeState, Request};
-use wolfpack_types::instances::ON_STANDBY;
-use wolfpack_types::jobs::{NodeUpdate, Order, Reboot};
 
 use crate::goal::{Delay, Goal, wanted};
 use crate::job::{Action, Job, Step};

@@ -1,8 +1,8 @@
 //! The versions of the roles' packages after an update: where groups may return, and whose data is converted.
 
+use wolfpack_admin::api::{ClusterStatus, NodeState};
+use wolfpack_admin::jobs::Order;
 use wolfpack_host::packages::compare_versions;
-use wolfpack_types::api::{ClusterStatus, NodeState};
-use wolfpack_types::jobs::Order;
 use wolfpack_types::objects::GroupState;
 
 use crate::job::{Action, Job, Step};

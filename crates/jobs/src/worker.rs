@@ -5,12 +5,12 @@ use std::path::{Path, PathBuf};
 use std::sync::mpsc::sync_channel;
 use std::time::{Duration, Instant};
 
+use wolfpack_admin::api::{NodeState, Request, ViewStatus};
+use wolfpack_admin::jobs::KEY;
+use wolfpack_admin::programs::JOBS;
 use wolfpack_client::ClientError;
 use wolfpack_host::beat;
 use wolfpack_insight::{Service, clock};
-use wolfpack_types::api::{NodeState, Request, ViewStatus};
-use wolfpack_types::jobs::KEY;
-use wolfpack_types::programs::JOBS;
 
 use crate::drill::schedule;
 use crate::housekeeping::Housekeeping;

@@ -18,9 +18,9 @@ use nonstick::{
     AuthnFlags, ConversationAdapter, ErrorCode, PamShared, Result as Answer, Transaction,
     TransactionBuilder,
 };
+use wolfpack_admin::access::{Login, LoginReply};
+use wolfpack_admin::api::{Reply, Request};
 use wolfpack_client::{Client, DEFAULT_SOCKET};
-use wolfpack_types::access::{Login, LoginReply};
-use wolfpack_types::api::{Reply, Request};
 use wolfpack_types::caller::{GROUPS, Right};
 
 /// Its rules are in `/etc/pam.d/wolfpack`.

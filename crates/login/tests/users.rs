@@ -8,7 +8,7 @@ use std::os::unix::net::UnixListener;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-use wolfpack_types::access::{Login, LoginReply};
+use wolfpack_admin::access::{Login, LoginReply};
 use wolfpack_types::caller::Right;
 
 /// 'secret', as `openssl passwd -6` writes it.

@@ -14,7 +14,7 @@ mod verifying;
 
 use std::time::Duration;
 
-use wolfpack_types::mirror::{Choice, Good, MirrorRecord};
+use wolfpack_admin::mirror::{Choice, Good, MirrorRecord};
 use wolfpack_types::{Instant, NodeId, Rule, Rules};
 
 use self::pace::Pace;

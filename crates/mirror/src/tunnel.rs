@@ -4,18 +4,17 @@
 //! DRBD has the stand-ins of the two nodes as its addresses. Only the first copy has an entrance: an entrance accepts
 //! every connection, and two of them would make DRBD's attempts cross again and again.
 
-use std::fs;
-use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
+use std::{fs, io};
 
 use nix::sys::mman::{MlockAllFlags, mlockall};
 use nix::unistd::{Gid, Uid, setgid, setgroups, setuid};
 use serde::{Deserialize, Serialize};
+use wolfpack_admin::mirror::Replica;
 use wolfpack_tunnel::tls::Identity;
 use wolfpack_tunnel::{Tunnel, listen, stand_in};
 use wolfpack_types::NodeId;
-use wolfpack_types::mirror::Replica;
 
 /// DRBD notices a silent peer by itself, and sooner.
 const PATIENCE: Duration = Duration::from_mins(10);

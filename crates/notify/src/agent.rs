@@ -12,14 +12,14 @@ use std::path::Path;
 use std::thread;
 use std::time::Duration;
 
+use wolfpack_admin::api::ClusterStatus;
+use wolfpack_admin::programs::NOTIFIER;
 use wolfpack_client::ClientError;
 use wolfpack_host::{beat, boottime};
 use wolfpack_insight::problems::Code;
 use wolfpack_insight::{Service, clock, readiness, source};
 use wolfpack_types::Instant;
-use wolfpack_types::api::ClusterStatus;
 use wolfpack_types::event::{EventFilter, EventId, EventQuery};
-use wolfpack_types::programs::NOTIFIER;
 
 use self::line::Line;
 use crate::composer::{Composer, incidents};

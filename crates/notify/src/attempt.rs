@@ -9,10 +9,11 @@ use std::time::Duration;
 use nix::sys::signal::{Signal, killpg};
 use nix::unistd::Pid;
 use serde::{Deserialize, Serialize};
+use wolfpack_admin::notify::{Channel, Options};
 use wolfpack_host::{boottime, json_line};
 use wolfpack_insight::clock;
-use wolfpack_types::notify::{Channel, Options};
-use wolfpack_types::{Instant, health};
+use wolfpack_kinds::health;
+use wolfpack_types::Instant;
 
 use crate::message::Notification;
 
@@ -109,7 +110,7 @@ fn start(channel: &Channel, options: &Options, notification: &Notification) -> i
 #[expect(clippy::disallowed_methods, reason = "attempts run side by side, and are polled")]
 fn program(line: &str, notification: &Notification) -> io::Result<Command> {
     let (program, arguments) = health::command(line).map_err(io::Error::other)?;
-    if std::fs::metadata(&program).is_ok_and(|meta| wolfpack_resource::trust::is_anybodys(&meta)) {
+    if std::fs::metadata(&program).is_ok_and(|meta| wolfpack_host::trust::is_anybodys(&meta)) {
         return Err(io::Error::other("it is world-writable (chmod o-w)"));
     }
     let mut command = Command::new(program);

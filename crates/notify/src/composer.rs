@@ -8,9 +8,9 @@ mod tests;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use wolfpack_admin::api::{ClusterStatus, NodeState, NodeStatus};
 use wolfpack_insight::clock;
 use wolfpack_insight::problems::{About, Code, Problem};
-use wolfpack_types::api::{ClusterStatus, NodeState, NodeStatus};
 use wolfpack_types::condition::{PROBATION_MAX, STAYS_UP};
 use wolfpack_types::event::Severity;
 use wolfpack_types::{Instant, micros};

@@ -3,9 +3,9 @@
 
 use std::time::Duration;
 
+use wolfpack_admin::notify::Delivery;
 use wolfpack_types::Instant;
 use wolfpack_types::event::Severity;
-use wolfpack_types::notify::Delivery;
 
 use crate::ledger::Ledger;
 use crate::message::Message;

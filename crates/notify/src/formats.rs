@@ -1,9 +1,9 @@
 //! The request that each kind of webhook gets, within its documented size. Pure.
 
 use serde_json::{Value, json};
+use wolfpack_admin::notify::Format;
 use wolfpack_insight::clock;
 use wolfpack_types::event::Severity;
-use wolfpack_types::notify::Format;
 
 use crate::message::{Kind, Notification};
 

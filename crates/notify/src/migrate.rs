@@ -3,8 +3,8 @@
 
 use std::collections::BTreeMap;
 
+use wolfpack_admin::api::ClusterStatus;
 use wolfpack_insight::problems::{About, Code, Problem};
-use wolfpack_types::api::ClusterStatus;
 
 use crate::ledger::{Ledger, Open};
 use crate::message::line;

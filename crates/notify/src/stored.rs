@@ -2,14 +2,14 @@
 //! key is as it was read, so two nodes never both compose or claim the same thing.
 
 use serde::Serialize;
+use wolfpack_admin::notify::{
+    self, Channel, DELIVERY_VALUE, Delivery, KEY, Options, TEST_VALUE, Test, Tested,
+};
+use wolfpack_admin::silence::{self, Silence};
 use wolfpack_client::ClientError;
 use wolfpack_insight::{Service, receivers};
 use wolfpack_types::Seq;
-use wolfpack_types::notify::{
-    self, Channel, DELIVERY_VALUE, Delivery, KEY, Options, TEST_VALUE, Test, Tested,
-};
 use wolfpack_types::record::{Unreadable, if_readable, set};
-use wolfpack_types::silence::{self, Silence};
 use wolfpack_types::tree::{Precondition, TreeKey, TreeOp};
 
 use crate::ledger::Ledger;

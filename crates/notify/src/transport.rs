@@ -9,7 +9,7 @@ use lettre::address::Envelope;
 use lettre::message::header::ContentType;
 use lettre::{SmtpTransport, Transport};
 use ureq::tls::{Certificate, RootCerts, TlsConfig};
-use wolfpack_types::notify::{Channel, Format, Options};
+use wolfpack_admin::notify::{Channel, Format, Options};
 use wolfpack_types::secrets::{HIDDEN, Secret};
 
 use crate::attempt::{Failure, Outcome};

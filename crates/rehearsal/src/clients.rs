@@ -11,8 +11,8 @@ use anyhow::{Context, Result};
 use ipnet::IpNet;
 use nix::net::if_::{if_indextoname, if_nametoindex};
 use serde::{Deserialize, Serialize};
+use wolfpack_admin::rehearsal::{Drift, DriftCode, Report};
 use wolfpack_ipowner::{Answer, knock, source_for};
-use wolfpack_types::rehearsal::{Drift, DriftCode, Report};
 
 use crate::firewall::{Passed, Question, Target};
 use crate::machine::sockets::{Socket, interface_with};

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use sha2::{Digest, Sha256};
-use wolfpack_types::rehearsal::{Drift, DriftCode, Report};
+use wolfpack_admin::rehearsal::{Drift, DriftCode, Report};
 use wolfpack_types::text::shell_word as quoted;
 
 use crate::needs::{DIGEST, Kind, Need, RELEASE, State, Thing, aspect};
@@ -344,7 +344,7 @@ mod tests {
             PAIR.judge(&[(&file, Some(state([(aspect::CONTENT, ours)])))], &mut report);
             report.findings.remove(0)
         };
-        let silences = [wolfpack_types::silence::Silence {
+        let silences = [wolfpack_admin::silence::Silence {
             from_s: None,
             problem: "node-differs/web/b/file:/etc/a".into(),
             by: "root".into(),

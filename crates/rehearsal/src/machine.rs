@@ -85,7 +85,7 @@ impl Machine {
         self.firewall.begin_round();
         self.sockets.take();
         self.answered.clear();
-        self.running = wolfpack_resmon::running(&config.run_dir)?;
+        self.running = wolfpack_supervision::processes::running(&config.run_dir)?;
         Ok(())
     }
 

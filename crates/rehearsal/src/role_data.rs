@@ -6,13 +6,13 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use anyhow::Result;
+use wolfpack_admin::api::ClusterStatus;
+use wolfpack_admin::rehearsal::{Drift, DriftCode, Report};
 use wolfpack_host::{Process, mountinfo};
 use wolfpack_jobs::own_copy;
 use wolfpack_jobs::role::Instance;
 use wolfpack_jobs::survey::places::{is_scratch, is_shared};
 use wolfpack_jobs::versions::series;
-use wolfpack_types::api::ClusterStatus;
-use wolfpack_types::rehearsal::{Drift, DriftCode, Report};
 
 use crate::machine::Machine;
 use crate::needs::{Kind, Need, State, aspect};

@@ -7,10 +7,10 @@ use std::path::{Component, Path, PathBuf};
 
 use anyhow::{Result, bail};
 use serde::{Deserialize, Serialize};
+use wolfpack_admin::rehearsal::{Drift, DriftCode, Report};
 use wolfpack_files::sandbox::{self, PRELUDE, Sandbox, Test, UNKNOWN};
 use wolfpack_host::Program;
 use wolfpack_jobs::role::Instance;
-use wolfpack_types::rehearsal::{Drift, DriftCode, Report};
 
 use crate::machine::Machine;
 use crate::subject::Subject;

@@ -6,8 +6,8 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::Result;
-use wolfpack_types::files;
-use wolfpack_types::rehearsal::{Drift, DriftCode, Report};
+use wolfpack_admin::files;
+use wolfpack_admin::rehearsal::{Drift, DriftCode, Report};
 use wolfpack_types::text::shell_word;
 use wolfpack_types::tree::VALUE_BYTES_MAX;
 

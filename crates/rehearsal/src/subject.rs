@@ -4,22 +4,23 @@ use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 
+use wolfpack_admin::api::{ClusterStatus, GroupStatus, ResourceStatus};
+use wolfpack_admin::balance::ServerState;
+use wolfpack_admin::lack::Lacking;
+use wolfpack_admin::rehearsal::Rehearsal;
 use wolfpack_files::Scope;
 use wolfpack_files::sandbox::Test;
 use wolfpack_jobs::role::Instance;
-use wolfpack_types::api::{ClusterStatus, GroupStatus, ResourceStatus};
-use wolfpack_types::balance::ServerState;
+use wolfpack_kinds as kinds;
+pub(crate) use wolfpack_kinds::ip_address::AddressProperties as Address;
+use wolfpack_kinds::{
+    file_share, generic_script, generic_service, ip_address, load_balancer, network_name,
+    physical_disk, primary, replica, virtual_machine,
+};
 use wolfpack_types::checkpoints;
 use wolfpack_types::condition::ConcernKind;
 use wolfpack_types::config::Config;
-pub(crate) use wolfpack_types::kinds::ip_address::AddressProperties as Address;
-use wolfpack_types::kinds::{
-    self, file_share, generic_script, generic_service, ip_address, load_balancer, network_name,
-    physical_disk, primary, replica, virtual_machine,
-};
-use wolfpack_types::lack::Lacking;
 use wolfpack_types::objects::GroupState;
-use wolfpack_types::rehearsal::Rehearsal;
 
 use crate::role_data;
 
@@ -195,7 +196,10 @@ impl<'a> Subject<'a> {
                         .any(|server| server.state == ServerState::Up)
                         .then_some(resource),
                 );
-                let server = p.endpoints().next().filter(|_| p.mode != load_balancer::Mode::Direct);
+                let server = p
+                    .endpoints()
+                    .next()
+                    .filter(|_| p.mode != wolfpack_types::balancer::Mode::Direct);
                 self.forwards.extend(server.map(|server| Forward {
                     port: p.port,
                     is_udp: p.is_udp,

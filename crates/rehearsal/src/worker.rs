@@ -7,19 +7,19 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
 use serde::Serialize;
+use wolfpack_admin::api::{ClusterStatus, GroupStatus, Reply, Request};
+use wolfpack_admin::programs::REHEARSAL;
+use wolfpack_admin::rehearsal::{
+    self, ASKED_VALUE, DriftCode, KEY, Rehearsal, Report, report_value,
+};
 use wolfpack_client::Service;
 use wolfpack_host::{beat, load_config};
 use wolfpack_insight::rehearsals::serves;
 use wolfpack_jobs::stored;
 use wolfpack_types::VersionRange;
-use wolfpack_types::api::{ClusterStatus, GroupStatus, Reply, Request};
 use wolfpack_types::disks::readiness_key;
 use wolfpack_types::facts::{API_BLOCKED, DOUBTS, LACKED_DATA, LOCAL_DATA, Readiness};
-use wolfpack_types::programs::REHEARSAL;
 use wolfpack_types::record::{encode, if_readable, set};
-use wolfpack_types::rehearsal::{
-    self, ASKED_VALUE, DriftCode, KEY, Rehearsal, Report, report_value,
-};
 use wolfpack_types::tree::{TreeKey, TreeOp, TreeValue};
 
 use crate::clients::Clients;
@@ -71,7 +71,7 @@ pub(crate) fn run(config_file: &Path) -> Result<()> {
     let (service, (wake, woken)) = (Service::of_node(&machine.config.run_dir), sync_channel(1));
     // A full channel wakes the worker already.
     let wake = move || wake.try_send(()).unwrap_or(());
-    for key in [KEY, wolfpack_types::files::KEY] {
+    for key in [KEY, wolfpack_admin::files::KEY] {
         service.follow(Request::TreeWatch { key: key.into(), recursive: true }, LOOK, wake.clone());
     }
     let mut worker = Worker {

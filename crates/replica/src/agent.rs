@@ -9,8 +9,8 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
+use wolfpack_admin::replica::Role;
 use wolfpack_replica::control::{AgentSetup, Setup};
-use wolfpack_types::replica::Role;
 
 use self::notice::Notice;
 use crate::cluster::{Cluster, Peer, Report};

@@ -6,18 +6,19 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
 use serde::{Deserialize, Serialize};
+use wolfpack_admin::api::{ErrorKind, NodeState, NodeStatus, Reply, Request, ResourceStatus};
+use wolfpack_admin::instances;
+use wolfpack_admin::mirror::report_value;
+use wolfpack_admin::replica::{self, Instruction, Record, instruction_value};
 use wolfpack_client::{Client, ClientError, Service};
+use wolfpack_kinds::replica::Options;
 use wolfpack_replica::comparison::Position;
 use wolfpack_replica::control::{Kept, Setup};
-use wolfpack_types::api::{ErrorKind, NodeState, NodeStatus, Reply, Request, ResourceStatus};
 use wolfpack_types::facts::FUNCTIONAL_LEVEL;
-use wolfpack_types::kinds::replica::Options;
-use wolfpack_types::mirror::report_value;
 use wolfpack_types::objects::ResourceState;
 use wolfpack_types::record::{if_readable, set};
-use wolfpack_types::replica::{self, Instruction, Record, instruction_value};
 use wolfpack_types::tree::{Precondition, Transaction, TreeKey, TreeOp, TreeValue};
-use wolfpack_types::{NodeId, VersionRange, instances, version};
+use wolfpack_types::{NodeId, VersionRange, version};
 
 use crate::agent::notice::Notice;
 use crate::engine::Series;

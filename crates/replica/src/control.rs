@@ -10,8 +10,8 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use wolfpack_host::write_json_line;
+use wolfpack_kinds::replica::ReplicaProperties;
 use wolfpack_types::NodeId;
-use wolfpack_types::kinds::replica::ReplicaProperties;
 
 /// Has the [`Setup`].
 pub const SETUP_VARIABLE: &str = "WOLFPACK_REPLICA";

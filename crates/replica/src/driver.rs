@@ -20,11 +20,11 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
 use nix::unistd::User;
+use wolfpack_admin::replica::{Instruction, Record, Role};
+use wolfpack_kinds::replica::ReplicaProperties;
 use wolfpack_replica::comparison::{Note, Verdict};
 use wolfpack_replica::control::Setup;
 use wolfpack_replica::keeper::{Data, Keeper, Server, Sight, Step};
-use wolfpack_types::kinds::replica::ReplicaProperties;
-use wolfpack_types::replica::{Instruction, Record, Role};
 use wolfpack_types::{NodeId, Rules};
 
 use self::access::Access;

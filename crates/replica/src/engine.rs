@@ -17,12 +17,12 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use nix::unistd::User;
+use wolfpack_admin::replica::Answers;
 use wolfpack_host::replace_file;
+use wolfpack_kinds::replica::{self, Options, ReplicaProperties};
 use wolfpack_replica::comparison::Position;
 use wolfpack_replica::control::Setup;
 use wolfpack_types::NodeId;
-use wolfpack_types::kinds::replica::{self, Options, ReplicaProperties};
-use wolfpack_types::replica::Answers;
 
 use crate::cluster::Peer;
 use crate::copy::note::{Log, Notebook};

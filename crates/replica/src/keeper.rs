@@ -1,7 +1,7 @@
 //! The rules of one replicated server (P14). Pure: its driver looks, takes the step that
 //! [`Keeper::next`] names, and looks again.
 
-use wolfpack_types::replica::Record;
+use wolfpack_admin::replica::Record;
 use wolfpack_types::{NodeId, Rule, Rules};
 
 /// What the data directory has.

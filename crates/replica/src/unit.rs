@@ -10,8 +10,8 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use nix::unistd::User;
 use wolfpack_host::units;
-use wolfpack_types::kinds::replica::Engine;
-use wolfpack_types::properties::split_words;
+use wolfpack_kinds::properties::split_words;
+use wolfpack_kinds::replica::Engine;
 
 use crate::engine::Site;
 use crate::process::{self, output};

@@ -5,15 +5,14 @@ use std::fs::{self, File};
 use std::io::Read;
 use std::path::Path;
 
+use wolfpack_admin::api::{Request, ResourceStatus};
+use wolfpack_admin::instances;
 use wolfpack_host::script::{program_name, words};
+use wolfpack_kinds::properties::outside;
 use wolfpack_resource::kind::Fault;
-use wolfpack_types::api::{Request, ResourceStatus};
-use wolfpack_types::instances;
-use wolfpack_types::properties::outside;
-
-use crate::cgroup::Cgroup;
-use crate::systemd::{self, DAEMONS, NFS_SERVER, State, Unit};
-use crate::tag::{self, Tag};
+use wolfpack_supervision::cgroup::Cgroup;
+use wolfpack_supervision::systemd::{self, DAEMONS, NFS_SERVER, State, Unit};
+use wolfpack_supervision::tag::{self, Tag};
 
 type Clients = &'static [(&'static str, &'static [&'static str])];
 

@@ -22,28 +22,19 @@ use nix::sys::signal::Signal;
 use serde::{Deserialize, Serialize};
 use wolfpack_host::boottime;
 use wolfpack_resource::kind::Fault;
+use wolfpack_supervision::ledger::Job;
 use wolfpack_types::ResourceId;
 
 pub use self::admission::admit_job;
-use crate::ledger::{Entry, Held, Ledger};
-use crate::processes::Processes;
-use crate::{kinds, tag, tree};
+use wolfpack_supervision::ledger::{Entry, Held, Ledger};
+use wolfpack_supervision::processes::Processes;
+use wolfpack_supervision::{tag, tree};
 
-/// Lies among the permits of units while the guard enforces the lease. No unit has this name.
-pub(crate) const PERMIT: &str = "jobs";
+use crate::kinds;
+
 /// Between SIGTERM and SIGKILL, in an orderly stop.
 pub(crate) const GRACE: Duration = Duration::from_secs(10);
 const LOOK: Duration = Duration::from_millis(5);
-
-/// What the ledger knows of a job, beside its processes.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub(crate) struct Job {
-    /// Those of its group that ran when it began. Unlike the group's name, they cannot change meanwhile.
-    pub(crate) resources: Vec<ResourceId>,
-    user: u32,
-    /// Of its control group. systemd makes a new one for each run of a unit.
-    inode: u64,
-}
 
 fn admits_jobs(ledger: &Ledger, resource: ResourceId) -> bool {
     ledger.get(resource).is_ok_and(|entry| entry.is_some_and(|entry| entry.admits_jobs))

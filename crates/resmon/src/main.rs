@@ -4,10 +4,12 @@ use std::io::Read;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-use wolfpack_resmon::agent::Validity;
-use wolfpack_resmon::{agent, guard, identify, log, monitor, plugin, sentry};
+use wolfpack_guard as guard;
+use wolfpack_kinds::schema::AGENT_PREFIX;
+use wolfpack_resmon::agent::{self, Validity};
+use wolfpack_resmon::{clearing, identify, monitor, plugin, sentry};
 use wolfpack_resource::kind::Fault;
-use wolfpack_types::schema::AGENT_PREFIX;
+use wolfpack_supervision::log;
 
 const HELP: &str = "\
 wolfpack-resmon - guard and resource monitors of the Wolfpack failover cluster
@@ -189,9 +191,9 @@ fn main() -> ExitCode {
         Mode::Clear { ledger, only } => {
             log::start();
             let cleared = if only.is_empty() {
-                guard::clear(&ledger).map(|()| false)
+                clearing::clear(&ledger).map(|()| false)
             } else {
-                guard::clear_some(&ledger, &only)
+                clearing::clear_some(&ledger, &only)
             };
             let cleared = cleared.inspect_err(|e| say(e));
             log::flush();
@@ -200,9 +202,11 @@ fn main() -> ExitCode {
             }
             if cleared.is_ok() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
         }
-        Mode::Freeze { run_dir } => ended(wolfpack_resmon::freeze(&run_dir)),
-        Mode::StopUnit { unit } => ended(wolfpack_resmon::stop_unit(&unit)),
-        Mode::EndSessions { slack } => ended(wolfpack_resmon::end_sessions(slack)),
+        Mode::Freeze { run_dir } => ended(wolfpack_guard::freeze(&run_dir)),
+        Mode::StopUnit { unit } => ended(wolfpack_supervision::systemd::stop_unit(&unit)),
+        Mode::EndSessions { slack } => {
+            ended(wolfpack_supervision::systemd::sessions::end_sessions(slack))
+        }
         Mode::TakeBack { what } => ended(wolfpack_resmon::take_back(&what)),
         Mode::AdmitJob { words } => {
             ended(wolfpack_resmon::admit_job(&words).map(|may_run| println!("{may_run}")))

@@ -4,11 +4,11 @@
 use std::path::Path;
 use std::sync::Mutex;
 
+use wolfpack_admin::api::{ErrorKind, ErrorReply, Reply, Request, ResourceStatus};
+use wolfpack_admin::scope::{OWN_BYTES_MAX, Scope, growth};
 use wolfpack_client::{ClientError, Service};
 use wolfpack_host::lock;
-use wolfpack_types::api::{ErrorKind, ErrorReply, Reply, Request, ResourceStatus};
 use wolfpack_types::monitor::ResourceSpec;
-use wolfpack_types::scope::{OWN_BYTES_MAX, Scope, growth};
 use wolfpack_types::tree::{Transaction, TreeEntry, TreeKey, TreeOp, TreeValue};
 
 /// The resources of a monitor take turns: the service has few connections, and room is counted before it is used.

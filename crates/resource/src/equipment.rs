@@ -9,11 +9,11 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
 pub use wolfpack_host::program::PATH;
+use wolfpack_host::trust;
+use wolfpack_kinds::equipment::Equipment;
 use wolfpack_types::config::Config;
-use wolfpack_types::equipment::Equipment;
 
 use crate::kind::Fault;
-use crate::trust;
 
 /// Where OCF agents and their libraries are.
 pub const OCF_ROOT: &str = "/usr/lib/ocf";

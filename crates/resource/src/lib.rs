@@ -10,6 +10,5 @@ pub mod kind;
 pub mod rpc;
 pub mod section;
 mod sys;
-pub mod trust;
 
 pub use sys::{open_to_groups, peer_groups, utc_offset_s};

@@ -1,7 +1,7 @@
 //! Converts the network driver's statistics to the local API's types. Pure.
 
+use wolfpack_admin::api::{DelayStatus, DriverStatus, LatenessStatus, RefusedStatus};
 use wolfpack_netdrv::{DELAY_BUCKETS, DriverStats, DropKind};
-use wolfpack_types::api::{DelayStatus, DriverStatus, LatenessStatus, RefusedStatus};
 use wolfpack_types::{Times, micros};
 
 /// What the driver counts, in words; `times` say how late it may run.

@@ -5,16 +5,16 @@ use std::path::PathBuf;
 use std::sync::Weak;
 use std::time::{Duration, Instant as StdInstant};
 
+use wolfpack_admin::api::{ErrorKind, ErrorReply, Reply, Request};
+use wolfpack_admin::call::{Call, Entry};
+use wolfpack_admin::verbs::Server;
 use wolfpack_core::{Core, ExitReason, Input, Output};
 use wolfpack_netdrv::{Driver, SendError};
 use wolfpack_store::StoreThread;
-use wolfpack_types::api::{ErrorKind, ErrorReply, Reply, Request};
-use wolfpack_types::call::{Call, Entry};
 use wolfpack_types::config::Config;
 use wolfpack_types::monitor::{DEFAULT_MONITOR, MonitorCommand};
 use wolfpack_types::peer::PeerMessage;
 use wolfpack_types::store::Persist;
-use wolfpack_types::verbs::Server;
 use wolfpack_types::{ClusterId, NodeId, NodeInc, codec};
 
 use crate::api::ApiCall;

@@ -13,9 +13,9 @@ use std::thread;
 use std::time::{Duration, Instant as StdInstant};
 
 use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, bounded};
+use wolfpack_admin::api::{Reply, Request};
 use wolfpack_core::Input;
 use wolfpack_host::{boottime, lock};
-use wolfpack_types::api::{Reply, Request};
 use wolfpack_types::config::Config;
 use wolfpack_types::event::{Event, EventKind, Severity};
 use wolfpack_types::facts::FENCING_AGENTS;

@@ -12,10 +12,10 @@ use std::{io, thread};
 
 use nix::ifaddrs::getifaddrs;
 use nix::sys::socket::SockaddrStorage;
+use wolfpack_admin::api::ClusterStatus;
 use wolfpack_host::boottime;
 use wolfpack_ipowner::{IpError, Links};
 use wolfpack_types::Instant;
-use wolfpack_types::api::ClusterStatus;
 use wolfpack_types::config::{Config, Network, Role};
 use wolfpack_types::interfaces::{InterfaceReport, NetworkFault, Subnet};
 

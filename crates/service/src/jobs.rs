@@ -10,13 +10,13 @@ use std::path::{Path, PathBuf};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use wolfpack_admin::api::{ErrorKind, ErrorReply, Reply, Request};
+use wolfpack_admin::call::Call;
 use wolfpack_core::Input;
 use wolfpack_database::backup;
 use wolfpack_diskarb::format::Overwrite;
 use wolfpack_netdrv::ClusterKey;
-use wolfpack_types::api::{ErrorKind, ErrorReply, Reply, Request};
 use wolfpack_types::backup::Backup;
-use wolfpack_types::call::Call;
 use wolfpack_types::config::valid_name;
 use wolfpack_types::disks::Disk;
 use wolfpack_types::event::Event;

@@ -12,9 +12,9 @@ use std::path::Path;
 use std::thread;
 use std::time::{Duration, Instant};
 
+use wolfpack_admin::api::{ErrorKind, ErrorReply, Reply};
 use wolfpack_core::Core;
 use wolfpack_netdrv::ClusterKey;
-use wolfpack_types::api::{ErrorKind, ErrorReply, Reply};
 use wolfpack_types::peer::PeerMessage;
 use wolfpack_types::security::{KeyMessage, SecretKey};
 use wolfpack_types::{ClusterId, NodeId};

@@ -10,18 +10,16 @@
 //! reservations keep other nodes out, and the rules merely keep this machine from trying.
 
 use std::collections::BTreeSet;
-use std::fs;
-use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::thread;
 use std::time::Duration;
+use std::{fs, io, thread};
 
 use crossbeam_channel::Receiver;
+use wolfpack_admin::api::{ErrorKind, Reply, Request};
+use wolfpack_admin::call::Call;
 use wolfpack_diskarb::readonly;
 use wolfpack_host::{Program, update_file};
-use wolfpack_types::api::{ErrorKind, Reply, Request};
-use wolfpack_types::call::Call;
 use wolfpack_types::disks::{DISKS_KEY, Disk, DiskId};
 use wolfpack_types::tree::TreeKey;
 

@@ -17,10 +17,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use std::{io, thread};
 
+use wolfpack_admin::api::{Reply, Request};
 use wolfpack_diskarb::device::{Naming, OpenError, Purpose, open_known};
 use wolfpack_diskarb::locate::{LocateError, locate};
 use wolfpack_diskarb::proof::refusal_to_register;
-use wolfpack_types::api::{Reply, Request};
 use wolfpack_types::disks::{Disk, DiskId, DiskSpec};
 use wolfpack_types::facts::{DISK_TRIALS, MISSING_DISKS, Readiness};
 use wolfpack_types::register::Exclusion;

@@ -10,12 +10,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use std::{io, thread};
 
+use wolfpack_admin::api::{Reply, Request, ResourceStatus};
+use wolfpack_kinds::equipment::Equipment;
+use wolfpack_kinds::schema::TypeSchema;
 use wolfpack_resource::equipment::{lack, may_travel};
-use wolfpack_types::api::{Reply, Request, ResourceStatus};
 use wolfpack_types::config::Config;
-use wolfpack_types::equipment::Equipment;
 use wolfpack_types::facts::LACKING;
-use wolfpack_types::schema::TypeSchema;
 
 use crate::api::ApiCall;
 use crate::known_disks::ask;

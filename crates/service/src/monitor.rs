@@ -113,7 +113,7 @@ mod tests {
     use wolfpack_resource::rpc::Received;
     use wolfpack_types::monitor::{OnlineMode, ResourceSpec};
     use wolfpack_types::objects::{Policy, ResourceType};
-    use wolfpack_types::schema::Origin;
+    use wolfpack_types::resource_type::Origin;
     use wolfpack_types::{Guid, Incarnation, NodeId, ResourceId};
 
     use super::*;

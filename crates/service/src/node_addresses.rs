@@ -6,9 +6,9 @@
 
 use std::net::IpAddr;
 
-use wolfpack_types::api::{AddressStatus, ErrorKind, ErrorReply, Mistake, Reply, Request};
+use wolfpack_admin::api::{AddressStatus, ErrorKind, ErrorReply, Mistake, Reply, Request};
+use wolfpack_kinds as kinds;
 use wolfpack_types::config::{Config, Network, Role};
-use wolfpack_types::kinds;
 
 /// The addresses of all nodes, by network.
 pub(crate) fn all(config: &Config) -> Vec<AddressStatus> {

@@ -17,11 +17,11 @@ use std::thread;
 use std::time::Duration;
 
 use crossbeam_channel::{Receiver, Sender, bounded};
+use wolfpack_admin::api::{ErrorKind, ErrorReply, LocalDisk, Reply, Request};
 use wolfpack_core::Input;
 use wolfpack_diskarb::device::{Naming, Purpose};
 use wolfpack_diskarb::find::{Reach, Sysfs};
 use wolfpack_diskarb::proof::{Bench, ProofError, Proven, Side, examine, prove_known};
-use wolfpack_types::api::{ErrorKind, ErrorReply, LocalDisk, Reply, Request};
 use wolfpack_types::config::valid_name;
 use wolfpack_types::disks::{Disk, DiskId, DiskSpec};
 use wolfpack_types::peer::PeerMessage;

@@ -24,7 +24,7 @@ use std::thread;
 use std::time::Duration;
 
 use crossbeam_channel::{Receiver, Sender, TrySendError, bounded};
-use wolfpack_core::flight::{self, Draft, Header};
+use wolfpack_control::flight::{self, Draft, Header};
 use wolfpack_core::{CoreConfig, Input, Output};
 use wolfpack_host::lock;
 use wolfpack_types::Instant;

@@ -1,10 +1,11 @@
 //! Fetches a resource's recent output from the node that has it. The asking service has checked the
 //! caller's right.
 
+use wolfpack_admin::api::{ErrorKind, ErrorReply, Reply, Request, refused};
+use wolfpack_admin::instances;
 use wolfpack_core::{Core, Input};
-use wolfpack_types::api::{ErrorKind, ErrorReply, Reply, Request, refused};
+use wolfpack_types::NodeInc;
 use wolfpack_types::peer::{OutputMessage, PeerMessage};
-use wolfpack_types::{NodeInc, instances};
 
 use crate::effects::{Effects, refusal};
 

@@ -6,8 +6,8 @@ use std::path::Path;
 use std::time::Duration;
 
 use serde_json::Value;
+use wolfpack_admin::api::REPLY_BYTES_MAX;
 use wolfpack_netdrv::{ClusterKey, DriverConfig, DriverNetwork, NodeKey, Security};
-use wolfpack_types::api::REPLY_BYTES_MAX;
 use wolfpack_types::config::{Config, Role, joined_path};
 use wolfpack_types::version::{Mismatch, TWO_WAYS};
 use wolfpack_types::{NodeInc, Rules, VersionRange};

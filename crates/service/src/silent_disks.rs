@@ -10,15 +10,15 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 use std::{io, thread};
 
+use wolfpack_admin::api::{Reply, Request, ResourceStatus};
+use wolfpack_admin::forecast::Supposition;
 use wolfpack_diskarb::device::{Naming, Purpose, answers};
+use wolfpack_kinds::held_disk;
 use wolfpack_types::ClusterId;
-use wolfpack_types::api::{Reply, Request, ResourceStatus};
 use wolfpack_types::condition::ConcernKind;
 use wolfpack_types::config::Config;
 use wolfpack_types::disks::DiskSpec;
 use wolfpack_types::facts::ANSWERING_DISKS;
-use wolfpack_types::forecast::Supposition;
-use wolfpack_types::kinds::held_disk;
 
 use crate::api::ApiCall;
 use crate::known_disks::{ask, read};

@@ -7,8 +7,8 @@
 use std::time::Duration;
 use std::{fs, io, thread};
 
+use wolfpack_admin::api::{Reply, Request};
 use wolfpack_types::NodeId;
-use wolfpack_types::api::{Reply, Request};
 use wolfpack_types::facts::SHORT_OF;
 
 use crate::api::ApiCall;

@@ -10,13 +10,14 @@ use std::path::Path;
 use std::time::Duration;
 
 use nix::sys::statvfs::{FsFlags, statvfs};
+use wolfpack_admin::api::{Reply, Request};
+use wolfpack_admin::programs::{self, Program, SENTRY};
+use wolfpack_admin::sightings;
 use wolfpack_host::{beat, boottime};
-use wolfpack_types::api::{Reply, Request};
+use wolfpack_types::Instant;
 use wolfpack_types::config::Config;
 use wolfpack_types::facts::{LOCAL_WITNESS, NEARLY_FULL, UNWRITABLE_COMMON, UNWRITABLE_OWN};
 use wolfpack_types::membership::is_remote_witness;
-use wolfpack_types::programs::{self, Program, SENTRY};
-use wolfpack_types::{Instant, sightings};
 
 use crate::api::ApiCall;
 use crate::known_disks::ask;

@@ -5,6 +5,7 @@ use std::thread;
 use std::time::Duration;
 
 use crossbeam_channel::{Receiver, bounded};
+use wolfpack_admin::api::{ErrorKind, ErrorReply, Reply};
 use wolfpack_diskarb::device::{Naming, OpenError, Purpose, open};
 use wolfpack_diskarb::format::{Claim, NewSeal, Overwrite, PrepareError, Prepared, prepare_place};
 use wolfpack_diskarb::layout::{Label, WitnessKey};
@@ -13,7 +14,6 @@ use wolfpack_diskarb::register::RegisterConfig;
 use wolfpack_diskarb::remote::round_trip;
 use wolfpack_diskarb::thread::{Defence, RegisterNotice, RegisterThread, WitnessPlace};
 use wolfpack_netdrv::ClusterKey;
-use wolfpack_types::api::{ErrorKind, ErrorReply, Reply};
 use wolfpack_types::config::{Config, Witness};
 use wolfpack_types::disks::DiskSpec;
 use wolfpack_types::membership::{

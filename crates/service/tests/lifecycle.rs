@@ -16,11 +16,11 @@ use std::process::{Child, Command, ExitStatus};
 use std::sync::atomic::{AtomicU8, Ordering};
 use std::time::{Duration, Instant};
 
+use wolfpack_admin::api::{Reply, Request, ServiceState};
 use wolfpack_client::{Client, ClientError};
 use wolfpack_resource::rpc::{Channel, Listener, RpcError};
 use wolfpack_resource::section::{CallRecorder, Section};
 use wolfpack_types::NodeInc;
-use wolfpack_types::api::{Reply, Request, ServiceState};
 use wolfpack_types::monitor::{
     EntryPoint, GuardCommand, GuardEvent, MONITOR_PROTOCOL, MonitorCommand, MonitorEvent,
 };

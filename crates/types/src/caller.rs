@@ -90,7 +90,7 @@ impl Caller {
     }
 
     /// Root at a node needs no naming: it is "the administrator" everywhere.
-    pub(crate) fn is_root(&self) -> bool {
+    pub fn is_root(&self) -> bool {
         self.user == "root" && self.way == LOCAL
     }
 }

@@ -34,7 +34,7 @@ pub const RUN_BY: &str = "RunBy";
 const FOREIGN: [&str; 6] =
     ["/proc", "/sys", "/dev", "/run/wolfpack", "/etc/wolfpack", "/var/lib/wolfpack"];
 
-pub(crate) fn check_plain(path: &str) -> Result<(), String> {
+pub fn check_plain(path: &str) -> Result<(), String> {
     let rest = path.strip_prefix('/').ok_or_else(|| format!("'{path:.200}' is not absolute"))?;
     if rest.split('/').any(|part| matches!(part, "" | "." | "..") || part.len() > 255) {
         return Err(format!(

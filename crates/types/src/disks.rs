@@ -9,7 +9,6 @@ use std::fmt;
 use schemars::JsonSchema;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use crate::api::ResourceStatus;
 use crate::disk::Exclusion;
 use crate::facts::READINESS_KEY;
 use crate::membership::{PASSWORD_ELSEWHERE, has_password, shown_place};
@@ -307,13 +306,6 @@ impl Disk {
     #[must_use]
     pub fn key(name: &str) -> String {
         format!("{DISKS_KEY}/{name}")
-    }
-
-    /// The resources that stand on the disk of this name.
-    #[must_use]
-    pub fn users<'a>(name: &str, resources: &'a [ResourceStatus]) -> Vec<&'a str> {
-        let uses = |r: &&ResourceStatus| r.properties.get("disk").is_some_and(|disk| disk == name);
-        resources.iter().filter(uses).map(|r| r.name.as_str()).collect()
     }
 
     /// The operations that write it into the tree, over whatever values the key has.

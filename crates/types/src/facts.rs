@@ -106,7 +106,7 @@ pub const API_LISTENING: Readiness = readiness("Api");
 /// The remedy, if its firewall admits no client to the API's port.
 pub const API_BLOCKED: Readiness = readiness("ApiBlocked");
 
-// Not empty while the beat of a [program](crate::programs) is overdue.
+// Not empty while the beat of a program is overdue.
 pub const NOTIFIER_SILENT: Readiness = readiness("NotifierSilent");
 pub const GUESTS_SILENT: Readiness = readiness("GuestsSilent");
 pub const JOBS_SILENT: Readiness = readiness("JobsSilent");

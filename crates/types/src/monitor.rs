@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use crate::hold::{HeldResource, HoldCommand, HoldEvent};
 use crate::objects::ResourceType;
 use crate::policy::Policy;
-use crate::schema::Origin;
+use crate::resource_type::Origin;
 use crate::{NodeInc, ResourceId};
 
 /// Version of this protocol; both sides say it first.

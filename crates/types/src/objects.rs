@@ -8,10 +8,10 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::cause::Cause;
-pub use crate::kinds::ResourceType;
 use crate::membership::QuorumConfig;
 pub use crate::policy::Policy;
 use crate::policy::{Decision, GroupPolicy, Losses, NodePolicy, Placing};
+pub use crate::resource_type::ResourceType;
 use crate::security::PublicKey;
 use crate::{ClusterId, GroupId, Guid, NodeId, NodeInc, ResourceId, Seq};
 

@@ -44,3 +44,15 @@ pub fn plain(mut text: String) -> String {
     text.push('\n');
     text
 }
+
+/// TOML with ordinary blanks in place of the no-break spaces that web pages put around keys and values.
+/// Those between the quotes of a line stay.
+#[must_use]
+pub fn plain_blanks(text: &str) -> String {
+    let plain = |part: &str| part.replace(['\u{a0}', '\u{202f}'], " ");
+    let line = |line: &str| match (line.find(['"', '\'']), line.rfind(['"', '\''])) {
+        (Some(from), Some(to)) => plain(&line[..from]) + &line[from..to] + &plain(&line[to..]),
+        _ => plain(line),
+    };
+    text.split_inclusive('\n').map(line).collect()
+}

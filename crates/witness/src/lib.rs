@@ -40,5 +40,3 @@ pub const TRANSFER_MAX: usize = 256 << 10;
 pub const DISK_FULL: &str = "the disk of the witness machine is full";
 /// The port where nothing else is configured.
 pub const PORT: u16 = 3345;
-// Nodes listen on both where the witness connects to them.
-const _: () = assert!(PORT != wolfpack_types::access::API_PORT);

@@ -7,8 +7,8 @@
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 
+use wolfpack_types::balancer::{BalancerProperties, Mode};
 use wolfpack_types::interfaces::Subnet;
-use wolfpack_types::kinds::load_balancer::{BalancerProperties, Mode};
 
 use super::Servers;
 use super::buckets::{BUCKETS, fill};

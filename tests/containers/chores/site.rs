@@ -5,9 +5,9 @@ use std::net::Ipv4Addr;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
+use wolfpack_admin::api::Reply;
+use wolfpack_admin::forecast::Forecast;
 use wolfpack_lab::network::Wire;
-use wolfpack_types::api::Reply;
-use wolfpack_types::forecast::Forecast;
 use wolfpack_types::objects::GroupState;
 use wolfpack_vmlab::cluster::{WITNESS, wait_for};
 use wolfpack_vmlab::mirror::power_on;

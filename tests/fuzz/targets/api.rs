@@ -2,7 +2,7 @@
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
-use wolfpack_types::api::{Reply, Request};
+use wolfpack_admin::api::{Reply, Request};
 
 fuzz_target!(|data: &[u8]| {
     let _ = serde_json::from_slice::<Request>(data);

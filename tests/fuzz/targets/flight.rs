@@ -2,7 +2,7 @@
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
-use wolfpack_core::flight::Reader;
+use wolfpack_control::flight::Reader;
 
 fuzz_target!(|data: &[u8]| {
     if let Ok(mut reader) = Reader::new(data) {

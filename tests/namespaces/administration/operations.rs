@@ -5,13 +5,13 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
+use wolfpack_admin::api::GroupStatus;
 use wolfpack_lab::clock::wait_for;
 use wolfpack_lab::guide::{Step, judge, only_shows, steps};
 use wolfpack_lab::lab::{Lab, LabOptions};
 use wolfpack_lab::netns;
 use wolfpack_lab::network::Wire;
 use wolfpack_lab::san::{Lun, San};
-use wolfpack_types::api::GroupStatus;
 
 const GUIDE: &str = include_str!("../../../docs/operations.md");
 const TROUBLES: &str = include_str!("../../../docs/troubleshooting.md");

@@ -7,10 +7,10 @@ use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
 use anyhow::{Context, Result, ensure};
+use wolfpack_admin::api::ClusterStatus;
 use wolfpack_lab::lab::{Lab, LabOptions};
 use wolfpack_lab::netns;
 use wolfpack_lab::node::LabQuorum;
-use wolfpack_types::api::ClusterStatus;
 use wolfpack_types::objects::GroupState;
 
 const PAGE: &str = include_str!("../../../docs/policies.md");

@@ -8,6 +8,7 @@ use std::os::unix::net::UnixStream;
 use std::process::{Command, Output};
 use std::time::Duration;
 
+use wolfpack_admin::api::ServiceState;
 use wolfpack_lab::clock::{now_us, wait_for};
 use wolfpack_lab::intruder;
 use wolfpack_lab::lab::{Lab, LabOptions, PATIENCE};
@@ -16,7 +17,6 @@ use wolfpack_lab::network::{Wire, mac, mac_text};
 use wolfpack_lab::node::{Daemon, Node};
 use wolfpack_lab::san::Lun;
 use wolfpack_lab::scenarios::{GROUP, Stage};
-use wolfpack_types::api::ServiceState;
 use wolfpack_types::config::CLUSTER_PORT;
 use wolfpack_types::event::EventKind;
 use wolfpack_types::objects::ResourceState;
@@ -312,7 +312,7 @@ fn an_address_that_somebody_uses_is_not_taken() {
     let at = now_us();
     stage.command("a", &["group", "online", "second"]).unwrap();
     let owner = mac_text(mac(Wire::Public, 200));
-    let why = |s: &wolfpack_types::api::ClusterStatus| {
+    let why = |s: &wolfpack_admin::api::ClusterStatus| {
         let r = s.resources.iter().find(|r| r.name == "second-address")?;
         (r.why.contains(&owner)).then(|| r.why.clone())
     };

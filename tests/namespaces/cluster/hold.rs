@@ -100,7 +100,7 @@ fn an_excluded_owner_continues_the_group_that_waited_for_it() -> Result<()> {
         let before = lab.status("a")?.incarnation;
         lab.node("a").signal_all(Signal::SIGSTOP)?;
         lab.wait_members(&["b"])?;
-        let because = |s: &wolfpack_types::api::ClusterStatus| s.groups[0].because.clone();
+        let because = |s: &wolfpack_admin::api::ClusterStatus| s.groups[0].because.clone();
         lab.wait_status("b", "the group to wait", |s| because(s).contains("waits").then_some(()))?;
         lab.node("a").signal_all(Signal::SIGCONT)?;
         lab.wait_members(&["a", "b"])?;

@@ -4,6 +4,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::Result;
+use wolfpack_admin::api::ClusterStatus;
 use wolfpack_lab::binaries::Binaries;
 use wolfpack_lab::clock::wait_for;
 use wolfpack_lab::far::FarWitness;
@@ -14,7 +15,6 @@ use wolfpack_lab::released::{FIFTH, FOURTH};
 use wolfpack_lab::replicated::run;
 use wolfpack_lab::san::{Lun, San};
 use wolfpack_lab::scenarios::{GROUP, Stage};
-use wolfpack_types::api::ClusterStatus;
 use wolfpack_types::membership::shown_place;
 use wolfpack_types::version::TWO_WAYS;
 

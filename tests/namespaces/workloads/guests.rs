@@ -5,13 +5,13 @@ use std::time::Duration;
 use anyhow::{Result, ensure};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
+use wolfpack_admin::api::ClusterStatus;
 use wolfpack_lab::clock::wait_for;
 use wolfpack_lab::guest::Seen;
 use wolfpack_lab::lab::Lab;
 use wolfpack_lab::libvirt::{Hosts, domain};
 use wolfpack_lab::network::Wire;
 use wolfpack_lab::replicated::{PATIENCE, run};
-use wolfpack_types::api::ClusterStatus;
 use wolfpack_types::objects::ResourceState;
 
 use crate::{eventually, on_stage, run_all, says};

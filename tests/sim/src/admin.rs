@@ -6,12 +6,12 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use wolfpack_admin::api::{ClusterStatus, ErrorKind, Reply, Request};
+use wolfpack_admin::forecast::Forecast;
 use wolfpack_core::Input as CoreInput;
-use wolfpack_types::api::{ClusterStatus, ErrorKind, Reply, Request};
-use wolfpack_types::forecast::Forecast;
+use wolfpack_kinds::properties::outside::{self, Outside};
 use wolfpack_types::membership::QuorumConfig;
 use wolfpack_types::objects::Cluster as ClusterObject;
-use wolfpack_types::properties::outside::{self, Outside};
 use wolfpack_types::register::sealed;
 use wolfpack_types::{Guid, NodeId, NodeInc, Seq, nanos};
 
@@ -81,7 +81,7 @@ fn create(resource: String, group: &str, params: &Params) -> Request {
         properties.insert(outside::NAME.into(), "true".into());
     }
     if params.mixed && group == "g2" {
-        properties.insert(wolfpack_types::hold::PROPERTY.into(), "false".into());
+        properties.insert(wolfpack_kinds::hold::PROPERTY.into(), "false".into());
     }
     let (group, kind) = (group.to_owned(), kind.to_owned());
     Request::ResourceCreate { resource, group, kind, properties, depends_on: Vec::new() }

@@ -4,9 +4,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use wolfpack_admin::api::{ErrorKind, Reason, Reply, Request};
 use wolfpack_core::Input as CoreInput;
 use wolfpack_types::NodeInc;
-use wolfpack_types::api::{ErrorKind, Reason, Reply, Request};
 use wolfpack_types::tree::{Precondition, Transaction, TreeOp, TreeValue};
 
 use crate::cluster::Cluster;

@@ -4,8 +4,8 @@
 
 use std::collections::BTreeMap;
 
+use wolfpack_admin::api::Request;
 use wolfpack_types::NodeId;
-use wolfpack_types::api::Request;
 use wolfpack_types::membership::{QuorumType, REMOTE_WITNESS, WitnessKind};
 use wolfpack_types::register::Exclusion;
 use wolfpack_types::tree::{Bytes, Precondition, Transaction, TreeOp, TreeValue};

@@ -9,11 +9,11 @@ use std::time::Duration;
 
 use rand_chacha::ChaCha8Rng;
 use rand_core::{Rng, SeedableRng};
+use wolfpack_kinds::properties::outside::Outside;
 use wolfpack_types::membership::{
     QuorumType, REMOTE_WITNESS, WITNESS_NODES_MAX, WitnessKind, WitnessSpec,
 };
 use wolfpack_types::pair::OwnerLoss;
-use wolfpack_types::properties::outside::Outside;
 use wolfpack_types::register::Exclusion;
 use wolfpack_types::times::Profile;
 use wolfpack_types::{Times, VersionRange, micros, nanos};

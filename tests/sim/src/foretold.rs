@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use wolfpack_types::api::{Request, ServiceState};
+use wolfpack_admin::api::{Request, ServiceState};
 use wolfpack_types::condition::PROBATION_MAX;
 use wolfpack_types::membership::QuorumType;
 use wolfpack_types::register::Exclusion;

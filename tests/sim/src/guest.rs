@@ -5,8 +5,8 @@ mod images;
 
 use std::collections::VecDeque;
 
+use wolfpack_admin::guest::{Record, Stage};
 use wolfpack_guests::handover::{self, Ending, Step};
-use wolfpack_types::guest::{Record, Stage};
 use wolfpack_types::{Rule, Rules};
 
 use crate::draw::Dice;

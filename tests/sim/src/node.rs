@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use wolfpack_control::Administration;
-use wolfpack_core::flight::Header;
+use wolfpack_control::flight::Header;
 use wolfpack_core::{Core, CoreConfig};
 use wolfpack_diskarb::register::{Register, RegisterConfig};
 use wolfpack_heartbeat::{Detector, DetectorConfig};

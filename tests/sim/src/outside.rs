@@ -6,8 +6,8 @@
 use std::time::Duration;
 
 use wolfpack_core::Input as CoreInput;
+use wolfpack_kinds::properties::outside::Outside;
 use wolfpack_types::monitor::WatchdogState;
-use wolfpack_types::properties::outside::Outside;
 use wolfpack_types::{NodeId, NodeInc, nanos};
 
 use crate::clock::Time;

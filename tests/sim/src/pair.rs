@@ -4,11 +4,11 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use wolfpack_admin::api::Request;
 use wolfpack_core::Input as CoreInput;
-use wolfpack_types::api::Request;
+use wolfpack_kinds::properties::outside::Outside;
 use wolfpack_types::hold::{HoldCommand, HoldEvent};
 use wolfpack_types::pair::{Challenge, OwnerLoss};
-use wolfpack_types::properties::outside::Outside;
 use wolfpack_types::{NetworkId, NodeId, NodeInc};
 
 use crate::clock::Time;

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use wolfpack_types::api::Request;
+use wolfpack_admin::api::Request;
 use wolfpack_types::{Ballot, NodeId, Seq};
 
 use crate::cluster::Cluster;

@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 
 use wolfpack_control::Administration;
-use wolfpack_core::flight::{self, FlightError, Frame, Header, Reader, Step};
+use wolfpack_control::flight::{self, FlightError, Frame, Header, Reader, Step};
 use wolfpack_core::{Core, Input, Output};
 use wolfpack_types::{Instant, NodeInc};
 

@@ -4,9 +4,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use wolfpack_admin::replica::Record;
 use wolfpack_replica::comparison::{Note, Other, Position, Verdict, judge};
 use wolfpack_replica::keeper::{Data, Keeper, Server, Sight, Step, other_good};
-use wolfpack_types::replica::Record;
 use wolfpack_types::{NodeId, Rule, Rules};
 
 use crate::draw::Dice;

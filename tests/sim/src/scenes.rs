@@ -6,13 +6,13 @@
 
 use std::time::Duration;
 
+use wolfpack_admin::api::Request;
 use wolfpack_core::Input as CoreInput;
-use wolfpack_types::api::Request;
+use wolfpack_kinds::properties::outside::Outside;
 use wolfpack_types::disk::DiskOp;
 use wolfpack_types::membership::QuorumType;
 use wolfpack_types::pair::OwnerLoss;
 use wolfpack_types::peer::PeerMessage;
-use wolfpack_types::properties::outside::Outside;
 use wolfpack_types::register::Exclusion;
 use wolfpack_types::times::Profile;
 use wolfpack_types::{Incarnation, NodeId, Rule, Rules, Times};

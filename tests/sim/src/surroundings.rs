@@ -8,8 +8,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use wolfpack_admin::api::Request;
 use wolfpack_core::Input as CoreInput;
-use wolfpack_types::api::Request;
 use wolfpack_types::facts::MISSING_DISKS;
 use wolfpack_types::monitor::{MonitorCommand, MonitorEvent, Obstacle};
 use wolfpack_types::{NodeId, NodeInc};

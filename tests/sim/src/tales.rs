@@ -7,7 +7,7 @@
 
 use std::time::Duration;
 
-use wolfpack_types::api::Request;
+use wolfpack_admin::api::Request;
 use wolfpack_types::membership::QuorumType;
 use wolfpack_types::register::Exclusion;
 use wolfpack_types::{NodeId, Rules};

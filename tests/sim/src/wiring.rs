@@ -3,7 +3,7 @@
 //!
 //! It decides nothing. Before an output takes effect the oracle is told of it.
 
-use wolfpack_core::flight::{self, Draft};
+use wolfpack_control::flight::{self, Draft};
 use wolfpack_core::{Input as CoreInput, Output as CoreOutput};
 use wolfpack_diskarb::register::Input as RegisterInput;
 use wolfpack_heartbeat::{Input as DetectorInput, Output as DetectorOutput};
@@ -16,8 +16,7 @@ use wolfpack_types::{Instant, NetworkId, NodeId, NodeInc};
 
 use crate::cluster::{Cluster, gap_in_log};
 use crate::event::Event;
-use crate::invariants::long_margin;
-use crate::invariants::{self, Violation};
+use crate::invariants::{self, Violation, long_margin};
 use crate::monitor::{CallEnd, Taken};
 use crate::network::Lane;
 use crate::node::{Part, Queue};

@@ -1,15 +1,15 @@
 //! House rule: built-in resource types are named in their own files only. A test, because it needs
 //! the crate `types`, which `xtask` itself does not link.
 
-use wolfpack_types::kinds;
+use wolfpack_kinds as kinds;
 use xtask::step::{output, root};
 
 /// Code that names built-in resource types, and why it must. All other code of the product knows types by their
 /// schemas, so that a new type needs no change there.
 const NAMES_TYPES: [(&str, &str); 26] = [
-    ("crates/types/src/kinds/", "their schemas"),
-    ("crates/types/src/kinds.rs", "the table of them"),
-    ("crates/types/src/properties/outside.rs", "advice: what to use instead of some commands"),
+    ("crates/kinds/src/built_in/", "their schemas"),
+    ("crates/kinds/src/lib.rs", "the table of them"),
+    ("crates/kinds/src/properties/outside.rs", "advice: what to use instead of some commands"),
     ("crates/resmon/src/kinds/", "what their resources do"),
     ("crates/replica/", "what the resources of one type do"),
     ("crates/guests/", "the same"),
@@ -17,10 +17,13 @@ const NAMES_TYPES: [(&str, &str); 26] = [
     ("core/database/src/balancers.rs", "checks the resources of one type against other objects"),
     ("crates/resmon/src/sentry/units.rs", "the start guards and strays of one type"),
     ("crates/resmon/src/sentry/guests.rs", "the same"),
-    ("crates/resmon/src/systemd/permits.rs", "the permits of one type"),
-    ("crates/resmon/src/systemd/components.rs", "the units of one type, which are no components"),
-    ("crates/resmon/src/daemons.rs", "advice"),
-    ("crates/resmon/src/storage/", "mounts and checks what is on a disk"),
+    ("crates/supervision/src/systemd/permits.rs", "the permits of one type"),
+    (
+        "crates/supervision/src/systemd/components.rs",
+        "the units of one type, which are no components",
+    ),
+    ("crates/supervision/src/daemons.rs", "advice"),
+    ("crates/supervision/src/storage/", "mounts and checks what is on a disk"),
     ("crates/rehearsal/src/subject.rs", "what the properties of each type say about its needs"),
     (
         "crates/files/src/assignment.rs",

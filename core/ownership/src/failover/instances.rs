@@ -1,14 +1,15 @@
 //! Keeps instances like their definitions, gives each to its node, and has groups follow a standby.
 
+use wolfpack_admin::instances;
+use wolfpack_admin::replica::Role;
 use wolfpack_database::instances::counterpart;
 use wolfpack_database::properties::Texts;
 use wolfpack_database::{Database, is_down, new_group};
 use wolfpack_types::event::Cause;
 use wolfpack_types::objects::{Group, Resource, Wanted};
 use wolfpack_types::policy::{Choice, Decision, Placing};
-use wolfpack_types::replica::Role;
 use wolfpack_types::update::{Object, PropertyChange, Update};
-use wolfpack_types::{GroupId, NodeId, ResourceId, instances};
+use wolfpack_types::{GroupId, NodeId, ResourceId};
 
 use super::Planner;
 

@@ -7,10 +7,10 @@ use wolfpack_database::Database;
 use wolfpack_database::fixtures::{
     apply, assign, cluster, gid, group, instance, node, plug_in, resource, rid,
 };
+use wolfpack_kinds::properties::outside;
+use wolfpack_kinds::schema::Traits;
 use wolfpack_types::event::{Cause, Proof};
 use wolfpack_types::objects::{Group, Resource, ResourceType, Wanted};
-use wolfpack_types::properties::outside;
-use wolfpack_types::schema::Traits;
 use wolfpack_types::tree::{Transaction, TreeOp, TreeValue};
 use wolfpack_types::update::{Object, PropertyChange, Update};
 

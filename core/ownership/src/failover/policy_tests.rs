@@ -12,10 +12,10 @@ use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use wolfpack_admin::api::Request;
 use wolfpack_control::translate;
 use wolfpack_database::fixtures::{ballot, cluster};
 use wolfpack_database::{Database, new_resource};
-use wolfpack_types::api::Request;
 use wolfpack_types::condition::ConcernKind;
 use wolfpack_types::event::{Cause, Proof};
 use wolfpack_types::facts::{

@@ -1,12 +1,11 @@
 //! Failure handling where the group does not simply move: resources that cannot be ended, and
 //! resources that stay failed while their group runs.
 
+use wolfpack_kinds::schema::TypeSchema;
 use wolfpack_types::event::Severity;
 use wolfpack_types::monitor::MonitorCommand;
-use wolfpack_types::properties::checkpoints;
-use wolfpack_types::schema::TypeSchema;
 use wolfpack_types::tree::{TreeChange, TreeChangeKind};
-use wolfpack_types::{Instant, ResourceId};
+use wolfpack_types::{Instant, ResourceId, checkpoints};
 
 use super::local::{Local, Phase, Stuck};
 use super::{Here, NO_CALL, ResourceManager, ResourceOutput, SAY_AGAIN, TERMINATE_AGAIN, spec};

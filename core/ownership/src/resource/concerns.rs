@@ -4,10 +4,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use wolfpack_database::Database;
+use wolfpack_kinds::properties::{outside, resolved};
 use wolfpack_types::condition::{Concern, ConcernKind};
 use wolfpack_types::facts::ANSWERING_DISKS;
-use wolfpack_types::properties::{outside, resolved};
-use wolfpack_types::{Instant, NodeId, ResourceId, hold};
+use wolfpack_types::{Instant, NodeId, ResourceId};
 
 use super::local::{Local, Phase};
 use super::{Here, ResourceManager};
@@ -64,7 +64,7 @@ impl ResourceManager {
         let online = self.locals.get_mut(&id).filter(|local| local.phase == Phase::Online);
         if let Some(in_force) = online.and_then(|local| local.in_force.as_mut()) {
             // A monitor does not get this property.
-            in_force.retain(|name, _| name == hold::PROPERTY);
+            in_force.retain(|name, _| name == wolfpack_kinds::hold::PROPERTY);
             in_force.extend(resolved::without(properties).into_owned());
         }
         self.compare_properties(here, id);

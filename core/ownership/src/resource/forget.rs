@@ -4,9 +4,9 @@
 use std::collections::BTreeSet;
 
 use wolfpack_database::Database;
+use wolfpack_kinds::sole::Sole;
 use wolfpack_types::monitor::{DEFAULT_MONITOR, MonitorCommand, ResourceSpec};
 use wolfpack_types::objects::Resource;
-use wolfpack_types::sole::Sole;
 
 use super::{ResourceManager, ResourceOutput, spec};
 

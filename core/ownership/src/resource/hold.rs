@@ -6,12 +6,12 @@ use std::time::Duration;
 
 use wolfpack_database::Database;
 use wolfpack_database::waits::obstacle;
+use wolfpack_kinds::properties::{outside, resolved};
 use wolfpack_types::disk::Exclusion;
 use wolfpack_types::event::{Cause, EventKind, Severity};
 use wolfpack_types::hold::{HeldResource, HoldCommand, HoldEvent};
 use wolfpack_types::monitor::{DEFAULT_MONITOR, MonitorCommand};
 use wolfpack_types::objects::{Group, Resource};
-use wolfpack_types::properties::{outside, resolved};
 use wolfpack_types::{GroupId, Instant, ResourceId, Rule, codec, millis};
 
 use super::local::{Local, Phase};

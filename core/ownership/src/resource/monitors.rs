@@ -4,10 +4,10 @@
 //! if it requests one (`separate_monitor`) or has repeatedly caused the death of its monitor. A
 //! registered type can also request one, which all its resources share.
 
+use wolfpack_kinds::properties::CommonProperties;
 use wolfpack_types::event::{EventKind, Severity};
 use wolfpack_types::monitor::{Blame, DEFAULT_MONITOR, MONITORS_MAX, MonitorCommand};
 use wolfpack_types::objects::ResourceType;
-use wolfpack_types::properties::CommonProperties;
 use wolfpack_types::{Instant, ResourceId};
 
 use super::local::Phase;

@@ -4,11 +4,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use wolfpack_kinds as kinds;
 use wolfpack_types::event::Severity;
 use wolfpack_types::monitor::{CONTROL_PREPARE, MonitorCommand, PREPARATION_MAX, PREPARING};
 use wolfpack_types::objects::{Group, Wanted};
 use wolfpack_types::update::Update;
-use wolfpack_types::{GroupId, Instant, ResourceId, kinds};
+use wolfpack_types::{GroupId, Instant, ResourceId};
 
 use super::local::Phase;
 use super::{Here, REPEAT, ResourceManager, ResourceOutput};

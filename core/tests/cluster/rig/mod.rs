@@ -6,12 +6,12 @@ mod paper;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
+use wolfpack_admin::api::Reply;
+use wolfpack_admin::call::Call;
 use wolfpack_control::Administration;
 use wolfpack_core::{Core, CoreConfig, ExitReason, Input, Observation, Output};
 use wolfpack_heartbeat::{Detector, DetectorConfig, Input as Pulse, Output as Beat};
-use wolfpack_types::api::Reply;
 use wolfpack_types::backup::Backup;
-use wolfpack_types::call::Call;
 use wolfpack_types::event::{Proof, StampedEvent};
 use wolfpack_types::hold::HoldCommand;
 use wolfpack_types::membership::{QuorumConfig, QuorumType, WitnessSpec};

@@ -4,8 +4,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use wolfpack_types::api::{Reply, Request};
-use wolfpack_types::call::Call;
+use wolfpack_admin::api::{Reply, Request};
+use wolfpack_admin::call::Call;
 use wolfpack_types::caller::{Caller, Right};
 use wolfpack_types::event::EventKind;
 

@@ -3,9 +3,9 @@
 
 use std::time::Duration;
 
+use wolfpack_admin::api::{Reply, Request, WaitingFor};
 use wolfpack_core::Input;
 use wolfpack_database::backup;
-use wolfpack_types::api::{Reply, Request, WaitingFor};
 use wolfpack_types::tree::{Bytes, Precondition, Transaction, TreeChangeKind, TreeOp, TreeValue};
 
 use super::{LONG, cluster, members};

@@ -3,10 +3,10 @@
 
 use serde::Serialize;
 use serde_json::json;
-use wolfpack_insight::{clock, readiness};
-use wolfpack_types::api::{
+use wolfpack_admin::api::{
     ClusterStatus, DelayStatus, NetworkStatus, NodeState, PathDetail, Reply, Request,
 };
+use wolfpack_insight::{clock, readiness};
 use wolfpack_types::event::Severity;
 
 use super::losses::{self, Loss};

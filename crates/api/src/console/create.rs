@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use serde::Deserialize;
 use serde_json::json;
-use wolfpack_types::api::{Reply, Request};
+use wolfpack_admin::api::{Reply, Request};
 
 use crate::answer::{Answer, Context, unexpected};
 use crate::call::Call;

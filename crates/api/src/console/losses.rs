@@ -2,12 +2,11 @@
 
 use serde::Serialize;
 use serde_json::json;
+use wolfpack_admin::api::{ClusterStatus, NetworkStatus, NodeState, Reply, Request};
+use wolfpack_admin::forecast::{Forecast, Supposition};
+use wolfpack_admin::verdict::Grade;
 use wolfpack_insight::forecast::without_network;
-use wolfpack_types::api::NetworkStatus;
-use wolfpack_types::api::{ClusterStatus, NodeState, Reply, Request};
 use wolfpack_types::event::Severity;
-use wolfpack_types::forecast::{Forecast, Supposition};
-use wolfpack_types::verdict::Grade;
 
 use crate::answer::{Answer, Context, unexpected};
 use crate::call::Call;
@@ -132,7 +131,7 @@ fn network(s: &ClusterStatus, n: &NetworkStatus) -> Loss {
 mod tests {
     use std::collections::BTreeMap;
 
-    use wolfpack_types::forecast::ForecastMove;
+    use wolfpack_admin::forecast::ForecastMove;
 
     use super::*;
     use crate::fixtures::status;

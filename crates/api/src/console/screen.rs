@@ -5,21 +5,20 @@ use std::collections::BTreeMap;
 
 use serde::Serialize;
 use serde_json::json;
+use wolfpack_admin::api::{ClusterStatus, GroupStatus, NetworkStatus, Reply, Request};
+use wolfpack_admin::copies::MirrorStatus;
+use wolfpack_admin::lack::Lacking;
+use wolfpack_admin::verdict::Grade;
 use wolfpack_insight::incident::incidents;
 use wolfpack_insight::overview::{GroupLine, NodeLine, Overview, QuorumLine};
 use wolfpack_insight::problems::{Code, Problem as Trouble, is_silent};
 use wolfpack_insight::story::Story;
 use wolfpack_insight::{clock, forecast, source};
-use wolfpack_types::api::NetworkStatus;
-use wolfpack_types::api::{ClusterStatus, GroupStatus, Reply, Request};
+use wolfpack_kinds as kinds;
 use wolfpack_types::caller::Right;
-use wolfpack_types::copies::MirrorStatus;
 use wolfpack_types::event::{EventFilter, Severity};
-use wolfpack_types::kinds;
-use wolfpack_types::lack::Lacking;
 use wolfpack_types::networks::NetworkState;
 use wolfpack_types::objects::{GroupState, Wanted};
-use wolfpack_types::verdict::Grade;
 
 use crate::answer::{Answer, Context, unexpected};
 use crate::call::Call;
@@ -335,7 +334,7 @@ impl Headline {
 
 #[cfg(test)]
 mod tests {
-    use wolfpack_types::api::NodeState;
+    use wolfpack_admin::api::NodeState;
 
     use super::*;
     use crate::fixtures::{group, node, status};

@@ -4,16 +4,17 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
-use wolfpack_lab::browser::Browser;
-use wolfpack_types::api::{
+use wolfpack_admin::api::{
     ClusterStatus, ErrorKind, ErrorReply, GroupStatus, Mistake, NodeState, QuorumExplanation,
     Reply, Request,
 };
+use wolfpack_admin::forecast::{Forecast, ForecastMove, Supposition};
+use wolfpack_admin::mirror::{CopyState, Good};
+use wolfpack_kinds as kinds;
+use wolfpack_lab::browser::Browser;
+use wolfpack_types::NodeId;
 use wolfpack_types::caller::Right;
-use wolfpack_types::forecast::{Forecast, ForecastMove, Supposition};
-use wolfpack_types::mirror::{CopyState, Good};
 use wolfpack_types::objects::{GroupState, ResourceState};
-use wolfpack_types::{NodeId, kinds};
 
 use super::lab::Lab;
 use crate::feed::tests::event;
@@ -97,7 +98,7 @@ fn forecast(supposed: &Supposition) -> Forecast {
     let Supposition::GroupMoves { group, to } = supposed else {
         return Forecast { quorum_holds: true, ..Forecast::default() };
     };
-    let decision = wolfpack_types::forecast::DecisionStatus {
+    let decision = wolfpack_admin::forecast::DecisionStatus {
         because: "it is the best other node".into(),
         rejected: BTreeMap::new(),
     };

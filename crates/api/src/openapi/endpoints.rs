@@ -1,19 +1,19 @@
 //! Summary, request body and answer of every route, for the description of the API.
 
+use wolfpack_admin::api::{GroupStatus, LocalDisk, NodeStatus, QuorumExplanation, ResourceStatus};
+use wolfpack_admin::copies::MirrorStatus;
+use wolfpack_admin::drill::NewDrill;
+use wolfpack_admin::forecast::Forecast;
+use wolfpack_admin::jobs::{NewPart, NewRole, NodeUpdate, Restore, RoleChange, Upgrade};
+use wolfpack_admin::mirror::asked::NewMirror;
+use wolfpack_admin::notify::NotifyStatus;
+use wolfpack_admin::remote::LoggedIn;
 use wolfpack_insight::overview::Overview;
 use wolfpack_insight::problems::Problem as Trouble;
 use wolfpack_insight::tokens::{MadeToken, TokenStatus};
 use wolfpack_jobs::stored::JobStatus;
-use wolfpack_types::api::{GroupStatus, LocalDisk, NodeStatus, QuorumExplanation, ResourceStatus};
-use wolfpack_types::copies::MirrorStatus;
+use wolfpack_kinds::schema::TypeSchema;
 use wolfpack_types::disks::Disk;
-use wolfpack_types::drill::NewDrill;
-use wolfpack_types::forecast::Forecast;
-use wolfpack_types::jobs::{NewPart, NewRole, NodeUpdate, Restore, RoleChange, Upgrade};
-use wolfpack_types::mirror::asked::NewMirror;
-use wolfpack_types::notify::NotifyStatus;
-use wolfpack_types::remote::LoggedIn;
-use wolfpack_types::schema::TypeSchema;
 use wolfpack_types::tree::{Transaction, TreeKey};
 
 use super::Shape::{self, Done, Hand, Job, Many, Nothing, One, Text};

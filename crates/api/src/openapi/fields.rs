@@ -4,20 +4,20 @@
 use schemars::generate::SchemaSettings;
 use schemars::{JsonSchema, SchemaGenerator};
 use serde_json::Value;
+use wolfpack_admin::api::{
+    ClusterStatus, DelayStatus, LocalDisk, NetworkStatus, QuorumExplanation,
+};
+use wolfpack_admin::drill::NewDrill;
+use wolfpack_admin::forecast::Forecast;
+use wolfpack_admin::jobs::{NewPart, NewRole, NodeUpdate, Restore, RoleChange, Upgrade};
+use wolfpack_admin::mirror::asked::NewMirror;
+use wolfpack_admin::notify::{Channel, Options};
+use wolfpack_admin::remote::LoggedIn;
 use wolfpack_insight::overview::Overview;
 use wolfpack_insight::tokens::{MadeToken, TokenStatus};
 use wolfpack_jobs::stored::JobStatus;
-use wolfpack_types::api::{
-    ClusterStatus, DelayStatus, LocalDisk, NetworkStatus, QuorumExplanation,
-};
+use wolfpack_kinds::schema::TypeSchema;
 use wolfpack_types::disks::Disk;
-use wolfpack_types::drill::NewDrill;
-use wolfpack_types::forecast::Forecast;
-use wolfpack_types::jobs::{NewPart, NewRole, NodeUpdate, Restore, RoleChange, Upgrade};
-use wolfpack_types::mirror::asked::NewMirror;
-use wolfpack_types::notify::{Channel, Options};
-use wolfpack_types::remote::LoggedIn;
-use wolfpack_types::schema::TypeSchema;
 use wolfpack_types::tree::{Transaction, TreeKey};
 
 use super::Schemas;

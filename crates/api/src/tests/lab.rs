@@ -14,9 +14,9 @@ use tokio::sync::{oneshot, watch};
 use tokio_rustls::rustls::pki_types::pem::PemObject;
 use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName};
 use tokio_rustls::rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
+use wolfpack_admin::access::{Access, Authority, LOGIN_SOCKET, Scope, Token};
+use wolfpack_admin::api::{Reply, Request};
 use wolfpack_insight::Service;
-use wolfpack_types::access::{Access, Authority, LOGIN_SOCKET, Scope, Token};
-use wolfpack_types::api::{Reply, Request};
 use wolfpack_types::caller::Right;
 
 use super::sessions::Sessions;
@@ -29,7 +29,7 @@ pub(super) const TOKEN: &str = "wolfpack_0123456789abcdef";
 /// Only ends what hangs.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-type Asked = Arc<Mutex<Vec<wolfpack_types::call::Call>>>;
+type Asked = Arc<Mutex<Vec<wolfpack_admin::call::Call>>>;
 type Tls = StreamOwned<ClientConnection, TcpStream>;
 
 pub(super) struct Lab {
@@ -153,7 +153,7 @@ impl Lab {
     }
 
     /// The same, with who asked.
-    pub(super) fn calls(&self) -> Vec<wolfpack_types::call::Call> {
+    pub(super) fn calls(&self) -> Vec<wolfpack_admin::call::Call> {
         self.asked.lock().unwrap().clone()
     }
 
@@ -211,7 +211,7 @@ fn play(
     answer: &dyn Fn(&Request) -> Reply,
 ) {
     for line in BufReader::new(stream).lines().map_while(Result::ok) {
-        let call: wolfpack_types::call::Call = serde_json::from_str(&line).unwrap();
+        let call: wolfpack_admin::call::Call = serde_json::from_str(&line).unwrap();
         let request = call.request.clone();
         let trial = call.dry_run && request.changes();
         let reply = sessions.answer(&call).unwrap_or_else(|| {

@@ -3,7 +3,7 @@
 use hyper::HeaderMap;
 use hyper::header::{AUTHORIZATION, COOKIE, HeaderValue};
 use proptest::prelude::*;
-use wolfpack_types::access::{Access, Authority};
+use wolfpack_admin::access::{Access, Authority};
 
 use crate::call::Call;
 use crate::feed::Cursor;

@@ -5,8 +5,8 @@ use std::os::unix::net::UnixListener;
 use std::thread;
 
 use serde_json::Value;
-use wolfpack_types::access::{Login, LoginReply};
-use wolfpack_types::api::Request;
+use wolfpack_admin::access::{Login, LoginReply};
+use wolfpack_admin::api::Request;
 use wolfpack_types::caller::Right;
 
 use super::lab::{Lab, TOKEN};

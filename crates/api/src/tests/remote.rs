@@ -6,11 +6,11 @@ use std::path::Path;
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
+use wolfpack_admin::api::{ErrorKind, Reply, Request};
+use wolfpack_admin::remote::{Credentials, First, Opened, Opening};
 use wolfpack_client::{Client, ClientError};
-use wolfpack_types::api::{ErrorKind, Reply, Request};
 use wolfpack_types::caller::Right;
 use wolfpack_types::event::EventQuery;
-use wolfpack_types::remote::{Credentials, First, Opened, Opening};
 
 use super::lab::{Lab, TOKEN};
 use super::one_group;

@@ -2,13 +2,13 @@
 
 use std::sync::Mutex;
 
-use wolfpack_types::access::Session;
-use wolfpack_types::api::{ErrorKind, Reply, Request};
-use wolfpack_types::call::Call;
+use wolfpack_admin::access::Session;
+use wolfpack_admin::api::{ErrorKind, Reply, Request};
+use wolfpack_admin::call::Call;
+use wolfpack_admin::remote::LoggedIn;
+use wolfpack_admin::verbs::Server;
 use wolfpack_types::caller::Right;
-use wolfpack_types::remote::LoggedIn;
 use wolfpack_types::secrets::Secret;
-use wolfpack_types::verbs::Server;
 
 const SIGNATURE: &[u8] = b"signed";
 const END_S: u64 = 4_000_000_000;

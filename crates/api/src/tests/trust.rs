@@ -2,8 +2,8 @@
 
 use std::process::Command;
 
-use wolfpack_types::access::Authority;
-use wolfpack_types::remote::{Authorities, First, Opened, Opening};
+use wolfpack_admin::access::Authority;
+use wolfpack_admin::remote::{Authorities, First, Opened, Opening};
 
 use super::lab::Lab;
 use super::one_group;

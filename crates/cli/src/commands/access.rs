@@ -4,8 +4,8 @@
 
 use clap::Subcommand;
 use serde_json::json;
+use wolfpack_admin::access::check_token_name;
 use wolfpack_insight::{clock, tokens};
-use wolfpack_types::access::check_token_name;
 use wolfpack_types::caller::Right;
 
 use crate::exit::{Exit, Failure, keep_named};

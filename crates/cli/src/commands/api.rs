@@ -10,11 +10,11 @@ use std::time::{Duration, Instant};
 
 use clap::{Args, Subcommand};
 use serde_json::json;
-use wolfpack_insight::{access, clock};
-use wolfpack_types::access::{
+use wolfpack_admin::access::{
     AUTHORITY_KEY, Access, ApiSettings, CERTIFICATE_KEY, CLUSTER_ADDRESS,
 };
-use wolfpack_types::api::{ClusterStatus, NodeState, NodeStatus, Reply, Request};
+use wolfpack_admin::api::{ClusterStatus, NodeState, NodeStatus, Reply, Request};
+use wolfpack_insight::{access, clock};
 use wolfpack_types::tree::{Precondition, Transaction, TreeOp, TreeValue};
 
 use self::certificates::Certificates;
@@ -319,7 +319,7 @@ fn in_words(access: &Access, nodes: &[(String, Option<String>)], fingerprint: &s
 
 #[cfg(test)]
 mod tests {
-    use wolfpack_types::access::API_PORT;
+    use wolfpack_admin::access::API_PORT;
 
     use super::*;
 

@@ -3,12 +3,12 @@
 use std::process::ExitCode;
 
 use serde_json::json;
+use wolfpack_admin::api::ClusterStatus;
+use wolfpack_admin::verdict::Grade;
 use wolfpack_insight::overview::{GroupLine, Overview};
 use wolfpack_insight::verdict::Judge;
-use wolfpack_types::api::ClusterStatus;
 use wolfpack_types::event::Severity;
 use wolfpack_types::objects::Wanted;
-use wolfpack_types::verdict::Grade;
 
 use crate::args::Args;
 use crate::exit::Failure;
@@ -158,7 +158,7 @@ fn judge(s: &ClusterStatus, only: Option<&str>) -> (State, String) {
 
 #[cfg(test)]
 mod tests {
-    use wolfpack_types::api::NodeState;
+    use wolfpack_admin::api::NodeState;
     use wolfpack_types::objects::GroupState;
 
     use super::*;

@@ -3,8 +3,8 @@
 pub(crate) mod address;
 
 use clap::Subcommand;
+use wolfpack_admin::api::{Reply, Request};
 use wolfpack_types::VersionRange;
-use wolfpack_types::api::{Reply, Request};
 
 use crate::commands::status;
 use crate::exit::{Exit, Failure};

@@ -8,8 +8,8 @@ use std::path::{Path, PathBuf};
 
 use clap::Subcommand;
 use serde_json::json;
+use wolfpack_admin::api::MISTAKES_MAX;
 use wolfpack_insight::config::{self, Plan, Stopped};
-use wolfpack_types::api::MISTAKES_MAX;
 
 use crate::declared::Wrong;
 use crate::exit::{Exit, Failure};

@@ -4,9 +4,9 @@ use std::net::IpAddr;
 
 use clap::Args;
 use serde_json::json;
+use wolfpack_admin::api::{Reason, Reply, Request};
 use wolfpack_client::ClientError;
 use wolfpack_insight::access;
-use wolfpack_types::api::{Reason, Reply, Request};
 use wolfpack_types::caller::Right;
 
 use crate::commands::access::right;

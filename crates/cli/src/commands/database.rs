@@ -5,8 +5,8 @@ pub(crate) mod restore;
 use std::path::PathBuf;
 
 use clap::{Args as ClapArgs, Subcommand};
+use wolfpack_admin::api::{Reply, Request};
 use wolfpack_types::Seq;
-use wolfpack_types::api::{Reply, Request};
 use wolfpack_types::tree::{Precondition, Transaction, TreeOp, TreeValue, is_clusters_own};
 
 use crate::commands::database::restore::Restore;

@@ -8,12 +8,11 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use serde_json::{Value, json};
+use wolfpack_admin::api::Request;
 use wolfpack_host::Program;
-use wolfpack_types::api::Request;
+use wolfpack_kinds::redaction::Secrets;
 use wolfpack_types::caller::Right;
 use wolfpack_types::membership::{REMOTE_WITNESS, shown_place};
-use wolfpack_types::redaction::Secrets;
-use wolfpack_types::secrets;
 
 use crate::exit::{Exit, Failure};
 use crate::output::Output;
@@ -135,7 +134,7 @@ fn collect(session: &Session, output: &mut Output, place: &Path) -> Result<(), F
     ] {
         let said = match session.ask(&request) {
             Ok(mut reply) => {
-                secrets::hide(&mut reply, Right::Viewer, "");
+                wolfpack_admin::hiding::hide(&mut reply, Right::Viewer, "");
                 serde_json::to_value(&reply).unwrap_or_default()
             }
             Err(e) => json!({ "failure": e.what }),

@@ -15,8 +15,8 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use clap::Subcommand;
-use wolfpack_types::api::{LocalDisk, Reply, Request};
-use wolfpack_types::copies::{MirrorStatus, size};
+use wolfpack_admin::api::{LocalDisk, Reply, Request, users_of_disk};
+use wolfpack_admin::copies::{MirrorStatus, size};
 use wolfpack_types::disks::{DISKS_KEY, Disk, DiskSpec};
 use wolfpack_types::register::Exclusion;
 use wolfpack_types::tree::{Precondition, Transaction, TreeKey, TreeOp};
@@ -171,7 +171,7 @@ fn remove(session: &Session, output: &mut Output, name: &str) -> Result<(), Fail
     one(session, name)?;
     let asked = Request::ResourceStatus { resource: None };
     if let Reply::Resources { resources } = session.ask(&asked)? {
-        let users = Disk::users(name, &resources);
+        let users = users_of_disk(name, &resources);
         if !users.is_empty() {
             let what = format!("disk '{name}' is used by resource {}", users.join(", "));
             return Err(Failure::new(Exit::Invalid, what, "delete the resource first"));

@@ -2,9 +2,9 @@
 
 use clap::{ArgGroup, Args};
 use serde_json::json;
+use wolfpack_admin::drill::{LIMIT_S_MAX, NewDrill};
+use wolfpack_admin::jobs::Order;
 use wolfpack_jobs::drill::schedule;
-use wolfpack_types::drill::{LIMIT_S_MAX, NewDrill};
-use wolfpack_types::jobs::Order;
 
 use crate::clock;
 use crate::exit::{Exit, Failure};

@@ -1,8 +1,8 @@
 //! `wolfpack events`: prints this node's events as they are logged, or one event with its causes.
 
 use clap::Args as ClapArgs;
+use wolfpack_admin::api::Reply;
 use wolfpack_types::NodeId;
-use wolfpack_types::api::Reply;
 use wolfpack_types::event::{EventFilter, EventId, EventKind, EventQuery, Severity};
 
 use crate::clock;

@@ -9,10 +9,10 @@ use std::time::{Duration, Instant};
 
 use clap::Subcommand;
 use serde_json::json;
+use wolfpack_admin::api::{ClusterStatus, Request};
+use wolfpack_admin::files::{self, Copy, EXCEPTIONS, GroupFiles, PATHS, Report};
+use wolfpack_admin::rehearsal::{Drift, DriftCode};
 use wolfpack_insight::rehearsals;
-use wolfpack_types::api::{ClusterStatus, Request};
-use wolfpack_types::files::{self, Copy, EXCEPTIONS, GroupFiles, PATHS, Report};
-use wolfpack_types::rehearsal::{Drift, DriftCode};
 
 use crate::exit::{Exit, Failure};
 use crate::output::Output;

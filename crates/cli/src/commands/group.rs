@@ -5,10 +5,10 @@ pub(crate) mod replicas;
 use std::time::{Duration, Instant};
 
 use clap::Subcommand;
+use wolfpack_admin::api::Request;
+use wolfpack_admin::jobs::Order;
+use wolfpack_admin::replica::SWITCH_MAX;
 use wolfpack_insight::rehearsals;
-use wolfpack_types::api::Request;
-use wolfpack_types::jobs::Order;
-use wolfpack_types::replica::SWITCH_MAX;
 
 use crate::exit::{Exit, Failure};
 use crate::output::Output;

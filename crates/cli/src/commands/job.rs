@@ -5,9 +5,9 @@ use std::time::{Duration, Instant};
 
 use clap::Subcommand;
 use serde_json::json;
+use wolfpack_admin::api::{Reply, Request};
+use wolfpack_admin::jobs::{NewJob, Order, Removal};
 use wolfpack_jobs::stored::{Jobs, Record};
-use wolfpack_types::api::{Reply, Request};
-use wolfpack_types::jobs::{NewJob, Order, Removal};
 
 use crate::clock;
 use crate::exit::{Exit, Failure};

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use clap::{Subcommand, ValueEnum};
 use serde_json::json;
-use wolfpack_types::api::Request;
+use wolfpack_admin::api::Request;
 
 use crate::commands::network::capture;
 use crate::exit::{Exit, Failure, file_failure};

@@ -4,8 +4,8 @@
 use std::fmt::Write as _;
 
 use clap::Args as ClapArgs;
+use wolfpack_admin::api::BudgetStatus;
 use wolfpack_insight::source;
-use wolfpack_types::api::BudgetStatus;
 use wolfpack_types::event::{EventFilter, EventId, EventQuery, Severity, StampedEvent};
 
 use crate::clock;

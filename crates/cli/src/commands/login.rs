@@ -12,9 +12,9 @@ use std::time::Duration;
 
 use clap::Args;
 use serde_json::json;
+use wolfpack_admin::api::{AddressStatus, Reply, Request};
+use wolfpack_admin::remote::{Authorities, Credentials, First, Opening};
 use wolfpack_insight::{Service, access, clock};
-use wolfpack_types::api::{AddressStatus, Reply, Request};
-use wolfpack_types::remote::{Authorities, Credentials, First, Opening};
 
 use crate::exit::{Exit, Failure};
 use crate::output::Output;

@@ -3,7 +3,7 @@
 pub(crate) mod capture;
 
 use clap::Subcommand;
-use wolfpack_types::api::Request;
+use wolfpack_admin::api::Request;
 
 use crate::exit::Failure;
 use crate::output::Output;

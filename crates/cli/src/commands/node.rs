@@ -3,8 +3,8 @@
 mod update;
 
 use clap::Subcommand;
+use wolfpack_admin::api::{ClusterStatus, NodeState, Reply, Request};
 use wolfpack_insight::instances::running_on;
-use wolfpack_types::api::{ClusterStatus, NodeState, Reply, Request};
 
 use crate::exit::{Exit, Failure, keep_named};
 use crate::output::Output;

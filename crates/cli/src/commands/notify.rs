@@ -7,12 +7,12 @@ use std::time::{Duration, Instant};
 use clap::{ArgGroup, Args, Subcommand};
 use serde::de::DeserializeOwned;
 use serde_json::json;
+use wolfpack_admin::api::Request;
+use wolfpack_admin::notify::{self, Channel, Format, Options};
 use wolfpack_insight::{receivers, silences};
-use wolfpack_types::api::Request;
+use wolfpack_kinds::values::parse_duration;
 use wolfpack_types::event::Severity;
-use wolfpack_types::notify::{self, Channel, Format, Options};
 use wolfpack_types::secrets::Secret;
-use wolfpack_types::values::parse_duration;
 
 use crate::exit::{Exit, Failure, keep_named};
 use crate::output::Output;

@@ -2,8 +2,8 @@
 
 use clap::Subcommand;
 use serde_json::json;
+use wolfpack_admin::api::Request;
 use wolfpack_insight::{readiness, silences};
-use wolfpack_types::api::Request;
 
 use crate::exit::{Failure, keep_named};
 use crate::help::MANUAL;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use clap::builder::PossibleValuesParser;
 use clap::{Subcommand, ValueEnum};
-use wolfpack_types::api::Request;
+use wolfpack_admin::api::Request;
 use wolfpack_types::membership::QuorumType;
 use wolfpack_types::pair::OwnerLoss;
 use wolfpack_types::register::Exclusion;

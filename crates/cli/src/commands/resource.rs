@@ -4,13 +4,12 @@ mod checkpoint;
 pub(crate) mod equipment;
 
 use std::collections::BTreeSet;
-
 use std::time::Duration;
 
 use clap::Subcommand;
-use wolfpack_types::api::{Reply, Request};
+use wolfpack_admin::api::{Reply, Request};
+use wolfpack_kinds::schema::AGENT_PREFIX;
 use wolfpack_types::objects::ResourceState;
-use wolfpack_types::schema::AGENT_PREFIX;
 
 use crate::commands::{events, resource_type};
 use crate::exit::{Exit, Failure};

@@ -8,11 +8,12 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::Subcommand;
+use wolfpack_admin::api::{Reply, Request, ResourceStatus};
 use wolfpack_host::Program;
-use wolfpack_types::api::{Reply, Request, ResourceStatus};
-use wolfpack_types::kinds::built_in;
-use wolfpack_types::properties::outside;
-use wolfpack_types::schema::{AGENT_PREFIX, Origin, PropertySchema, Traits, TypeSchema, ValueKind};
+use wolfpack_kinds::built_in;
+use wolfpack_kinds::properties::outside;
+use wolfpack_kinds::schema::{AGENT_PREFIX, PropertySchema, Traits, TypeSchema, ValueKind};
+use wolfpack_types::resource_type::Origin;
 
 use crate::exit::{Exit, Failure};
 use crate::output::Output;
@@ -272,7 +273,7 @@ pub(crate) fn property(p: &PropertySchema) -> String {
 
 #[cfg(test)]
 mod tests {
-    use wolfpack_types::kinds::all;
+    use wolfpack_kinds::all;
 
     use super::*;
 

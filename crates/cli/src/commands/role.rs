@@ -4,12 +4,12 @@ use std::path::{Path, PathBuf};
 
 use clap::{ArgGroup, Args, Subcommand, ValueEnum};
 use serde_json::json;
+use wolfpack_admin::jobs::{ExistingData, NewPart, NewRole, Order, Removal, RoleChange, Storage};
+use wolfpack_admin::mirror::asked::NewCopy;
 use wolfpack_client::ClientError;
 use wolfpack_jobs::role::file;
 use wolfpack_jobs::stored;
-use wolfpack_types::domain::Domain;
-use wolfpack_types::jobs::{ExistingData, NewPart, NewRole, Order, Removal, RoleChange, Storage};
-use wolfpack_types::mirror::asked::NewCopy;
+use wolfpack_kinds::domain::Domain;
 
 use crate::commands::disk::create::{bytes, place};
 use crate::commands::job;

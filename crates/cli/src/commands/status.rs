@@ -5,8 +5,8 @@ use std::io::{self, Write};
 use std::time::Duration;
 
 use serde_json::{Value, json};
+use wolfpack_admin::api::{ClusterStatus, Reply};
 use wolfpack_insight::{source, verdict};
-use wolfpack_types::api::{ClusterStatus, Reply};
 use wolfpack_types::event::{EventQuery, StampedEvent};
 
 use crate::clock;

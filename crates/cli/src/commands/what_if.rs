@@ -5,11 +5,11 @@ use std::fmt::Write as _;
 
 use clap::Subcommand;
 use serde_json::json;
+use wolfpack_admin::api::{Reply, Request};
+use wolfpack_admin::forecast::{Forecast, Supposition};
+use wolfpack_admin::verdict::Verdict;
 use wolfpack_insight::forecast::{last_start, outages, without_network};
 use wolfpack_insight::{source, verdict};
-use wolfpack_types::api::{Reply, Request};
-use wolfpack_types::forecast::{Forecast, Supposition};
-use wolfpack_types::verdict::Verdict;
 
 use crate::clock;
 use crate::exit::{Exit, Failure};
@@ -193,7 +193,7 @@ fn network_fails(session: &Session, output: &mut Output, network: &str) -> Resul
 mod tests {
     use std::collections::BTreeMap;
 
-    use wolfpack_types::forecast::{DecisionStatus, ForecastMove};
+    use wolfpack_admin::forecast::{DecisionStatus, ForecastMove};
 
     use super::*;
     use crate::fixtures::power_cut;

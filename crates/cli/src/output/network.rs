@@ -1,6 +1,6 @@
 //! Renders networks, interfaces and paths as text. Pure.
 
-use wolfpack_types::api::{DelayStatus, DriverStatus, InterfaceStatus, NetworkStatus, PathDetail};
+use wolfpack_admin::api::{DelayStatus, DriverStatus, InterfaceStatus, NetworkStatus, PathDetail};
 
 use crate::output::table::{Table, clean};
 
@@ -129,7 +129,7 @@ fn paths(networks: &[NetworkStatus]) -> String {
 }
 
 fn gap_line(path: &PathDetail) -> Option<String> {
-    let one = |gap: &wolfpack_types::api::GapStatus| {
+    let one = |gap: &wolfpack_admin::api::GapStatus| {
         format!("{} missed in {} ms, {} s ago", gap.missed, gap.silence_ms, gap.ago_ms / 1000)
     };
     let gaps: Vec<String> = path.gaps.iter().rev().take(GAPS_SHOWN).map(one).collect();
@@ -151,7 +151,7 @@ pub(crate) fn interfaces(interfaces: &[InterfaceStatus]) -> String {
 
 #[cfg(test)]
 mod tests {
-    use wolfpack_types::api::{GapStatus, LatenessStatus, RefusedStatus, RoundTripStatus};
+    use wolfpack_admin::api::{GapStatus, LatenessStatus, RefusedStatus, RoundTripStatus};
     use wolfpack_types::networks::{InterfaceState, NetworkState};
 
     use super::*;

@@ -5,13 +5,13 @@
 
 use std::collections::BTreeMap;
 
+use wolfpack_admin::api::NodeState;
+use wolfpack_admin::copies::{Health, MirrorStatus};
+use wolfpack_admin::verdict::Grade;
 use wolfpack_insight::overview::{GroupLine, NodeLine, Overview, QuorumLine};
 use wolfpack_insight::{silences, verdict};
-use wolfpack_types::api::NodeState;
-use wolfpack_types::copies::{Health, MirrorStatus};
 use wolfpack_types::event::Severity;
 use wolfpack_types::objects::{GroupState, Wanted};
-use wolfpack_types::verdict::Grade;
 
 use crate::clock;
 use crate::output::render::UNKNOWN;

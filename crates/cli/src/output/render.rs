@@ -2,14 +2,14 @@
 
 use std::collections::BTreeMap;
 
-use wolfpack_insight::overview::Overview;
-use wolfpack_types::api::{
+use wolfpack_admin::api::{
     ClusterStatus, GroupStatus, NodeState, NodeStatus, QuorumStatus, Reply, Request, ResourceStatus,
 };
+use wolfpack_insight::overview::Overview;
+use wolfpack_kinds::properties;
 use wolfpack_types::event::{Severity, StampedEvent};
 use wolfpack_types::heartbeat::Reach;
 use wolfpack_types::objects::Wanted;
-use wolfpack_types::properties;
 
 use crate::commands::resource_type;
 use crate::exit::Failure;
@@ -162,10 +162,10 @@ fn group_details(groups: &[GroupStatus]) -> String {
     out.push('\n');
     for g in groups {
         let protection = match g.protection {
-            wolfpack_types::api::Protection::Reserved => {
+            wolfpack_admin::api::Protection::Reserved => {
                 "its disks are reserved (which keeps other nodes out, but is not a fence)"
             }
-            wolfpack_types::api::Protection::Lease => "it has no disk, and is protected by leases",
+            wolfpack_admin::api::Protection::Lease => "it has no disk, and is protected by leases",
         };
         out.push_str(&format!("{}: {}; {protection}\n", clean(&g.name), clean(&g.because)));
         if let Some(time) = &g.failover {
@@ -312,7 +312,7 @@ pub(crate) fn gap(count: Option<u64>, chained: bool) -> String {
 /// The resource types with their properties, for `resource create --help`.
 pub(crate) fn resource_types() -> String {
     let mut out = String::from("Types and their properties (--set KEY=VALUE):\n");
-    for schema in wolfpack_types::kinds::all() {
+    for schema in wolfpack_kinds::all() {
         out.push_str(&format!("\n{}\n", schema.name));
         let private = schema.properties.iter().filter(|p| p.private);
         private.for_each(|p| out.push_str(&resource_type::property(p)));

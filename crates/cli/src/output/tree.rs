@@ -1,6 +1,6 @@
 //! Renders the tree of keys, backups and the object log as text. Pure.
 
-use wolfpack_types::api::ObjectName;
+use wolfpack_admin::api::ObjectName;
 use wolfpack_types::tree::{TreeChange, TreeChangeKind, TreeEntry, TreeKey};
 
 use crate::output::table::{Table, clean};

@@ -10,7 +10,7 @@ mod shutdown;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use wolfpack_types::api::ClusterStatus;
+use wolfpack_admin::api::ClusterStatus;
 
 pub(crate) use leave::{Dissolve, Leave};
 pub(crate) use prepare::{prepare, prepare_roles};

@@ -3,8 +3,8 @@
 use std::path::Path;
 use std::time::{Duration, Instant};
 
+use wolfpack_admin::api::{ClusterStatus, Reply, Request, ServiceState};
 use wolfpack_host::Program;
-use wolfpack_types::api::{ClusterStatus, Reply, Request, ServiceState};
 use wolfpack_types::config::CLUSTER_PORT;
 
 use crate::exit::{Exit, Failure};

@@ -1,9 +1,9 @@
 //! Requests about groups that run on several nodes. Administrators change the definition, and the leader
 //! has the instances follow.
 
+use wolfpack_admin::api::Request;
+use wolfpack_admin::instances::{definition, is_instance};
 use wolfpack_database::{Database, check_name};
-use wolfpack_types::api::Request;
-use wolfpack_types::instances::{definition, is_instance};
 use wolfpack_types::update::{Refusal, Update};
 
 pub(super) fn check(database: &Database, request: &Request) -> Result<(), Refusal> {

@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use wolfpack_admin::api::Request;
 use wolfpack_database::Database;
-use wolfpack_types::api::Request;
 use wolfpack_types::membership::{QuorumConfig, WitnessKind, WitnessSpec};
 use wolfpack_types::objects::{Cluster, Node};
 use wolfpack_types::pair::OwnerLoss;

@@ -1,10 +1,10 @@
 //! Policies that are stored in the tree ([`POLICIES_KEY`]), because the rows of objects cannot gain
 //! new fields. They are validated like any other property and written by the same update.
 
+use wolfpack_admin::files::{EXCEPTIONS, PATHS};
+use wolfpack_admin::instances::{EVERY, ON_STANDBY};
 use wolfpack_database::Database;
 use wolfpack_types::GroupId;
-use wolfpack_types::files::{EXCEPTIONS, PATHS};
-use wolfpack_types::instances::{EVERY, ON_STANDBY};
 use wolfpack_types::objects::Group;
 use wolfpack_types::policy::{FAILBACK_LIMIT, PATIENCE, POLICIES_KEY};
 use wolfpack_types::tree::{Transaction, TreeOp, TreeValue};

@@ -3,11 +3,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use wolfpack_admin::api::Request;
 use wolfpack_database::Database;
 use wolfpack_database::fixtures::{
     apply, apply_at, assign, gid, group, instance, node, resource, rid, web,
 };
-use wolfpack_types::api::Request;
 use wolfpack_types::event::Cause;
 use wolfpack_types::objects::{Resource, ResourceState, Wanted};
 use wolfpack_types::policy::{Decision, Failback, RestartAction};

@@ -2,12 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use wolfpack_admin::api::{ErrorKind, Request};
 use wolfpack_database::Database;
 use wolfpack_database::fixtures::{
     apply, assign, cluster, gid, instance, node, preferred, rid, web,
 };
 use wolfpack_types::NodeId;
-use wolfpack_types::api::{ErrorKind, Request};
 use wolfpack_types::condition::Condition;
 use wolfpack_types::event::Cause;
 use wolfpack_types::objects::{ResourceState, ResourceType, Wanted};
@@ -253,8 +253,9 @@ fn refusals_have_their_kinds() {
 
 #[test]
 fn a_registered_type_checks_its_resources_and_cannot_be_lost_under_them() {
+    use wolfpack_kinds::schema::{Traits, TypeSchema, ValueKind, required, typed};
     use wolfpack_types::objects::Policy;
-    use wolfpack_types::schema::{Origin, Traits, TypeSchema, ValueKind, required, typed};
+    use wolfpack_types::resource_type::Origin;
     let schema = TypeSchema {
         name: "acme".into(),
         doc: "A program.".into(),

@@ -4,8 +4,8 @@
 
 use std::collections::BTreeSet;
 
+use wolfpack_admin::api::{ErrorKind, ErrorReply, MISTAKES_MAX, Mistake, Request};
 use wolfpack_database::{Database, NewClaims, Undo};
-use wolfpack_types::api::{ErrorKind, ErrorReply, MISTAKES_MAX, Mistake, Request};
 use wolfpack_types::update::{LogEntry, Update};
 use wolfpack_types::{Guid, NodeId};
 
@@ -111,8 +111,9 @@ mod tests {
     use std::collections::BTreeMap;
 
     use wolfpack_database::fixtures::{apply, web};
+    use wolfpack_kinds::schema::{Traits, TypeSchema};
     use wolfpack_types::objects::Policy;
-    use wolfpack_types::schema::{Origin, Traits, TypeSchema};
+    use wolfpack_types::resource_type::Origin;
 
     use super::*;
 

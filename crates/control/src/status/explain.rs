@@ -221,7 +221,7 @@ fn absent(facts: &Facts<'_>, table: &VoteTable, lines: &mut Vec<String>) {
     } else {
         format!("The return of one of these is enough: {}.", enough.join(", "))
     });
-    if wolfpack_types::waiting::do_others_run(waits) {
+    if wolfpack_admin::waiting::do_others_run(waits) {
         lines.push("The witness shows that other nodes have gone on without this one.".into());
         return;
     }

@@ -3,11 +3,11 @@
 
 use std::collections::BTreeSet;
 
+use wolfpack_admin::api::Exposure;
+use wolfpack_admin::instances::is_instance;
 use wolfpack_database::Database;
 use wolfpack_ownership::failover::{Nodes, reasons};
 use wolfpack_types::NodeId;
-use wolfpack_types::api::Exposure;
-use wolfpack_types::instances::is_instance;
 use wolfpack_types::objects::{Group, Wanted};
 
 use super::{Facts, forecast};

@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
+use wolfpack_admin::forecast::FailoverTime;
 use wolfpack_core::HEAD_START;
 use wolfpack_database::Database;
 use wolfpack_database::patience::PatienceCause;
 use wolfpack_ownership::failover::{Loss, Silences, release};
 use wolfpack_ownership::resource::hold::needs_long_lease;
-use wolfpack_types::forecast::FailoverTime;
 use wolfpack_types::lease::Length;
 use wolfpack_types::objects::{Group, ResourceState};
 use wolfpack_types::pair::{OwnerLoss, PairStatus};

@@ -3,12 +3,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use wolfpack_admin::api::Request;
+use wolfpack_admin::forecast::{DecisionStatus, Forecast, ForecastMove, Supposition};
 use wolfpack_database::Database;
 use wolfpack_database::instances::node_of_instance;
 use wolfpack_ownership::failover::{LocalTime, Need, Nodes, Silences, Situation, plan};
-use wolfpack_types::api::Request;
 use wolfpack_types::event::Proof;
-use wolfpack_types::forecast::{DecisionStatus, Forecast, ForecastMove, Supposition};
 use wolfpack_types::objects::{Group, Resource, Wanted};
 use wolfpack_types::policy::Decision;
 use wolfpack_types::update::{Refusal, Update};

@@ -1,7 +1,7 @@
 //! Adds to a forecast what holds and patience mean for the loss of a node (P13).
 
+use wolfpack_admin::forecast::{Forecast, Supposition};
 use wolfpack_database::Database;
-use wolfpack_types::forecast::{Forecast, Supposition};
 use wolfpack_types::objects::Wanted;
 
 use super::{Facts, failover_time};

@@ -1,12 +1,12 @@
 //! Shows a definition and its instances as one group, and says why a group waits for one.
 
+use wolfpack_admin::api::{GroupStatus, ResourceStatus};
+use wolfpack_admin::instances::{InstanceStatus, ReplicaStatus};
+use wolfpack_admin::replica::Role;
 use wolfpack_database::{Database, derive_state, is_down};
 use wolfpack_ownership::failover::Nodes;
 use wolfpack_types::NodeId;
-use wolfpack_types::api::{GroupStatus, ResourceStatus};
-use wolfpack_types::instances::{InstanceStatus, ReplicaStatus};
 use wolfpack_types::objects::{Group, GroupState, Resource, ResourceState, Wanted};
-use wolfpack_types::replica::Role;
 
 use super::Facts;
 

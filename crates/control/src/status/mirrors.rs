@@ -1,9 +1,9 @@
 //! Mirrored disks in `status`, and the reasons why a group is waiting for one.
 
+use wolfpack_admin::copies::MirrorStatus;
+use wolfpack_admin::mirror::{Good, Mirror};
 use wolfpack_database::{Database, copy_bar, is_down};
 use wolfpack_types::NodeId;
-use wolfpack_types::copies::MirrorStatus;
-use wolfpack_types::mirror::{Good, Mirror};
 use wolfpack_types::objects::{Group, Wanted};
 use wolfpack_types::policy::Rejection;
 

@@ -5,10 +5,10 @@
 
 use std::collections::BTreeSet;
 
+use wolfpack_admin::api::Misplaced;
+use wolfpack_admin::instances::is_instance;
 use wolfpack_database::Database;
 use wolfpack_ownership::failover::Nodes;
-use wolfpack_types::api::Misplaced;
-use wolfpack_types::instances::is_instance;
 use wolfpack_types::objects::{Group, Node, Wanted};
 
 pub(super) fn misplaced(database: &Database) -> Vec<Misplaced> {

@@ -3,8 +3,8 @@
 
 use std::collections::BTreeSet;
 
+use wolfpack_admin::api::QuorumStatus;
 use wolfpack_types::NodeId;
-use wolfpack_types::api::QuorumStatus;
 
 use super::Facts;
 

@@ -3,10 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use wolfpack_admin::api::{NodeState, Protection, ServiceState};
 use wolfpack_core::Lengths;
 use wolfpack_database::Database;
 use wolfpack_database::fixtures::{apply, assign, ballot, failure, instance, node, rid, web};
-use wolfpack_types::api::{NodeState, Protection, ServiceState};
 use wolfpack_types::event::Cause;
 use wolfpack_types::heartbeat::Reach;
 use wolfpack_types::membership::QuorumType;
@@ -341,7 +341,7 @@ fn a_member_without_the_witness_cannot_go_on_alone() {
     assert!(s.words().ends_with(said), "{}", s.words());
     let status = quorum(&s.facts());
     assert_eq!((status.critical, status.without_witness), (vec!["n1".into()], vec!["n2".into()]));
-    let lost = wolfpack_types::forecast::Supposition::NodeFails { node: "n1".into() };
+    let lost = wolfpack_admin::forecast::Supposition::NodeFails { node: "n1".into() };
     let forecast = super::forecast(&s.facts(), &running(1), &lost).unwrap();
     assert!(!forecast.quorum_holds && forecast.unready == [said]);
     // Three nodes need it for the second loss alone.
@@ -363,7 +363,7 @@ fn a_member_without_the_disk_of_a_group_is_named() {
     apply(&mut db, MISSING_DISKS.update(node(2), vec!["data".into(), "other".into()]));
     let said = ["node 'n2' does not have disk 'data': group 'web' cannot run there"];
     assert_eq!(cluster(&scene.facts(), &db).unready, said);
-    let lost = wolfpack_types::forecast::Supposition::NodeFails { node: "n1".into() };
+    let lost = wolfpack_admin::forecast::Supposition::NodeFails { node: "n1".into() };
     let forecast = super::forecast(&scene.facts(), &db, &lost).unwrap();
     assert!(forecast.quorum_holds && forecast.unready == said, "{forecast:?}");
     // It is not meant to go there.
@@ -408,7 +408,7 @@ fn paused_and_evicted_nodes_are_called_so() {
 
 #[test]
 fn a_supposed_loss_moves_the_groups_as_a_real_one_would_and_changes_nothing() {
-    use wolfpack_types::forecast::Supposition;
+    use wolfpack_admin::forecast::Supposition;
     let scene = Scene::new(2, &[1, 2], 1, false);
     let db = running(1);
     let before = db.clone();

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeSet;
 
+use wolfpack_admin::lack::{Lack, Lacking};
 use wolfpack_database::Database;
 use wolfpack_types::facts::MISSING_DISKS;
-use wolfpack_types::lack::{Lack, Lacking};
 use wolfpack_types::objects::Wanted;
 use wolfpack_types::policy::Rejection;
 use wolfpack_types::{GroupId, NodeId};

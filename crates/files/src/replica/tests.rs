@@ -12,14 +12,13 @@ use proptest::prelude::*;
 use proptest::test_runner::{Config, RngSeed};
 use rustix::fs::{RenameFlags, XattrFlags, getxattr, renameat_with, setxattr};
 use tempfile::TempDir;
+use wolfpack_admin::files::SWITCHING;
 use wolfpack_host::Program;
-use wolfpack_types::files::SWITCHING;
 
 use super::*;
-use crate::first_format;
 use crate::nofollow::below;
 use crate::scanner::Tree;
-use crate::wire;
+use crate::{first_format, wire};
 
 const ASKED: Occasion = Occasion { is_asked: true, is_overruled: false, is_repeated: true };
 

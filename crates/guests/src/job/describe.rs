@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, Error, Result, ensure};
 use serde::{Deserialize, Serialize};
 use wolfpack_guests::files::qemu;
-use wolfpack_types::domain::Domain;
+use wolfpack_kinds::domain::Domain;
 
 use super::{fact, size, value};
 use crate::xml::{Xml, image};

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use wolfpack_diskarb::gate::stand_in;
 use wolfpack_guests::files::qemu;
-use wolfpack_types::domain::{Disk, Domain};
+use wolfpack_kinds::domain::{Disk, Domain};
 
 use super::{Plain, convert, original, size, value};
 use crate::guest::LOOK;

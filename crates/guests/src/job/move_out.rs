@@ -88,7 +88,7 @@ pub(super) fn copy(run_dir: &Path) -> Result<()> {
         return Ok(());
     };
     let original = original()?;
-    let is_unchanged = |(disk, path, device): &(&wolfpack_types::domain::Disk, &str, String)| {
+    let is_unchanged = |(disk, path, device): &(&wolfpack_kinds::domain::Disk, &str, String)| {
         Program::new("qemu-img")
             .args(["compare", "-q", "-f", &disk.format, "-F", "raw", "--", path, device])
             .with_progress()

@@ -1,7 +1,7 @@
 //! Finds the groups and resources of the cluster that a configuration text does not name.
 
 use serde::Serialize;
-use wolfpack_types::api::ClusterStatus;
+use wolfpack_admin::api::ClusterStatus;
 
 use crate::clean;
 use crate::declared::Declared;

@@ -4,9 +4,9 @@
 
 use std::ops::Range;
 
+use wolfpack_admin::api::{ClusterStatus, ErrorKind, LINE_BYTES_MAX, REQUEST_BYTES_MAX, Request};
 use wolfpack_client::ClientError;
-use wolfpack_types::api::{ClusterStatus, ErrorKind, LINE_BYTES_MAX, REQUEST_BYTES_MAX, Request};
-use wolfpack_types::kinds;
+use wolfpack_kinds as kinds;
 use wolfpack_types::objects::OBJECTS_MAX;
 use wolfpack_types::update::UPDATE_BYTES_MAX;
 

@@ -4,8 +4,8 @@
 
 use std::collections::BTreeMap;
 
+use wolfpack_admin::api::{ClusterStatus, ErrorKind, Reply, Request};
 use wolfpack_client::ClientError;
-use wolfpack_types::api::{ClusterStatus, ErrorKind, Reply, Request};
 use wolfpack_types::tree::{NOTES_KEY, TreeEntry, TreeValue};
 
 use super::Step;

@@ -1,9 +1,9 @@
 //! Tests of the messages for mirror problems.
 
+use wolfpack_admin::mirror::CopyState::{Alone, Diverged, Failed, InSync, Receiving, Sending};
+use wolfpack_admin::mirror::Good;
 use wolfpack_types::NodeId;
 use wolfpack_types::event::Severity;
-use wolfpack_types::mirror::CopyState::{Alone, Diverged, Failed, InSync, Receiving, Sending};
-use wolfpack_types::mirror::Good;
 
 use super::*;
 use crate::fixtures::{mirror, shown, status};

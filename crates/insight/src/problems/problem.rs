@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use wolfpack_admin::silence::Silence;
 use wolfpack_types::event::Severity;
-use wolfpack_types::silence::Silence;
 
 use super::Code;
 use crate::clean;

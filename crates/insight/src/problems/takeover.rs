@@ -1,6 +1,6 @@
 //! What would go wrong when another node takes over, and what remains of the last move.
 
-use wolfpack_types::api::{ClusterStatus, FailedTrial};
+use wolfpack_admin::api::{ClusterStatus, FailedTrial};
 
 use super::{Code, Problem};
 

@@ -1,9 +1,9 @@
 //! Tests of each kind of problem, its rank and its advice.
 
-use wolfpack_types::api::StuckNode;
-use wolfpack_types::instances::{InstanceStatus, ReplicaStatus};
+use wolfpack_admin::api::StuckNode;
+use wolfpack_admin::instances::{InstanceStatus, ReplicaStatus};
+use wolfpack_admin::replica::Role;
 use wolfpack_types::membership::Stage;
-use wolfpack_types::replica::Role;
 
 use super::*;
 use crate::fixtures::{group, node, quorum, resource, status};

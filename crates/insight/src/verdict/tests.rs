@@ -1,8 +1,8 @@
 //! Each kind of evidence, and the verdict that it gives.
 
-use wolfpack_types::api::FullDirectory;
-use wolfpack_types::forecast::ForecastMove;
-use wolfpack_types::rehearsal::{Drift, DriftCode, Report};
+use wolfpack_admin::api::FullDirectory;
+use wolfpack_admin::forecast::ForecastMove;
+use wolfpack_admin::rehearsal::{Drift, DriftCode, Report};
 
 use super::*;
 use crate::fixtures::{node, rehearsed};

@@ -1,9 +1,9 @@
 //! What each problem means for a change of owner. A problem that is not listed here casts doubt.
 
-use wolfpack_types::api::GroupStatus;
+use wolfpack_admin::api::GroupStatus;
+use wolfpack_admin::programs::{FILES, REHEARSAL};
+use wolfpack_admin::verdict::Grade;
 use wolfpack_types::event::Severity;
-use wolfpack_types::programs::{FILES, REHEARSAL};
-use wolfpack_types::verdict::Grade;
 
 use crate::problems::{Code, Problem};
 

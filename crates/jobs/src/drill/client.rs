@@ -5,12 +5,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
+use wolfpack_admin::api::{ClusterStatus, GroupStatus};
 use wolfpack_host::Program;
 use wolfpack_insight::overview::address;
 use wolfpack_ipowner::{Answer, gateway_answers, knock, source_for};
-use wolfpack_types::api::{ClusterStatus, GroupStatus};
+use wolfpack_kinds::health::{Check, Probe};
 use wolfpack_types::config::CLUSTER_PORT;
-use wolfpack_types::health::{Check, Probe};
 
 use crate::goal::resources;
 

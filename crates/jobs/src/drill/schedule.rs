@@ -1,14 +1,14 @@
 //! Scheduled drills. The leader orders each once in every window, as an administrator would.
 
 use serde::{Deserialize, Serialize};
+use wolfpack_admin::api::{ClusterStatus, NodeState, Request};
+use wolfpack_admin::drill::{NewDrill, SCHEDULES_KEY, Window};
+use wolfpack_admin::jobs::{NewJob, Order};
+use wolfpack_admin::rehearsal::DriftCode;
 use wolfpack_client::ClientError;
 use wolfpack_insight::{Service, clock};
 use wolfpack_types::Seq;
-use wolfpack_types::api::{ClusterStatus, NodeState, Request};
-use wolfpack_types::drill::{NewDrill, SCHEDULES_KEY, Window};
-use wolfpack_types::jobs::{NewJob, Order};
 use wolfpack_types::record::set;
-use wolfpack_types::rehearsal::DriftCode;
 use wolfpack_types::tree::{Precondition, TreeOp};
 
 use super::Subject;

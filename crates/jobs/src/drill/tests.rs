@@ -1,10 +1,10 @@
 //! The plans of drills, and their refusals.
 
-use wolfpack_types::api::FullDirectory;
-use wolfpack_types::instances::{InstanceStatus, ReplicaStatus};
-use wolfpack_types::jobs::Order;
+use wolfpack_admin::api::FullDirectory;
+use wolfpack_admin::instances::{InstanceStatus, ReplicaStatus};
+use wolfpack_admin::jobs::Order;
+use wolfpack_admin::rehearsal::Rehearsal;
 use wolfpack_types::objects::GroupState;
-use wolfpack_types::rehearsal::Rehearsal;
 
 use super::*;
 use crate::fixtures::{group, node, rehearsed};

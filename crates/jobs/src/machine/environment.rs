@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use wolfpack_types::api::ClusterStatus;
-use wolfpack_types::jobs::{ExistingData, Order, Storage};
+use wolfpack_admin::api::ClusterStatus;
+use wolfpack_admin::jobs::{ExistingData, Order, Storage};
 
 use super::{Chore, Script};
 use crate::job::Job;

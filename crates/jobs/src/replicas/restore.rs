@@ -1,8 +1,8 @@
 //! The plan of `wolfpack group restore`.
 
-use wolfpack_types::api::{ClusterStatus, NodeState};
-use wolfpack_types::jobs::Restore;
-use wolfpack_types::kinds::replica::Engine;
+use wolfpack_admin::api::{ClusterStatus, NodeState};
+use wolfpack_admin::jobs::Restore;
+use wolfpack_kinds::replica::Engine;
 
 use super::task::Task;
 use super::{Replicated, is_member, start};

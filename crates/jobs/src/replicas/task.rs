@@ -1,8 +1,8 @@
 //! What the jobs of a replicated database run on one node, and with which environment.
 
 use serde::{Deserialize, Serialize};
-use wolfpack_types::api::ClusterStatus;
-use wolfpack_types::jobs::Order;
+use wolfpack_admin::api::ClusterStatus;
+use wolfpack_admin::jobs::Order;
 
 use super::Replicated;
 use crate::job::{Job, Step};

@@ -7,12 +7,12 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
+use wolfpack_admin::api::{ClusterStatus, Request};
+use wolfpack_admin::jobs::Upgrade;
+use wolfpack_admin::replica::{self, KEEPS_TIMELINE};
 use wolfpack_insight::Service;
-use wolfpack_types::api::{ClusterStatus, Request};
-use wolfpack_types::jobs::Upgrade;
-use wolfpack_types::kinds::replica::{Engine, Options, ReplicaProperties};
+use wolfpack_kinds::replica::{Engine, Options, ReplicaProperties};
 use wolfpack_types::objects::GroupState;
-use wolfpack_types::replica::{self, KEEPS_TIMELINE};
 
 use super::task::Task;
 use super::{Replicated, is_member, start};

@@ -1,8 +1,8 @@
 //! The plan that takes a group from one state of its roles to another: `role add`, `role set`, and the
 //! removal of a part.
 
-use wolfpack_types::api::{ClusterStatus, Request};
-use wolfpack_types::jobs::{ExistingData, NewRole, Order};
+use wolfpack_admin::api::{ClusterStatus, Request};
+use wolfpack_admin::jobs::{ExistingData, NewRole, Order};
 
 use super::difference::Difference;
 use super::draft::{self, Draft};

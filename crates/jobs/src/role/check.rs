@@ -1,6 +1,6 @@
 //! The plan of `wolfpack role check`, which may also repair nodes and bring an older role up to date.
 
-use wolfpack_types::api::ClusterStatus;
+use wolfpack_admin::api::ClusterStatus;
 use wolfpack_types::objects::GroupState;
 
 use super::fitness::{differences, unprepared};

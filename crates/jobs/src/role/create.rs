@@ -3,10 +3,10 @@
 
 use std::collections::BTreeMap;
 
-use wolfpack_types::api::{ClusterStatus, NodeState, Request};
-use wolfpack_types::instances::{NEEDS, ON_STANDBY};
-use wolfpack_types::jobs::{ExistingData, NewRole, Storage};
-use wolfpack_types::kinds::ip_address;
+use wolfpack_admin::api::{ClusterStatus, NodeState, Request};
+use wolfpack_admin::instances::{NEEDS, ON_STANDBY};
+use wolfpack_admin::jobs::{ExistingData, NewRole, Storage};
+use wolfpack_kinds::ip_address;
 
 use super::draft::{self, Draft};
 use super::file::RoleFile;

@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
-use wolfpack_types::jobs::NewRole;
+use wolfpack_admin::jobs::NewRole;
 
 use super::Values;
 use super::file::RoleFile;

@@ -3,10 +3,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use wolfpack_types::api::{ClusterStatus, Request};
-use wolfpack_types::files;
-use wolfpack_types::kinds::ip_address::ANNOUNCE;
-use wolfpack_types::redaction::Secrets;
+use wolfpack_admin::api::{ClusterStatus, Request};
+use wolfpack_admin::files;
+use wolfpack_kinds::ip_address::ANNOUNCE;
+use wolfpack_kinds::redaction::Secrets;
 
 use super::expand::START_GUARD;
 use super::{DEPENDS_ON, Instance, Values, set};

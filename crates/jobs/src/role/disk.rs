@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use wolfpack_types::api::{ClusterStatus, Request};
-use wolfpack_types::copies::size;
-use wolfpack_types::jobs::{NewRole, Storage};
-use wolfpack_types::kinds::physical_disk;
-use wolfpack_types::mirror::asked::{Filesystem, Line, NewMirror};
+use wolfpack_admin::api::{ClusterStatus, Request};
+use wolfpack_admin::copies::size;
+use wolfpack_admin::jobs::{NewRole, Storage};
+use wolfpack_admin::mirror::asked::{Filesystem, Line, NewMirror};
+use wolfpack_kinds::physical_disk;
 
 use super::fitness::number;
 use super::moving::Moving;

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use wolfpack_types::jobs::{NewRole, Storage};
-use wolfpack_types::kinds::ip_address;
+use wolfpack_admin::jobs::{NewRole, Storage};
+use wolfpack_kinds::ip_address;
 use wolfpack_types::secrets::Secret;
 
 use super::detect::{self, Detection};

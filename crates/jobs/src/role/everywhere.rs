@@ -1,8 +1,8 @@
 //! A server without data runs on every node, so that only its address moves.
 
-use wolfpack_types::api::{ClusterStatus, Request};
-use wolfpack_types::instances::NEEDS;
-use wolfpack_types::jobs::NewRole;
+use wolfpack_admin::api::{ClusterStatus, Request};
+use wolfpack_admin::instances::NEEDS;
+use wolfpack_admin::jobs::NewRole;
 
 use super::text::replace_address;
 use super::{Instance, SERVERS, Values, set};

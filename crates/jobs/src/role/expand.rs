@@ -4,16 +4,18 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use toml::{Spanned, Value};
+use wolfpack_admin::api::Request;
+use wolfpack_admin::files;
+use wolfpack_admin::instances::NEEDS;
+use wolfpack_admin::jobs::{NewRole, Storage};
 use wolfpack_insight::declared::RESOURCE;
-use wolfpack_types::api::Request;
-use wolfpack_types::domain::{Disk, Domain};
-use wolfpack_types::files;
-use wolfpack_types::instances::NEEDS;
-use wolfpack_types::jobs::{NewRole, Storage};
-use wolfpack_types::kinds::virtual_machine::DOMAIN;
-use wolfpack_types::kinds::{self, ResourceType, generic_service};
-use wolfpack_types::properties::outside;
-use wolfpack_types::{valid_name, values};
+use wolfpack_kinds as kinds;
+use wolfpack_kinds::domain::{Disk, Domain};
+use wolfpack_kinds::properties::outside;
+use wolfpack_kinds::virtual_machine::DOMAIN;
+use wolfpack_kinds::{generic_service, values};
+use wolfpack_types::resource_type::ResourceType;
+use wolfpack_types::valid_name;
 
 use super::file::{Case, RoleFile, Text};
 use super::front::has_clients;

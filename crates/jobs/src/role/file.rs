@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use toml::{Spanned, Value};
 use wolfpack_insight::lines::Lines;
 use wolfpack_insight::text::{plain, utf16};
-use wolfpack_types::values::plain_blanks;
+use wolfpack_types::text::plain_blanks;
 
 /// A later one overrides.
 const DIRECTORIES: [&str; 2] = ["/usr/share/wolfpack/roles", "/etc/wolfpack/roles"];

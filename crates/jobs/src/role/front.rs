@@ -1,10 +1,9 @@
 //! How clients find a role: its address, which may be routed or absent, and its probe ports.
 
 use ipnet::IpNet;
-use wolfpack_types::api::Request;
-use wolfpack_types::kinds::ip_address::{ANNOUNCE, NONE};
-use wolfpack_types::kinds::probe_port;
-use wolfpack_types::values;
+use wolfpack_admin::api::Request;
+use wolfpack_kinds::ip_address::{ANNOUNCE, NONE};
+use wolfpack_kinds::{probe_port, values};
 
 use super::file::RoleFile;
 use super::{Instance, READ, Values};

@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use wolfpack_types::api::{ClusterStatus, Request};
-use wolfpack_types::copies::size;
-use wolfpack_types::domain::Domain;
-use wolfpack_types::jobs::{ExistingData, NewRole, Removal, Storage};
-use wolfpack_types::kinds::physical_disk;
-use wolfpack_types::kinds::virtual_machine::{self, DOMAIN, OTHER_DISKS};
+use wolfpack_admin::api::{ClusterStatus, Request};
+use wolfpack_admin::copies::size;
+use wolfpack_admin::jobs::{ExistingData, NewRole, Removal, Storage};
+use wolfpack_kinds::domain::Domain;
+use wolfpack_kinds::physical_disk;
+use wolfpack_kinds::virtual_machine::{self, DOMAIN, OTHER_DISKS};
 
 use super::draft::{self, Draft};
 use super::file::RoleFile;

@@ -1,7 +1,7 @@
 //! Brings roles that earlier releases have stored up to today's files and scripts.
 
-use wolfpack_types::api::ClusterStatus;
-use wolfpack_types::health::after_alive;
+use wolfpack_admin::api::ClusterStatus;
+use wolfpack_kinds::health::after_alive;
 
 use super::difference::Difference;
 use super::expand::START_GUARD;

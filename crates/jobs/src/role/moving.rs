@@ -2,9 +2,9 @@
 //!
 //! The rule: wherever a job fails, the application next starts on its newest data, or not at all.
 
+use wolfpack_admin::api::{ClusterStatus, Request};
+use wolfpack_admin::copies::size;
 use wolfpack_types::VersionRange;
-use wolfpack_types::api::{ClusterStatus, Request};
-use wolfpack_types::copies::size;
 use wolfpack_types::objects::Wanted;
 
 use super::{Instance, OWNERS, SERVERS, disk, set};

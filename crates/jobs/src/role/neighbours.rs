@@ -2,9 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use wolfpack_types::api::ClusterStatus;
-use wolfpack_types::copies::size;
-use wolfpack_types::jobs::{ExistingData, NewRole};
+use wolfpack_admin::api::ClusterStatus;
+use wolfpack_admin::copies::size;
+use wolfpack_admin::jobs::{ExistingData, NewRole};
 
 use super::Instance;
 use super::fitness::number;

@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use wolfpack_types::api::{ClusterStatus, Request};
-use wolfpack_types::files;
-use wolfpack_types::kinds::generic_service;
+use wolfpack_admin::api::{ClusterStatus, Request};
+use wolfpack_admin::files;
+use wolfpack_kinds::generic_service;
 use wolfpack_types::valid_name;
 
 use super::file::{self, Checks, Later, Scripts};

@@ -1,10 +1,10 @@
 //! The plans of `wolfpack role remove`.
 
-use wolfpack_types::api::{ClusterStatus, NodeState, Request};
-use wolfpack_types::jobs::{NewRole, Removal};
-use wolfpack_types::kinds::replica::Options;
+use wolfpack_admin::api::{ClusterStatus, NodeState, Request};
+use wolfpack_admin::jobs::{NewRole, Removal};
+use wolfpack_admin::replica::Role;
+use wolfpack_kinds::replica::Options;
 use wolfpack_types::objects::GroupState;
-use wolfpack_types::replica::Role;
 
 use super::moving::Moving;
 use super::{CHECKPOINTS, Instance, change, check_members, guest};

@@ -5,17 +5,16 @@ use std::path::Path;
 use std::process::Command;
 
 use serde_json::json;
+use wolfpack_admin::api::{ClusterStatus, NodeState};
+use wolfpack_admin::jobs::{NewRole, Order, Storage};
 use wolfpack_host::{Host, Program};
-use wolfpack_types::api::{ClusterStatus, NodeState};
-use wolfpack_types::jobs::{NewRole, Order, Storage};
 
 use super::file::{self, RoleFile};
 use super::{create, decide};
-use crate::fixtures;
-use crate::inspection;
 use crate::job::tests::{job_of, play};
 use crate::job::{Action, Job};
 use crate::machine::{self, Chore, Script};
+use crate::{fixtures, inspection};
 
 const ROLE: &str = r#"about = "A server"
 packages = ["db-${version}"]

@@ -6,7 +6,7 @@ use std::time::Duration;
 use std::{env, thread};
 
 use wolfpack_host::{Error, Program, Result};
-use wolfpack_types::health::{CHECK, Check, Probe};
+use wolfpack_kinds::health::{CHECK, Check, Probe};
 use wolfpack_types::secrets::Secret;
 
 use super::Findings;

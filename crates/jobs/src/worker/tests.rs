@@ -6,8 +6,8 @@ use std::sync::mpsc::channel;
 use std::thread;
 
 use serde::Serialize;
-use wolfpack_types::api::Reply;
-use wolfpack_types::jobs::{JOB_VALUE, ORDER_VALUE, Order};
+use wolfpack_admin::api::Reply;
+use wolfpack_admin::jobs::{JOB_VALUE, ORDER_VALUE, Order};
 use wolfpack_types::record::encode;
 use wolfpack_types::tree::{TreeEntry, TreeKey, TreeValue};
 

@@ -5,9 +5,9 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use wolfpack_admin::mirror::BEATS_DIRECTORY;
 use wolfpack_host::{beat, boottime};
 use wolfpack_types::Instant;
-use wolfpack_types::mirror::BEATS_DIRECTORY;
 
 /// Longer than a worker waits for the database.
 const PROMISE: Duration = Duration::from_secs(20);

@@ -4,9 +4,9 @@
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
+use wolfpack_admin::mirror::{Mirror, Report};
 use wolfpack_host::boottime;
 use wolfpack_types::Instant;
-use wolfpack_types::mirror::{Mirror, Report};
 
 use super::database::Database;
 use super::fill::fill;

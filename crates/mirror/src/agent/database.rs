@@ -5,10 +5,10 @@ use std::sync::mpsc::{self, Sender};
 use std::thread;
 use std::time::Duration;
 
+use wolfpack_admin::api::{Reply, Request};
+use wolfpack_admin::mirror::{self, BLANK_VALUE, MIRRORS_KEY, Mirror, MirrorRecord, Report};
 use wolfpack_client::{ClientError, Replies, Service};
 use wolfpack_types::NodeId;
-use wolfpack_types::api::{Reply, Request};
-use wolfpack_types::mirror::{self, BLANK_VALUE, MIRRORS_KEY, Mirror, MirrorRecord, Report};
 use wolfpack_types::tree::{Precondition, TreeKey, TreeOp};
 
 const AGAIN: Duration = Duration::from_secs(1);

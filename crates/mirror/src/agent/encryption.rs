@@ -8,9 +8,9 @@ use std::sync::mpsc::{self, Receiver, Sender};
 use std::time::{Duration, Instant};
 use std::{fs, io};
 
+use wolfpack_admin::mirror::Report;
 use wolfpack_host::{Program, replace_file, units};
 use wolfpack_types::VersionRange;
-use wolfpack_types::mirror::Report;
 
 use super::spawn;
 use crate::marks::{self, DIRECTORY};

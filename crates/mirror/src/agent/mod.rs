@@ -29,10 +29,10 @@ use std::time::Duration;
 
 use nix::fcntl::{Flock, FlockArg};
 use nix::sys::signal::{SigSet, Signal};
+use wolfpack_admin::api::Reply;
+use wolfpack_admin::mirror::{MIRRORS_KEY, Mirror, PLAN_VALUE};
 use wolfpack_host::{lock, write_json_line};
-use wolfpack_types::api::Reply;
 use wolfpack_types::config::Config;
-use wolfpack_types::mirror::{MIRRORS_KEY, Mirror, PLAN_VALUE};
 use wolfpack_types::tree::TreeChangeKind;
 
 use self::database::Database;

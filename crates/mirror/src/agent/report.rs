@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
+use wolfpack_admin::mirror::{CopyState, Report};
 use wolfpack_types::Instant;
-use wolfpack_types::mirror::{CopyState, Report};
 
 use super::watch::HANGS_AFTER;
 use crate::device::Disk;

@@ -7,8 +7,8 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
 use nix::fcntl::{AT_FDCWD, OFlag, RenameFlags, posix_fallocate, renameat2};
-use wolfpack_types::copies::POOL_FULL;
-use wolfpack_types::mirror::{Origin, Replica, Volume};
+use wolfpack_admin::copies::POOL_FULL;
+use wolfpack_admin::mirror::{Origin, Replica, Volume};
 
 use super::queue::Queue;
 use super::tool::{self, run};

@@ -7,10 +7,10 @@ use std::collections::BTreeMap;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender};
 use std::time::{Duration, SystemTime};
 
+use wolfpack_admin::mirror::{Mirror, Replica, Report};
 use wolfpack_host::boottime;
 use wolfpack_tunnel::tls::Identity;
 use wolfpack_types::config::Config;
-use wolfpack_types::mirror::{Mirror, Replica, Report};
 use wolfpack_types::{Instant, Rules, VersionRange};
 
 use super::beat::Beat;

@@ -14,8 +14,8 @@ use std::{fs, io};
 
 use netlink_sys::Socket;
 use nix::libc::NETLINK_GENERIC;
+use wolfpack_admin::mirror::{MINOR_FIRST, MIRRORS_MAX};
 use wolfpack_types::NodeId;
-use wolfpack_types::mirror::{MINOR_FIRST, MIRRORS_MAX};
 use wolfpack_types::secrets::Secret;
 
 pub(crate) use self::counters::Counters;

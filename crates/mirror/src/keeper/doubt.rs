@@ -3,7 +3,7 @@
 //! A power cut loses what the standby's cache has, and the news that a volume has failed. A failed flush loses a cache
 //! too, and no later meeting shows it.
 
-use wolfpack_types::mirror::Good;
+use wolfpack_admin::mirror::Good;
 use wolfpack_types::{Instant, Rule};
 
 use super::{Facts, Keeper, Step};

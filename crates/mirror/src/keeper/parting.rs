@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use wolfpack_types::mirror::Good;
+use wolfpack_admin::mirror::Good;
 use wolfpack_types::{Instant, Rule};
 
 use super::{Facts, Keeper, Step};

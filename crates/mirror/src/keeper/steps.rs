@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use wolfpack_types::mirror::MirrorRecord;
+use wolfpack_admin::mirror::MirrorRecord;
 
 use crate::device::Device;
 

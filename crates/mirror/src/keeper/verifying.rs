@@ -2,7 +2,7 @@
 //!
 //! A power cut can take writes from a cache that no bitmap names. Only reading both volumes finds them.
 
-use wolfpack_types::mirror::{Good, MirrorRecord};
+use wolfpack_admin::mirror::{Good, MirrorRecord};
 use wolfpack_types::{Instant, Rule};
 
 use super::{Facts, Keeper, Step};

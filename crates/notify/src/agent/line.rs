@@ -3,11 +3,11 @@
 //! A message is recorded as delivered after the receiver has accepted it. So none is lost, and one is
 //! repeated only if its sender is lost in between.
 
+use wolfpack_admin::notify::{self, DELIVERY_VALUE, Delivery, Format, Tested};
 use wolfpack_client::ClientError;
 use wolfpack_host::boottime;
 use wolfpack_insight::{Service, clock};
 use wolfpack_types::event::Severity;
-use wolfpack_types::notify::{self, DELIVERY_VALUE, Delivery, Format, Tested};
 
 use super::Place;
 use crate::attempt::{Attempt, Failure};

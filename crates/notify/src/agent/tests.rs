@@ -5,9 +5,9 @@ use std::os::unix::net::UnixStream;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use wolfpack_admin::api::{Reply, Request};
+use wolfpack_admin::notify::{self, CHANNEL_VALUE, Channel, DELIVERY_VALUE, Delivery};
 use wolfpack_client::Door;
-use wolfpack_types::api::{Reply, Request};
-use wolfpack_types::notify::{self, CHANNEL_VALUE, Channel, DELIVERY_VALUE, Delivery};
 use wolfpack_types::record::encode;
 use wolfpack_types::tree::{TreeEntry, TreeKey, TreeValue};
 

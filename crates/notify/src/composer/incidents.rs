@@ -3,14 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use wolfpack_admin::api::{ClusterStatus, GroupStatus};
+use wolfpack_admin::instances::definition;
 use wolfpack_insight::incident::{Incident, hits, incidents, is_failure};
 use wolfpack_insight::problems::Code;
 use wolfpack_insight::story::Story;
 use wolfpack_insight::{clock, instances};
 use wolfpack_types::Instant;
-use wolfpack_types::api::{ClusterStatus, GroupStatus};
 use wolfpack_types::event::{EventKind, Severity, StampedEvent};
-use wolfpack_types::instances::definition;
 use wolfpack_types::objects::{ResourceState, Wanted};
 
 use super::{Now, STARTS, is_muted};

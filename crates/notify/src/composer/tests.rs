@@ -1,14 +1,14 @@
 //! Plays troubles second by second, and counts their messages. All their prose is `x`.
 
+use wolfpack_admin::jobs::{Phase, Summary};
+use wolfpack_admin::mirror::{CopyState, Good};
+use wolfpack_admin::silence::Silence;
 use wolfpack_insight::readiness;
 use wolfpack_insight::story::Story;
 use wolfpack_types::condition::Failures;
 use wolfpack_types::event::{EventKind, StampedEvent};
-use wolfpack_types::jobs::{Phase, Summary};
-use wolfpack_types::mirror::{CopyState, Good};
 use wolfpack_types::objects::{GroupState, ResourceState};
 use wolfpack_types::record::encode;
-use wolfpack_types::silence::Silence;
 
 use super::*;
 use crate::fixtures::{self, START, event, group_state, node, power_cut, resource};

@@ -5,8 +5,8 @@
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
+use wolfpack_admin::rehearsal::DriftCode;
 use wolfpack_guests::port;
-use wolfpack_types::rehearsal::DriftCode;
 
 use super::{Clients, Invitations, name};
 use crate::firewall::Target;

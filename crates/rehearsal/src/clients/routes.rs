@@ -7,7 +7,7 @@ use std::io::{BufRead, BufReader};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use ipnet::IpNet;
-use wolfpack_types::rehearsal::DriftCode;
+use wolfpack_admin::rehearsal::DriftCode;
 
 use super::Clients;
 

@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use wolfpack_types::files;
+use wolfpack_admin::files;
 
 use super::Observer;
 use crate::needs::{Kind, Thing, aspect};

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use serde::{Deserialize, Serialize};
-use wolfpack_types::replica::Role;
+use wolfpack_admin::replica::Role;
 
 use super::{EAGER_MONITORS, Instance, TICK};
 use crate::cluster::Peer;

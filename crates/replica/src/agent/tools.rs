@@ -7,8 +7,8 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
+use wolfpack_admin::replica::Role;
 use wolfpack_replica::control::Setup;
-use wolfpack_types::replica::Role;
 
 use super::attributes::{Attribute, BANNED, score_name};
 use crate::cluster::{Cluster, View};

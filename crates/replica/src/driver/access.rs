@@ -7,12 +7,13 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
+use wolfpack_admin::api::{Reply, Request};
+use wolfpack_admin::instances::ON_STANDBY;
+use wolfpack_admin::replica::{PASSWORD_VALUE, Record, login_mark};
+use wolfpack_kinds as kinds;
+use wolfpack_kinds::primary;
 use wolfpack_replica::keeper::Server;
-use wolfpack_types::api::{Reply, Request};
-use wolfpack_types::instances::ON_STANDBY;
-use wolfpack_types::kinds::{self, primary};
 use wolfpack_types::record::{decode, set};
-use wolfpack_types::replica::{PASSWORD_VALUE, Record, login_mark};
 use wolfpack_types::tree::{Precondition, Transaction};
 use wolfpack_types::{NodeId, VersionRange};
 

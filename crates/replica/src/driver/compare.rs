@@ -6,9 +6,9 @@
 use std::time::Duration;
 
 use anyhow::Result;
+use wolfpack_admin::replica::Record;
 use wolfpack_replica::comparison::{Note, Other, Position, Verdict, judge};
 use wolfpack_replica::keeper::{Data, Server};
-use wolfpack_types::replica::Record;
 use wolfpack_types::{NodeId, Rules};
 
 use super::Driver;

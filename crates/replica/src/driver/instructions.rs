@@ -2,9 +2,9 @@
 //! else to do.
 
 use anyhow::Result;
+use wolfpack_admin::replica::{Instruction, Record};
 use wolfpack_replica::keeper::Server;
 use wolfpack_types::NodeId;
-use wolfpack_types::replica::{Instruction, Record};
 
 use super::{Driver, LEISURE};
 

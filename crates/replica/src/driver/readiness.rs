@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
+use wolfpack_admin::replica::{PromotionCost, Record};
 use wolfpack_replica::keeper::Server;
-use wolfpack_types::replica::{PromotionCost, Record};
 
 use super::Driver;
 use crate::process::Stopwatch;

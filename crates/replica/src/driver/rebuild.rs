@@ -4,11 +4,11 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
+use wolfpack_admin::replica::{Instruction, Record, Role};
+use wolfpack_kinds::replica::Engine;
 use wolfpack_replica::comparison::Note;
 use wolfpack_replica::keeper::{Data, Server, Step};
 use wolfpack_types::NodeId;
-use wolfpack_types::kinds::replica::Engine;
-use wolfpack_types::replica::{Instruction, Record, Role};
 
 use super::Driver;
 use crate::copy::{AHEAD, BEFORE};

@@ -3,9 +3,9 @@
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
+use wolfpack_admin::replica::{AWAITS_PRIMARY, Answers, Record, Role};
 use wolfpack_replica::comparison::Verdict;
 use wolfpack_replica::keeper::{Data, Server};
-use wolfpack_types::replica::{AWAITS_PRIMARY, Answers, Record, Role};
 
 use super::Driver;
 use super::watch::Run;

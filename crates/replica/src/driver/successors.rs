@@ -4,9 +4,9 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail};
+use wolfpack_admin::api::{NodeState, NodeStatus, Reply, Request, ResourceStatus};
+use wolfpack_kinds::primary;
 use wolfpack_types::NodeId;
-use wolfpack_types::api::{NodeState, NodeStatus, Reply, Request, ResourceStatus};
-use wolfpack_types::kinds::primary;
 use wolfpack_types::objects::Wanted;
 
 use crate::cluster::Cluster;

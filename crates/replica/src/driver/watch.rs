@@ -6,10 +6,10 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
+use wolfpack_admin::replica::Record;
+use wolfpack_kinds::replica::Engine;
 use wolfpack_replica::keeper::Server;
 use wolfpack_types::NodeId;
-use wolfpack_types::kinds::replica::Engine;
-use wolfpack_types::replica::Record;
 
 use super::Driver;
 use super::readiness::Lag;

@@ -18,9 +18,9 @@ use std::time::{Duration, Instant, SystemTime};
 use anyhow::{Context, Result, ensure};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
+use wolfpack_admin::replica::KEEPS_TIMELINE;
 use wolfpack_replica::comparison::Position;
 use wolfpack_types::NodeId;
-use wolfpack_types::replica::KEEPS_TIMELINE;
 
 use self::archive::Backlog;
 use self::settings::Settings;

@@ -6,15 +6,16 @@
 
 use std::collections::BTreeMap;
 
-use super::abilities::Abilities;
 use roxmltree::{Document, Node, ParsingOptions};
-use wolfpack_types::objects::Policy;
-use wolfpack_types::properties::{COMMON, LIMITS, measure_load};
-use wolfpack_types::replica::PROMOTED;
-use wolfpack_types::schema::{
-    DOC_BYTES_MAX, NAME_BYTES_MAX, Origin, PropertySchema, Text, Traits, TypeSchema, ValueKind,
-    common,
+use wolfpack_admin::replica::PROMOTED;
+use wolfpack_kinds::properties::{COMMON, LIMITS, measure_load};
+use wolfpack_kinds::schema::{
+    DOC_BYTES_MAX, PropertySchema, Text, Traits, TypeSchema, ValueKind, common,
 };
+use wolfpack_types::objects::Policy;
+use wolfpack_types::resource_type::{NAME_BYTES_MAX, Origin};
+
+use super::abilities::Abilities;
 
 /// Longer texts are refused. The longest of the package `resource-agents` has 30 KiB.
 pub(crate) const BYTES_MAX: usize = 256 << 10;

@@ -17,15 +17,15 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, SystemTime};
 
 use wolfpack_host::lock;
+use wolfpack_kinds::properties::{ProcessProperties, resolved};
+use wolfpack_kinds::schema::{AGENT_PREFIX, TypeSchema};
 use wolfpack_resource::equipment::OCF_ROOT;
 use wolfpack_resource::kind::Fault;
+use wolfpack_supervision::action::{Action, Keep, Outcome, PATH};
 use wolfpack_types::config::valid_name;
-use wolfpack_types::properties::{ProcessProperties, resolved};
-use wolfpack_types::schema::{AGENT_PREFIX, TypeSchema};
 
 use self::abilities::Abilities;
-use crate::action::{Action, Keep, Outcome, PATH};
-pub(crate) use wolfpack_types::replica::PROMOTED;
+pub(crate) use wolfpack_admin::replica::PROMOTED;
 
 /// How long an agent may take to describe itself.
 const DESCRIBE_TIMEOUT: Duration = Duration::from_secs(20);
@@ -284,7 +284,7 @@ pub fn validate(kind: &str, properties: &BTreeMap<String, String>) -> Result<Val
     action.environment.insert("OCF_CHECK_LEVEL".into(), "0".into());
     action.process = action.process.unlimited();
     if let Some(name) = &action.process.user {
-        let (uid, gid, _) = crate::launch::user(name)?;
+        let (uid, gid, _) = wolfpack_supervision::launch::user(name)?;
         std::os::unix::fs::chown(state_dir.path(), Some(uid), Some(gid))
             .map_err(|e| Fault::of(&e).while_doing(format_args!("asking it as user '{name}'")))?;
     }
@@ -340,7 +340,7 @@ mod tests {
                 status,
                 words: words.into(),
                 cut: false,
-                secrets: wolfpack_types::redaction::Secrets::default(),
+                secrets: wolfpack_kinds::redaction::Secrets::default(),
             },
         )
     }

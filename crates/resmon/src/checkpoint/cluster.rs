@@ -5,12 +5,11 @@ use std::path::Path;
 use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
+use wolfpack_admin::api::{ErrorKind, Reply, Request};
 use wolfpack_client::{Client, ClientError};
 use wolfpack_host::lock;
-use wolfpack_types::ResourceId;
-use wolfpack_types::api::{ErrorKind, Reply, Request};
-use wolfpack_types::properties::checkpoints;
 use wolfpack_types::tree::{Transaction, TreeOp, TreeValue};
+use wolfpack_types::{ResourceId, checkpoints};
 
 use crate::checkpoint::manager::{self, CheckpointError, CheckpointId, Saved};
 

@@ -26,16 +26,15 @@ use std::time::Duration;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use wolfpack_host::{boottime, lock};
 use wolfpack_resource::kind::{Authority, Fault};
+use wolfpack_supervision::node::Setup;
 use wolfpack_types::condition::{Concern, ConcernKind};
 use wolfpack_types::monitor::{OnlineMode, ResourceSpec};
-use wolfpack_types::properties::checkpoints;
-use wolfpack_types::{Instant, ResourceId};
+use wolfpack_types::{Instant, ResourceId, checkpoints};
 
 use self::cluster::Cluster;
 use self::record::Record;
 use self::watch::Watch;
 use crate::checkpoint::manager::{CheckpointInput, CheckpointManager, CheckpointOutput, hold, run};
-use crate::node::Setup;
 
 /// Everything is read this often, noticed or not: what is written through a mapping, or by another
 /// machine, wakes no watch.

@@ -11,16 +11,16 @@ use std::time::Duration;
 
 use wolfpack_host::{boottime, replace_file};
 use wolfpack_resource::kind::Fault;
+use wolfpack_supervision::action::Action;
+use wolfpack_supervision::cgroup::Cgroup;
+use wolfpack_supervision::ledger::{AtLeaseEnd, Entry, Held, Job, Ledger};
+use wolfpack_supervision::systemd::permits::{OF_JOBS, Permits};
+use wolfpack_supervision::systemd::{self, State, Unit, drop_in};
+use wolfpack_supervision::tag::{DEFAULT_SLACK, Tag};
+use wolfpack_supervision::tree::{self, Process};
 use wolfpack_types::{Guid, ResourceId};
 
-use super::{Job, PERMIT, admits_jobs, forget, is_over, timers};
-use crate::action::Action;
-use crate::cgroup::Cgroup;
-use crate::ledger::{AtLeaseEnd, Entry, Held, Ledger};
-use crate::systemd::permits::Permits;
-use crate::systemd::{self, State, Unit, drop_in};
-use crate::tag::{DEFAULT_SLACK, Tag};
-use crate::tree::{self, Process};
+use super::{admits_jobs, forget, is_over, timers};
 
 /// The guard reads every entry when the lease ends.
 const JOBS_OF_A_USER_MAX: usize = 256;
@@ -119,7 +119,7 @@ pub(super) fn admit(
 }
 
 fn has_authority(ledger: &Ledger, resources: &[ResourceId]) -> Result<(), Fault> {
-    if !Permits::new(ledger.run_dir()).path(PERMIT).exists() {
+    if !Permits::new(ledger.run_dir()).path(OF_JOBS).exists() {
         return Err("this node has lost its lease, or its guard is of an earlier release; see \
                     'wolfpack status'"
             .into());

@@ -3,11 +3,11 @@
 use std::os::unix::process::ExitStatusExt;
 use std::process::{Child, Command};
 
+use wolfpack_supervision::cgroup::{Base, Cgroup};
+use wolfpack_supervision::systemd::permits::Permits;
 use wolfpack_types::{Guid, Incarnation, NodeId, NodeInc};
 
 use super::*;
-use crate::cgroup::{Base, Cgroup};
-use crate::systemd::permits::Permits;
 
 const DISK: ResourceId = ResourceId(Guid(1));
 const ADDRESS: ResourceId = ResourceId(Guid(2));
@@ -35,7 +35,9 @@ impl Node {
             base.inspect_err(|why| wolfpack_skip::skip(format!("no cgroup to test with: {why}")));
         let home = base.ok()?.whole();
         let ledger = Ledger::open(run_dir.path()).unwrap();
-        Permits::new(run_dir.path()).grant(PERMIT, None).unwrap();
+        Permits::new(run_dir.path())
+            .grant(wolfpack_supervision::systemd::permits::OF_JOBS, None)
+            .unwrap();
         let instance = NodeInc::new(NodeId::new(1).unwrap(), Incarnation(1));
         for &id in resources.iter().chain([&OF_ANOTHER_GROUP]) {
             let what = match id {

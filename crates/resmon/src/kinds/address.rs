@@ -15,26 +15,26 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use wolfpack_admin::access::CLUSTER_ADDRESS;
 use wolfpack_host::boottime;
 use wolfpack_ipowner::announce::{Input, Output, Schedule};
 use wolfpack_ipowner::balance::spare_connections;
 use wolfpack_ipowner::drain::{keep_all, pass_back};
 use wolfpack_ipowner::{Address, IpError, Links, Mac, ProbeOutcome, WatchEvent};
+use wolfpack_kinds::ip_address;
+use wolfpack_kinds::properties::resolved::{BALANCED_PORTS, FORMER_OWNER};
 use wolfpack_resource::kind::{Authority, Fault, ResourceType, Terminator};
+use wolfpack_supervision::addresses::{self, Addresses};
+use wolfpack_supervision::ledger::{Entry, Held};
 use wolfpack_types::Instant;
-use wolfpack_types::access::CLUSTER_ADDRESS;
 use wolfpack_types::condition::{Concern, ConcernKind};
 use wolfpack_types::interfaces::Subnet;
-use wolfpack_types::kinds::ip_address;
 use wolfpack_types::monitor::{Obstacle, OnlineMode, ResourceSpec};
-use wolfpack_types::properties::resolved::{BALANCED_PORTS, FORMER_OWNER};
 
 use self::absent::Absent;
 use self::watcher::Subscription;
 use super::sites::Sites;
 use super::{Context, lock};
-use crate::addresses::{self, Addresses};
-use crate::ledger::{Entry, Held};
 
 /// How long to wait before an address that somebody uses is probed again.
 const PROBE_AGAIN: Duration = Duration::from_millis(200);

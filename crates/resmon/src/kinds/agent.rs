@@ -11,19 +11,19 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use wolfpack_kinds::properties::{ProcessProperties, resolved};
 use wolfpack_replica::control::{AgentSetup, Kept};
 use wolfpack_resource::kind::{Authority, Fault, ResourceType, Terminator};
+use wolfpack_supervision::action::{Action, Outcome};
+use wolfpack_supervision::launch;
+use wolfpack_supervision::ledger::Held;
 use wolfpack_types::condition::Concern;
 use wolfpack_types::monitor::{OnlineMode, ResourceSpec};
-use wolfpack_types::properties::{ProcessProperties, resolved};
 
 use super::Context;
 use super::miss::{Miss, Warnings};
 use super::program::End;
-use crate::action::{Action, Outcome};
 use crate::agent::{Agent, Instance, PROMOTED, Verdict};
-use crate::launch;
-use crate::ledger::Held;
 
 /// A check that takes longer is a failed one for the monitor; before that, the agent is ended.
 const MONITOR_MAX: Duration = Duration::from_secs(29);

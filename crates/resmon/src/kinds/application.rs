@@ -16,23 +16,23 @@ use std::time::Duration;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::signal::Signal;
 use wolfpack_host::boottime;
+use wolfpack_kinds::generic_application::{self, ApplicationProperties};
 use wolfpack_resource::kind::{Authority, Fault, ResourceType, Terminator};
+use wolfpack_supervision::action::PATH;
+use wolfpack_supervision::cgroup::Cgroup;
+use wolfpack_supervision::daemons::{self, Work};
+use wolfpack_supervision::launch::{self, Started};
+use wolfpack_supervision::ledger::{self, Held};
+use wolfpack_supervision::output::Output;
+use wolfpack_supervision::processes::{Processes, births};
+use wolfpack_supervision::sys;
+use wolfpack_supervision::tree::{self, ProcessId};
 use wolfpack_types::ResourceId;
 use wolfpack_types::condition::{Concern, ConcernKind};
-use wolfpack_types::kinds::generic_application::{self, ApplicationProperties};
 use wolfpack_types::monitor::{OnlineMode, ResourceSpec};
 
 use super::checked::{self, HealthCheck};
 use super::{Context, KILL_PATIENCE, lock};
-use crate::action::PATH;
-use crate::cgroup::Cgroup;
-use crate::daemons::{self, Work};
-use crate::launch::{self, Started};
-use crate::ledger::{self, Held};
-use crate::output::Output;
-use crate::processes::{Processes, births};
-use crate::sys;
-use crate::tree::{self, ProcessId};
 
 /// How often an application that is being ended is looked at.
 const LOOK: Duration = Duration::from_millis(5);
@@ -234,7 +234,7 @@ impl GenericApplication {
             .envs(self.context.marks(&self.spec))
             .stdin(Stdio::null());
         for (name, value) in &p.environment {
-            command.env(name, crate::secret_files::resolve(value)?.expose());
+            command.env(name, wolfpack_supervision::secret_files::resolve(value)?.expose());
         }
         let disks = lock(&self.context.disks);
         for (name, place) in disks.get(&self.spec.group).into_iter().flatten() {

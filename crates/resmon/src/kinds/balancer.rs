@@ -8,17 +8,20 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use crossbeam_channel::{RecvTimeoutError, Sender, bounded};
+use wolfpack_admin::api::{ErrorKind, Reply, Request};
+use wolfpack_admin::balance::{self, SERVERS_VALUE, ServerStatus};
+use wolfpack_admin::instances::InstanceStatus;
 use wolfpack_host::{boottime, lock};
 use wolfpack_ipowner::balance::Servers;
 use wolfpack_ipowner::{Table, reset_clients_of};
+use wolfpack_kinds::equipment::Equipment;
+use wolfpack_kinds::load_balancer::{self, family};
 use wolfpack_resource::equipment::lack;
 use wolfpack_resource::kind::{Authority, Fault, ResourceType, Terminator};
-use wolfpack_types::api::{ErrorKind, Reply, Request};
-use wolfpack_types::balance::{self, SERVERS_VALUE, ServerStatus};
+use wolfpack_supervision::action::{Action, Keep};
+use wolfpack_supervision::ledger::Held;
+use wolfpack_types::balancer::{BalancerProperties, Mode};
 use wolfpack_types::condition::{Concern, ConcernKind};
-use wolfpack_types::equipment::Equipment;
-use wolfpack_types::instances::InstanceStatus;
-use wolfpack_types::kinds::load_balancer::{self, BalancerProperties, Mode, family};
 use wolfpack_types::monitor::{OnlineMode, ResourceSpec};
 use wolfpack_types::record::{if_readable, set};
 use wolfpack_types::tree::Transaction;
@@ -27,8 +30,6 @@ use self::health::Failures;
 use self::history::History;
 use super::Context;
 use super::program::End;
-use crate::action::{Action, Keep};
-use crate::ledger::Held;
 
 const TOOL_TIMEOUT: Duration = Duration::from_secs(10);
 

@@ -9,14 +9,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use wolfpack_host::{boottime, update_file};
+use wolfpack_kinds::bgp_route::{self, RouteProperties};
 use wolfpack_resource::kind::{Authority, Fault, ResourceType, Terminator};
+use wolfpack_supervision::action::{Action, Keep};
 use wolfpack_types::Instant;
 use wolfpack_types::condition::{Concern, ConcernKind};
-use wolfpack_types::kinds::bgp_route::{self, RouteProperties};
 use wolfpack_types::monitor::{OnlineMode, ResourceSpec};
 
 use super::Context;
-use crate::action::{Action, Keep};
 
 const TIMEOUT: Duration = Duration::from_secs(2);
 const ANSWER_BYTES_MAX: usize = 1 << 20;

@@ -16,19 +16,19 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use wolfpack_host::{boottime, lock};
+use wolfpack_kinds::health::{Check, Probe};
+use wolfpack_kinds::properties::{ProcessProperties, resolved};
 use wolfpack_resource::kind::{Authority, Fault, Progress, ResourceType, Terminator};
+use wolfpack_supervision::action::{Action, Keep, PATH};
+use wolfpack_supervision::launch;
 use wolfpack_types::condition::{Concern, ConcernKind};
-use wolfpack_types::health::{Check, Probe};
 use wolfpack_types::monitor::{OnlineMode, ResourceSpec};
-use wolfpack_types::properties::{ProcessProperties, resolved};
 use wolfpack_types::{Instant, ResourceId};
 
 use self::published::LocalPort;
 use self::shortcut::{Failure, Shortcut};
 use super::Context;
 use super::miss::{Miss, Warning};
-use crate::action::{Action, Keep, PATH};
-use crate::launch;
 
 /// During a start the pause between checks is a tenth of the time so far, within these bounds.
 const PAUSE: (Duration, Duration) = (Duration::from_millis(20), Duration::from_secs(1));

@@ -7,6 +7,8 @@ use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::sync::Arc;
 use std::time::Duration;
 
+use wolfpack_admin::api::{NodeState, Reply, Request};
+use wolfpack_admin::guest::{Record, Stage};
 use wolfpack_diskarb::gate::stand_in;
 use wolfpack_guests::files::{
     DAEMON, FAILURE, FOREIGN, Files, HALT_MAX, MEMORY, RESUMED, REVERT, REVERTED, UNRESUMED,
@@ -15,20 +17,17 @@ use wolfpack_guests::handover::{self, Step};
 use wolfpack_guests::stored::{Stored, ask, new_record};
 use wolfpack_guests::{UNFIT, VIRSH_OPTIONS, power, socket, storage};
 use wolfpack_host::boottime;
+use wolfpack_kinds::virtual_machine::{self, GuestProperties};
 use wolfpack_resource::kind::{Authority, Fault, Progress, ResourceType, Terminator};
-use wolfpack_types::api::{NodeState, Reply, Request};
+use wolfpack_supervision::action::{Action, Keep};
+use wolfpack_supervision::cgroup::Cgroup;
+use wolfpack_supervision::ledger::Held;
+use wolfpack_supervision::{sys, tree};
 use wolfpack_types::condition::{Concern, ConcernKind};
-use wolfpack_types::guest::{Record, Stage};
-use wolfpack_types::kinds::virtual_machine::{self, GuestProperties};
 use wolfpack_types::monitor::{Obstacle, OnlineMode, ResourceSpec};
 use wolfpack_types::{Instant, Rules};
 
-use super::Context;
-use super::program;
-use crate::action::{Action, Keep};
-use crate::cgroup::Cgroup;
-use crate::ledger::Held;
-use crate::{sys, tree};
+use super::{Context, program};
 
 const LOOK: Duration = Duration::from_millis(20);
 /// For a question to libvirt.

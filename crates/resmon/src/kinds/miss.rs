@@ -3,12 +3,11 @@
 use std::time::Duration;
 
 use wolfpack_host::boottime;
+use wolfpack_kinds::health::RESULT;
 use wolfpack_resource::kind::Fault;
+use wolfpack_supervision::action::{Action, Outcome};
 use wolfpack_types::Instant;
 use wolfpack_types::condition::{Concern, ConcernKind};
-use wolfpack_types::health::RESULT;
-
-use crate::action::{Action, Outcome};
 
 /// A server that serves nobody for so long is dead, whatever keeps it busy.
 const BUSY_MAX: Duration = Duration::from_mins(5);
@@ -121,8 +120,9 @@ impl Warnings {
 
 #[cfg(test)]
 mod tests {
+    use wolfpack_supervision::action::Keep;
+
     use super::*;
-    use crate::action::Keep;
 
     #[test]
     fn a_check_says_its_result_whatever_its_exit_status() {

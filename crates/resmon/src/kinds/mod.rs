@@ -1,6 +1,6 @@
 //! The behaviour of resource types: one file and one entry in [`BUILT_IN`] for each built-in type,
 //! plus the two types that run third-party code (`plugin`, `agent`). The schemas of built-in types
-//! are in `wolfpack_types::kinds`.
+//! are in `wolfpack_kinds as kinds`.
 
 mod address;
 mod agent;
@@ -31,27 +31,28 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use wolfpack_host::{boottime, lock};
+use wolfpack_kinds as kinds;
+use wolfpack_kinds::properties::CLUSTER_SOCKET;
+use wolfpack_kinds::{
+    file_share, generic_application, generic_script, generic_service, ip_address, network_name,
+    physical_disk,
+};
 use wolfpack_resource::kind::{Fault, ResourceType, Terminator};
 use wolfpack_resource::section::LeaseReader;
-use wolfpack_types::kinds::{
-    self, file_share, generic_application, generic_script, generic_service, ip_address,
-    network_name, physical_disk,
-};
+use wolfpack_supervision::cgroup::Cgroup;
+use wolfpack_supervision::ledger::{self, Entry, Held, Ledger, LedgerError};
+use wolfpack_supervision::node::Setup;
+use wolfpack_supervision::storage::pause::Pauses;
+use wolfpack_supervision::storage::room;
+use wolfpack_supervision::tag::{self, Tag};
 use wolfpack_types::monitor::ResourceSpec;
-use wolfpack_types::properties::CLUSTER_SOCKET;
-use wolfpack_types::schema::Origin;
+use wolfpack_types::resource_type::Origin;
 use wolfpack_types::{Instant, ResourceId};
 
 use crate::agent::Agents;
-use crate::cgroup::Cgroup;
 use crate::jobs;
-use crate::ledger::{self, Entry, Held, Ledger, LedgerError};
-use crate::node::Setup;
 use crate::own::Own;
 use crate::plugin::Plugins;
-use crate::storage::pause::Pauses;
-use crate::storage::room;
-use crate::tag::{self, Tag};
 
 /// Opens a resource of a type.
 type Open = fn(ResourceSpec, Arc<Context>) -> Result<Box<dyn ResourceType>, Fault>;
@@ -170,7 +171,7 @@ impl Context {
         jobs::end_with(&self.ledger, resource, Duration::ZERO)?;
         if let Some(entry) = self.ledger.get(resource).ok().flatten().filter(Entry::of_this_boot) {
             let claims = std::cell::LazyCell::new(|| {
-                crate::addresses::claims(&self.ledger.all().unwrap_or_default().0)
+                wolfpack_supervision::addresses::claims(&self.ledger.all().unwrap_or_default().0)
             });
             entry
                 .footprint
@@ -184,7 +185,12 @@ impl Context {
     fn is_at_work(&self, resource: ResourceId) -> bool {
         let entry = self.ledger.get(resource).ok().flatten();
         entry.is_some_and(|entry| {
-            entry.what.cgroup().into_iter().flat_map(Cgroup::processes).any(crate::tree::is_at_work)
+            entry
+                .what
+                .cgroup()
+                .into_iter()
+                .flat_map(Cgroup::processes)
+                .any(wolfpack_supervision::tree::is_at_work)
         })
     }
 

@@ -8,15 +8,15 @@ use std::cell::Cell;
 use std::sync::Arc;
 use std::time::Duration;
 
+use wolfpack_kinds::network_name::{self, NameProperties, Place};
 use wolfpack_resource::kind::{Authority, Fault, ResourceType, Terminator};
+use wolfpack_supervision::ledger::Held;
 use wolfpack_types::condition::{Concern, ConcernKind};
-use wolfpack_types::kinds::network_name::{self, NameProperties, Place};
 use wolfpack_types::monitor::{OnlineMode, ResourceSpec};
 
 use super::Context;
 use super::program::End;
 use super::sites::Sites;
-use crate::ledger::Held;
 use crate::share::dns::{Change, Zone};
 use crate::share::{Published, hosts, within};
 

@@ -6,16 +6,16 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use wolfpack_host::boottime;
+use wolfpack_kinds::properties::resolved;
+use wolfpack_kinds::redaction::Secrets;
 use wolfpack_plugin::abi;
 use wolfpack_resource::kind::{Authority, Fault, Progress, ResourceType, Terminator};
+use wolfpack_supervision::ledger::Held;
 use wolfpack_types::condition::Concern;
 use wolfpack_types::monitor::{CONTROL_BYTES_MAX, OnlineMode, ResourceSpec};
-use wolfpack_types::properties::resolved;
-use wolfpack_types::redaction::Secrets;
 
 use super::miss::{Miss, Warnings};
 use super::{Context, lock};
-use crate::ledger::Held;
 use crate::plugin::{Functions, Handle, Host, HostSpec, Library};
 
 /// What is pending is asked for its status when it says something; this is for those that forget to.
@@ -108,7 +108,7 @@ impl PluginResource {
         let mut secrets = Secrets::default();
         for (name, value) in &mut properties {
             secrets.add_parameter(name, value);
-            *value = crate::secret_files::resolve(value)?.expose().to_owned();
+            *value = wolfpack_supervision::secret_files::resolve(value)?.expose().to_owned();
         }
         let lease_of = Arc::clone(&context);
         let lease =
@@ -125,7 +125,7 @@ impl PluginResource {
         let handle = Mutex::new(Some(Arc::new(handle)));
         let hand = Arc::new(Hand { functions: library.functions, host, handle });
         let file = match &spec.origin {
-            wolfpack_types::schema::Origin::Library { file, .. } => file.clone(),
+            wolfpack_types::resource_type::Origin::Library { file, .. } => file.clone(),
             _ => String::new(),
         };
         Ok(Self {

@@ -11,16 +11,16 @@ use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::socket;
 use wolfpack_host::{boottime, lock};
 use wolfpack_ipowner::{IpError, Table};
+use wolfpack_kinds::probe_port::{self, ProbeProperties};
 use wolfpack_resource::kind::{Authority, Fault, ResourceType, Terminator};
+use wolfpack_supervision::action::Action;
+use wolfpack_supervision::addresses::Addresses;
+use wolfpack_supervision::ledger::Held;
 use wolfpack_types::condition::{Concern, ConcernKind};
-use wolfpack_types::kinds::probe_port::{self, ProbeProperties};
 use wolfpack_types::monitor::{OnlineMode, ResourceSpec};
 
 use super::Context;
 use super::program::End;
-use crate::action::Action;
-use crate::addresses::Addresses;
-use crate::ledger::Held;
 
 const ANSWER: &[u8] = b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\nConnection: close\r\n\r\n";
 /// The oldest connection makes room for a further one.

@@ -12,15 +12,15 @@ use std::time::Duration;
 
 use wolfpack_host::boottime;
 use wolfpack_resource::kind::{Fault, Terminator};
+use wolfpack_supervision::action::{Action, Keep, Outcome};
+use wolfpack_supervision::cgroup::Cgroup;
+use wolfpack_supervision::launch;
+use wolfpack_supervision::ledger::Entry;
+use wolfpack_supervision::processes::Processes;
 use wolfpack_types::monitor::ResourceSpec;
 use wolfpack_types::{Instant, ResourceId};
 
 use super::{Context, KILL_PATIENCE, lock};
-use crate::action::{Action, Keep, Outcome};
-use crate::cgroup::Cgroup;
-use crate::launch;
-use crate::ledger::Entry;
-use crate::processes::Processes;
 
 /// How long the program may take to end the resource in order, and how long once all its processes are
 /// dead: both together stay below the time after which the service asks again.
@@ -247,10 +247,10 @@ fn end_with(end: &End, how: &How, limit: Duration, force: bool) -> Result<(), Fa
 mod tests {
     use std::collections::BTreeMap;
 
+    use wolfpack_supervision::ledger::Held;
     use wolfpack_types::{Guid, Incarnation, NodeId, NodeInc};
 
     use super::*;
-    use crate::ledger::Held;
 
     /// As an agent that has another daemon run something: it asks politely first, unless it is to use force.
     #[test]

@@ -8,16 +8,16 @@ use std::time::Duration;
 
 use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, TryRecvError, bounded};
 use wolfpack_host::{boottime, lock};
+use wolfpack_kinds::provider_address::{self, ProviderProperties};
 use wolfpack_resource::kind::{Authority, Fault, Progress, ResourceType, Terminator};
+use wolfpack_supervision::action::{Action, Keep, Outcome};
+use wolfpack_supervision::launch;
 use wolfpack_types::Instant;
 use wolfpack_types::condition::{Concern, ConcernKind};
-use wolfpack_types::kinds::provider_address::{self, ProviderProperties};
 use wolfpack_types::monitor::{OnlineMode, ResourceSpec};
 
 use self::schedule::{Answer, Schedule, Verb};
 use super::Context;
-use crate::action::{Action, Keep, Outcome};
-use crate::launch;
 
 /// Then it is online with a warning.
 const PENDING_MAX: Duration = Duration::from_secs(15);

@@ -8,15 +8,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use wolfpack_host::boottime;
+use wolfpack_kinds::generic_application::ApplicationProperties;
+use wolfpack_kinds::properties::{ProcessProperties, resolved};
+use wolfpack_kinds::{primary, replica};
 use wolfpack_replica::control::{self, Ask, Health, Kept, SETUP_VARIABLE, Setup};
 use wolfpack_resource::kind::{Authority, Fault, Progress, ResourceType, Terminator};
 use wolfpack_types::Instant;
 use wolfpack_types::condition::{Concern, ConcernKind};
 use wolfpack_types::config::Role;
-use wolfpack_types::kinds::generic_application::ApplicationProperties;
-use wolfpack_types::kinds::{primary, replica};
 use wolfpack_types::monitor::{OnlineMode, ResourceSpec};
-use wolfpack_types::properties::{ProcessProperties, resolved};
 use wolfpack_types::record::encode;
 
 use super::Context;

@@ -4,17 +4,17 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use wolfpack_kinds::generic_script::{self, ScriptProperties};
 use wolfpack_resource::kind::{Authority, Fault, ResourceType, Terminator};
+use wolfpack_supervision::action::{Action, Outcome, PATH};
+use wolfpack_supervision::launch;
+use wolfpack_supervision::ledger::Held;
 use wolfpack_types::condition::Concern;
-use wolfpack_types::kinds::generic_script::{self, ScriptProperties};
 use wolfpack_types::monitor::{OnlineMode, ResourceSpec};
 
 use super::Context;
 use super::miss::{Miss, Warnings};
 use super::program::End;
-use crate::action::{Action, Outcome, PATH};
-use crate::launch;
-use crate::ledger::Held;
 
 /// A check that takes longer is a failed one for the monitor; before that, the script is ended.
 const CHECK_MAX: Duration = Duration::from_secs(29);

@@ -17,30 +17,31 @@ use std::time::Duration;
 
 use nix::poll::{PollFd, PollFlags, poll};
 use nix::sys::signal::Signal;
+use wolfpack_admin::api::{ErrorKind, Reply, Request};
 use wolfpack_host::{boottime, lock};
+use wolfpack_kinds::generic_service::{self, ServiceProperties};
+use wolfpack_kinds::properties::outside;
 use wolfpack_resource::kind::{Authority, Fault, ResourceType, Terminator};
-use wolfpack_types::api::{ErrorKind, Reply, Request};
+use wolfpack_supervision::action::{Action, Keep, PATH, WORDS_MAX};
+use wolfpack_supervision::cgroup::Cgroup;
+use wolfpack_supervision::ledger::{Entry, Held};
+use wolfpack_supervision::processes::Processes;
+use wolfpack_supervision::systemd::components::{self, Component, Resources};
+use wolfpack_supervision::systemd::interruption::{CRASHES_MAX, Crashes, Interruption, Stage};
+use wolfpack_supervision::systemd::permits::{self, Permits};
+use wolfpack_supervision::systemd::pin::Pin;
+use wolfpack_supervision::systemd::{self, BUS, State, Unit, drop_in, patiently, sessions};
+use wolfpack_supervision::tag::{self, ESCAPEE_PATIENCE};
+use wolfpack_supervision::{sys, tree};
 use wolfpack_types::condition::{Concern, ConcernKind};
-use wolfpack_types::kinds::generic_service::{self, ServiceProperties};
 use wolfpack_types::monitor::{OnlineMode, PREPARATION_MAX, ResourceSpec};
 use wolfpack_types::policy::RestartAction;
-use wolfpack_types::properties::outside;
 
 use self::preparation::Preparation;
 use super::Context;
 use super::checked::{self, HealthCheck};
 use super::program::End;
-use crate::action::{Action, Keep, PATH, WORDS_MAX};
-use crate::cgroup::Cgroup;
-use crate::ledger::{Entry, Held};
-use crate::processes::Processes;
-use crate::systemd::components::{self, Component, Resources};
-use crate::systemd::interruption::{CRASHES_MAX, Crashes, Interruption, Stage};
-use crate::systemd::permits::{self, Permits};
-use crate::systemd::pin::Pin;
-use crate::systemd::{self, BUS, State, Unit, drop_in, patiently, sessions};
-use crate::tag::{self, ESCAPEE_PATIENCE};
-use crate::{delegation, sys, tree};
+use crate::delegation;
 
 /// How long the journal may hold up the report of a failure.
 const JOURNAL_PATIENCE: Duration = Duration::from_secs(2);
@@ -340,7 +341,7 @@ impl GenericService {
             environment: bus.chain([(permits::VARIABLE.into(), paths.collect())]).collect(),
             timeout: Duration::from_mins(2),
             inside: false,
-            process: wolfpack_types::properties::ProcessProperties::default(),
+            process: wolfpack_kinds::properties::ProcessProperties::default(),
         };
         self.cgroup = systemd::work_of(service, &self.components)?;
         self.end.set(end.clone(), self.cgroup.clone());
@@ -695,7 +696,7 @@ impl ResourceType for GenericService {
             environment: [("PATH".into(), PATH.into())].into(),
             timeout: JOURNAL_PATIENCE,
             inside: false,
-            process: wolfpack_types::properties::ProcessProperties::default(),
+            process: wolfpack_kinds::properties::ProcessProperties::default(),
         };
         // With --since, only --reverse makes --lines count from the end.
         let newest_first = journal.run(None, Keep::Output(WORDS_MAX), &|| Ok(())).ok()?.text();

@@ -4,13 +4,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use wolfpack_kinds::file_share::{self, Protocol, ShareProperties};
 use wolfpack_resource::kind::{Authority, Fault, ResourceType, Terminator};
-use wolfpack_types::kinds::file_share::{self, Protocol, ShareProperties};
+use wolfpack_supervision::ledger::Held;
 use wolfpack_types::monitor::{OnlineMode, ResourceSpec};
 
 use super::Context;
 use super::program::End;
-use crate::ledger::Held;
 use crate::share::{Published, nfs, smb, within};
 
 /// How long a check may take; the monitor gives up on one after 30 s.

@@ -4,14 +4,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 
+use wolfpack_admin::api::{ErrorReply, Reply, Request, ResourceStatus};
+use wolfpack_kinds::ip_address;
 use wolfpack_resource::kind::Fault;
-use wolfpack_types::api::{ErrorReply, Reply, Request, ResourceStatus};
+use wolfpack_supervision::addresses::Addresses;
 use wolfpack_types::interfaces::Subnet;
-use wolfpack_types::kinds::ip_address;
 use wolfpack_types::monitor::ResourceSpec;
 
 use super::Context;
-use crate::addresses::Addresses;
 
 type Listed = Result<Vec<ResourceStatus>, ErrorReply>;
 

@@ -9,9 +9,9 @@ use std::thread::{self, JoinHandle};
 use std::time::{Duration, SystemTime};
 
 use wolfpack_client::{ClientError, Service};
+use wolfpack_kinds::generic_service;
 use wolfpack_resource::kind::{Authority, Fault};
 use wolfpack_types::config::Config;
-use wolfpack_types::kinds::generic_service;
 use wolfpack_types::monitor::ResourceSpec;
 
 use crate::jobs::timers::LastRun;

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
+use wolfpack_admin::api::ResourceStatus;
 use wolfpack_host::boottime;
+use wolfpack_kinds::{bgp_route, load_balancer, probe_port, provider_address};
 use wolfpack_resource::kind::Fault;
-use wolfpack_types::api::ResourceStatus;
-use wolfpack_types::kinds::{bgp_route, load_balancer, probe_port, provider_address};
 
 use super::balancer::health::answering;
 use super::bgp::Bird;

@@ -25,15 +25,15 @@ mod texts;
 mod worker;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io;
 use std::os::fd::AsFd;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
-use std::thread;
 use std::time::Duration;
+use std::{io, thread};
 
 use wolfpack_host::{boottime, lock};
+use wolfpack_kinds::properties::CommonProperties;
 use wolfpack_resource::kind::Fault;
 use wolfpack_resource::rpc::{Channel, RpcError};
 use wolfpack_resource::section::{CallReader, CallRecorder, InProgress, LeaseReader, SectionError};
@@ -41,22 +41,22 @@ use wolfpack_types::monitor::{
     Blame, CONTROL_OUTPUT, EntryPoint, MONITOR_PROTOCOL, MonitorCommand, MonitorEvent, Obstacle,
     ResourceSpec,
 };
-use wolfpack_types::properties::CommonProperties;
 use wolfpack_types::{Instant, ResourceId, millis};
 
 use self::actor::Actor;
 use self::authority::{CallAuthority, Cancel};
 pub(crate) use self::pool::make_way;
+use wolfpack_supervision::ledger::{Ledger, LedgerError};
+use wolfpack_supervision::node::{NodeError, Setup};
+use wolfpack_supervision::storage::pause::Pauses;
+use wolfpack_supervision::sys;
+
 use self::pool::{Item, Limits, Pool};
 use self::reactor::Reactor;
 use self::worker::{Job, Worker};
 use crate::agent::Agents;
 use crate::kinds::{self, Context};
-use crate::ledger::{Ledger, LedgerError};
-use crate::node::{NodeError, Setup};
 use crate::plugin::Plugins;
-use crate::storage::pause::Pauses;
-use crate::sys;
 
 /// More resources than this are refused: as many as a cluster's database holds, and some.
 const RESOURCES_MAX: usize = 16_384;
@@ -176,7 +176,7 @@ pub fn run(number: u32) -> Result<(), MonitorError> {
     };
     let (channel, section, poke, setup) = (take()?, take()?, take()?, take()?);
     let setup = Setup::receive(setup)?;
-    crate::log::follow_level(&setup.config);
+    wolfpack_supervision::log::follow_level(&setup.config);
     if setup.number != number {
         return Err(MonitorError::Number { given: number, handed: setup.number });
     }
@@ -205,7 +205,7 @@ pub fn run(number: u32) -> Result<(), MonitorError> {
     if context.setup.config.log.share_warnings {
         let notes = notes.clone();
         // The supervisor is gone only when the process ends.
-        crate::log::share_warnings(move |resource, text| {
+        wolfpack_supervision::log::share_warnings(move |resource, text| {
             drop(notes.send(Note::Logged { resource, text }));
         });
     }
@@ -644,7 +644,7 @@ impl Supervisor {
         if now >= self.next_look {
             self.next_look = now + LOOK;
             self.look_at_calls(now);
-            crate::log::follow_level(&self.shared.context.setup.config);
+            wolfpack_supervision::log::follow_level(&self.shared.context.setup.config);
         }
     }
 
@@ -704,7 +704,7 @@ impl Supervisor {
         self.tell_hang(call, now);
         tracing::error!(resource = %call.resource, "hangs in {}: giving up", call.entry_point);
         self.shared.recorder.crashed_thread().store(call.thread, Ordering::SeqCst);
-        crate::log::flush();
+        wolfpack_supervision::log::flush();
         std::process::abort()
     }
 }

@@ -20,15 +20,15 @@ use std::time::Duration;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::socket::{Shutdown, getsockopt, shutdown, sockopt};
 use serde::Deserialize;
+use wolfpack_admin::api::{ErrorKind, ErrorReply, LINE_BYTES_MAX, Reply, Request};
 use wolfpack_host::{boottime, lock, write_json_line};
+use wolfpack_kinds::properties::ProcessProperties;
 use wolfpack_resource::kind::Fault;
-use wolfpack_types::api::{ErrorKind, ErrorReply, LINE_BYTES_MAX, Reply, Request};
+use wolfpack_supervision::launch;
 use wolfpack_types::monitor::ResourceSpec;
-use wolfpack_types::properties::ProcessProperties;
 use wolfpack_types::{Instant, ResourceId};
 
 use super::Note;
-use crate::launch;
 use crate::own::{Own, refusal};
 
 /// Of one resource.

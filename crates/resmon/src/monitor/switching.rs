@@ -4,9 +4,9 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use wolfpack_admin::files::{DIRECTORY, SWITCHING};
+use wolfpack_admin::instances::is_instance;
 use wolfpack_resource::kind::{Authority, Fault};
-use wolfpack_types::files::{DIRECTORY, SWITCHING};
-use wolfpack_types::instances::is_instance;
 use wolfpack_types::monitor::OnlineMode;
 
 const POLL: Duration = Duration::from_millis(20);

@@ -4,11 +4,10 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use wolfpack_kinds::redaction::Secrets;
+use wolfpack_supervision::secret_files;
 use wolfpack_types::ResourceId;
 use wolfpack_types::monitor::ResourceSpec;
-use wolfpack_types::redaction::Secrets;
-
-use crate::secret_files;
 
 pub(super) fn clean(spec: &ResourceSpec, text: &str) -> String {
     let mut secrets = Secrets::default();

@@ -22,13 +22,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use wolfpack_host::{boottime, lock};
+use wolfpack_kinds::properties::MEASURE_LOAD;
 use wolfpack_resource::kind::{Authority, Fault, Progress, ResourceType};
+use wolfpack_supervision::cgroup::meter::Meter;
+use wolfpack_supervision::ledger::{Entry, Held};
+use wolfpack_supervision::output::plain_lines;
+use wolfpack_supervision::tree;
 use wolfpack_types::Instant;
 use wolfpack_types::condition::Concern;
 use wolfpack_types::monitor::{
     CONTROL_OUTPUT, CONTROL_PREPARE, EntryPoint, MonitorEvent, OnlineMode, PREPARING, ResourceSpec,
 };
-use wolfpack_types::properties::MEASURE_LOAD;
 
 use self::periods::{after, spread};
 use super::actor::Actor;
@@ -38,12 +42,9 @@ use super::reactor::TICK;
 use super::resource_socket::ResourceSocket;
 use super::texts::{self, clean};
 use super::{Note, Shared};
-use crate::cgroup::meter::Meter;
 use crate::checkpoint::CheckpointWatcher;
 use crate::kinds::stamp::Stamp;
-use crate::ledger::{Entry, Held};
-use crate::output::plain_lines;
-use crate::{jobs, kinds, tree};
+use crate::{jobs, kinds};
 
 /// What a worker is told.
 #[derive(Clone, PartialEq, Debug)]

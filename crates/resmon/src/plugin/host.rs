@@ -12,14 +12,14 @@ use std::time::Duration;
 
 use nix::sys::eventfd::{EfdFlags, EventFd};
 use wolfpack_host::{boottime, lock};
+use wolfpack_kinds::redaction::Secrets;
 use wolfpack_plugin::abi;
 use wolfpack_resource::kind::Fault;
+use wolfpack_supervision::secret_files::hide;
 use wolfpack_types::millis;
-use wolfpack_types::redaction::Secrets;
 
 use super::sys::{read_text, text_of, write_text};
 use crate::own::Own;
-use crate::secret_files::hide;
 
 /// Waits look at the lease this often.
 const LOOK: Duration = Duration::from_millis(20);

@@ -16,10 +16,9 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 
-use wolfpack_host::lock;
+use wolfpack_host::{lock, trust};
+use wolfpack_kinds::schema::TypeSchema;
 use wolfpack_plugin::abi;
-use wolfpack_resource::trust;
-use wolfpack_types::schema::TypeSchema;
 
 pub(crate) use host::{Host, HostSpec};
 pub(crate) use sys::{Functions, Handle};

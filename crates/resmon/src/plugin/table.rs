@@ -6,12 +6,13 @@
 use std::ffi::c_char;
 use std::mem::size_of;
 
+use wolfpack_kinds::properties;
+use wolfpack_kinds::schema::{
+    DOC_BYTES_MAX, PROPERTIES_MAX, PropertySchema, Text, Traits, TypeSchema, ValueKind,
+};
 use wolfpack_plugin::abi;
 use wolfpack_types::objects::Policy;
-use wolfpack_types::properties;
-use wolfpack_types::schema::{
-    DOC_BYTES_MAX, Origin, PROPERTIES_MAX, PropertySchema, Text, Traits, TypeSchema, ValueKind,
-};
+use wolfpack_types::resource_type::Origin;
 
 use super::sys::{self, Functions, RawTable};
 

@@ -4,9 +4,9 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use crate::cgroup::Cgroup;
-use crate::tag::{DEFAULT_SLACK, Tag};
-use crate::tree;
+use wolfpack_supervision::cgroup::Cgroup;
+use wolfpack_supervision::tag::{DEFAULT_SLACK, Tag};
+use wolfpack_supervision::tree;
 
 const PLACES: [&str; 3] =
     ["/user.slice", "/system.slice/cron.service", "/system.slice/crond.service"];

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use std::{fs, thread};
 
 use crossbeam_channel::{Receiver, bounded};
-use wolfpack_types::sightings::SOCKET;
+use wolfpack_admin::sightings::SOCKET;
 
 pub(super) struct Callers(Receiver<UnixStream>);
 

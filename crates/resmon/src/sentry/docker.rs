@@ -8,13 +8,13 @@ use std::time::Duration;
 
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
-use wolfpack_types::api::ResourceStatus;
+use wolfpack_admin::api::ResourceStatus;
+use wolfpack_admin::sightings::SightingKind;
+use wolfpack_supervision::systemd::Unit;
 use wolfpack_types::objects::ResourceState;
-use wolfpack_types::sightings::SightingKind;
 
 use super::Look;
 use super::units::Units;
-use crate::systemd::Unit;
 
 const SOCKET: &str = "/run/docker.sock";
 /// A connection would have systemd start a Docker that was stopped.

@@ -4,16 +4,16 @@ use std::fmt::Write;
 use std::path::Path;
 use std::{fs, io};
 
+use wolfpack_admin::api::ResourceStatus;
+use wolfpack_admin::sightings::SightingKind;
 use wolfpack_guests::files::{Files, qemu};
-use wolfpack_types::api::ResourceStatus;
-use wolfpack_types::kinds::virtual_machine;
+use wolfpack_kinds::properties::outside;
+use wolfpack_kinds::virtual_machine;
+use wolfpack_supervision::action::shell_quoted;
+use wolfpack_supervision::systemd::{self, Unit};
 use wolfpack_types::objects::ResourceState;
-use wolfpack_types::properties::outside;
-use wolfpack_types::sightings::SightingKind;
 
 use super::Look;
-use crate::action::shell_quoted;
-use crate::systemd::{self, Unit};
 
 const LIBVIRT: &str = "/etc/libvirt";
 const HOOK: &str = "/etc/libvirt/hooks/qemu.d/wolfpack";

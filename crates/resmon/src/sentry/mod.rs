@@ -16,25 +16,28 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::time::Duration;
 
+use wolfpack_admin::api::{Reply, Request, ResourceStatus};
+use wolfpack_admin::instances;
+use wolfpack_admin::programs::SENTRY;
+use wolfpack_admin::sightings::{self, Sighting, SightingKind};
 use wolfpack_client::{ClientError, Service};
 use wolfpack_host::beat;
 use wolfpack_ipowner::Undelivered;
+use wolfpack_kinds as kinds;
+use wolfpack_kinds::properties::outside;
 use wolfpack_resource::kind::Fault;
-use wolfpack_types::api::{Reply, Request, ResourceStatus};
+use wolfpack_supervision::cgroup::Cgroup;
+use wolfpack_supervision::ledger::{Entry, Ledger};
+use wolfpack_supervision::node::{Node, NodeError};
+use wolfpack_supervision::tag;
 use wolfpack_types::config::Config;
 use wolfpack_types::disks::readiness_key;
 use wolfpack_types::objects::ResourceState;
-use wolfpack_types::programs::SENTRY;
-use wolfpack_types::properties::outside;
-use wolfpack_types::sightings::{self, Sighting, SightingKind};
-use wolfpack_types::{instances, kinds, record};
+use wolfpack_types::record;
 
 use self::callers::Callers;
 use self::units::Units;
-use crate::cgroup::Cgroup;
-use crate::ledger::{Entry, Ledger};
-use crate::node::{Node, NodeError};
-use crate::{delegation, tag};
+use crate::delegation;
 
 /// Between two looks, and more for each resource: a large cluster is asked less often.
 const LOOK: Duration = Duration::from_secs(2);

@@ -4,8 +4,8 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
+use wolfpack_admin::api::ResourceStatus;
 use wolfpack_client::{ClientError, Service};
-use wolfpack_types::api::ResourceStatus;
 use wolfpack_types::condition::ConcernKind;
 use wolfpack_types::config::Config;
 use wolfpack_types::facts::REACHES;

@@ -4,10 +4,9 @@
 use std::path::Path;
 
 use wolfpack_ipowner::{Claim, IpOwner, Ruleset, TABLE, remove_orphans};
+use wolfpack_supervision::addresses;
+use wolfpack_supervision::ledger::Ledger;
 use wolfpack_types::{Guid, ResourceId};
-
-use crate::addresses;
-use crate::ledger::Ledger;
 
 #[derive(Default)]
 pub(super) struct Rules {

@@ -3,21 +3,21 @@
 use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
 
+use wolfpack_admin::api::ResourceStatus;
+use wolfpack_admin::sightings::SightingKind;
+use wolfpack_kinds::generic_service;
+use wolfpack_kinds::properties::outside;
 use wolfpack_resource::kind::Fault;
-use wolfpack_types::api::ResourceStatus;
-use wolfpack_types::kinds::generic_service;
+use wolfpack_supervision::ledger::Entry;
+use wolfpack_supervision::systemd::components::{self, Component, Resources};
+use wolfpack_supervision::systemd::permits::Permits;
+use wolfpack_supervision::systemd::pin::Pin;
+use wolfpack_supervision::systemd::{self, State, Unit, drop_in};
+use wolfpack_supervision::tag::{self, Tag};
 use wolfpack_types::objects::ResourceState;
-use wolfpack_types::properties::outside;
-use wolfpack_types::sightings::SightingKind;
 
 use super::{Look, by_hand};
 use crate::delegation;
-use crate::ledger::Entry;
-use crate::systemd::components::{self, Component, Resources};
-use crate::systemd::permits::Permits;
-use crate::systemd::pin::Pin;
-use crate::systemd::{self, State, Unit, drop_in};
-use crate::tag::{self, Tag};
 
 /// By the identity of each resource, its unit as it was last read. Reading makes systemd load the unit.
 #[derive(Default)]

@@ -10,8 +10,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
 use wolfpack_resource::kind::Fault;
-
-use crate::storage::tool;
+use wolfpack_supervision::storage::tool;
 
 const PACKAGE: &str = "bind9-dnsutils";
 

@@ -11,9 +11,8 @@ use std::time::Duration;
 
 use wolfpack_host::boottime;
 use wolfpack_resource::kind::Fault;
+use wolfpack_supervision::action::{Action, PATH};
 use wolfpack_types::{Guid, ResourceId};
-
-use crate::action::{Action, PATH};
 
 /// How long taking back may take, whoever asks.
 const PATIENCE: Duration = Duration::from_secs(20);
@@ -40,7 +39,7 @@ impl Published {
             environment: BTreeMap::from([("PATH".into(), PATH.into())]),
             timeout: PATIENCE + Duration::from_secs(5),
             inside: false,
-            process: wolfpack_types::properties::ProcessProperties::default(),
+            process: wolfpack_kinds::properties::ProcessProperties::default(),
         }
     }
 

@@ -7,8 +7,7 @@ use std::io::ErrorKind;
 use std::os::unix::fs::MetadataExt;
 
 use wolfpack_resource::kind::Fault;
-
-use crate::storage::tool::{self, Outcome};
+use wolfpack_supervision::storage::tool::{self, Outcome};
 
 const TABLE: &str = "/var/lib/nfs/etab";
 /// How many threads the server has; there only while it has been started.

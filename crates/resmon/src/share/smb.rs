@@ -2,8 +2,7 @@
 //! sees the change at once, and none of the administrator's files is written.
 
 use wolfpack_resource::kind::Fault;
-
-use crate::storage::tool::{self, Outcome};
+use wolfpack_supervision::storage::tool::{self, Outcome};
 
 const PACKAGE: &str = "samba";
 

@@ -6,7 +6,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::process::{Command, Stdio};
 
 use wolfpack_types::monitor::{GuardEvent, MonitorCommand, MonitorEvent, OnlineMode, ResourceSpec};
-use wolfpack_types::schema::Origin;
+use wolfpack_types::resource_type::Origin;
 
 use crate::lab::{self, Lab, Monitor, Service, ask_to_attach, eventually, instance, runs, spec};
 

@@ -10,7 +10,7 @@ use std::time::Duration;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use wolfpack_types::monitor::{GuardEvent, MonitorEvent, OnlineMode, ResourceSpec};
-use wolfpack_types::schema::Origin;
+use wolfpack_types::resource_type::Origin;
 
 use crate::lab::{self, Lab, Monitor, Service, eventually, runs, spec};
 

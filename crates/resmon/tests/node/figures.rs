@@ -12,7 +12,7 @@ use wolfpack_host::boottime;
 use wolfpack_resource::section::{CallRecorder, Section};
 use wolfpack_types::monitor::{EntryPoint, MonitorEvent, OnlineMode, ResourceSpec};
 use wolfpack_types::objects::Policy;
-use wolfpack_types::schema::Origin;
+use wolfpack_types::resource_type::Origin;
 use wolfpack_types::{Guid, ResourceId};
 
 use crate::lab::{self, Lab, Monitor, Service, spec};

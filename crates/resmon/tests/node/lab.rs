@@ -4,8 +4,6 @@
 //! Everything is ended by process id or by the guard itself, also when a test panics.
 
 use std::collections::BTreeMap;
-use std::fs;
-use std::io;
 use std::net::UdpSocket;
 use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::fs::PermissionsExt;
@@ -15,6 +13,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
+use std::{fs, io};
 
 use nix::sched::{CloneFlags, setns};
 use nix::sys::signal::{Signal, kill};
@@ -29,7 +28,7 @@ use wolfpack_types::monitor::{
     ResourceSpec,
 };
 use wolfpack_types::objects::{Policy, ResourceType};
-use wolfpack_types::schema::Origin;
+use wolfpack_types::resource_type::Origin;
 use wolfpack_types::{Guid, Incarnation, NodeId, NodeInc, ResourceId};
 
 /// Longer than anything takes on a machine that is very busy; never reached when all is well.

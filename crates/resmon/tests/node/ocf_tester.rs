@@ -9,7 +9,7 @@ use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-use wolfpack_types::schema::Origin;
+use wolfpack_types::resource_type::Origin;
 
 use crate::lab::{self, Lab, Service, spec};
 

@@ -6,12 +6,13 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 
+use wolfpack_kinds::schema::{Traits, TypeSchema};
 use wolfpack_plugin::abi;
 use wolfpack_resource::section::CallReader;
 use wolfpack_types::monitor::{
     Blame, EntryPoint, GuardEvent, MonitorEvent, OnlineMode, ResourceSpec,
 };
-use wolfpack_types::schema::{Origin, Traits, TypeSchema};
+use wolfpack_types::resource_type::Origin;
 
 use crate::lab::{self, Lab, Monitor, Service, eventually, spec};
 

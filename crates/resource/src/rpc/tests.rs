@@ -32,7 +32,7 @@ fn online(value_len: usize) -> MonitorCommand {
         kind: ResourceType::parse("ip-address").unwrap(),
         properties: BTreeMap::from([("k".into(), "v".repeat(value_len))]),
         policy: Policy::default(),
-        origin: wolfpack_types::schema::Origin::BuiltIn,
+        origin: wolfpack_types::resource_type::Origin::BuiltIn,
         hold: None,
     };
     MonitorCommand::Online { call: 9, resource, mode: OnlineMode::Start { probe: true } }

@@ -3,17 +3,17 @@
 
 use std::time::{Instant, UNIX_EPOCH};
 
-use wolfpack_host::lock;
-use wolfpack_types::access::{
+use wolfpack_admin::access::{
     AUTHORITY_KEY, Access, Authority, CERTIFICATE_KEY, SESSIONS_KEY, Session, TlsKeys, Token,
     USERS_KEY,
 };
-use wolfpack_types::api::{ErrorKind, ErrorReply, Reply, Request};
-use wolfpack_types::call::{Call, Entry};
+use wolfpack_admin::api::{ErrorKind, ErrorReply, Reply, Request};
+use wolfpack_admin::call::{Call, Entry};
+use wolfpack_admin::verbs::Server;
+use wolfpack_host::lock;
 use wolfpack_types::caller::{Caller, Right};
 use wolfpack_types::secrets::Secret;
 use wolfpack_types::tree::{Precondition, Transaction};
-use wolfpack_types::verbs::Server;
 
 use super::Context;
 use super::connection::ask;

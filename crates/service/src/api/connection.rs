@@ -11,13 +11,12 @@ use std::time::Duration;
 use crossbeam_channel::{RecvTimeoutError, SendTimeoutError};
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::socket::{MsgFlags, recv};
+use wolfpack_admin::api::{ErrorKind, ErrorReply, REPLY_BYTES_MAX, Reply, Request};
+use wolfpack_admin::call::Call;
+use wolfpack_admin::verbs::Server;
 use wolfpack_host::json_line;
-use wolfpack_types::api::{ErrorKind, ErrorReply, REPLY_BYTES_MAX, Reply, Request};
-use wolfpack_types::call::Call;
 use wolfpack_types::caller::Right;
 use wolfpack_types::event::{EventFilter, EventId, EventQuery, StampedEvent, chain, timeline};
-use wolfpack_types::secrets;
-use wolfpack_types::verbs::Server;
 
 use super::credentials::Visitor;
 use super::peer::{self, Peer};
@@ -106,7 +105,7 @@ fn admitted(
     peer::admit(&call).map(|()| (call, visitor))
 }
 
-/// Has a request answered by the part that serves it. Every reply of the core passes [`secrets::hide`].
+/// Has a request answered by the part that serves it. Every reply of the core passes [`wolfpack_admin::hiding::hide`].
 fn serve_call(
     stream: &UnixStream,
     context: &Context,
@@ -120,7 +119,7 @@ fn serve_call(
         _ => String::new(),
     };
     let pass_on = |mut reply: Reply| {
-        secrets::hide(&mut reply, right, &key);
+        wolfpack_admin::hiding::hide(&mut reply, right, &key);
         if let Reply::Cluster(status) = &mut reply {
             status.log_level = Some(crate::logging::level().to_string());
         }

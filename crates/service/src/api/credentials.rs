@@ -4,9 +4,9 @@
 
 use hmac::{Hmac, KeyInit, Mac};
 use sha2::{Digest, Sha256};
-use wolfpack_types::access::{Access, Authority, SESSION_S, Session};
+use wolfpack_admin::access::{Access, Authority, SESSION_S, Session};
+use wolfpack_admin::remote::LoggedIn;
 use wolfpack_types::caller::Right;
-use wolfpack_types::remote::LoggedIn;
 use wolfpack_types::secrets::Secret;
 use wolfpack_types::tree::Bytes;
 
@@ -150,7 +150,7 @@ impl Link {
 
 #[cfg(test)]
 mod tests {
-    use wolfpack_types::access::Token;
+    use wolfpack_admin::access::Token;
 
     use super::*;
 

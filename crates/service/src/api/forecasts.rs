@@ -1,11 +1,11 @@
 //! Completes the core's forecast with the verdicts, on the connection's thread.
 
+use wolfpack_admin::api::{Reply, Request};
+use wolfpack_admin::call::Call;
+use wolfpack_admin::forecast::Supposition;
+use wolfpack_admin::verdict::Scenario;
 use wolfpack_insight::clock;
 use wolfpack_insight::verdict::Judge;
-use wolfpack_types::api::{Reply, Request};
-use wolfpack_types::call::Call;
-use wolfpack_types::forecast::Supposition;
-use wolfpack_types::verdict::Scenario;
 
 /// Has the core answer a call. A forecast without its verdicts would pass for good news, so it
 /// fails if the status does.

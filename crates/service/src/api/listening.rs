@@ -6,8 +6,8 @@ use std::time::Duration;
 use std::{io, thread};
 
 use crossbeam_channel::{RecvTimeoutError, Sender, bounded};
+use wolfpack_admin::access::REPORT_S;
 use wolfpack_types::NodeId;
-use wolfpack_types::access::REPORT_S;
 use wolfpack_types::facts::API_LISTENING;
 
 use super::ApiCall;

@@ -15,20 +15,18 @@ mod peer;
 mod tests;
 
 use std::collections::BTreeMap;
-use std::fs;
-use std::io;
 use std::os::unix::fs::PermissionsExt;
 use std::os::unix::net::UnixListener;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, Weak};
-use std::thread;
 use std::time::Duration;
+use std::{fs, io, thread};
 
 use crossbeam_channel::Sender;
+use wolfpack_admin::api::Reply;
+use wolfpack_admin::call::Call;
 use wolfpack_host::Ration;
-use wolfpack_types::api::Reply;
-use wolfpack_types::call::Call;
 
 use crate::error::StartError;
 use crate::jobs::Done;

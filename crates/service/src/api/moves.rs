@@ -4,10 +4,10 @@
 use std::thread;
 use std::time::{Duration, Instant};
 
-use wolfpack_types::api::{ErrorKind, ErrorReply, GroupStatus, Reply, Request};
-use wolfpack_types::call::Call;
+use wolfpack_admin::api::{ErrorKind, ErrorReply, GroupStatus, Reply, Request};
+use wolfpack_admin::call::Call;
+use wolfpack_admin::replica::{Instruction, Role, SWITCH_MAX};
 use wolfpack_types::objects::GroupState;
-use wolfpack_types::replica::{Instruction, Role, SWITCH_MAX};
 
 const POLL: Duration = Duration::from_millis(50);
 /// A drain may be urgent. An edit that misses it becomes a conflict.

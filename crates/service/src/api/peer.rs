@@ -3,22 +3,21 @@
 //! request needs.
 
 use std::collections::BTreeSet;
-use std::fs;
-use std::io;
 use std::os::fd::AsFd;
 use std::os::unix::net::UnixStream;
 use std::path::PathBuf;
+use std::{fs, io};
 
 use nix::sys::socket::getsockopt;
 use nix::sys::socket::sockopt::PeerCredentials;
-use wolfpack_host::{Share, Shares};
-use wolfpack_types::access::ACCESS_KEY;
-use wolfpack_types::api::{
+use wolfpack_admin::access::ACCESS_KEY;
+use wolfpack_admin::api::{
     ErrorKind, ErrorReply, REQUEST_BYTES_MAX, Reason, Request, SMALL_BYTES_MAX,
 };
-use wolfpack_types::call::Call;
+use wolfpack_admin::call::Call;
+use wolfpack_admin::verbs::Effect;
+use wolfpack_host::{Share, Shares};
 use wolfpack_types::caller::{Caller, GROUPS, Right};
-use wolfpack_types::verbs::Effect;
 
 use crate::effects::refusal;
 

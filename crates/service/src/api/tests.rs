@@ -9,8 +9,8 @@ use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use crossbeam_channel::Receiver;
+use wolfpack_admin::api::{ErrorKind, REQUEST_BYTES_MAX, Reply, Request};
 use wolfpack_types::NodeId;
-use wolfpack_types::api::{ErrorKind, REQUEST_BYTES_MAX, Reply, Request};
 use wolfpack_types::caller::{Caller, Right};
 use wolfpack_types::event::{
     Event, EventFilter, EventId, EventKind, EventQuery, Severity, StampedEvent,
@@ -188,7 +188,7 @@ fn a_change_that_the_core_has_taken_is_never_refused() {
             drop(taken.take());
         }
         let Some(Reply::Error(error)) = read(&mut client) else { panic!("no error") };
-        assert_eq!(error.reason, Some(wolfpack_types::api::Reason::InDoubt));
+        assert_eq!(error.reason, Some(wolfpack_admin::api::Reason::InDoubt));
     }
 }
 

@@ -5,10 +5,11 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::IpAddr;
 use std::time::Duration;
 
+use wolfpack_kinds as kinds;
+use wolfpack_kinds::sole::Sole;
 use wolfpack_types::connections::{CONNECTIONS_MAX, Connection, ConnectionList};
 use wolfpack_types::monitor::{MonitorCommand, MonitorEvent, ResourceSpec};
-use wolfpack_types::sole::Sole;
-use wolfpack_types::{Instant, NodeId, ResourceId, kinds};
+use wolfpack_types::{Instant, NodeId, ResourceId};
 
 use super::Listed;
 

@@ -5,13 +5,14 @@ use std::net::IpAddr;
 use wolfpack_core::Core;
 use wolfpack_host::boottime;
 use wolfpack_ipowner::{Mac, Syn};
+use wolfpack_kinds as kinds;
+use wolfpack_kinds::properties::resolved::FORMER_OWNER;
+use wolfpack_types::NodeId;
 use wolfpack_types::connections::{ClientNews, ConnectionList};
 use wolfpack_types::event::EventKind;
 use wolfpack_types::monitor::ResourceSpec;
 use wolfpack_types::objects::GroupState;
 use wolfpack_types::peer::{Class, PeerMessage};
-use wolfpack_types::properties::resolved::FORMER_OWNER;
-use wolfpack_types::{NodeId, kinds};
 
 use super::moves::Home;
 use crate::effects::Effects;

@@ -18,7 +18,7 @@ use std::time::{Duration, Instant};
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::signal::{Signal, killpg};
 use nix::unistd::Pid;
-use wolfpack_resource::trust;
+use wolfpack_host::trust;
 use wolfpack_types::fence::{FenceAction, FenceAgent};
 
 /// Where agents are installed.

@@ -2,14 +2,14 @@
 
 use std::net::SocketAddr;
 
-use wolfpack_types::NodeId;
-use wolfpack_types::api::{ErrorKind, ErrorReply, Reason};
-use wolfpack_types::copies::{Health, MirrorStatus, size};
-use wolfpack_types::mirror::asked::{Line, NewCopy, WAIT_S_MAX};
-use wolfpack_types::mirror::{
+use wolfpack_admin::api::{ErrorKind, ErrorReply, Reason};
+use wolfpack_admin::copies::{Health, MirrorStatus, size};
+use wolfpack_admin::mirror::asked::{Line, NewCopy, WAIT_S_MAX};
+use wolfpack_admin::mirror::{
     Choice, CopyState, Good, Mirror, MirrorRecord, Origin, PLAN_VALUE, Plan, Replica, report_value,
     set,
 };
+use wolfpack_types::NodeId;
 use wolfpack_types::objects::ResourceState;
 use wolfpack_types::tree::{Precondition, Transaction, TreeOp, TreeValue};
 

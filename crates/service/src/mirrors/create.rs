@@ -2,15 +2,15 @@
 
 use std::net::{IpAddr, SocketAddr};
 
-use wolfpack_types::api::{AddressStatus, ErrorKind, ErrorReply, NodeState};
-use wolfpack_types::disks::{Disk, DiskSpec};
-use wolfpack_types::mirror::asked::{
+use wolfpack_admin::api::{AddressStatus, ErrorKind, ErrorReply, NodeState};
+use wolfpack_admin::mirror::asked::{
     BLOCK_BYTES, Filesystem, Line, NewCopy, NewMirror, RATES, SIZES,
 };
-use wolfpack_types::mirror::{
+use wolfpack_admin::mirror::{
     BLANK_VALUE, Good, MINOR_FIRST, MIRRORS_MAX, Mirror, MirrorRecord, NAME_BYTES_MAX, Origin,
     PLAN_VALUE, PORT_FIRST, Plan, Replica, Volume, set,
 };
+use wolfpack_types::disks::{Disk, DiskSpec};
 use wolfpack_types::tree::{Precondition, Transaction, TreeOp, TreeValue};
 use wolfpack_types::{NodeId, valid_name};
 

@@ -12,9 +12,9 @@ mod tests;
 
 use std::thread;
 
+use wolfpack_admin::api::{AddressStatus, ErrorKind, ErrorReply, Reason, Reply, Request};
+use wolfpack_admin::call::Call;
 use wolfpack_core::Input;
-use wolfpack_types::api::{AddressStatus, ErrorKind, ErrorReply, Reason, Reply, Request};
-use wolfpack_types::call::Call;
 use wolfpack_types::tree::Transaction;
 
 use self::seen::{Fresh, Seen, ask};

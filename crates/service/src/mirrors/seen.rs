@@ -1,12 +1,12 @@
 //! The mirrors and the cluster around them, as a request has read them from the core.
 
-use wolfpack_types::api::{
+use wolfpack_admin::api::{
     AddressStatus, ClusterStatus, ErrorKind, ErrorReply, NodeState, NodeStatus, Reply, Request,
 };
-use wolfpack_types::call::Call;
-use wolfpack_types::copies::MirrorStatus;
+use wolfpack_admin::call::Call;
+use wolfpack_admin::copies::MirrorStatus;
+use wolfpack_admin::mirror::{MIRRORS_KEY, Mirror, PLAN_VALUE};
 use wolfpack_types::disks::Disk;
-use wolfpack_types::mirror::{MIRRORS_KEY, Mirror, PLAN_VALUE};
 use wolfpack_types::tree::{Precondition, TreeKey};
 use wolfpack_types::{NodeId, Seq};
 

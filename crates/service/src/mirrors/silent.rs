@@ -4,10 +4,10 @@
 use std::fs;
 use std::path::Path;
 
+use wolfpack_admin::api::Request;
+use wolfpack_admin::mirror::{BEATS_DIRECTORY, Mirror, Report, report_value, set};
 use wolfpack_host::beat::is_overdue;
 use wolfpack_types::NodeId;
-use wolfpack_types::api::Request;
-use wolfpack_types::mirror::{BEATS_DIRECTORY, Mirror, Report, report_value, set};
 use wolfpack_types::tree::{Precondition, Transaction};
 
 use super::seen::{ask, tree_key};

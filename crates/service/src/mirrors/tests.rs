@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use serde_json::{Value, json};
+use wolfpack_admin::api::{AddressStatus, NodeState};
+use wolfpack_admin::call::Call;
+use wolfpack_admin::mirror::CopyState::{Alone, Diverged, InSync, Receiving, Sending};
+use wolfpack_admin::mirror::{Choice, Good, Mirror, Origin, PLAN_VALUE, report_value, set};
 use wolfpack_types::NodeId;
-use wolfpack_types::api::{AddressStatus, NodeState};
-use wolfpack_types::call::Call;
-use wolfpack_types::mirror::CopyState::{Alone, Diverged, InSync, Receiving, Sending};
-use wolfpack_types::mirror::{Choice, Good, Mirror, Origin, PLAN_VALUE, report_value, set};
 use wolfpack_types::tree::{Precondition, Transaction, TreeOp};
 
 use super::seen::{Fresh, Seen, Stored};

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use wolfpack_control::Administration;
+use wolfpack_control::flight::{Frame, Reader};
 use wolfpack_core::Core;
-use wolfpack_core::flight::{Frame, Reader};
 use wolfpack_types::membership::QuorumType;
 use wolfpack_types::register::Exclusion;
 use wolfpack_types::times::Profile;

@@ -1,6 +1,6 @@
 //! The status of the Cluster API.
 
-use wolfpack_types::access::{ACCESS_KEY, API_KEY, Access, ApiStatus, NOTICE_S};
+use wolfpack_admin::access::{ACCESS_KEY, API_KEY, Access, ApiStatus, NOTICE_S};
 use wolfpack_types::facts::API_LISTENING;
 use wolfpack_types::tree::TreeValue;
 

@@ -1,12 +1,12 @@
 //! The groups' files in the status, and the answer to a conflict.
 
-use wolfpack_types::api::{ClusterStatus, refused};
-use wolfpack_types::files::{
+use wolfpack_admin::api::{ClusterStatus, refused};
+use wolfpack_admin::files::{
     self, CHOICE_VALUE, Choice, Copy, EXCEPTIONS, GroupFiles, NEWEST_VALUE, PATHS, Report, Restore,
 };
-use wolfpack_types::programs::FILES;
+use wolfpack_admin::programs::FILES;
+use wolfpack_admin::rehearsal::{self, ASKED_VALUE};
 use wolfpack_types::record::{if_readable, set};
-use wolfpack_types::rehearsal::{self, ASKED_VALUE};
 use wolfpack_types::tree::TreeValue;
 
 use super::{Change, Records, invalid};

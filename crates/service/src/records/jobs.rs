@@ -1,11 +1,11 @@
 //! Orders and summaries of jobs, and the requests that would harm one. The service carries none out.
 
-use wolfpack_types::api::{ErrorKind, ErrorReply, JobsStatus, Reason, Request};
-use wolfpack_types::jobs::{
+use wolfpack_admin::api::{ErrorKind, ErrorReply, JobsStatus, Reason, Request};
+use wolfpack_admin::jobs::{
     self, CANCEL_VALUE, FAILED_PREFIX, JOB_VALUE, KEY, NewJob, ORDER_BYTES_MAX, ORDER_VALUE, Order,
     SUMMARY_VALUE, Summary,
 };
-use wolfpack_types::programs::JOBS;
+use wolfpack_admin::programs::JOBS;
 use wolfpack_types::record::{encode, set};
 use wolfpack_types::tree::{Precondition, TreeOp};
 use wolfpack_types::version::UPGRADE_FIRST;

@@ -14,11 +14,11 @@ use std::cell::RefCell;
 use std::collections::BTreeSet;
 
 use serde::de::DeserializeOwned;
+use wolfpack_admin::api::{ClusterStatus, ErrorKind, ErrorReply, Request};
+use wolfpack_admin::call::Call;
+use wolfpack_admin::programs::Program;
 use wolfpack_database::Database;
 use wolfpack_types::NodeId;
-use wolfpack_types::api::{ClusterStatus, ErrorKind, ErrorReply, Request};
-use wolfpack_types::call::Call;
-use wolfpack_types::programs::Program;
 use wolfpack_types::record::{Unreadable, decode};
 use wolfpack_types::tree::{Precondition, Transaction, TreeOp};
 

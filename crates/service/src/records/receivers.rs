@@ -1,11 +1,11 @@
 //! The receivers of notifications: the changes that requests make, and their status.
 
-use wolfpack_types::api::{ErrorKind, ErrorReply};
-use wolfpack_types::notify::{
+use wolfpack_admin::api::{ErrorKind, ErrorReply};
+use wolfpack_admin::notify::{
     self, CHANNEL_VALUE, Channel, DELIVERY_VALUE, Delivery, KEY, NotifyStatus, OPTIONS_VALUE,
     Options, RECEIVERS_MAX, ReceiverStatus, TEST_VALUE, Test, Tested,
 };
-use wolfpack_types::programs::NOTIFIER;
+use wolfpack_admin::programs::NOTIFIER;
 use wolfpack_types::record::set;
 use wolfpack_types::tree::{Precondition, Transaction, TreeOp};
 use wolfpack_types::{NodeId, valid_name};

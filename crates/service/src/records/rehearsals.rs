@@ -1,11 +1,11 @@
 //! The request for a rehearsal, and the reports and drills in the status.
 
-use wolfpack_types::api::{ClusterStatus, refused};
-use wolfpack_types::drill::{DrillResult, result_value};
+use wolfpack_admin::api::{ClusterStatus, refused};
+use wolfpack_admin::drill::{DrillResult, result_value};
+use wolfpack_admin::programs::REHEARSAL;
+use wolfpack_admin::rehearsal::{self, ASKED_VALUE, Rehearsal, Report, report_value};
 use wolfpack_types::objects::Wanted;
-use wolfpack_types::programs::REHEARSAL;
 use wolfpack_types::record::{if_readable, set};
-use wolfpack_types::rehearsal::{self, ASKED_VALUE, Rehearsal, Report, report_value};
 use wolfpack_types::tree::Transaction;
 
 use super::{Change, Records};

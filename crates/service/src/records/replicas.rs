@@ -1,11 +1,11 @@
 //! Instructions for the keepers of a replicated group, which check each again before they act, and what their
 //! reports forbid.
 
-use wolfpack_types::api::{ErrorKind, ErrorReply, refused};
-use wolfpack_types::kinds::replica::Options;
-use wolfpack_types::mirror::report_value;
+use wolfpack_admin::api::{ErrorKind, ErrorReply, refused};
+use wolfpack_admin::mirror::report_value;
+use wolfpack_admin::replica::{self, Instruction, Report, Role, instruction_value};
+use wolfpack_kinds::replica::Options;
 use wolfpack_types::record::{if_readable, set};
-use wolfpack_types::replica::{self, Instruction, Report, Role, instruction_value};
 
 use super::{Change, Records, invalid, one};
 

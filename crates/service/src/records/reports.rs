@@ -1,16 +1,16 @@
 //! What the members report of themselves, and the records of workloads that cannot be read.
 
-use wolfpack_types::api::{AddressDrain, ClusterStatus, FailedTrial, FullDirectory, QuorumStatus};
-use wolfpack_types::balance::{self, SERVERS_VALUE, ServerStatus};
+use wolfpack_admin::api::{AddressDrain, ClusterStatus, FailedTrial, FullDirectory, QuorumStatus};
+use wolfpack_admin::balance::{self, SERVERS_VALUE, ServerStatus};
+use wolfpack_admin::mirror::MIRRORS_KEY;
+use wolfpack_admin::programs::SENTRY;
+use wolfpack_admin::sightings::{self, Sighting};
+use wolfpack_admin::{guest, replica};
 use wolfpack_types::disks::readiness_key;
 use wolfpack_types::facts::{
     API_BLOCKED, DISK_TRIALS, DRAINS, LOCAL_WITNESS, NEARLY_FULL, TWIN, UNWRITABLE_COMMON,
     UNWRITABLE_OWN, WITNESS_TRIAL,
 };
-use wolfpack_types::mirror::MIRRORS_KEY;
-use wolfpack_types::programs::SENTRY;
-use wolfpack_types::sightings::{self, Sighting};
-use wolfpack_types::{guest, replica};
 
 use super::Records;
 

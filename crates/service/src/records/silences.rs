@@ -1,10 +1,10 @@
 //! Acknowledgements and mutes. The notifier deletes an acknowledgement when its problem has ended.
 
 use sha2::{Digest, Sha256};
-use wolfpack_types::api::{ErrorKind, ErrorReply};
+use wolfpack_admin::api::{ErrorKind, ErrorReply};
+use wolfpack_admin::silence::{KEY, MUTE_DAYS_MAX, SILENCES_MAX, Silence, TEXT_BYTES_MAX};
 use wolfpack_types::event::Severity;
 use wolfpack_types::record::set;
-use wolfpack_types::silence::{KEY, MUTE_DAYS_MAX, SILENCES_MAX, Silence, TEXT_BYTES_MAX};
 use wolfpack_types::tree::{Transaction, TreeOp};
 
 use super::{Change, Records, invalid};

@@ -4,7 +4,7 @@
 use serde::de::DeserializeOwned;
 use toml::de::Error;
 
-use crate::values::plain_blanks;
+use crate::text::plain_blanks;
 
 /// More than a file of 64 nodes has keywords and numbers. Each costs another reading.
 const CORRECTIONS_MAX: usize = 500;

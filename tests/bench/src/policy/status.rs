@@ -5,11 +5,11 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail, ensure};
+use wolfpack_admin::api::{Reply, Request};
 use wolfpack_client::Client;
 use wolfpack_lab::lab::LabOptions;
 use wolfpack_lab::node::LabQuorum;
 use wolfpack_lab::scenarios::Stage;
-use wolfpack_types::api::{Reply, Request};
 
 use super::{GROUPS, RESOURCES, Spread};
 

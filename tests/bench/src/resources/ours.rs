@@ -8,12 +8,12 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
+use wolfpack_admin::api::{Reply, Request};
 use wolfpack_client::Client;
 use wolfpack_lab::clock::now_us;
 use wolfpack_lab::lab::LabOptions;
 use wolfpack_lab::node::Daemon;
 use wolfpack_lab::scenarios::Stage;
-use wolfpack_types::api::{Reply, Request};
 use wolfpack_types::event::EventKind;
 use wolfpack_types::objects::ResourceState;
 

@@ -4,11 +4,11 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Result, bail};
+use wolfpack_admin::api::{Reply, Request};
 use wolfpack_client::Client;
 use wolfpack_lab::lab::LabOptions;
 use wolfpack_lab::node::LabQuorum;
 use wolfpack_lab::scenarios::Stage;
-use wolfpack_types::api::{Reply, Request};
 use wolfpack_types::tree::{Transaction, TreeOp, TreeValue};
 
 use super::load::{self, Ask};

@@ -6,6 +6,7 @@ use std::net::{Ipv4Addr, SocketAddrV4};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
+use wolfpack_admin::api::{ClusterStatus, Reply, ServiceState};
 use wolfpack_lab::clock::{now_us, wait_for as wait_outside};
 use wolfpack_lab::lab::{PORT, cluster_address, lab_key};
 use wolfpack_lab::netns::Netns;
@@ -14,7 +15,6 @@ use wolfpack_lab::watch::address::AddressWatcher;
 use wolfpack_lab::watch::client::Client;
 use wolfpack_lab::watch::disk::DiskWatcher;
 use wolfpack_lab::watch::verdict;
-use wolfpack_types::api::{ClusterStatus, Reply, ServiceState};
 use wolfpack_types::objects::GroupState;
 
 use crate::Debian;

@@ -4,7 +4,7 @@ use std::net::TcpStream;
 
 use anyhow::{Context, Result};
 use serde_json::Value;
-use wolfpack_types::access::API_PORT;
+use wolfpack_admin::access::API_PORT;
 
 use crate::clock::wait_for;
 use crate::lab::{Lab, PATIENCE};

@@ -7,8 +7,8 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
+use wolfpack_admin::api::{ClusterStatus, Reply, Request, ServiceState};
 use wolfpack_client::Client as ApiClient;
-use wolfpack_types::api::{ClusterStatus, Reply, Request, ServiceState};
 use wolfpack_types::objects::GroupState;
 use wolfpack_types::times::Profile;
 

@@ -10,7 +10,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail, ensure};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
-use wolfpack_types::api::StampedEvent;
+use wolfpack_admin::api::StampedEvent;
 use wolfpack_types::event::EventKind;
 use wolfpack_types::times::Profile;
 

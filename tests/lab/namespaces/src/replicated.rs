@@ -4,10 +4,10 @@ use std::net::Ipv4Addr;
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
-use wolfpack_types::api::{Reply, Request};
-use wolfpack_types::instances::InstanceStatus;
+use wolfpack_admin::api::{Reply, Request};
+use wolfpack_admin::instances::InstanceStatus;
+use wolfpack_admin::replica::Role;
 use wolfpack_types::objects::GroupState;
-use wolfpack_types::replica::Role;
 
 use crate::clock::wait_for;
 use crate::lab::{Lab, cluster_address};

@@ -4,7 +4,7 @@
 use std::fmt::Write as _;
 
 use serde::Serialize;
-use wolfpack_types::api::StampedEvent;
+use wolfpack_admin::api::StampedEvent;
 use wolfpack_types::event::EventKind;
 use wolfpack_types::heartbeat::Reach;
 use wolfpack_types::membership::Stage;

@@ -4,10 +4,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use wolfpack_admin::api::Request;
+use wolfpack_admin::forecast::Supposition;
 use wolfpack_insight::problems::{Code, Problem};
 use wolfpack_types::NodeId;
-use wolfpack_types::api::Request;
-use wolfpack_types::forecast::Supposition;
 
 use super::{Verdict, holds};
 use crate::cluster::{Cluster, End};

@@ -1,8 +1,8 @@
 //! The invariants of mirrored disks (P10.23 to P10.28, P10.33, P10.34). The ledger knows what no node knows;
 //! nothing but the person and the end of a run acts on it.
 
+use wolfpack_admin::mirror::{Choice, Good, MirrorRecord};
 use wolfpack_mirror::device::Disk;
-use wolfpack_types::mirror::{Choice, Good, MirrorRecord};
 
 use super::Tally;
 use super::volume::Writes;

@@ -1,8 +1,8 @@
 //! The driver's loop around the real [`Keeper`], with a delay between any two of its parts, and the database: one
 //! record with compare-and-swap. How the database is replicated is the business of the large simulator.
 
+use wolfpack_admin::mirror::MirrorRecord;
 use wolfpack_mirror::keeper::{Facts, Freeing, Keeper, Step, Want};
-use wolfpack_types::mirror::MirrorRecord;
 use wolfpack_types::{Instant, Rule, Rules};
 
 use super::drbd::Conn;

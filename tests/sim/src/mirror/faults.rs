@@ -1,8 +1,8 @@
 //! What a seed draws, the faults, and the person who chooses a copy. The queue of the world drives them.
 
+use wolfpack_admin::mirror::{Choice, Good, MirrorRecord};
 use wolfpack_mirror::device::Disk;
 use wolfpack_types::Rule;
-use wolfpack_types::mirror::{Choice, Good, MirrorRecord};
 
 use super::drbd::Drbd;
 use super::owner::{MARGIN_MS, User};

@@ -3,8 +3,8 @@
 
 use std::collections::BTreeMap;
 
+use wolfpack_admin::mirror::{Good, MirrorRecord};
 use wolfpack_mirror::keeper::{Freeing, Step};
-use wolfpack_types::mirror::{Good, MirrorRecord};
 use wolfpack_types::{NodeId, Rules};
 
 use super::checks::Ledger;

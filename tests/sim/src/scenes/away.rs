@@ -1,6 +1,6 @@
 //! A witness on another machine that is set back to an older state (P4).
 
-use wolfpack_types::api::Request;
+use wolfpack_admin::api::Request;
 
 use super::{cut, ms, must, n, together};
 use crate::cluster::{Cluster, End};

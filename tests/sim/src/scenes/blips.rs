@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use wolfpack_types::api::Request;
+use wolfpack_admin::api::Request;
 use wolfpack_types::membership::QuorumType;
 use wolfpack_types::policy::LOSSES_MAX;
 use wolfpack_types::register::Exclusion;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use wolfpack_types::api::Request;
+use wolfpack_admin::api::Request;
 
 use super::{ms, must, n};
 use crate::cluster::Cluster;

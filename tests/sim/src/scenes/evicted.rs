@@ -1,7 +1,6 @@
 //! Scenes of nodes that were evicted.
 
-use wolfpack_types::api::Request;
-
+use wolfpack_admin::api::Request;
 use wolfpack_types::NodeId;
 
 use super::{cut, ms, must, n, together};

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use wolfpack_admin::api::Request;
 use wolfpack_types::NodeInc;
-use wolfpack_types::api::Request;
 use wolfpack_types::register::Exclusion;
 
 use super::{ms, must, n, together};

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use wolfpack_admin::api::Request;
 use wolfpack_core::Input as CoreInput;
-use wolfpack_types::api::Request;
 
 use super::{ms, must, n, together};
 use crate::cluster::{Cluster, End};

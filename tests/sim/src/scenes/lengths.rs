@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
+use wolfpack_admin::api::Request;
 use wolfpack_core::Input;
-use wolfpack_types::api::Request;
 use wolfpack_types::membership::QuorumType;
 use wolfpack_types::register::Exclusion;
-use wolfpack_types::{NodeId, Rule, hold};
+use wolfpack_types::{NodeId, Rule};
 
 use super::blips::{
     ask, begin, calm, heal, is_kept, isolate, isolate_all, moves_from, others, owner, random_blips,
@@ -103,7 +103,7 @@ fn long_then_short(cluster: &mut Cluster) {
 fn cannot_be_held(cluster: &mut Cluster) {
     cluster.only_asked();
     let Some(from) = owner(cluster) else { return };
-    let (set, expect) = (set(hold::PROPERTY, "false"), BTreeMap::new());
+    let (set, expect) = (set(wolfpack_kinds::hold::PROPERTY, "false"), BTreeMap::new());
     ask(cluster, from, Request::ResourceSet { resource: "g1-app".into(), set, expect });
     let to = others(cluster, from)[0];
     ask(

@@ -1,7 +1,7 @@
 //! Scenes in which the owner is the last to go (P3, H10, H16), with default times.
 
+use wolfpack_admin::api::Request;
 use wolfpack_types::Rule;
-use wolfpack_types::api::Request;
 use wolfpack_types::membership::QuorumType;
 use wolfpack_types::register::Exclusion;
 

@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 
+use wolfpack_admin::api::Request;
 use wolfpack_core::Input as CoreInput;
-use wolfpack_types::api::Request;
+use wolfpack_kinds::properties::outside;
 use wolfpack_types::facts::FENCING_AGENTS;
 use wolfpack_types::membership::QuorumType;
 use wolfpack_types::pair::OwnerLoss;
-use wolfpack_types::properties::outside;
 use wolfpack_types::register::Exclusion;
 use wolfpack_types::tree::Transaction;
 use wolfpack_types::{NodeId, Rule};

@@ -4,9 +4,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use wolfpack_admin::api::Request;
 use wolfpack_core::Input as CoreInput;
 use wolfpack_heartbeat::Input as DetectorInput;
-use wolfpack_types::api::Request;
 use wolfpack_types::interfaces::{InterfaceReport, NetworkFault};
 use wolfpack_types::{NetworkId, NodeId};
 

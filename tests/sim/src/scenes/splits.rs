@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
+use wolfpack_admin::api::Request;
 use wolfpack_core::Input as CoreInput;
-use wolfpack_types::api::Request;
 use wolfpack_types::heartbeat::{HeartbeatNotice, Reach};
 use wolfpack_types::interfaces::NetworkFault;
 use wolfpack_types::membership::QuorumType;

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
+use wolfpack_admin::api::Request;
 use wolfpack_types::NodeId;
-use wolfpack_types::api::Request;
 
 use super::{ms, must, n};
 use crate::cluster::{Cluster, End};

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use wolfpack_types::api::Request;
+use wolfpack_admin::api::Request;
 use wolfpack_types::register::Exclusion;
 use wolfpack_types::{Ballot, NodeId};
 

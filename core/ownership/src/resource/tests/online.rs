@@ -2,9 +2,10 @@
 
 use wolfpack_database::Change;
 use wolfpack_database::fixtures::plug_in;
+use wolfpack_kinds::schema::{Traits, TypeSchema};
+use wolfpack_types::checkpoints;
 use wolfpack_types::objects::{Resource, ResourceType};
-use wolfpack_types::properties::checkpoints;
-use wolfpack_types::schema::{Origin, Traits, TypeSchema};
+use wolfpack_types::resource_type::Origin;
 use wolfpack_types::tree::{Transaction, TreeOp, TreeValue};
 
 use super::*;

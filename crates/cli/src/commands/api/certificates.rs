@@ -2,12 +2,12 @@
 
 use std::path::Path;
 
-use wolfpack_host::Program;
-use wolfpack_insight::access;
-use wolfpack_types::access::{
+use wolfpack_admin::access::{
     AUTHORITY_KEY, Access, ApiSettings, Authority, CERTIFICATE_KEY, CLUSTER_ADDRESS, Scope,
 };
-use wolfpack_types::api::{ClusterStatus, NodeState, Reply, Request};
+use wolfpack_admin::api::{ClusterStatus, NodeState, Reply, Request};
+use wolfpack_host::Program;
+use wolfpack_insight::access;
 use wolfpack_types::tree::TreeOp;
 
 use crate::exit::{Exit, Failure};

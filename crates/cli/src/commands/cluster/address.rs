@@ -7,10 +7,10 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use clap::Args;
+use wolfpack_admin::access::{ApiSettings, CLUSTER_ADDRESS};
+use wolfpack_admin::api::{AddressStatus, Reply, Request, ResourceStatus};
 use wolfpack_insight::access;
-use wolfpack_types::access::{ApiSettings, CLUSTER_ADDRESS};
-use wolfpack_types::api::{AddressStatus, Reply, Request, ResourceStatus};
-use wolfpack_types::kinds;
+use wolfpack_kinds as kinds;
 use wolfpack_types::objects::ResourceState;
 use wolfpack_types::tree::Transaction;
 

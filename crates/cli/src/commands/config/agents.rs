@@ -3,9 +3,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use wolfpack_admin::api::Request;
 use wolfpack_insight::config::Step;
-use wolfpack_types::api::Request;
-use wolfpack_types::schema::AGENT_PREFIX;
+use wolfpack_kinds::schema::AGENT_PREFIX;
 
 use crate::commands::resource_type;
 use crate::declared::{Declared, IDENTITY, Object, RESOURCE, Wrong};

@@ -6,8 +6,8 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use clap::Args;
+use wolfpack_admin::api::{Reply, Request, ServiceState};
 use wolfpack_insight::{access, clock};
-use wolfpack_types::api::{Reply, Request, ServiceState};
 
 use crate::commands::database::absolute;
 use crate::exit::{Exit, Failure};

@@ -4,11 +4,11 @@
 use std::path::Path;
 
 use clap::{Args, Subcommand};
+use wolfpack_admin::api::Request;
+use wolfpack_admin::copies::{CopyStatus, MirrorStatus, size};
+use wolfpack_admin::mirror::asked::{NewCopy, WAIT_S_MAX};
+use wolfpack_admin::mirror::{Mirror, Volume};
 use wolfpack_insight::mirrors::{copy_in_words, for_differences, loss_in_words};
-use wolfpack_types::api::Request;
-use wolfpack_types::copies::{CopyStatus, MirrorStatus, size};
-use wolfpack_types::mirror::asked::{NewCopy, WAIT_S_MAX};
-use wolfpack_types::mirror::{Mirror, Volume};
 use wolfpack_types::valid_name;
 
 use super::create::{Line, bytes, place, rate};
@@ -244,8 +244,8 @@ pub(super) fn remove(session: &Session, output: &mut Output, name: &str) -> Resu
 
 #[cfg(test)]
 mod tests {
+    use wolfpack_admin::mirror::{CopyState, Good};
     use wolfpack_types::NodeId;
-    use wolfpack_types::mirror::{CopyState, Good};
 
     use super::*;
     use crate::fixtures::{mirror, shown};

@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use clap::{Args, ValueEnum};
-use wolfpack_types::api::Request;
-use wolfpack_types::copies::size;
-use wolfpack_types::kinds;
-use wolfpack_types::mirror::Volume;
-use wolfpack_types::mirror::asked::{self, BLOCK_BYTES, NewCopy, NewMirror, RATES, SIZES};
-use wolfpack_types::values::parse_size;
+use wolfpack_admin::api::Request;
+use wolfpack_admin::copies::size;
+use wolfpack_admin::mirror::Volume;
+use wolfpack_admin::mirror::asked::{self, BLOCK_BYTES, NewCopy, NewMirror, RATES, SIZES};
+use wolfpack_kinds as kinds;
+use wolfpack_kinds::values::parse_size;
 
 use super::mirror;
 use super::waiting::{Goal, wait};

@@ -3,10 +3,10 @@
 //!
 //! Only administrators may read the tree, which holds each mirror's secret.
 
+use wolfpack_admin::api::{NodeState, Reply, Request};
+use wolfpack_admin::copies::{MirrorStatus, size};
+use wolfpack_admin::mirror::Mirror;
 use wolfpack_insight::mirrors::{copy_in_words, problems_of};
-use wolfpack_types::api::{NodeState, Reply, Request};
-use wolfpack_types::copies::{MirrorStatus, size};
-use wolfpack_types::mirror::Mirror;
 use wolfpack_types::tree::TreeKey;
 use wolfpack_types::{NodeId, valid_name};
 

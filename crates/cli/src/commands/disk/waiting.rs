@@ -4,8 +4,8 @@
 
 use std::time::{Duration, Instant};
 
-use wolfpack_types::copies::{Health, MirrorStatus, size};
-use wolfpack_types::mirror::{Choice, CopyState, Good, Mirror, Report};
+use wolfpack_admin::copies::{Health, MirrorStatus, size};
+use wolfpack_admin::mirror::{Choice, CopyState, Good, Mirror, Report};
 
 use crate::exit::{Exit, Failure};
 use crate::output::Output;
@@ -170,7 +170,7 @@ pub(super) fn wait(
 
 #[cfg(test)]
 mod tests {
-    use wolfpack_types::mirror::CopyState::Alone;
+    use wolfpack_admin::mirror::CopyState::Alone;
 
     use super::*;
     use crate::fixtures::{mirror, shown};

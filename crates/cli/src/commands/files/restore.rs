@@ -2,10 +2,10 @@
 
 use clap::Args;
 use serde_json::json;
+use wolfpack_admin::api::{ClusterStatus, Request};
+use wolfpack_admin::files::{Restoration, Restore};
 use wolfpack_insight::clock;
 use wolfpack_types::VersionRange;
-use wolfpack_types::api::{ClusterStatus, Request};
-use wolfpack_types::files::{Restoration, Restore};
 
 use super::{await_answers, check_copies, list_of, owners_report};
 use crate::exit::{Exit, Failure};

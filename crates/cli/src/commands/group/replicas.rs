@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 
 use clap::{ArgGroup, Args};
+use wolfpack_admin::api::{Request, ResourceStatus};
+use wolfpack_admin::jobs::{Order, Restore, Upgrade};
+use wolfpack_admin::replica::Instruction;
 use wolfpack_jobs::keeper;
-use wolfpack_types::api::{Request, ResourceStatus};
-use wolfpack_types::jobs::{Order, Restore, Upgrade};
-use wolfpack_types::replica::Instruction;
 
 use crate::exit::{Exit, Failure};
 use crate::output::Output;

@@ -210,7 +210,7 @@ impl<'a> File<'a> {
     fn mail(&mut self, statements: &[Statement]) {
         let is_on = |s: &&Statement| {
             ["smtp_alert", "smtp_alert_vrrp"].contains(&s.keyword())
-                && s.word(1).and_then(wolfpack_types::values::parse_switch) != Some(false)
+                && s.word(1).and_then(wolfpack_kinds::values::parse_switch) != Some(false)
         };
         let Some(alert) = statements.iter().flat_map(|s| &s.block).find(is_on) else { return };
         let globals =

@@ -21,8 +21,8 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use roxmltree::{Document, Node, ParsingOptions};
-use wolfpack_types::instances::{ALL, EVERY, NEEDS};
-use wolfpack_types::kinds::primary;
+use wolfpack_admin::instances::{ALL, EVERY, NEEDS};
+use wolfpack_kinds::primary;
 
 use super::{Imported, Names, Networks, Report, list, object};
 use crate::commands::resource_type::outside_note;

@@ -4,12 +4,13 @@
 use std::path::Path;
 
 use serde_json::json;
+use wolfpack_admin::api::{Reply, Request};
+use wolfpack_admin::replica;
 use wolfpack_client::{ClientError, Service};
 use wolfpack_jobs::keeper;
 use wolfpack_netdrv::ClusterKey;
-use wolfpack_types::api::{Reply, Request};
+use wolfpack_types::VersionRange;
 use wolfpack_types::tree::TreeOp;
-use wolfpack_types::{VersionRange, replica};
 
 use super::RotateStep;
 use crate::exit::{Exit, Failure};

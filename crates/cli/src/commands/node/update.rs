@@ -1,7 +1,7 @@
 //! `wolfpack node update`: orders the job that updates one node after the other.
 
 use clap::{Args, ValueEnum};
-use wolfpack_types::jobs::{NodeUpdate, Order, Reboot};
+use wolfpack_admin::jobs::{NodeUpdate, Order, Reboot};
 
 use crate::exit::Failure;
 use crate::flags::seconds;

@@ -4,9 +4,9 @@
 use std::thread;
 use std::time::{Duration, Instant, SystemTime};
 
-use wolfpack_types::api::{GroupStatus, Reply, Request, ResourceStatus};
+use wolfpack_admin::api::{GroupStatus, Reply, Request, ResourceStatus};
+use wolfpack_types::checkpoints;
 use wolfpack_types::objects::ResourceState;
-use wolfpack_types::properties::checkpoints;
 use wolfpack_types::tree::{Transaction, TreeOp, TreeValue};
 
 use crate::exit::{Exit, Failure};

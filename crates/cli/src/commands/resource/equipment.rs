@@ -5,12 +5,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::LazyLock;
 
+use wolfpack_admin::api::ClusterStatus;
+use wolfpack_admin::lack::Lacking;
+use wolfpack_kinds::built_in;
+use wolfpack_kinds::equipment::Equipment;
 use wolfpack_resource::equipment::lack;
-use wolfpack_types::api::ClusterStatus;
 use wolfpack_types::config::{Config, Network, Role};
-use wolfpack_types::equipment::Equipment;
-use wolfpack_types::kinds::built_in;
-use wolfpack_types::lack::Lacking;
 
 use crate::output::table::clean;
 use crate::session::{CONFIG, Session};

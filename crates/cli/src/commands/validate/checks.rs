@@ -5,13 +5,13 @@ use std::fs;
 use std::path::Path;
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use wolfpack_admin::api::{ClusterStatus, Reply, Request, ServiceState};
+use wolfpack_admin::verdict::{self, Verdict};
 use wolfpack_host::units::{self, Unit};
 use wolfpack_host::{Host, Program};
 use wolfpack_netdrv::ClusterKey;
-use wolfpack_types::api::{ClusterStatus, Reply, Request, ServiceState};
 use wolfpack_types::config::{CLUSTER_PORT, Config, joined_path};
 use wolfpack_types::membership::is_remote_witness;
-use wolfpack_types::verdict::{self, Verdict};
 use wolfpack_types::{Guid, Times};
 
 use super::{
@@ -303,7 +303,7 @@ fn cluster(status: &ClusterStatus, found: &mut Vec<Finding>) {
     }
     found.push(CLUSTER.good(format!("node '{}' is a member", status.node)));
     for node in &status.nodes {
-        use wolfpack_types::api::NodeState::{Down, Joining};
+        use wolfpack_admin::api::NodeState::{Down, Joining};
         if matches!(node.state, Down | Joining) {
             let what = format!("node '{}' is not up", node.name);
             found.push(CLUSTER.warning(what, "check that machine: 'systemctl status wolfpackd'"));
@@ -443,7 +443,7 @@ mod tests {
 
     #[test]
     fn a_copy_is_known_by_the_identity_of_its_original() {
-        use wolfpack_types::api::NodeState;
+        use wolfpack_admin::api::NodeState;
 
         use crate::output::render::tests::{node, status};
         let mut status = status();

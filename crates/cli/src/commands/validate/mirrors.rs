@@ -4,10 +4,10 @@
 use std::fs;
 use std::path::Path;
 
+use wolfpack_admin::api::ClusterStatus;
+use wolfpack_admin::copies::{CopyStatus, Health, MirrorStatus, POOL_FULL, size};
 use wolfpack_host::Host;
 use wolfpack_host::units::Unit;
-use wolfpack_types::api::ClusterStatus;
-use wolfpack_types::copies::{CopyStatus, Health, MirrorStatus, POOL_FULL, size};
 
 use super::checks::tool;
 use super::{Finding, Topic, firewall};
@@ -260,7 +260,7 @@ fn line(
 
 #[cfg(test)]
 mod tests {
-    use wolfpack_types::mirror::{CopyState, Good};
+    use wolfpack_admin::mirror::{CopyState, Good};
 
     use super::super::Grade;
     use super::*;

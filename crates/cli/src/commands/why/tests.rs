@@ -1,8 +1,8 @@
 //! Tests of explanations against expected text.
 
+use wolfpack_admin::api::{ClusterStatus, NodeState};
 use wolfpack_insight::story::Story;
 use wolfpack_insight::why::Scene;
-use wolfpack_types::api::{ClusterStatus, NodeState};
 use wolfpack_types::event::{EventId, EventKind};
 use wolfpack_types::{Incarnation, NodeInc};
 

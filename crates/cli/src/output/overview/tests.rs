@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use wolfpack_types::api::{ClusterStatus, GroupStatus};
+use wolfpack_admin::api::{ClusterStatus, GroupStatus};
 use wolfpack_types::objects::ResourceState;
 
 use super::*;
@@ -80,7 +80,7 @@ fn a_small_screen_is_not_overrun_and_shows_what_is_not_well() {
 
 #[test]
 fn mirrored_disks_have_their_table() {
-    use wolfpack_types::mirror::{CopyState, Good};
+    use wolfpack_admin::mirror::{CopyState, Good};
 
     use crate::fixtures::{mirror, shown};
     let mut s = status();

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use toml::{Table, Value};
+use wolfpack_admin::api::QuorumStatus;
 use wolfpack_types::NodeId;
-use wolfpack_types::api::QuorumStatus;
 use wolfpack_types::config::{Config, NodeConfig, Role};
 use wolfpack_types::security::PublicKey;
 

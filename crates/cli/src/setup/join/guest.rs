@@ -8,10 +8,10 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use serde_json::json;
+use wolfpack_admin::api::{ClusterStatus, NodeState, Reply, Request, ServiceState};
 use wolfpack_netdrv::NodeKey;
 use wolfpack_netdrv::join::{Caller, Channel, End, Fresh, token_name};
 use wolfpack_types::VersionRange;
-use wolfpack_types::api::{ClusterStatus, NodeState, Reply, Request, ServiceState};
 use zeroize::Zeroizing;
 
 use super::JoinOptions;

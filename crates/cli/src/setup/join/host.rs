@@ -9,10 +9,10 @@ use std::time::{Duration, Instant};
 use std::{fs, thread};
 
 use serde_json::json;
+use wolfpack_admin::api::{ClusterStatus, NodeState, Reply, Request, ServiceState};
 use wolfpack_host::{Stranger, Strangers};
 use wolfpack_netdrv::join::{Caller, End, Fresh, TokenSecret, token_name};
 use wolfpack_netdrv::{ClusterKey, NodeKey};
-use wolfpack_types::api::{ClusterStatus, NodeState, Reply, Request, ServiceState};
 use wolfpack_types::config::{Config, NodeConfig, joined_path, valid_name};
 use wolfpack_types::membership::QuorumType;
 use wolfpack_types::objects::Contact;

@@ -4,6 +4,8 @@ use std::time::{Duration, Instant};
 
 use clap::Args;
 use serde_json::json;
+use wolfpack_admin::api::{ClusterStatus, NodeState, Request};
+use wolfpack_admin::jobs::{Order, Removal};
 use wolfpack_client::ClientError;
 use wolfpack_host::{Program, load_config};
 use wolfpack_jobs::departure::{self, Awaited, OwnRoles};
@@ -11,8 +13,6 @@ use wolfpack_jobs::farewell;
 use wolfpack_jobs::role::Instance;
 use wolfpack_jobs::stored::{self, Jobs};
 use wolfpack_types::VersionRange;
-use wolfpack_types::api::{ClusterStatus, NodeState, Request};
-use wolfpack_types::jobs::{Order, Removal};
 use wolfpack_types::membership::is_remote_witness;
 use wolfpack_types::objects::Wanted;
 

@@ -2,8 +2,8 @@
 //! that name its node.
 
 use serde_json::json;
+use wolfpack_admin::jobs::Order;
 use wolfpack_jobs::stored;
-use wolfpack_types::jobs::Order;
 
 use super::await_quorum;
 use crate::commands::{disk, job};

@@ -9,12 +9,12 @@ use std::time::{Duration, Instant};
 
 use clap::Args;
 use serde_json::json;
+use wolfpack_admin::api::{ClusterStatus, NodeState, NodeStatus, Reply, Request};
+use wolfpack_admin::mirror::asked::Line;
 use wolfpack_host::{load_config, read_config, replace_file};
 use wolfpack_insight::overview;
 use wolfpack_jobs::stored;
-use wolfpack_types::api::{ClusterStatus, NodeState, NodeStatus, Reply, Request};
 use wolfpack_types::config::{Config, joined_path};
-use wolfpack_types::mirror::asked::Line;
 use wolfpack_types::objects::Node;
 
 use super::{Consent, as_this_node, await_quorum, quorate};

@@ -4,8 +4,8 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use serde_json::json;
+use wolfpack_admin::api::{ClusterStatus, GroupStatus, NodeState, Reply, Request};
 use wolfpack_client::{ClientError, DEFAULT_SOCKET};
-use wolfpack_types::api::{ClusterStatus, GroupStatus, NodeState, Reply, Request};
 use wolfpack_types::objects::GroupState;
 
 use crate::exit::{Exit, Failure};

@@ -1,8 +1,8 @@
 //! Executes the steps of a keeper, and words them for the journal.
 
+use wolfpack_admin::mirror::{Good, Origin};
 use wolfpack_host::boottime;
 use wolfpack_types::NodeId;
-use wolfpack_types::mirror::{Good, Origin};
 
 use super::{AGAIN, Worker};
 use crate::agent::queue::Queue;

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use nix::sys::signal::Signal;
-use wolfpack_types::copies::size;
+use wolfpack_admin::copies::size;
 
 use super::{Mariadb, with_more_files};
 use crate::cluster::Peer;

@@ -7,8 +7,8 @@ use std::io::ErrorKind;
 use std::path::PathBuf;
 
 use anyhow::{Context, Result, ensure};
+use wolfpack_admin::replica::Answers;
 use wolfpack_host::replace_file;
-use wolfpack_types::replica::Answers;
 
 use super::{Postgresql, name_of};
 use crate::engine::{LOOK, field, number};

@@ -4,7 +4,7 @@
 use std::collections::VecDeque;
 
 use wolfpack_types::ResourceId;
-use wolfpack_types::properties::checkpoints::{self, RUN_BY};
+use wolfpack_types::checkpoints::{self, RUN_BY};
 use wolfpack_types::tree::{Bytes, Precondition, Transaction, TreeOp, TreeValue};
 
 use super::CheckpointId;

@@ -9,9 +9,9 @@ use std::time::Duration;
 use wolfpack_host::{boottime, lock};
 use wolfpack_ipowner::drain::{Drain, keep_all};
 use wolfpack_ipowner::{IpError, connections};
+use wolfpack_supervision::addresses::QUICK;
 use wolfpack_types::Instant;
 
-use crate::addresses::QUICK;
 use crate::kinds::Context;
 
 const RENEWAL: Duration = Duration::from_millis(50);

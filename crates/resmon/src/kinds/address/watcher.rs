@@ -13,8 +13,7 @@ use nix::sys::eventfd::{EfdFlags, EventFd};
 use wolfpack_host::lock;
 use wolfpack_ipowner::{Address, IpError, Watch, WatchEvent};
 use wolfpack_resource::kind::Fault;
-
-use crate::STACK;
+use wolfpack_supervision::STACK;
 
 /// Lets a burst of renewals be read at once.
 const GATHER: Duration = Duration::from_millis(2);

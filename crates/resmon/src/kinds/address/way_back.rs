@@ -4,8 +4,7 @@
 use std::time::Duration;
 
 use wolfpack_ipowner::Address;
-
-use crate::action::{Action, Keep};
+use wolfpack_supervision::action::{Action, Keep};
 
 /// Only the default route leads to it. It is looked up, and gets no packet.
 const STRANGER: &str = "198.51.100.77";

@@ -6,13 +6,13 @@ use std::sync::Arc;
 use std::thread;
 
 use nix::sys::socket::SockaddrStorage;
+use wolfpack_admin::balance::{ServerState, ServerStatus};
+use wolfpack_admin::instances::InstanceStatus;
 use wolfpack_ipowner::balance::Servers;
 use wolfpack_ipowner::{Answer, knock};
-use wolfpack_types::balance::{ServerState, ServerStatus};
+use wolfpack_kinds::health::{Check, Probe};
+use wolfpack_types::balancer::{BalancerProperties, Mode};
 use wolfpack_types::config::Config;
-use wolfpack_types::health::{Check, Probe};
-use wolfpack_types::instances::InstanceStatus;
-use wolfpack_types::kinds::load_balancer::{BalancerProperties, Mode};
 use wolfpack_types::monitor::ResourceSpec;
 use wolfpack_types::objects::GroupState;
 

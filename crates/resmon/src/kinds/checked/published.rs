@@ -21,7 +21,8 @@ impl LocalPort {
     }
 
     pub(super) fn container(self) -> Option<SocketAddr> {
-        let proxies = crate::cgroup::Cgroup::named("/system.slice/docker.service")?.processes();
+        let proxies = wolfpack_supervision::cgroup::Cgroup::named("/system.slice/docker.service")?
+            .processes();
         let lines =
             proxies.iter().flat_map(|pid| fs::read_to_string(format!("/proc/{pid}/cmdline")));
         let server = lines.filter_map(|line| self.behind(&line)).min()?;

@@ -27,11 +27,14 @@ use wolfpack_diskarb::gate::{self, Gate, State};
 use wolfpack_diskarb::locate::{LocateError, locate};
 use wolfpack_diskarb::readonly;
 use wolfpack_host::DeviceNumber;
+use wolfpack_kinds::physical_disk::{DiskProperties, Holders};
 use wolfpack_mirror::hold::Hold;
 use wolfpack_resource::kind::{Authority, Fault, ResourceType, Terminator};
+use wolfpack_supervision::ledger::Held;
+use wolfpack_supervision::storage;
+use wolfpack_supervision::storage::pause::{Following, Pause, Reason, Resumer};
 use wolfpack_types::condition::{Concern, ConcernKind};
 use wolfpack_types::disks::DiskId;
-use wolfpack_types::kinds::physical_disk::{DiskProperties, Holders};
 use wolfpack_types::monitor::{Obstacle, OnlineMode, ResourceSpec};
 use wolfpack_types::register::Exclusion;
 use wolfpack_types::{Instant, ResourceId};
@@ -41,9 +44,6 @@ use super::volumes::{self, Volumes, Watched};
 use super::{
     Context, Lost, Meant, SILENCE_REPORTED, ask, lock, publish, silence_concern, take, unpublish,
 };
-use crate::ledger::Held;
-use crate::storage;
-use crate::storage::pause::{Following, Pause, Reason, Resumer};
 
 /// Where the device below the gate comes from.
 pub(super) enum Source {

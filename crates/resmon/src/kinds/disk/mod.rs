@@ -19,11 +19,11 @@ use nix::sys::eventfd::{EfdFlags, EventFd};
 use wolfpack_diskarb::arbiter::{Claim, Holder};
 use wolfpack_diskarb::data::{DataDisk, DataEvent, Host, IoError, TakeError, Valve};
 use wolfpack_diskarb::device::{Naming, OpenError, Purpose};
+use wolfpack_kinds::physical_disk::{self, DiskRef, Holders, Resolved};
 use wolfpack_resource::kind::{Fault, ResourceType, Terminator};
 use wolfpack_types::ResourceId;
 use wolfpack_types::condition::{Concern, ConcernKind};
 use wolfpack_types::disks::{DISK_IS_SILENT, DiskId, DiskSpec};
-use wolfpack_types::kinds::physical_disk::{self, DiskRef, Holders, Resolved};
 use wolfpack_types::monitor::{Obstacle, OnlineMode, ResourceSpec};
 use wolfpack_types::register::Exclusion;
 

@@ -13,11 +13,11 @@ use std::sync::{Arc, Mutex};
 use wolfpack_diskarb::data::{DataDisk, Valve};
 use wolfpack_diskarb::export::Export;
 use wolfpack_resource::kind::{Authority, Fault, ResourceType, Terminator};
+use wolfpack_supervision::ledger::Held;
 use wolfpack_types::condition::Concern;
 use wolfpack_types::monitor::{Obstacle, OnlineMode, ResourceSpec};
 
 use super::{Context, Lost, Meant, ask, lock, publish, silence_concern, take, unpublish};
-use crate::ledger::Held;
 
 /// One disk.
 pub(super) struct PhysicalDisk {

@@ -5,15 +5,12 @@ use std::path::{Path, PathBuf};
 
 use wolfpack_diskarb::gate::{self, Gate};
 use wolfpack_host::DeviceNumber;
+use wolfpack_kinds::physical_disk::{DiskProperties, Filesystem, Fsck, MountProperties, Volume};
 use wolfpack_resource::kind::Fault;
+use wolfpack_supervision::storage::health::Health;
+use wolfpack_supervision::storage::lvm::Group;
+use wolfpack_supervision::storage::{filesystem, mount, partitions};
 use wolfpack_types::ClusterId;
-use wolfpack_types::kinds::physical_disk::{
-    DiskProperties, Filesystem, Fsck, MountProperties, Volume,
-};
-
-use crate::storage::health::Health;
-use crate::storage::lvm::Group;
-use crate::storage::{filesystem, mount, partitions};
 
 type GoOn<'a> = &'a dyn Fn() -> Result<(), Fault>;
 
@@ -47,7 +44,9 @@ pub(super) struct Watched {
 
 impl Watched {
     pub(super) fn shortage(&self) -> Option<String> {
-        crate::storage::room::shortage(&self.mount.as_ref().filter(|m| !read_only(m))?.point)
+        wolfpack_supervision::storage::room::shortage(
+            &self.mount.as_ref().filter(|m| !read_only(m))?.point,
+        )
     }
 
     pub(super) fn is_mounted(&self) -> Result<(), Fault> {

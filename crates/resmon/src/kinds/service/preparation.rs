@@ -5,8 +5,7 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
 use std::time::Duration;
 
 use wolfpack_resource::kind::Fault;
-
-use crate::action::{Action, Keep};
+use wolfpack_supervision::action::{Action, Keep};
 
 const WAIT: Duration = Duration::from_millis(100);
 

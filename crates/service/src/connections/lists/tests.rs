@@ -3,7 +3,7 @@
 use wolfpack_types::Guid;
 use wolfpack_types::monitor::OnlineMode;
 use wolfpack_types::objects::{Policy, ResourceType};
-use wolfpack_types::schema::Origin;
+use wolfpack_types::resource_type::Origin;
 
 use super::*;
 

@@ -39,7 +39,7 @@ use wolfpack_types::monitor::{
     ResourceSpec,
 };
 use wolfpack_types::objects::{Policy, ResourceType};
-use wolfpack_types::schema::Origin;
+use wolfpack_types::resource_type::Origin;
 use wolfpack_types::{Guid, Incarnation, NodeId, NodeInc, ResourceId};
 
 const SOCKET: &str = "/run/wplab-disk.sock";

@@ -2,7 +2,7 @@
 //! exactly one side keeps or gets the group; the other stops its resources within its lease.
 
 use anyhow::{Context, Result, ensure};
-use wolfpack_types::api::ServiceState;
+use wolfpack_admin::api::ServiceState;
 
 use super::stage::{GROUP, Stage, running};
 use crate::clock::{now_us, wait_for};

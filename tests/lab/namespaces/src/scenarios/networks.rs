@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use wolfpack_types::api::{NetworkStatus, Reply, Request};
+use wolfpack_admin::api::{NetworkStatus, Reply, Request};
 use wolfpack_types::config::CLUSTER_PORT;
 use wolfpack_types::event::EventKind;
 use wolfpack_types::heartbeat::Reach;
@@ -227,7 +227,7 @@ fn wait_state(stage: &Stage<'_>, wire: Wire, wanted: NetworkState) -> Result<Net
 fn wait_path(
     stage: &Stage<'_>,
     what: &str,
-    wanted: impl Fn(&wolfpack_types::api::PathDetail) -> bool,
+    wanted: impl Fn(&wolfpack_admin::api::PathDetail) -> bool,
 ) -> Result<()> {
     wait_for(what, PATIENCE, || {
         let all = networks(stage, "b").map_err(|e| format!("{e:#}"))?;

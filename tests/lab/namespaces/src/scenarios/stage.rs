@@ -280,7 +280,7 @@ impl<'a> Stage<'a> {
         what: &str,
         since_us: u64,
         wanted: impl Fn(&wolfpack_types::event::EventKind) -> bool,
-    ) -> Result<wolfpack_types::api::StampedEvent> {
+    ) -> Result<wolfpack_admin::api::StampedEvent> {
         let node = self.lab.node(node);
         wait_for(&format!("event '{what}' of node {}", node.name()), PATIENCE, || {
             node.event_since(since_us, &wanted).ok_or_else(|| "it is not in its log".to_owned())

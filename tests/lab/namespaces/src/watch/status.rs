@@ -4,8 +4,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use wolfpack_admin::api::ClusterStatus;
 use wolfpack_insight::{Service, readiness};
-use wolfpack_types::api::ClusterStatus;
 use wolfpack_types::objects::ResourceState;
 
 use super::client::Client;

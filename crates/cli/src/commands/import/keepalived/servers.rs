@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 
-use wolfpack_types::kinds::load_balancer;
+use wolfpack_kinds::load_balancer;
 
 use super::File;
 use super::syntax::Statement;

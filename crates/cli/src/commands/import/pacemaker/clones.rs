@@ -4,9 +4,8 @@
 use std::collections::BTreeMap;
 
 use roxmltree::Node;
-use wolfpack_types::hold;
-use wolfpack_types::kinds::{ip_address, primary};
-use wolfpack_types::replica::PROMOTED;
+use wolfpack_admin::replica::PROMOTED;
+use wolfpack_kinds::{ip_address, primary};
 
 use super::circles::Waits;
 use super::values::{INFINITY, is_true};
@@ -84,8 +83,12 @@ impl<'a> Cib<'a> {
                 "needs a lock manager, unless it mounts a share"
             }
             _ if promotable
-                && hold::obstacle(&format!("{class}:{provider}:{kind}"), None, &Texts::new())
-                    .is_some() =>
+                && wolfpack_kinds::hold::obstacle(
+                    &format!("{class}:{provider}:{kind}"),
+                    None,
+                    &Texts::new(),
+                )
+                .is_some() =>
             {
                 "is not known to be demoted by the end of its processes; see the manual on promotable agents"
             }

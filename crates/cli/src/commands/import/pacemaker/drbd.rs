@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use roxmltree::Node;
-use wolfpack_types::kinds::physical_disk;
+use wolfpack_kinds::physical_disk;
 use wolfpack_types::valid_name;
 
 use super::{Cib, CibPlace, Texts};

@@ -5,8 +5,8 @@ use std::net::IpAddr;
 use std::path::Path;
 
 use roxmltree::Node;
-use wolfpack_types::domain::Domain;
-use wolfpack_types::kinds::physical_disk;
+use wolfpack_kinds::domain::Domain;
+use wolfpack_kinds::physical_disk;
 use wolfpack_types::valid_name;
 
 use super::circles::Waits;
